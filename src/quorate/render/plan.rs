@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_wire::api::{DiffKind, FieldDiff, PlanJobResponse, shorten};
 
 use super::style::{Style, Tint};
-use super::words::{flow, printable};
+use super::words::{flow, padded, printable};
 
 /// Maximum displayed length of a value.
 const VALUE: usize = 60;
@@ -110,7 +110,7 @@ pub(crate) fn diff(fields: &[FieldDiff], style: Style) -> Vec<String> {
         })
         .collect();
     let widest = |text: fn(&(DiffKind, String, String, bool)) -> &String| {
-        rows.iter().map(|row| text(row).chars().count()).max().unwrap_or(0)
+        rows.iter().map(|row| super::terminal::width(text(row))).max().unwrap_or(0)
     };
     let paths = widest(|row| &row.1);
     let values = widest(|row| &row.2);
@@ -122,7 +122,7 @@ pub(crate) fn diff(fields: &[FieldDiff], style: Style) -> Vec<String> {
                 _ => ("~", Tint::Warn),
             };
             let effect = if *replaces { "replaces tasks" } else { "" };
-            let line = format!("{path:<paths$}   {value:<values$}   {effect}");
+            let line = format!("{}   {}   {effect}", padded(path, paths), padded(value, values));
             format!("  {} {}", style.tint(tint, sign), line.trim_end())
         })
         .collect()

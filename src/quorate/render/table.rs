@@ -4,9 +4,10 @@ use std::cmp::Ordering;
 
 use quorate_base::Timestamp;
 use quorate_jobfile::document::did_you_mean;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::style::{Style, Tint};
-use super::words::{printable, shortened};
+use super::words::printable;
 
 /// Column alignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,8 +232,8 @@ pub(crate) fn draw<T>(
         .into_iter()
         .map(|column| {
             let cells: Vec<Cell> = rows.iter().map(|row| (column.cell)(row, now)).collect();
-            let texts = cells.iter().map(|cell| cell.text.chars().count());
-            let heading = if layout.headings { column.heading.chars().count() } else { 0 };
+            let texts = cells.iter().map(|cell| cell.text.width());
+            let heading = if layout.headings { column.heading.width() } else { 0 };
             let width = texts.chain([heading]).max().unwrap_or(0);
             let keep = match column.keep {
                 Keep::Until(_) | Keep::Wide if named => Keep::Always,
@@ -252,18 +253,29 @@ pub(crate) fn draw<T>(
     for row in 0..rows.len() {
         let cell = |column: &Drawn| {
             let cell = &column.cells[row];
-            (shortened(&cell.text, column.width), cell.tint)
+            (truncated(&cell.text, column.width), cell.tint)
         };
         lines.push(line(&drawn, cell, layout.style));
     }
     Ok(lines.join("\n"))
 }
 
+/// `text` in at most `width` terminal cells. A wide character takes two, and a combining one none.
+fn truncated(text: &str, width: usize) -> String {
+    if text.width() <= width {
+        return text.to_owned();
+    }
+    let prefixes = text.char_indices().map(|(end, _)| &text[..end]);
+    let leaves_room_for_ellipsis = |prefix: &&str| prefix.width() < width;
+    let kept = prefixes.take_while(leaves_room_for_ellipsis).last().unwrap_or_default();
+    format!("{}…", kept.trim_end())
+}
+
 fn line(columns: &[Drawn], text: impl Fn(&Drawn) -> (String, Tint), style: Style) -> String {
     let mut out = String::new();
     for (at, column) in columns.iter().enumerate() {
         let (text, tint) = text(column);
-        let gap = " ".repeat(column.width.saturating_sub(text.chars().count()));
+        let gap = " ".repeat(column.width.saturating_sub(text.width()));
         let text = if text.is_empty() { text } else { style.tint(tint, &text) };
         let after = if at + 1 == columns.len() { "" } else { "  " };
         match column.align {
@@ -274,10 +286,10 @@ fn line(columns: &[Drawn], text: impl Fn(&Drawn) -> (String, Tint), style: Style
     out.trim_end().to_owned()
 }
 
-/// Drops and shortens columns until a line has at most `width` characters, as far as they allow it.
+/// Drops and shortens columns until a line has at most `width` terminal cells, as far as they allow it.
 fn fit(columns: &mut Vec<Drawn>, width: usize) {
     let min = |column: &Drawn| match column.keep {
-        Keep::Shorten(min) => column.width.min(min.max(column.heading.chars().count())),
+        Keep::Shorten(min) => column.width.min(min.max(column.heading.width())),
         _ => column.width,
     };
     let gaps = |columns: &[Drawn]| 2 * columns.len().saturating_sub(1);

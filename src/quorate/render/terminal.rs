@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::sync::LazyLock;
 
 use quorate_base::rand::Rng;
+use unicode_width::UnicodeWidthStr as _;
 
 /// Precedes the CLI's own color sequences until they are printed. It is random, so no user's text contains it.
 static OWN_COLOR: LazyLock<String> = LazyLock::new(|| format!("\0{:016x}", Rng::from_entropy().next_u64()));
@@ -37,9 +38,9 @@ pub(crate) fn sanitize(text: &str) -> String {
     out
 }
 
-/// The number of characters, not counting colors.
+/// The number of terminal cells, not counting colors.
 pub(super) fn width(text: &str) -> usize {
-    segments(text).map(|(_, plain)| plain.chars().count()).sum()
+    segments(text).map(|(_, plain)| plain.width()).sum()
 }
 
 /// Splits a text into the CLI's own color sequences, each with the text after it. The first has no sequence.

@@ -93,6 +93,11 @@ pub(crate) fn shortened(text: &str, width: usize) -> String {
     format!("{}…", kept.trim_end())
 }
 
+/// `text` followed by spaces up to `width` terminal cells. `format!` would count characters instead.
+pub(super) fn padded(text: &str, width: usize) -> String {
+    format!("{text}{}", " ".repeat(width.saturating_sub(terminal::width(text))))
+}
+
 /// Joins `parts`, wrapping at `width` and indenting continuation lines.
 pub(crate) fn flow<'a>(
     parts: impl IntoIterator<Item = &'a str>,

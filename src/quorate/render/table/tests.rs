@@ -54,6 +54,22 @@ fn a_narrow_terminal_loses_the_least_important_and_shortens_the_rest() {
 }
 
 #[test]
+fn wide_and_combining_characters_keep_the_columns_aligned() {
+    let rows = [Item("日本語", 1, "up"), Item("e\u{301}", 2, "up"), Item("🚀", 3, "up")];
+    let table = draw(COLUMNS, &rows, &Layout::plain(), Timestamp::EPOCH).unwrap();
+    let lines: Vec<&str> = table.lines().collect();
+    assert_eq!(lines, ["NAME    N  STATUS", "日本語  1  up", "e\u{301}       2  up", "🚀      3  up"]);
+}
+
+#[test]
+fn a_wide_character_that_does_not_fit_is_dropped_whole() {
+    assert_eq!(truncated("日本語", 6), "日本語");
+    assert_eq!(truncated("日本語", 5), "日本…");
+    assert_eq!(truncated("日本語", 4), "日…");
+    assert_eq!(truncated("e\u{301}abc", 2), "e\u{301}…");
+}
+
+#[test]
 fn columns_are_shown_as_named_and_unknown_ones_are_refused() {
     let named = |columns: &[&str]| Layout {
         columns: columns.iter().map(|name| (*name).to_owned()).collect(),

@@ -6,31 +6,33 @@ use std::time::Duration;
 
 use quorate_base::{Clock, Rng, ShutdownReport, TaskGroup, TaskKind};
 use quorate_model::{Name, TaskId, TaskStatus};
+use quorate_runtime::Runtime;
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::fake::FakeRuntime;
+use quorate_runtime::process::ProcessRuntime;
+use quorate_runtime::set::{Offer, Runtimes};
 use quorate_wire::agent::Fence;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::config::{AgentConfig, ConfigError, Storage};
-use crate::data_dir::{DataDir, DataDirError, Identity};
-use crate::facts;
+use crate::config::{AgentConfig, ConfigError, Storage, settings};
 use crate::files::Files;
-use crate::lease::Lease;
-use crate::ledger::Ledger;
-use crate::machine::Machine;
+use crate::leader::SessionState;
+use crate::leader::storage::StorageClient;
+use crate::node::data_dir::{DataDir, DataDirError, Identity};
+use crate::node::facts;
+use crate::node::machine::Machine;
 use crate::relay::Relays;
-use crate::reporter::Reporter;
-use crate::runner::Core;
-use crate::runtime::Runtime;
-use crate::runtime::docker::DockerRuntime;
-use crate::runtime::fake::FakeRuntime;
-use crate::runtime::process::ProcessRuntime;
-use crate::runtime::set::{Offer, Runtimes};
 use crate::secrets::Secrets;
-use crate::session::{Session, SessionState};
-use crate::storage_client::StorageClient;
+use crate::session::Session;
+use crate::task::core::Core;
+use crate::task::lease::Lease;
+use crate::task::ledger::Ledger;
+use crate::task::orphans::Orphans;
+use crate::task::reporter::Reporter;
+use crate::task::worker::Worker;
 use crate::volumes::Volumes;
-use crate::worker::{Orphans, Worker};
 
 /// Shutdown timeout for the agent's own loops. Tasks keep running.
 const SHUTDOWN: Duration = Duration::from_secs(5);
@@ -141,7 +143,7 @@ impl Agent {
             admin_routes: std::sync::OnceLock::new(),
         });
         let node = config.node.clone();
-        let settings = crate::admin::settings(&config);
+        let settings = settings::effective(&config);
         let security = config.security.clone();
         let group = tasks.child("tasks");
         let worker = Arc::new(Worker::new(Arc::clone(&core), node.clone(), group));
@@ -202,11 +204,7 @@ impl Agent {
     #[must_use]
     pub fn status(&self) -> AgentStatus {
         let contents = self.core.ledger.read();
-        let tasks = contents
-            .tasks
-            .iter()
-            .map(|(id, session_worker)| (*id, session_worker.record.status.clone()))
-            .collect();
+        let tasks = contents.tasks.iter().map(|(id, entry)| (*id, entry.record.status.clone())).collect();
         AgentStatus {
             node: self.node.clone(),
             agent_id: self.identity.agent_id.clone(),
@@ -264,7 +262,7 @@ fn open_storage(
              assignments"
         );
     }
-    crate::boot::distrust_earlier_runs(data_dir.path(), &ledger);
+    crate::node::boot::distrust_earlier_runs(data_dir.path(), &ledger);
     Ok((Some(data_dir), identity, ledger))
 }
 
@@ -279,7 +277,8 @@ fn build_runtimes(
     let mut all: Vec<Arc<dyn Runtime>> = Vec::new();
     if let Some(docker) = &config.runtimes.docker {
         let docker = data_dir.map_or_else(|| docker.clone(), |data_dir| docker.in_data_dir(data_dir.path()));
-        let runtime = DockerRuntime::new(docker, clock.clone()).with_storage(Arc::clone(storage));
+        let runtime =
+            DockerRuntime::new(docker, clock.clone()).with_image_source(Arc::<StorageClient>::clone(storage));
         let contents = ledger.read();
         let containers = contents.tasks.values().flat_map(|entry| {
             let specs = entry.assigned.workload.iter().flat_map(|workload| workload.spec.containers.values());

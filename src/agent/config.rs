@@ -1,15 +1,19 @@
 //! Agent configuration.
 
+mod network;
+pub(crate) mod settings;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_model::{InvalidList, Name, NodeFacts, Resources, RuntimeKind};
 use quorate_pki::{EndpointError, Profile, Security};
+pub use quorate_runtime::config::{DockerConfig, LogLimits, OUTAGE_GRACE, ProcessConfig, ShimCommand};
+use quorate_runtime::fake::FakeStore;
 use thiserror::Error;
 
-pub use crate::network::NetworkConfig;
-use crate::runtime::fake::FakeStore;
+pub use self::network::NetworkConfig;
 
 /// The hard limit on tasks per agent, which bounds its memory. Further tasks are rejected.
 pub const MAX_TASKS: usize = 10_000;
@@ -24,79 +28,6 @@ pub enum Storage {
     Directory(PathBuf),
     /// In memory only, for load tests. Excludes the process runtime.
     Memory,
-}
-
-/// The command that starts a process supervisor: `program args… DIR`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShimCommand {
-    /// The executable: `quorate` itself, outside tests.
-    pub program: PathBuf,
-    /// The arguments before the directory.
-    pub args: Vec<String>,
-}
-
-impl ShimCommand {
-    /// This executable with the subcommand `agent-shim`.
-    ///
-    /// # Errors
-    /// The path of the executable cannot be determined.
-    pub fn current_exe() -> std::io::Result<Self> {
-        Ok(Self { program: std::env::current_exe()?, args: vec!["agent-shim".to_owned()] })
-    }
-}
-
-/// Log rotation limits of a task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogLimits {
-    /// Maximum size of one file.
-    pub file_bytes: u64,
-    /// Number of files kept, including the current one. At least 1.
-    pub files: u32,
-}
-
-impl Default for LogLimits {
-    /// Three files of 10 MiB.
-    fn default() -> Self {
-        Self { file_bytes: 10 << 20, files: 3 }
-    }
-}
-
-/// The process runtime's settings.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProcessConfig {
-    /// Its supervisor.
-    pub shim: ShimCommand,
-    /// Log rotation limits.
-    pub logs: LogLimits,
-}
-
-/// The Docker runtime's settings.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DockerConfig {
-    /// Path of the engine's socket. Defaults to `DOCKER_HOST`, then the standard path.
-    pub socket: Option<PathBuf>,
-    /// Default log rotation limits.
-    pub logs: LogLimits,
-    /// Registry credentials in the format of Docker's `config.json`. Defaults to the user's file, if any.
-    pub auth_file: Option<PathBuf>,
-    /// How long the engine may be unreachable before its tasks are replaced. Defaults to [`OUTAGE_GRACE`].
-    pub outage_grace: Option<Duration>,
-    /// Parses image references outside the agent's process, to save memory.
-    pub shim: Option<ShimCommand>,
-    /// The directory for cluster volumes and their records. Defaults to `volumes` in the data directory.
-    pub volumes_dir: Option<PathBuf>,
-    /// The storage classes by name. The default class exists in any case.
-    pub storage: BTreeMap<String, crate::volumes::StorageClass>,
-}
-
-impl DockerConfig {
-    /// The settings with the default of `volumes_dir` filled in. A runtime without it removes a container's image volumes
-    /// with the container.
-    #[must_use]
-    pub fn in_data_dir(&self, data_dir: &std::path::Path) -> Self {
-        let dir = self.volumes_dir.clone().unwrap_or_else(|| data_dir.join("volumes"));
-        Self { volumes_dir: std::path::absolute(dir).ok(), ..self.clone() }
-    }
 }
 
 /// The runtimes that the agent offers.
@@ -158,8 +89,6 @@ pub struct AgentConfig {
     pub network: NetworkConfig,
 }
 
-/// How long a runtime may be unavailable by default. This outlasts an engine restart.
-pub const OUTAGE_GRACE: Duration = Duration::from_secs(60);
 /// How long an orphaned container is kept by default.
 pub const ORPHAN_GRACE: Duration = Duration::from_secs(60);
 /// The default delay before opening standby streams. It avoids tripling the connections while thousands of agents

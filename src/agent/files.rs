@@ -24,16 +24,15 @@ use quorate_base::Timestamp;
 use quorate_model::Volume;
 use quorate_model::options::{FilesOptions, MountOptions};
 use quorate_pki::Checksum;
+use quorate_runtime::docker::copied_paths;
+use quorate_runtime::{Fault, Work};
 
 use self::deliver::{Conflict, Conflicts};
 use self::record::Delivery;
 pub(crate) use self::staging::{Staged, remove_unused_mount_points};
 use self::store::Store;
 use self::tree::Tree;
-use crate::runtime::Work;
-use crate::runtime::docker::seed_record::copied_paths;
-use crate::step::Fault;
-use crate::storage_client::StorageClient;
+use crate::leader::storage::StorageClient;
 use crate::volumes::{Turn, Volumes, blocking};
 
 /// The project files of a node.
@@ -181,7 +180,7 @@ impl Files {
 }
 
 fn failed(error: io::Error) -> Fault {
-    Fault::transient(crate::durable::text(&error))
+    Fault::transient(quorate_base::durable::error_text(&error))
 }
 
 /// Where the node has the secret with an upload's confidential files.

@@ -8,12 +8,12 @@ use futures::future::join_all;
 use quorate_base::{Clock, Lane, Rng, TaskGroup};
 use quorate_model::{Invalid, Name, Resources, TaskState};
 use quorate_pki::Security;
+use quorate_runtime::fake::FakeStore;
 use quorate_wire::agent::MapScope;
 use thiserror::Error;
 
 use crate::agent::{Agent, AgentStatus, StartError};
 use crate::config::{AgentConfig, MAX_TASKS, NetworkConfig, ORPHAN_GRACE, RuntimeConfig, Storage};
-use crate::runtime::fake::FakeStore;
 
 /// Agents announce the addresses that follow this one, in the range that is reserved for benchmarks.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);

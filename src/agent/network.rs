@@ -17,54 +17,18 @@ use quorate_model::TaskId;
 use quorate_network::daemon::{self, Supervisor};
 use quorate_network::{Desired, Status, host};
 use quorate_telemetry::logging::{self, Format, Identity, LogConfig};
-use quorate_wire::agent::MapScope;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::config::{AgentConfig, ShimCommand, Storage};
-use crate::session::SessionState;
+use crate::config::{AgentConfig, NetworkConfig, ShimCommand, Storage};
+use crate::leader::SessionState;
 
 /// The shim's flag that selects the network daemon.
 pub(crate) const FLAG: &str = "--network";
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a withdrawal waits without a leader. This outlasts an election.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(3);
-
-/// The agent's network settings. The default takes no part in cluster networking.
-#[derive(Debug, Clone, Default)]
-pub struct NetworkConfig {
-    /// Whether the agent follows the network map.
-    pub enabled: bool,
-    /// Starts the network daemon, which overlay mode needs.
-    pub daemon: Option<ShimCommand>,
-    /// Whether this agent serves ingress ports and the gateway in bridge mode.
-    pub proxy: bool,
-    /// The part of the map that the agent asks for.
-    pub scope: MapScope,
-    /// Replaces `scope` on a node that was upgraded from a release without scopes, whose own programs may use any service.
-    pub upgraded_scope: Option<MapScope>,
-    /// Whether the agent joins an overlay without a data plane, for load tests. It announces `node.address`.
-    pub simulated: bool,
-    /// The data plane's settings.
-    pub node: quorate_network::Config,
-}
-
-impl NetworkConfig {
-    /// The settings of an agent that supports bridge mode only.
-    #[must_use]
-    pub fn in_process(proxy: bool) -> Self {
-        let scope = if proxy { MapScope::Used } else { MapScope::Own };
-        Self { enabled: true, proxy, scope, ..Self::default() }
-    }
-
-    /// The settings of an agent that follows and acknowledges the map, and programs nothing.
-    #[must_use]
-    pub fn simulated(scope: MapScope, address: IpAddr) -> Self {
-        let node = quorate_network::Config { address: Some(address), ..Default::default() };
-        Self { enabled: true, scope, simulated: true, node, ..Self::default() }
-    }
-}
 
 /// A handle to the node's data plane.
 #[derive(Debug, Clone, Default)]

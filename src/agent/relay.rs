@@ -4,6 +4,7 @@
 //! reader blocks nothing else. Each relay serves one request through bounded queues. It ends when either side
 //! closes, a newer leader is accepted or the agent stops.
 
+mod admin;
 mod dedup;
 mod exec;
 mod logs;
@@ -17,6 +18,8 @@ use nix::sys::signal::Signal;
 use quorate_base::{TaskGroup, TaskKind};
 use quorate_model::{Name, RuntimeKind, TaskEventKind, TaskId};
 use quorate_pki::{Profile, Security};
+use quorate_runtime::streams::{MAX_PIECE, failed};
+use quorate_runtime::{Runtime, Work};
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
@@ -28,10 +31,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc, onesho
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::runner::Core;
-use crate::runtime::streams::{MAX_PIECE, failed};
-use crate::runtime::{Runtime, Work};
-use crate::worker::Worker;
+use crate::task::core::Core;
+use crate::task::worker::Worker;
 use dedup::Dedup;
 
 /// Maximum concurrent relays.
@@ -250,7 +251,7 @@ impl Relays {
                     let text = "this node has no runtime with images";
                     return Err(ApiError::new(Reason::Unsupported, text).into());
                 };
-                let login = crate::secrets::RegistrySecret::new(&order.registry_secret);
+                let login = quorate_runtime::secrets::RegistrySecret::new(&order.registry_secret);
                 let digest = runtime.resolve_as(&order.image, order.fresh, login).await?;
                 Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest })).await?)
             }
@@ -263,7 +264,7 @@ impl Relays {
                 Ok(outbound.send(relay_request::Body::Located(LocatedData { found, free_bytes })).await?)
             }
             Order::Admin(order) => {
-                let (status, body) = crate::admin::call(&self.core, order).await?;
+                let (status, body) = admin::call(&self.core, order).await?;
                 for chunk in body.chunks(MAX_PIECE) {
                     outbound.send(relay_request::Body::Stdout(body.slice_ref(chunk))).await?;
                 }

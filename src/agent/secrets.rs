@@ -3,29 +3,24 @@
 //! Values are fetched when a task first needs them, and kept on a tmpfs until it ends. They therefore outlive the
 //! agent's process, but not a reboot.
 
-mod registry;
 mod store;
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_model::Name;
 use quorate_pki::{Profile, Security};
+use quorate_runtime::{Fault, Unit, Work};
 use quorate_wire::agent::secret_delivery_service_client::SecretDeliveryServiceClient;
 use quorate_wire::agent::{FetchSecretsRequest, FetchSecretsResponse};
 use tokio::sync::{Semaphore, watch};
 
 use crate::config::AgentConfig;
-use crate::runtime::{Unit, Work};
-use crate::session::SessionState;
-use crate::step::Fault;
-pub use registry::{Login, RegistrySecret};
+use crate::leader::SessionState;
 use store::Store;
-pub use store::{read_env, release_node};
+pub use store::release_node;
 
 /// The time limit of one attempt, including the wait for a session.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,28 +30,6 @@ const MAX_FETCHES: usize = 8;
 const MAX_NAMESPACE_FETCHES: usize = 4;
 /// Enough for the maximum number of values of the maximum size.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
-
-/// What a runtime must give a container.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Delivered {
-    /// Environment variables.
-    pub env: BTreeMap<String, String>,
-    /// A file on the tmpfs with the same variables, for [`read_env`].
-    pub env_file: Option<PathBuf>,
-    /// Files on the tmpfs, each with its path in the container.
-    pub mounts: Vec<(PathBuf, String)>,
-    /// Credentials for pulling the image.
-    pub registry: Option<RegistrySecret>,
-}
-
-impl fmt::Debug for Delivered {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Delivered")
-            .field("env", &self.env.keys())
-            .field("mounts", &self.mounts)
-            .finish_non_exhaustive()
-    }
-}
 
 /// Fetches and keeps the values of this node's tasks.
 #[derive(Debug)]

@@ -21,19 +21,21 @@ use quorate_model::node::MAX_CONDITION;
 use quorate_model::task::cut;
 use quorate_model::{NodeCondition, NodeFacts};
 use quorate_pki::Profile;
+use quorate_runtime::innermost;
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{Fence, Hello, Redirect, session_response};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::config::AgentConfig;
-use crate::data_dir::Identity;
-use crate::facts;
-use crate::ledger::Change;
-use crate::machine::Machine;
+use crate::leader::SessionState;
+use crate::node::data_dir::Identity;
+use crate::node::facts;
+use crate::node::machine::Machine;
 use crate::relay::Relays;
-use crate::runner::Core;
-use crate::worker::Worker;
+use crate::task::core::Core;
+use crate::task::ledger::Change;
+use crate::task::worker::Worker;
 use applier::Applier;
 use link::Link;
 use redial::Redial;
@@ -59,25 +61,6 @@ const MAX_PARALLEL_DIALS: usize = 3;
 const MAX_REDIRECTS: u32 = 3;
 /// Number of failure reasons remembered to deduplicate log messages.
 const MAX_REASONS: usize = 32;
-
-/// The state of the session.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SessionState {
-    /// No session has been established yet.
-    Connecting,
-    /// Established, with the complete set applied.
-    Connected {
-        /// Address of the leader.
-        address: String,
-        /// Its name.
-        leader: String,
-    },
-    /// The last one ended.
-    Lost {
-        /// Why it ended.
-        reason: String,
-    },
-}
 
 /// Why a session, or the attempt at one, ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -432,7 +415,7 @@ impl Session {
             standby: false,
             shares_specs: true,
             caches_specs: true,
-            boot_id: crate::lease::boot_id().to_owned(),
+            boot_id: crate::task::lease::boot_id().to_owned(),
             holds_set: lock(&self.set).is_whole(),
         }
     }
@@ -548,13 +531,4 @@ async fn reachable(address: Option<String>) {
     if !taken {
         std::future::pending::<()>().await;
     }
-}
-
-/// The root cause. tonic's own message is only "transport error".
-pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }

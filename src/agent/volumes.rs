@@ -23,23 +23,21 @@ use std::time::Duration;
 use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_model::{RuntimeKind, Volume};
+pub use quorate_runtime::config::StorageClass;
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::{Fault, Unit, Work};
 use quorate_wire::agent::NodeVolume;
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use self::class_dir::ClassDir;
 use self::classes::Classes;
-pub use self::classes::StorageClass;
 use self::disk::Disk;
 use self::inventory::Held;
-pub(crate) use self::inventory::has_record;
 pub use self::kept::{Kept, kept, leave_shared, release};
 pub use self::mounts::require_mounted;
 use self::offers::Offers;
 pub use self::offers::check_classes;
 use crate::config::{AgentConfig, Storage};
-use crate::runtime::docker::DockerRuntime;
-use crate::runtime::{Unit, Work};
-use crate::step::Fault;
 
 /// How long one attempt to start a task waits for the leader's order.
 const ORDER_WAIT: Duration = Duration::from_secs(10);
@@ -73,7 +71,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     });
     done.await
         .unwrap_or_else(|error| Err(error.into()))
-        .map_err(|error| Fault::transient(crate::durable::text(&error)))
+        .map_err(|error| Fault::transient(quorate_base::durable::error_text(&error)))
 }
 
 /// The fault for a volume whose data is not where it was. It is usually intact on a file system that is absent.

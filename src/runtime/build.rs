@@ -1,8 +1,8 @@
-//! Compiles the gate, a static executable that the agent embeds and mounts into containers.
+//! Compiles the gate, a static executable that the Docker runtime embeds and mounts into containers.
 
 use std::{env, error::Error, fs, path::PathBuf};
 
-const SOURCE: &str = "runtime/docker/gate/gate.c";
+const SOURCE: &str = "docker/gate/gate.c";
 /// The gate has no C library, so nothing may call into one.
 const FLAGS: [&str; 8] = [
     "-Os",

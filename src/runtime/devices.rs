@@ -6,7 +6,7 @@ use quorate_model::device::{Device, NVIDIA, variable};
 use quorate_model::options::DeviceClaim;
 use quorate_model::{ContainerSpec, RuntimeKind};
 
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// Adds the device nodes, engine requests and variables for the IDs that the managers put in the environment.
 ///

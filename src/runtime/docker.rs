@@ -25,9 +25,9 @@ mod oom;
 mod options;
 mod platform;
 pub(crate) mod reference;
-pub(crate) mod seed;
+mod seed;
 mod seed_owner;
-pub(crate) mod seed_record;
+mod seed_record;
 mod slice;
 mod stats;
 mod tty;
@@ -38,7 +38,7 @@ mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::RwLock;
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use bollard::Docker;
@@ -55,13 +55,21 @@ use quorate_model::{ClusterVersion, ContainerSpec, Name, RuntimeKind, StopPolicy
 use quorate_wire::status::ApiError;
 use tokio::sync::{mpsc, watch};
 
-use super::streams::{Exec, LogItem, LogRead, failed};
-use super::{Counters, Details, HolderState, Owner, PullProgress, Runtime, Unit, Work};
 use crate::config::{DockerConfig, OUTAGE_GRACE};
+use crate::fault::Fault;
+use crate::interface::Runtime;
+use crate::observed::{Counters, Details, Observed, PullProgress};
+use crate::sandbox::HolderState;
 use crate::secrets::RegistrySecret;
-use crate::step::{Fault, Observed};
+use crate::streams::{Exec, LogItem, LogRead, failed};
+use crate::unit::{Owner, Unit};
+use crate::work::Work;
 use fault::{Operation, is_status};
 use host::Host;
+pub use seed::{SQLITE_SUFFIXES, copy_time};
+pub use seed_record::copied_paths;
+pub use uploaded::{ImageRequest, ImageSource};
+pub use volumes::{VOLUME_RECORD_EXTENSION, volume_record};
 
 /// How long a container may survive SIGKILL before the stop fails.
 const KILL_DEADLINE: Duration = Duration::from_secs(30);
@@ -88,8 +96,8 @@ pub struct DockerRuntime {
     copies: seed_record::Records,
     watchers: events::Watchers,
     gates: gate::Gates,
-    /// The source of uploaded images.
-    storage: Option<std::sync::Arc<crate::storage_client::StorageClient>>,
+    /// `None` if uploaded images cannot be fetched.
+    image_source: Option<Arc<dyn ImageSource>>,
     /// Held while a network, the holder's image or the gate's file is created, so that concurrent tasks create it once.
     setup: tokio::sync::Mutex<()>,
     /// Read-locked until a new network or tmpfs volume has a container, and write-locked to remove unused ones.
@@ -114,7 +122,7 @@ impl DockerRuntime {
             copies: seed_record::Records::default(),
             watchers: events::Watchers::default(),
             gates: gate::Gates::default(),
-            storage: None,
+            image_source: None,
             setup: tokio::sync::Mutex::default(),
             shared: tokio::sync::RwLock::default(),
         }

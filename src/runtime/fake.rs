@@ -29,9 +29,12 @@ use quorate_wire::status::ApiError;
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, mpsc};
 
-use super::streams::{Exec, LogItem, LogRead};
-use super::{Counters, Owner, Runtime, Unit, Work};
-use crate::step::{Cause, Exit, Fault, Observed};
+use crate::fault::Fault;
+use crate::interface::Runtime;
+use crate::observed::{Cause, Counters, Exit, Observed};
+use crate::streams::{Exec, LogItem, LogRead};
+use crate::unit::{Owner, Unit};
+use crate::work::Work;
 
 /// A simulated machine. Clones share their state.
 #[derive(Debug, Clone, Default)]

@@ -1,6 +1,8 @@
-//! Container state as observed by a runtime.
+//! What a runtime reports about a container.
 
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_base::Timestamp;
 
@@ -53,17 +55,88 @@ impl Exit {
     }
 
     /// An exit with an unknown code.
-    pub(super) fn unseen(detail: &str) -> Self {
+    #[must_use]
+    pub fn unseen(detail: &str) -> Self {
         Self { detail: detail.to_owned(), ..Self::default() }
     }
 
     /// A description for users.
-    pub(super) fn text(&self) -> String {
+    #[must_use]
+    pub fn text(&self) -> String {
         match (self.code, self.detail.as_str()) {
             (Some(code), "") => format!("exit {code}"),
             (Some(code), detail) => format!("exit {code} ({detail})"),
             (None, "") => "ended, exit code unknown".to_owned(),
             (None, detail) => detail.to_owned(),
         }
+    }
+}
+
+/// The exit of a container killed by `signal`, with the shell's exit code convention.
+pub(crate) fn by_signal(signal: i32) -> Exit {
+    let name =
+        nix::sys::signal::Signal::try_from(signal).map_or("an unknown signal", |signal| signal.as_str());
+    Exit { code: Some(128 + signal), detail: format!("killed by {name}"), cause: Cause::Signal(signal) }
+}
+
+/// A container's resource usage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Counters {
+    /// Processor time since its start.
+    pub cpu: Duration,
+    /// Bytes of memory in use now, without caches that can be dropped.
+    pub memory_bytes: u64,
+    /// The number of processes, or 0 if unknown.
+    pub pids: u64,
+}
+
+/// What a runtime knows about a running container beyond its state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Details {
+    /// Where this node reaches the container. Probes connect to no other address.
+    pub address: Option<IpAddr>,
+    /// Why it cannot serve, whatever its probes say.
+    pub impaired: Option<&'static str>,
+    /// How it differs from its spec.
+    pub drift: Option<&'static str>,
+    /// The image's health check.
+    pub image_check: Option<ImageCheck>,
+    /// Whether its holder has stopped since it started. It must then restart to join the new network namespace.
+    pub lost_holder: bool,
+    /// The image's `SHELL`. Empty if it has none.
+    pub shell: Vec<String>,
+}
+
+/// An image's `HEALTHCHECK`, which the engine runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageCheck {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// The time limit of one attempt.
+    pub timeout: Duration,
+    /// The engine's result, with the output of a failure. `None` until it has one.
+    pub result: Option<Result<(), String>>,
+}
+
+/// The progress of an image pull.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PullProgress {
+    /// Bytes downloaded.
+    pub done_bytes: u64,
+    /// Total bytes known so far.
+    pub total_bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_is_named() {
+        let killed = by_signal(9);
+        assert_eq!(
+            (killed.code, killed.detail.as_str(), killed.cause),
+            (Some(137), "killed by SIGKILL", Cause::Signal(9))
+        );
     }
 }

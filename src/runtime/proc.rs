@@ -7,28 +7,33 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 
-use crate::runtime::Counters;
+use crate::observed::Counters;
 
 /// The unit of CPU times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
 
 /// Memory, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Memory {
-    pub(crate) total: u64,
-    pub(crate) available: u64,
+pub struct Memory {
+    /// All usable memory.
+    pub total: u64,
+    /// What programs can get without swapping.
+    pub available: u64,
 }
 
 /// File system space in bytes. Blocks reserved for root count as neither used nor available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Space {
-    pub(crate) used: u64,
-    pub(crate) available: u64,
-    pub(crate) capacity: u64,
+pub struct Space {
+    /// What files take up.
+    pub used: u64,
+    /// What any user can still write.
+    pub available: u64,
+    /// The size of the file system.
+    pub capacity: u64,
 }
 
 /// Total busy time of all CPUs since boot.
-pub(crate) fn busy() -> Option<Duration> {
+pub fn busy() -> Option<Duration> {
     parse_busy(&fs::read_to_string("/proc/stat").ok()?)
 }
 
@@ -45,7 +50,7 @@ fn ticks_of(ticks: u64) -> Duration {
 }
 
 /// The machine's memory.
-pub(crate) fn memory() -> Option<Memory> {
+pub fn memory() -> Option<Memory> {
     parse_memory(&fs::read_to_string("/proc/meminfo").ok()?)
 }
 
@@ -60,7 +65,7 @@ fn kibibytes(text: &str, key: &str) -> Option<u64> {
 }
 
 /// The file system that holds `path`.
-pub(crate) fn disk(path: &Path) -> Option<Space> {
+pub fn disk(path: &Path) -> Option<Space> {
     let found = statvfs(path).ok()?;
     let block = found.fragment_size();
     let blocks = found.blocks();
@@ -73,7 +78,7 @@ pub(crate) fn disk(path: &Path) -> Option<Space> {
 }
 
 /// Total usage of each process group. Empty groups are omitted.
-pub(crate) fn groups(wanted: &BTreeSet<i32>) -> BTreeMap<i32, Counters> {
+pub(crate) fn group_usage(wanted: &BTreeSet<i32>) -> BTreeMap<i32, Counters> {
     let mut all: BTreeMap<i32, Counters> = BTreeMap::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let read = |file: &str| fs::read_to_string(process.path().join(file)).ok();
@@ -126,7 +131,7 @@ mod tests {
         assert!(space.capacity >= space.used && space.capacity > 0);
         assert!(busy().unwrap() > Duration::ZERO);
         let own = nix::unistd::getpgrp().as_raw();
-        let mine = groups(&BTreeSet::from([own]))[&own];
+        let mine = group_usage(&BTreeSet::from([own]))[&own];
         assert!(mine.pids >= 1 && mine.memory_bytes > 1 << 20, "{mine:?}");
     }
 }

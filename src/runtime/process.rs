@@ -9,7 +9,7 @@ mod exec;
 mod logs;
 mod output;
 mod terminal;
-pub(crate) mod user;
+pub mod user;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
-use quorate_base::{Clock, TaskGroup, TaskKind, Timestamp};
+use quorate_base::{Clock, TaskGroup, TaskKind, Timestamp, durable};
 use quorate_model::{RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::status::ApiError;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
@@ -29,16 +29,19 @@ use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
-use super::shim::cgroup::{Cgroup, Limits};
-use super::shim::reaper::{KILL_ATTEMPTS, KILL_INTERVAL};
-use super::shim::{ALIVE, Process, Run, State};
-use super::streams::{Exec, LogItem, LogRead};
-use super::{Counters, Owner, Runtime, Unit, Work, by_signal, within};
 use crate::config::{LogLimits, ShimCommand};
-use crate::durable;
-use crate::machine::group_usage;
-use crate::step::{Cause, Exit, Fault, Observed};
+use crate::fault::Fault;
+use crate::interface::Runtime;
+use crate::observed::{Cause, Counters, Exit, Observed, by_signal};
+use crate::proc::group_usage;
+use crate::shim::cgroup::{Cgroup, Limits};
+use crate::shim::reaper::{KILL_ATTEMPTS, KILL_INTERVAL};
+use crate::shim::{ALIVE, Process, Run, State};
+use crate::streams::{Exec, LogItem, LogRead};
 use crate::systemd::{self, Scope};
+use crate::timeout::within;
+use crate::unit::{Owner, Unit};
+use crate::work::Work;
 use dir::{TaskDir, TaskDirs};
 
 /// The default `PATH`.
@@ -149,7 +152,10 @@ impl ProcessRuntime {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).current_dir("/");
         let mut shim = command.spawn().map_err(|error| {
             let program = command.as_std().get_program().display();
-            Fault::transient(format!("cannot start the supervisor {program}: {}", durable::text(&error)))
+            Fault::transient(format!(
+                "cannot start the supervisor {program}: {}",
+                durable::error_text(&error)
+            ))
         })?;
         let stdout = shim.stdout.take();
         // Reap the shim. If the agent exits first, init does.
@@ -373,5 +379,5 @@ impl Runtime for ProcessRuntime {
 
 /// Converts an I/O error to a task fault.
 fn cannot(what: &str, path: &std::path::Path, error: &io::Error) -> Fault {
-    Fault::transient(format!("cannot {what} {}: {}", path.display(), durable::text(error)))
+    Fault::transient(format!("cannot {what} {}: {}", path.display(), durable::error_text(error)))
 }

@@ -8,7 +8,7 @@ use quorate_model::{Name, group};
 use quorate_wire::agent::{ImageVolumes, TaskNetwork, Workload};
 use quorate_wire::common::NetworkMembership;
 
-use super::Unit;
+use crate::unit::Unit;
 
 /// A task's network, and the container that its other containers belong to. The default is a single container on the
 /// runtime's own network.
@@ -47,7 +47,8 @@ pub enum HolderState {
 }
 
 impl Sandbox {
-    pub(crate) fn of(workload: &Workload) -> Self {
+    /// What the containers of this workload share.
+    pub fn of(workload: &Workload) -> Self {
         let main = group::main(&workload.spec.containers).filter(|_| workload.spec.containers.len() > 1);
         let mounts = || workload.spec.containers.values().flat_map(|container| &container.mounts);
         let is_written = |volume: &Name| mounts().any(|mount| mount.volume == *volume && !mount.read_only);
@@ -61,22 +62,22 @@ impl Sandbox {
     }
 
     /// The task's address in overlay mode.
-    pub(crate) fn address(&self) -> Option<Ipv4Addr> {
+    pub fn address(&self) -> Option<Ipv4Addr> {
         self.network.as_ref()?.address.parse().ok()
     }
 
     /// The stable address of the task's slot, which its containers see instead of [`Self::address`].
-    pub(crate) fn replica_address(&self) -> Option<Ipv4Addr> {
+    pub fn replica_address(&self) -> Option<Ipv4Addr> {
         self.network.as_ref()?.replica_address.parse().ok()
     }
 
     /// The replica's own name, if its job gives it one.
-    pub(crate) fn replica_name(&self) -> Option<&str> {
+    pub fn replica_name(&self) -> Option<&str> {
         Some(self.network.as_ref()?.replica_name.as_str()).filter(|name| !name.is_empty())
     }
 
     /// The task's networks in bridge mode.
-    pub(crate) fn bridges(&self) -> &[NetworkMembership] {
+    pub fn bridges(&self) -> &[NetworkMembership] {
         self.network
             .as_ref()
             .filter(|network| network.address.is_empty())
@@ -84,7 +85,7 @@ impl Sandbox {
     }
 
     /// If the task of `unit` needs a holder or a gate, its main container, after which the holder is named.
-    pub(crate) fn holder(&self, unit: &Unit) -> Option<Unit> {
+    pub fn holder(&self, unit: &Unit) -> Option<Unit> {
         match &self.main {
             Some(main) => Some(unit.sibling(main)),
             None => self.address().map(|_| unit.clone()),
@@ -92,7 +93,7 @@ impl Sandbox {
     }
 
     /// Whether removing a container may leave a network or a tmpfs volume unused.
-    pub(crate) fn shares_engine_objects(&self) -> bool {
+    pub fn shares_engine_objects(&self) -> bool {
         self.main.is_some() || !self.bridges().is_empty()
     }
 }

@@ -9,8 +9,10 @@ use quorate_base::{Backoff, Clock, Rng};
 use quorate_model::RuntimeKind;
 use tokio::sync::watch;
 
-use super::{Owner, Runtime, Unit, within};
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::interface::Runtime;
+use crate::timeout::within;
+use crate::unit::{Owner, Unit};
 
 /// Timeout of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
@@ -22,7 +24,7 @@ const LIST: Duration = Duration::from_secs(10);
 const PROBE: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_secs(2));
 
 /// The available runtimes and their versions.
-pub(crate) type Offer = BTreeMap<RuntimeKind, String>;
+pub type Offer = BTreeMap<RuntimeKind, String>;
 
 /// A runtime that fails its probes.
 #[derive(Debug)]
@@ -34,7 +36,7 @@ struct Outage {
 
 /// The enabled runtimes.
 #[derive(Debug)]
-pub(crate) struct Runtimes {
+pub struct Runtimes {
     all: BTreeMap<RuntimeKind, Arc<dyn Runtime>>,
     offer: watch::Sender<Offer>,
     outages: watch::Sender<BTreeMap<RuntimeKind, Outage>>,
@@ -42,33 +44,34 @@ pub(crate) struct Runtimes {
 }
 
 impl Runtimes {
-    pub(crate) fn new(all: Vec<Arc<dyn Runtime>>, clock: Clock) -> Self {
+    /// None of them is offered before its first probe.
+    pub fn new(all: Vec<Arc<dyn Runtime>>, clock: Clock) -> Self {
         let all = all.into_iter().map(|runtime| (runtime.kind(), runtime)).collect();
         Self { all, offer: watch::Sender::default(), outages: watch::Sender::default(), clock }
     }
 
     /// The runtime of this kind if it is enabled, even if it is unavailable.
-    pub(crate) fn get(&self, kind: RuntimeKind) -> Option<&Arc<dyn Runtime>> {
+    pub fn get(&self, kind: RuntimeKind) -> Option<&Arc<dyn Runtime>> {
         self.all.get(&kind)
     }
 
     /// All enabled runtimes.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<dyn Runtime>> {
+    pub fn all(&self) -> impl Iterator<Item = &Arc<dyn Runtime>> {
         self.all.values()
     }
 
     /// Subscribes to the set of available runtimes.
-    pub(crate) fn offer(&self) -> watch::Receiver<Offer> {
+    pub fn offer(&self) -> watch::Receiver<Offer> {
         self.offer.subscribe()
     }
 
     /// Whether the runtime failed its last probe.
-    pub(crate) fn is_down(&self, kind: RuntimeKind) -> bool {
+    pub fn is_down(&self, kind: RuntimeKind) -> bool {
         self.outages.borrow().contains_key(&kind)
     }
 
     /// Completes as soon as the runtime is down.
-    pub(crate) async fn down(&self, kind: RuntimeKind) -> Fault {
+    pub async fn down(&self, kind: RuntimeKind) -> Fault {
         let mut outages = self.outages.subscribe();
         let found = outages.wait_for(|outages| outages.contains_key(&kind)).await;
         Fault::unavailable(
@@ -77,14 +80,14 @@ impl Runtimes {
     }
 
     /// Describes the outage of a runtime that was available or is `in_use`.
-    pub(crate) fn problem(&self, in_use: impl Fn(RuntimeKind) -> bool) -> Option<String> {
+    pub fn problem(&self, in_use: impl Fn(RuntimeKind) -> bool) -> Option<String> {
         let outages = self.outages.borrow();
         let found = outages.iter().find(|(kind, outage)| outage.was_offered || in_use(**kind));
         found.map(|(_, outage)| outage.message.clone())
     }
 
     /// Lists the containers of `owner` with their runtimes, skipping unavailable runtimes.
-    pub(crate) async fn list(&self, owner: &Owner) -> Vec<(Arc<dyn Runtime>, Unit)> {
+    pub async fn list(&self, owner: &Owner) -> Vec<(Arc<dyn Runtime>, Unit)> {
         let lists =
             self.all.values().filter(|runtime| !self.is_down(runtime.kind())).map(|runtime| async move {
                 let listed = within(&self.clock, LIST, runtime.list(owner)).await;
@@ -100,7 +103,7 @@ impl Runtimes {
     }
 
     /// Removes what an interrupted removal left behind.
-    pub(crate) async fn remove_unused(&self, owner: &Owner) {
+    pub async fn remove_unused(&self, owner: &Owner) {
         for runtime in self.all().filter(|runtime| !owner.cluster.is_empty() && !self.is_down(runtime.kind()))
         {
             if let Ok(Err(fault)) = tokio::time::timeout(LIST, runtime.remove_unused(owner)).await {
@@ -110,7 +113,7 @@ impl Runtimes {
     }
 
     /// Probes each runtime once.
-    pub(crate) async fn probe_once(&self) {
+    pub async fn probe_once(&self) {
         let probes = self.all.values().map(|runtime| async move {
             if let Ok(response) = tokio::time::timeout(FIRST_PROBE, runtime.probe()).await {
                 self.record(runtime.kind(), response);
@@ -120,14 +123,14 @@ impl Runtimes {
     }
 
     /// See [`Runtime::follow_version`].
-    pub(crate) fn follow_version(&self, version: u32) {
+    pub fn follow_version(&self, version: u32) {
         for runtime in self.all.values() {
             runtime.follow_version(quorate_model::ClusterVersion(version));
         }
     }
 
     /// Tracks availability until cancelled.
-    pub(crate) async fn monitor(&self, mut rng: Rng) {
+    pub async fn monitor(&self, mut rng: Rng) {
         let watches =
             self.all.values().map(|runtime| self.watch(runtime.as_ref(), rng.fork(runtime.kind().as_str())));
         join_all(watches.collect::<Vec<_>>()).await;

@@ -27,14 +27,13 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::stat::Mode;
 use nix::unistd::{Pid, mkfifo, setsid};
-use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_base::tasks::spawn_thread;
+use quorate_base::{Clock, durable};
 use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
-use crate::durable;
-use crate::runtime::streams::NOT_EXECUTABLE;
+use crate::streams::NOT_EXECUTABLE;
 use cgroup::{Cgroup, Limits};
 use launch::{Failure, Input, Launch};
 use log::{Lines, OUTPUT, RotatingLog};
@@ -229,7 +228,7 @@ fn boot() -> io::Result<String> {
 ///
 /// Prints the initial state as one line of JSON for the agent, or nothing if another shim holds the directory.
 #[must_use]
-pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+pub(crate) fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
     if args.next_if(|first| first == launch::FLAG).is_some() {
         return launch::main(args);

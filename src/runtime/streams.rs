@@ -9,8 +9,8 @@ use quorate_wire::agent::ExecOrder;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::mpsc;
 
-use super::Unit;
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::unit::Unit;
 
 /// Maximum size of one piece of a line.
 pub const MAX_PIECE: usize = 16 * 1024;
@@ -108,7 +108,8 @@ pub(crate) fn bad_cursor(cursor: &str) -> ApiError {
 }
 
 /// Converts a runtime fault to an API error.
-pub(crate) fn failed(fault: &Fault) -> ApiError {
+#[must_use]
+pub fn failed(fault: &Fault) -> ApiError {
     ApiError::new(Reason::AgentUnreachable, fault.message.clone())
 }
 

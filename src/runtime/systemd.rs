@@ -42,7 +42,7 @@ fn task_memory(total: u64) -> u64 {
 }
 
 fn slice_unit() -> String {
-    let Some(memory) = crate::machine::memory() else { return SLICE_UNIT.to_owned() };
+    let Some(memory) = crate::proc::memory() else { return SLICE_UNIT.to_owned() };
     format!(
         "{SLICE_UNIT}# The remaining memory is for the daemons and the system.\nMemoryMax={}\n",
         task_memory(memory.total)

@@ -11,7 +11,7 @@ const PARTS: u32 = 4;
 ///
 /// A pause of the agent or its machine uses up only one part of the limit. Otherwise every probe in flight would time out
 /// as the machine resumes, before the task or the engine could respond.
-pub(crate) async fn within<T>(clock: &Clock, span: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub async fn within<T>(clock: &Clock, span: Duration, future: impl Future<Output = T>) -> Option<T> {
     let limit = async {
         for _ in 0..PARTS {
             clock.sleep(span / PARTS).await;

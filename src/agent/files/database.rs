@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 
 use quorate_model::files::{FileEntry, FileKind};
+use quorate_runtime::docker::SQLITE_SUFFIXES;
 
 use super::tree::{Tree, ancestors, join};
-use crate::runtime::docker::seed::SQLITE_SUFFIXES;
 
 /// A directory that has all the names of one of these lists is a database.
 const MARKERS: [&[&str]; 8] = [

@@ -11,6 +11,7 @@ use std::{fs, io};
 
 use quorate_model::files::{FileEntry, FileKind};
 use quorate_model::secret::MAX_VALUE_BYTES;
+use quorate_runtime::docker::copy_time;
 
 use super::database::{Databases, Entries};
 use super::merge::{Step, attributes, decide, is_same};
@@ -18,7 +19,6 @@ use super::record::{Delivery, Record};
 use super::store::require_room;
 use super::tree::{Handle, Tree, ancestors};
 use super::upload::Upload;
-use crate::runtime::docker::seed::copy_time;
 
 /// The directory beside the data, where no container sees it. It goes when the volume does.
 const STATE_DIR: &str = "quorate-files";
@@ -347,6 +347,6 @@ impl Merge<'_> {
 fn at(path: &[u8], error: &io::Error) -> io::Error {
     io::Error::new(
         error.kind(),
-        format!("{}: {}", String::from_utf8_lossy(path), crate::durable::text(error)),
+        format!("{}: {}", String::from_utf8_lossy(path), quorate_base::durable::error_text(error)),
     )
 }

@@ -5,10 +5,9 @@ use std::path::Path;
 use std::{fs, io};
 
 use prost::Message as _;
+use quorate_base::durable;
 use quorate_model::files::FileEntry;
-
-use crate::durable;
-use crate::runtime::Unit;
+use quorate_runtime::Unit;
 
 /// How many earlier uploads a record remembers.
 const MAX_EARLIER: usize = 16;

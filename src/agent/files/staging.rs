@@ -10,9 +10,9 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use quorate_runtime::Unit;
 
 use super::tree::Handle;
-use crate::runtime::Unit;
 
 /// A mount that ends when this is dropped. Its mount point stays, because the engine checks that it exists.
 #[derive(Debug)]

@@ -15,11 +15,12 @@ use std::{fs, io};
 use futures::future::try_join_all;
 use prost::Message as _;
 use prost::bytes::Bytes;
-use quorate_base::Timestamp;
+use quorate_base::{Timestamp, durable};
 use quorate_model::files::{self, FileListing, MAX_LISTING_BYTES};
 use quorate_model::image::{PREFIX, namespace_of};
 use quorate_model::quantity::memory;
 use quorate_pki::Checksum;
+use quorate_runtime::{Fault, Unit};
 use quorate_wire::agent::{DescribeImageRequest, ReadImageRequest};
 use quorate_wire::common::ImageBlob;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
@@ -28,10 +29,7 @@ use tonic::{Code, Status};
 use super::failed;
 use super::tree::Tree;
 use super::upload::Source;
-use crate::durable;
-use crate::runtime::Unit;
-use crate::step::Fault;
-use crate::storage_client::StorageClient;
+use crate::leader::storage::StorageClient;
 use crate::volumes::{Turn, blocking};
 
 /// Project files leave this much of a disk to others.

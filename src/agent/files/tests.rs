@@ -8,12 +8,12 @@ use std::time::{Duration, SystemTime};
 use prost::Message as _;
 use quorate_model::files::{FileEntry, FileKind, FileListing, FilePack};
 use quorate_pki::Checksum;
+use quorate_runtime::docker::copy_time;
 use quorate_wire::common::ImageBlob;
 
 use super::deliver;
 use super::record::Delivery;
 use super::upload::Source;
-use crate::runtime::docker::seed::copy_time;
 
 const TIME_NS: i64 = 1_700_000_000_123_456_789;
 

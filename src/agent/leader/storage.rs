@@ -4,15 +4,20 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use prost::bytes::Bytes;
 use quorate_base::sync::lock;
 use quorate_pki::{Profile, Security};
+use quorate_runtime::Fault;
+use quorate_runtime::docker::{ImageRequest, ImageSource};
 use quorate_wire::agent::node_storage_service_client::NodeStorageServiceClient;
+use quorate_wire::agent::{DescribeImageRequest, ReadImageRequest};
+use quorate_wire::common::ImageBlob;
 use tokio::sync::watch;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::config::AgentConfig;
-use crate::session::SessionState;
+use crate::leader::SessionState;
 
 /// The time limit of a call. It exceeds the leader's wait for new orders.
 const TIMEOUT: Duration = Duration::from_secs(45);
@@ -75,6 +80,15 @@ impl StorageClient {
         result.inspect_err(|_| *lock(&self.connection) = None)
     }
 
+    fn image_request(&self, image: ImageRequest<'_>) -> DescribeImageRequest {
+        DescribeImageRequest {
+            node: self.node.clone(),
+            agent_id: self.agent_id.clone(),
+            task_id: image.task.0,
+            reference: image.reference.to_owned(),
+        }
+    }
+
     fn channel(&self, address: &str) -> Result<Channel, Status> {
         let mut connection = lock(&self.connection);
         if let Some((_, channel)) = connection.as_ref().filter(|(known, _)| known == address) {
@@ -85,4 +99,38 @@ impl StorageClient {
         *connection = Some((address.to_owned(), channel.clone()));
         Ok(channel)
     }
+}
+
+impl ImageSource for StorageClient {
+    fn describe<'a>(&'a self, image: ImageRequest<'a>) -> BoxFuture<'a, Result<Vec<ImageBlob>, Fault>> {
+        let request = self.image_request(image);
+        Box::pin(async move {
+            let response =
+                self.call(|mut rpc| Box::pin(async move { rpc.describe_image(request).await })).await;
+            Ok(response.map_err(|status| fetch_fault(image.reference, &status))?.blobs)
+        })
+    }
+
+    fn read<'a>(
+        &'a self,
+        image: ImageRequest<'a>,
+        digest: &'a str,
+        offset: u64,
+    ) -> BoxFuture<'a, Result<Bytes, Fault>> {
+        let request = ReadImageRequest {
+            image: Some(self.image_request(image)),
+            digest: digest.to_owned(),
+            offset,
+            listing: String::new(),
+        };
+        Box::pin(async move {
+            let response = self.call(|mut rpc| Box::pin(async move { rpc.read_image(request).await })).await;
+            Ok(response.map_err(|status| fetch_fault(image.reference, &status))?.data)
+        })
+    }
+}
+
+fn fetch_fault(image: &str, status: &Status) -> Fault {
+    let message = format!("cannot fetch {image}: {}", status.message());
+    if status.code() == Code::NotFound { Fault::permanent(message) } else { Fault::unavailable(message) }
 }

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::Network;
-use crate::session::SessionState;
+use crate::leader::SessionState;
 
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(3));
 /// A leader of an earlier release sends the map as one message.

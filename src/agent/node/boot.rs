@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use crate::lease::boot_id;
-use crate::ledger::Ledger;
+use crate::task::lease::boot_id;
+use crate::task::ledger::Ledger;
 
 /// The file in the data directory with the boot ID of the agent's last start.
 const FILE: &str = "boot";
@@ -28,7 +28,7 @@ pub(crate) fn distrust_earlier_runs(data_dir: &Path, ledger: &Ledger) {
             }
         });
     }
-    if let Err(error) = crate::durable::replace(&path, boot_id().as_bytes()) {
+    if let Err(error) = quorate_base::durable::replace(&path, boot_id().as_bytes()) {
         tracing::warn!(%error, "cannot store the boot ID");
     }
 }

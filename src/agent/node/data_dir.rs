@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nix::fcntl::{Flock, FlockArg};
-use quorate_base::{Clock, Rng, next_incarnation};
+use quorate_base::{Clock, Rng, durable, next_incarnation};
 use quorate_model::Name;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::durable;
-use crate::ledger::Ledger;
+use crate::task::ledger::Ledger;
 
 /// The identity file.
 const IDENTITY: &str = "identity.json";
@@ -146,7 +145,7 @@ impl DataDir {
     ) -> Result<(Self, Identity), DataDirError> {
         let cannot = |what, path: &Path| {
             let path = path.to_owned();
-            move |error: io::Error| DataDirError::Io { what, path, reason: durable::text(&error) }
+            move |error: io::Error| DataDirError::Io { what, path, reason: durable::error_text(&error) }
         };
         fs::create_dir_all(path).map_err(cannot("create", path))?;
         let foreign = foreign(path).map_err(cannot("read", path))?;
@@ -198,7 +197,7 @@ impl DataDir {
                 stored
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Identity::fresh(node, rng),
-            Err(error) => return Err(damaged(durable::text(&error))),
+            Err(error) => return Err(damaged(durable::error_text(&error))),
         };
         // This fails in a directory that belongs to another user, where the agent must still supervise its tasks.
         if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
@@ -209,7 +208,7 @@ impl DataDir {
         let bytes = serde_json::to_vec_pretty(&identity).map_err(|error| damaged(error.to_string()))?;
         match durable::replace(&file, &bytes) {
             Err(error) if first => {
-                let reason = durable::text(&error);
+                let reason = durable::error_text(&error);
                 return Err(DataDirError::Io { what: "write", path: file, reason });
             }
             // The identity exists, so continue on a full disk, although the incarnation may repeat.

@@ -1,8 +1,8 @@
 //! Samples node and task resource usage and detects pressure.
 
+mod capacity;
 mod jobs;
 mod pressure;
-mod proc;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,17 +12,14 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 use quorate_base::{Mono, Timestamp};
 use quorate_model::{NodeCondition, Resources, TaskId};
+use quorate_runtime::{Counters, proc};
 use quorate_wire::common::{NodeUsage, TaskUsage, timestamp};
 use tokio::sync::watch;
 
 use crate::config::{AgentConfig, Pressure, Storage};
-use crate::facts;
-use crate::runtime::Counters;
-use crate::worker::Worker;
+use crate::task::worker::Worker;
 use jobs::Jobs;
-pub(crate) use jobs::TaskInfo;
 use pressure::{Disk, Sample, evaluate, is_filling_up};
-pub(crate) use proc::{groups as group_usage, memory};
 
 /// The sampling interval.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -73,7 +70,7 @@ impl Machine {
             Storage::Directory(path) => Some(path.clone()),
             Storage::Memory => None,
         };
-        let capacity = config.capacity.unwrap_or_else(facts::capacity);
+        let capacity = config.capacity.unwrap_or_else(capacity::detect);
         let machine = Self {
             dir,
             limits: config.pressure,
@@ -106,7 +103,7 @@ impl Machine {
         loop {
             clock.sleep(std::mem::replace(&mut pause, PERIOD)).await;
             if !self.configured {
-                self.resize(facts::capacity());
+                self.resize(capacity::detect());
             }
             let roots = worker.data_roots();
             self.evaluate(&roots);

@@ -1,12 +1,12 @@
 //! The exec relay.
 
 use quorate_model::TaskEventKind;
+use quorate_runtime::streams::{Exec, ExecInput, ExecOutput};
 use quorate_wire::agent::{ExecOrder, RelayResponse, RelayStarted, relay_request, relay_response};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
 use super::{Ended, Outbound, Relays, signal};
-use crate::runtime::streams::{Exec, ExecInput, ExecOutput};
 
 /// Queue capacity in each direction.
 const QUEUE: usize = 4;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::{Clock, Mono, Timestamp};
+use quorate_runtime::streams::{LogItem, LogLine, LogRead};
+use quorate_runtime::{Runtime, Unit, Work};
 use quorate_wire::agent::{LogOrder, RelayLine, RelayLines, relay_request};
 use quorate_wire::common::{moment, timestamp};
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::mpsc;
 
 use super::{Ended, Gone, Outbound, Relays};
-use crate::runtime::streams::{LogItem, LogLine, LogRead};
-use crate::runtime::{Runtime, Unit, Work};
 
 /// Lines buffered between the runtime and the relay: at most 4 MiB.
 const AHEAD: usize = 256;
@@ -318,7 +318,7 @@ impl Batch {
 
     /// Whether another line could exceed the message size.
     const fn is_full(&self) -> bool {
-        self.bytes + crate::runtime::streams::MAX_PIECE + 2 * LINE > MAX_BYTES
+        self.bytes + quorate_runtime::streams::MAX_PIECE + 2 * LINE > MAX_BYTES
     }
 
     async fn send(&mut self, outbound: &Outbound) -> Result<(), Gone> {

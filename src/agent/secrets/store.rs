@@ -20,12 +20,10 @@ use quorate_model::batch::{PAYLOAD_SOURCE, PAYLOAD_VARIABLE};
 use quorate_model::options::format::file_mode;
 use quorate_model::secret::{DataKind, Reference, directory_variable, env_value, is_valid_target};
 use quorate_model::{ContainerSpec, RuntimeKind};
+use quorate_runtime::process::user;
+use quorate_runtime::secrets::{Delivered, RegistrySecret, read_env};
+use quorate_runtime::{Fault, Owner, Unit};
 use quorate_wire::agent::FetchSecretsResponse;
-
-use super::{Delivered, RegistrySecret};
-use crate::runtime::process::user;
-use crate::runtime::{Owner, Unit};
-use crate::step::Fault;
 
 const ENV: &str = "env.json";
 const REGISTRY: &str = "registry";
@@ -129,14 +127,6 @@ pub fn release_node(secrets_dir: Option<&Path>, owner: &Owner) {
     }
 }
 
-/// Reads the variables in [`Delivered::env_file`].
-///
-/// # Errors
-/// The file is missing or damaged. The error never quotes it.
-pub fn read_env(path: &Path) -> io::Result<BTreeMap<String, String>> {
-    serde_json::from_slice(&fs::read(path)?).map_err(|_| io::ErrorKind::InvalidData.into())
-}
-
 fn is_tmpfs(path: &Path) -> bool {
     statfs(path).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
 }
@@ -237,7 +227,7 @@ mod tests {
     use quorate_model::options::DataReference;
 
     use super::*;
-    use crate::runtime::tests::unit;
+    use quorate_runtime::testing::unit;
 
     #[test]
     fn values_are_private_and_leave_nothing_behind() {

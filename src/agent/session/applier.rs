@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use quorate_base::sync::lock;
 use tokio::sync::{Notify, watch};
 
-use crate::ledger::{Change, Ledger};
-use crate::worker::{Changes, Worker};
+use crate::task::ledger::{Change, Ledger};
+use crate::task::worker::{Changes, Worker};
 
 /// The set identity reported in heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -21,7 +21,7 @@ use super::applier::{self, Applied};
 use super::link::Link;
 use super::silence::Silence;
 use super::{End, Handover, Session, SessionState, Welcome};
-use crate::machine::MachineState;
+use crate::node::machine::MachineState;
 
 /// Maximum statuses per message.
 const BATCH: usize = 500;

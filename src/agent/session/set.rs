@@ -10,7 +10,7 @@ use quorate_wire::agent::{
     member_hash,
 };
 
-use crate::worker::{Changes, Unreadable};
+use crate::task::worker::{Changes, Unreadable};
 
 /// The result of decoding a spec, if there is one.
 type Decoded = Option<Result<Arc<Workload>, InvalidList>>;

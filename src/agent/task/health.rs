@@ -17,9 +17,9 @@ use quorate_base::{Clock, Mono, format_duration};
 use quorate_model::HealthState;
 use quorate_model::health::Timing;
 use quorate_model::options::Probe;
+use quorate_runtime::{Details, Runtime, Work, within};
 
-use crate::runtime::{Details, Runtime, Work, within};
-use crate::step::Verdict;
+use crate::task::step::Verdict;
 use tracker::{Role, Tracker};
 
 /// The most output that is read from a probe or hook.

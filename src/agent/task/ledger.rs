@@ -12,14 +12,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate_base::sync::lock;
-use quorate_base::{Backoff, Clock, Rng};
+use quorate_base::{Backoff, Clock, Rng, durable};
 use quorate_model::{Epoch, Name, TaskId};
 use quorate_wire::agent::{AssignedTask, Fence};
 use tokio::sync::watch;
 
-use crate::durable;
-use crate::step::Record;
-use crate::step::group::Members;
+use crate::task::step::Record;
+use crate::task::step::group::Members;
 
 pub(crate) use file::Damaged;
 
@@ -185,7 +184,7 @@ impl Ledger {
         // An fsync can block for a long time.
         let replaced = tokio::task::spawn_blocking(move || durable::replace(&path, &bytes)).await;
         let result = match replaced {
-            Ok(result) => result.map_err(|error| durable::text(&error)),
+            Ok(result) => result.map_err(|error| durable::error_text(&error)),
             Err(error) => Err(error.to_string()),
         };
         result.map(|()| self.written.send_modify(|written| *written = Written { changes, write_error: None }))

@@ -9,23 +9,18 @@ mod watching;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_base::sync::lock;
-use quorate_base::{Backoff, Clock, Delays, Mono, Rng, Timestamp};
+use quorate_base::{Backoff, Delays, Mono, Timestamp};
 use quorate_model::group::Role;
-use quorate_model::{NodeFacts, TaskId, TaskState, TaskStatus, TraceContext};
+use quorate_model::{TaskId, TaskState, TraceContext};
+use quorate_runtime::{Observed, Runtime, Unit, Work, within};
 use quorate_wire::agent::Workload;
 use tokio::sync::watch;
 
-use crate::lease::Lease;
-use crate::ledger::{Change, Contents, Ledger};
-use crate::reporter::Reporter;
-use crate::runtime::set::Runtimes;
-use crate::runtime::{Runtime, Unit, Work, within};
-use crate::secrets::Secrets;
-use crate::start::Start;
-use crate::step::group::{copy_events, restart_policy};
-use crate::step::{Action, Goal, Halt, Observed, Outage, Step, View, needs_report, step};
-use crate::worker::Orphans;
+use crate::task::core::Core;
+use crate::task::ledger::{Change, Contents};
+use crate::task::start::Start;
+use crate::task::step::group::{copy_events, restart_policy};
+use crate::task::step::{Action, Goal, Halt, Outage, Step, View, needs_report, step};
 pub(crate) use group::GroupRunner;
 pub(crate) use sandbox::WITHDRAWAL;
 
@@ -33,68 +28,6 @@ pub(crate) use sandbox::WITHDRAWAL;
 const FAULT_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(10));
 /// How long a task's calls may fail, although the runtime passes its probes, before the task is unknown.
 const UNKNOWN_AFTER: Duration = Duration::from_secs(5);
-/// Each agent start gets a range of this many bits for report sequence numbers.
-const SEQ_BITS: u32 = 20;
-
-/// State shared by all parts of an agent.
-#[derive(Debug)]
-pub(crate) struct Core {
-    pub(crate) ledger: Ledger,
-    pub(crate) reporter: Reporter,
-    pub(crate) runtimes: Runtimes,
-    pub(crate) lease: Lease,
-    pub(crate) orphans: Orphans,
-    pub(crate) secrets: Secrets,
-    pub(crate) network: crate::network::Network,
-    /// `None` without the Docker runtime.
-    pub(crate) volumes: Option<crate::volumes::Volumes>,
-    /// `None` without a data directory.
-    pub(crate) files: Option<crate::files::Files>,
-    pub(crate) clock: Clock,
-    /// The node facts at startup, for runtime variables.
-    pub(crate) facts: NodeFacts,
-    pub(crate) rng: std::sync::Mutex<Rng>,
-    /// Starts of this agent so far.
-    pub(crate) starts: u64,
-    /// Its admin port, `host:port`, once it has one.
-    pub(crate) admin: std::sync::OnceLock<String>,
-    /// Its admin routes, for calls that a manager relays.
-    pub(crate) admin_routes: std::sync::OnceLock<axum::Router>,
-}
-
-impl Core {
-    /// The sequence number of a task's next report. A killed agent may have sent more reports than its ledger
-    /// records, so each start skips to a new range.
-    pub(crate) fn next_seq(&self, last: u64) -> u64 {
-        last.saturating_add(1).max(self.starts.checked_shl(SEQ_BITS).unwrap_or(u64::MAX))
-    }
-
-    /// Changes and reports the status of a task that has not ended. `change` must leave its state alone.
-    pub(crate) fn amend(&self, task: TaskId, change: impl FnOnce(TaskStatus) -> TaskStatus) {
-        self.ledger.change_if(|contents| {
-            let Some(entry) = contents.tasks.get_mut(&task) else { return ((), false) };
-            let status = &mut entry.record.status;
-            let amended = change(status.clone());
-            if status.state.is_terminal() || amended == *status {
-                return ((), false);
-            }
-            *status = TaskStatus { seq: self.next_seq(status.seq), ..amended };
-            self.reporter.report(task, status.clone());
-            ((), true)
-        });
-    }
-
-    fn forget(&self, task: TaskId) {
-        self.ledger.change(|contents| contents.tasks.remove(&task));
-        self.reporter.acknowledge(task, u64::MAX);
-        tracing::info!(%task, "task removed");
-    }
-
-    /// An independent stream of randomness.
-    pub(crate) fn fork(&self, purpose: &str) -> Rng {
-        lock(&self.rng).fork(purpose)
-    }
-}
 
 /// The mutable part of a task's assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

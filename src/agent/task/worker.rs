@@ -3,7 +3,7 @@
 mod halt;
 mod measure;
 mod merge;
-mod orphans;
+mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -14,17 +14,18 @@ use futures::FutureExt as _;
 use quorate_base::sync::lock;
 use quorate_base::{TaskGroup, TaskKind, Timestamp};
 use quorate_model::{ContainerSpec, Name, TaskEvent, TaskEventKind, TaskId, TaskState, TaskStatus, group};
+use quorate_runtime::{Owner, Runtime, Unit, Work};
 use quorate_wire::agent::{AssignedTask, Fence};
 use tokio::sync::watch;
 use tracing::Instrument as _;
 
 use crate::config::MAX_TASKS;
-use crate::ledger::{Contents, TaskEntry};
-use crate::runner::{Core, GroupRunner, Intent, Runner};
-use crate::runtime::{Owner, Runtime, Unit, Work};
-use crate::step::group::Members;
-use crate::step::{Halt, Record};
-pub(crate) use orphans::Orphans;
+use crate::task::core::Core;
+use crate::task::ledger::{Contents, TaskEntry};
+use crate::task::runner::{GroupRunner, Intent, Runner};
+use crate::task::step::group::Members;
+use crate::task::step::{Halt, Record};
+pub(crate) use measure::TaskInfo;
 
 /// Maximum terminal tasks kept for their logs, in addition to live tasks.
 const MAX_ENDED: usize = MAX_TASKS;

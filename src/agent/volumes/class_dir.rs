@@ -7,9 +7,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_base::durable;
+
 use super::disk::private_dir;
 use super::mounts::{self, Mounts, has_entries};
-use crate::durable;
 
 /// A directory that holds volumes.
 #[derive(Debug, Clone)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use quorate_model::volume::DEFAULT_CLASS;
+use quorate_runtime::config::StorageClass;
 use quorate_wire::agent::NodeVolume;
 use quorate_wire::common::StorageOffer;
 
@@ -14,21 +15,6 @@ use super::inventory::Held;
 /// The share of a disk that the default capacity leaves free, which keeps the node out of disk pressure.
 const HEADROOM_PERCENT: u64 = 15;
 
-/// A storage class in the agent's configuration.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StorageClass {
-    /// The directory for its volumes. Defaults to the agent's volume directory.
-    pub path: Option<PathBuf>,
-    /// The total size of its volumes. Defaults to most of the free space.
-    pub capacity: Option<u64>,
-    /// A Docker volume driver, instead of a directory.
-    pub driver: Option<String>,
-    /// The driver's options. `{name}`, `{size}` and `{size_gib}` are replaced.
-    pub options: BTreeMap<String, String>,
-    /// Whether every node with this class reaches the same data.
-    pub shared: bool,
-}
-
 /// The declared classes, and the default one.
 #[derive(Debug)]
 pub(super) struct Classes {
@@ -38,15 +24,13 @@ pub(super) struct Classes {
     pub(super) all: BTreeMap<String, StorageClass>,
 }
 
-impl StorageClass {
-    /// What a node offers in `dir`, where volumes already take up `taken` bytes. Blocks.
-    pub(super) fn offer(&self, dir: &Path, taken: u64) -> StorageOffer {
-        let capacity = || self.capacity.unwrap_or_else(|| taken + spare(dir));
-        StorageOffer {
-            capacity_bytes: if self.shared { 0 } else { capacity() },
-            shared: self.shared,
-            unenforced: unenforced(self).unwrap_or_default(),
-        }
+/// What a node offers of a class in `dir`, where volumes already take up `taken` bytes. Blocks.
+pub(super) fn offer(class: &StorageClass, dir: &Path, taken: u64) -> StorageOffer {
+    let capacity = || class.capacity.unwrap_or_else(|| taken + spare(dir));
+    StorageOffer {
+        capacity_bytes: if class.shared { 0 } else { capacity() },
+        shared: class.shared,
+        unenforced: unenforced(class).unwrap_or_default(),
     }
 }
 

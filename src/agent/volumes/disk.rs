@@ -89,7 +89,7 @@ impl Disk {
                 .try_for_each(|step| run(step, &[&new]).map(drop));
             made.inspect_err(|_| drop(fs::remove_file(&new)))?;
             fs::rename(new, self.image())?;
-            File::open(&self.0)?.sync_all()?;
+            quorate_base::durable::sync_directory(&self.0)?;
         }
         if self.image().exists() && !self.is_mounted() {
             run("mount -t ext4 -o loop,nodev,nosuid", &[&self.image(), &self.mount_point()])?;

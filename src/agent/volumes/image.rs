@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use quorate_model::{Mount, Volume, VolumeOptions};
+use quorate_runtime::{Fault, Owner, Work};
 use quorate_wire::agent::ImageVolume;
 
 use super::Volumes;
-use crate::runtime::{Owner, Work};
-use crate::step::Fault;
 
 impl Volumes {
     /// Mounts the slot's image volumes where the container's image still declares them. Returns whether the engine will

@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use prost::Message as _;
+use quorate_base::durable;
+use quorate_runtime::docker::{VOLUME_RECORD_EXTENSION, volume_record};
 use quorate_wire::agent::{NodeVolume, VolumeStatus};
 
 use super::disk::{Disk, private_dir};
-use crate::durable;
-
-const EXTENSION: &str = "volume";
 
 /// A volume and how it is stored. This is a file format.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -52,7 +51,7 @@ impl Held {
     }
 
     fn file(&self, root: &Path) -> PathBuf {
-        file(root, &self.volume.engine_name())
+        volume_record(root, &self.volume.engine_name())
     }
 
     pub(super) fn save(&self, root: &Path) -> io::Result<()> {
@@ -65,19 +64,10 @@ impl Held {
         self.disk().map_or(Ok(()), |disk| disk.remove())?;
         if self.file(root).exists() {
             fs::remove_file(self.file(root))?;
-            fs::File::open(root)?.sync_all()?;
+            durable::sync_directory(root)?;
         }
         Ok(())
     }
-}
-
-fn file(root: &Path, engine_name: &str) -> PathBuf {
-    root.join(format!("{engine_name}.{EXTENSION}"))
-}
-
-/// Whether the engine's volume of this name is a cluster volume.
-pub(crate) fn has_record(root: &Path, engine_name: &str) -> bool {
-    file(root, engine_name).exists()
 }
 
 /// Reads the records. The managers' orders replace one that is damaged.
@@ -91,7 +81,7 @@ pub(super) fn load(root: &Path) -> Vec<Held> {
         })
     };
     files
-        .filter(|file| file.extension().is_some_and(|extension| extension == EXTENSION))
+        .filter(|file| file.extension().is_some_and(|extension| extension == VOLUME_RECORD_EXTENSION))
         .filter_map(read)
         .collect()
 }

@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_base::Clock;
+use quorate_runtime::docker::DockerRuntime;
 
 use super::inventory::{self, Held};
 use crate::config::DockerConfig;
-use crate::runtime::docker::DockerRuntime;
 
 /// A volume that a node has a record of.
 #[derive(Debug, Clone, PartialEq, Eq)]

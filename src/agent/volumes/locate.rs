@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_runtime::Fault;
+
 use super::Volumes;
-use crate::step::Fault;
 
 impl Volumes {
     /// Those of the absolute paths and engine volumes that exist, each with whether it has content.

@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_base::Clock;
 use quorate_base::tasks::spawn_thread;
+use quorate_runtime::within;
 use quorate_wire::common::StorageOffer;
 use tokio::sync::oneshot;
 
 use super::class_dir::{ClassDir, Location};
-use super::classes::Classes;
+use super::classes::{self, Classes};
 use super::{StorageClass, Volumes};
 use crate::config::DockerConfig;
-use crate::runtime::within;
 
 /// How often the mounts are checked, and how long a file system may take to respond.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ impl Volumes {
 
     async fn follow_class(&self, name: &str, class: &StorageClass, clock: &Clock) {
         let Some(dir) = self.classes.dir(class) else {
-            return self.publish(name, Ok(class.offer(&self.root, self.taken_bytes(name))));
+            return self.publish(name, Ok(classes::offer(class, &self.root, self.taken_bytes(name))));
         };
         let mut location: Option<Location> = None;
         loop {
@@ -93,8 +93,9 @@ impl Volumes {
 /// Uses a thread of its own, because a hung file system on one of the runtime's would keep the process from exiting.
 async fn probe(dir: ClassDir, class: StorageClass, taken: u64) -> Result<(Location, StorageOffer), String> {
     let (reply, response) = oneshot::channel();
-    let work =
-        move || drop(reply.send(dir.locate().map(|location| (location, class.offer(&dir.path, taken)))));
+    let work = move || {
+        drop(reply.send(dir.locate().map(|location| (location, classes::offer(&class, &dir.path, taken)))))
+    };
     spawn_thread("quorate-mounts", work).map_err(|error| format!("cannot start a thread: {error}"))?;
     response.await.map_err(|_| "the check of its directory failed".to_owned())?
 }

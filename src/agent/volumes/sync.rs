@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_base::{Backoff, Clock, Rng};
+use quorate_runtime::Owner;
 use quorate_wire::agent::{NodeVolume, SyncVolumesRequest, SyncVolumesResponse, VolumeOrders, volume_pages};
 use quorate_wire::common::StorageOffer;
 use tonic::Status;
@@ -13,8 +14,7 @@ use tonic::Status;
 use super::Volumes;
 use super::inventory::Held;
 use super::offers::Offers;
-use crate::runtime::Owner;
-use crate::storage_client::StorageClient;
+use crate::leader::storage::StorageClient;
 
 /// The delays after failed calls.
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(5));

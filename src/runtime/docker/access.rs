@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use bollard::Docker;
 use bollard::models::ImageInspect;
+use quorate_base::durable;
 use quorate_model::Name;
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::record::{Private, Pull, Record};
 use super::fault::{Operation, is_status};
 use super::{DockerRuntime, collect};
-use crate::durable;
+use crate::fault::{Fault, FaultClass};
 use crate::secrets::RegistrySecret;
-use crate::step::{Fault, FaultClass};
 
 /// How long the engine may go on with a pull after the agent has abandoned it.
 const ABANDONED_FOR: Duration = Duration::from_secs(60);
@@ -66,7 +66,9 @@ impl Access {
         let failed = |why: String| Fault::transient(format!("cannot record who may use an image: {why}"));
         let bytes = serde_json::to_vec(record).map_err(|error| failed(error.to_string()))?;
         let written = tokio::task::spawn_blocking(move || durable::replace(&file, &bytes)).await;
-        written.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(durable::text(&error)))
+        written
+            .map_err(|error| failed(error.to_string()))?
+            .map_err(|error| failed(durable::error_text(&error)))
     }
 }
 

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use bollard::auth::DockerCredentials;
 use docker_credential::{CredentialRetrievalError as Error, DockerCredential, get_credential_from_reader};
+use quorate_base::durable;
 use serde_json::Value;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::DockerRuntime;
 use super::fault::needs_login;
 use super::reference::Image;
-use crate::durable;
+use crate::fault::Fault;
 use crate::secrets::RegistrySecret;
-use crate::step::Fault;
 
 /// How long a credential helper may take.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,7 +83,7 @@ async fn read(path: &Path, image: &Image, server: &str) -> Result<Login, Fault> 
     let cannot = |why: String| {
         Fault::transient(format!("cannot read registry credentials from {}: {why}", path.display()))
     };
-    let text = std::fs::read_to_string(path).map_err(|error| cannot(durable::text(&error)))?;
+    let text = std::fs::read_to_string(path).map_err(|error| cannot(durable::error_text(&error)))?;
     // The parser's message could quote a secret, so report only the line.
     let mut config: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| cannot(format!("invalid Docker configuration at line {}", error.line())))?;

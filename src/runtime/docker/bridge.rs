@@ -11,8 +11,9 @@ use quorate_wire::common::NetworkMembership;
 
 use super::DockerRuntime;
 use super::fault::{Operation, is_status};
-use crate::runtime::{Unit, Work};
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::unit::Unit;
+use crate::work::Work;
 
 /// The ID tells a network from a deleted one of the same name.
 fn name(unit: &Unit, network: &NetworkMembership) -> String {

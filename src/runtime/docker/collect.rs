@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::query_parameters::{ListImagesOptions, RemoveImageOptionsBuilder};
+use quorate_base::durable;
 use quorate_model::ContainerSpec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use super::fault::is_status;
 use super::platform;
-use crate::durable;
 
 /// The images that this agent pulled.
 #[derive(Debug, Default)]

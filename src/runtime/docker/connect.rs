@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use super::auth;
 use super::fault::Operation;
 use super::host::Host;
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// Timeout of an engine call, in seconds.
 const CALL_SECONDS: u64 = 60;

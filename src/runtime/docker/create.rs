@@ -12,8 +12,9 @@ use quorate_model::{Epoch, JobVersion, Name, Slot, Volume};
 
 use super::{options, reference};
 use crate::config::LogLimits;
-use crate::runtime::{Owner, Unit, Work};
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::unit::{Owner, Unit};
+use crate::work::Work;
 
 /// The CPU shares of a container that sets none, under cgroup v1.
 const DEFAULT_SHARES: u64 = 1_024;
@@ -192,7 +193,7 @@ pub(super) fn read_labels(labels: &HashMap<String, String>) -> Option<Unit> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::tests::unit;
+    use crate::unit::testing::unit;
     use quorate_model::{ContainerSpec, Limits, Port, Resources, StopPolicy};
     use std::collections::BTreeMap;
     use std::time::Duration;

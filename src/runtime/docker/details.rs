@@ -9,8 +9,9 @@ use bollard::models::{
 };
 
 use super::{DockerRuntime, create, gate, holder, seed};
-use crate::runtime::{Details, ImageCheck, Work};
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::observed::{Details, ImageCheck};
+use crate::work::Work;
 
 /// The engine's default time limit for a health check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);

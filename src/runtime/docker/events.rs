@@ -10,7 +10,7 @@ use quorate_base::sync::lock;
 use tokio::sync::watch;
 
 use super::{DockerRuntime, RETRY_DELAY};
-use crate::runtime::Unit;
+use crate::unit::Unit;
 
 /// A hung engine keeps its streams open, so only a ping finds it.
 const PING_INTERVAL: Duration = Duration::from_secs(2);

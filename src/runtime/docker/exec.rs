@@ -26,11 +26,12 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::fault::{Operation, is_status, short};
 use super::{DockerRuntime, inspect};
-use crate::runtime::streams::{
+use crate::observed::Observed;
+use crate::streams::{
     Exec, ExecInput, ExecOutput, NOT_EXECUTABLE, NOT_FOUND, NotStarted, failed, not_running,
 };
-use crate::runtime::{Unit, within};
-use crate::step::Observed;
+use crate::timeout::within;
+use crate::unit::Unit;
 
 /// Time between SIGHUP and SIGKILL after the caller disconnects.
 const GRACE: Duration = Duration::from_secs(5);

@@ -2,7 +2,7 @@
 
 use bollard::errors::Error;
 
-use crate::step::{Fault, FaultClass};
+use crate::fault::{Fault, FaultClass, innermost};
 
 /// Lower-case fragments of errors about options that this node cannot honour. The engine returns many of them with
 /// status 500, although a retry cannot help.
@@ -206,14 +206,6 @@ pub(super) fn short(message: &str) -> &str {
     .into_iter()
     .find_map(|wrapper| message.rfind(wrapper).and_then(|at| message.get(at + wrapper.len()..)))
     .unwrap_or(message)
-}
-
-fn innermost(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 #[cfg(test)]

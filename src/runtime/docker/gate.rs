@@ -18,6 +18,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ImageInspect};
+use quorate_base::durable;
 use quorate_base::sync::lock;
 use quorate_model::{ClusterVersion, StopPolicy};
 
@@ -25,9 +26,12 @@ use self::names::NameFiles;
 use self::process::Stage;
 use super::fault::Operation;
 use super::{DockerRuntime, holder, inspect};
-use crate::durable;
-use crate::runtime::{HolderState, Unit, Work, within};
-use crate::step::{Fault, Observed};
+use crate::fault::Fault;
+use crate::observed::Observed;
+use crate::sandbox::HolderState;
+use crate::timeout::within;
+use crate::unit::Unit;
+use crate::work::Work;
 
 /// Compiled from `gate/gate.c`. Empty on an unsupported architecture.
 const EXECUTABLE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gate"));
@@ -117,7 +121,10 @@ impl Gates {
             return Ok(());
         };
         files.write(settings).await.map_err(|error| {
-            Fault::unavailable(format!("cannot write the container's /etc/hosts: {}", durable::text(&error)))
+            Fault::unavailable(format!(
+                "cannot write the container's /etc/hosts: {}",
+                durable::error_text(&error)
+            ))
         })
     }
 
@@ -143,7 +150,7 @@ impl Gates {
         let Some(path) = self.marker(&work.unit) else { return Ok(()) };
         let cleared = marker::clear(path, !work.sandbox.may_repeat).await;
         cleared.map_err(|error| {
-            Fault::unavailable(format!("cannot record the start: {}", durable::text(&error)))
+            Fault::unavailable(format!("cannot record the start: {}", durable::error_text(&error)))
         })
     }
 
@@ -383,7 +390,7 @@ mod tests {
     #[test]
     fn a_file_that_the_engine_cannot_run_suspends_all_gates_until_it_reconnects() {
         let gates = Gates::default();
-        let unit = crate::runtime::tests::unit(7);
+        let unit = crate::unit::testing::unit(7);
         gates.follow_version(ClusterVersion::V3);
         gates.suspend();
         assert!(!gates.is_allowed_for(&unit));

@@ -17,8 +17,11 @@ use quorate_model::network::default_hostname;
 
 use super::fault::{Operation, is_status};
 use super::{DockerRuntime, bridge, create, gate, inspect};
-use crate::runtime::{Holder, HolderState, Unit, Work};
-use crate::step::{Fault, Observed};
+use crate::fault::Fault;
+use crate::observed::Observed;
+use crate::sandbox::{Holder, HolderState};
+use crate::unit::Unit;
+use crate::work::Work;
 
 /// A holder has its main container's labels under this prefix, so that a filter by job or task does not match it.
 const LABEL_PREFIX: &str = "quorate.holder.";
@@ -214,7 +217,7 @@ mod tests {
 
     use super::*;
     use crate::config::LogLimits;
-    use crate::runtime::tests::unit;
+    use crate::unit::testing::unit;
 
     fn overlay_task() -> Work {
         let options = json!({"extraHosts": ["db:192.0.2.1"], "expandVariables": true});

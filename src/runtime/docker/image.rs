@@ -18,9 +18,11 @@ use quorate_model::{ImagePull, JobVersion, Name};
 use super::access::{Local, id_of};
 use super::fault::Operation;
 use super::{DockerRuntime, collect, reference, tuning};
-use crate::runtime::{PullProgress, Work, within};
+use crate::fault::{Fault, FaultClass};
+use crate::observed::PullProgress;
 use crate::secrets::RegistrySecret;
-use crate::step::{Fault, FaultClass};
+use crate::timeout::within;
+use crate::work::Work;
 
 /// A pull fails after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,8 +6,8 @@ use bollard::models::{ContainerInspectResponse, ContainerState, ContainerStateSt
 use quorate_base::Timestamp;
 use quorate_model::StopPolicy;
 
-use crate::runtime::by_signal;
-use crate::step::{Cause, Exit, Fault, Observed};
+use crate::fault::Fault;
+use crate::observed::{Cause, Exit, Observed, by_signal};
 
 /// The exit code after SIGKILL.
 const KILLED: i64 = 137;

@@ -15,8 +15,9 @@ use tokio::sync::mpsc;
 use super::fault::{Operation, is_status};
 use super::inspect::unix_nanos;
 use super::{DockerRuntime, tty};
-use crate::runtime::streams::{LogItem, LogLine, LogRead, MAX_PIECE, bad_cursor, failed, no_log};
-use crate::runtime::{Unit, within};
+use crate::streams::{LogItem, LogLine, LogRead, MAX_PIECE, bad_cursor, failed, no_log};
+use crate::timeout::within;
+use crate::unit::Unit;
 
 const SECOND: u64 = 1_000_000_000;
 /// Initial and maximum idle time before checking for a stalled stream. The engine's follower can stall forever on
@@ -194,7 +195,7 @@ impl DockerRuntime {
                 continue;
             };
             let cursor = count.pass(time);
-            passed = passed + 1;
+            passed += 1;
             idle = IDLE.0;
             match placement(passed, after, counted, time) {
                 Placement::Before => continue,

@@ -6,7 +6,7 @@ use quorate_model::ContainerSpec;
 use quorate_model::options::MountOptions;
 
 use super::options::if_set;
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// Older engines ignore a subpath, and would mount the whole volume.
 const SUBPATH_API: (usize, usize) = (1, 45);

@@ -16,7 +16,7 @@ use quorate_model::options::{
 use quorate_model::{Name, Port};
 
 use crate::config::LogLimits;
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// The Docker client implements this security option itself. The engine rejects it.
 const UNCONFINED_PATHS: &str = "systempaths=unconfined";

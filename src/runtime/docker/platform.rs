@@ -13,7 +13,7 @@ use quorate_pki::Checksum;
 use super::access::{id_of, inspect};
 use super::fault::{Operation, is_status};
 use super::{DockerRuntime, reference, tuning};
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// No registry has this name, so no pull can move one of its tags.
 const REPOSITORY: &str = "quorate.invalid/platform";

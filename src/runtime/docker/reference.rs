@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use crate::config::ShimCommand;
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// The shim's argument for parsing a reference.
 pub(crate) const FLAG: &str = "--parse-image";

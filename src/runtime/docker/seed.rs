@@ -16,17 +16,17 @@ use quorate_model::ContainerSpec;
 
 use super::fault::{Operation, is_status};
 use super::seed_record::{Location, Record, Records};
-use crate::runtime::Work;
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::work::Work;
 
 /// 1981 to 1988, in seconds since the epoch: within the decade in every time zone.
 const COPY_TIMES: Range<u64> = 347_155_200..599_616_000;
 const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
 /// The endings of the files that SQLite keeps beside a database.
-pub(crate) const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
+pub const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
 
 /// The modification time of a copy of `content`, in seconds since the epoch.
-pub(crate) fn copy_time(content: &[u8]) -> u64 {
+pub fn copy_time(content: &[u8]) -> u64 {
     COPY_TIMES.start + u64::from(crc32fast::hash(content)) % (COPY_TIMES.end - COPY_TIMES.start)
 }
 

@@ -10,8 +10,8 @@ use futures::StreamExt as _;
 use quorate_model::Volume;
 
 use super::seed::{is_copied, modified};
-use crate::runtime::Work;
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::work::Work;
 
 /// Enough of a tar archive for its first header, with extensions.
 const HEADER_BYTES: usize = 4096;

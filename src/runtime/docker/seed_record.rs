@@ -7,12 +7,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bollard::Docker;
+use quorate_base::durable;
 use quorate_model::Volume;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::fault::is_status;
-use crate::durable;
-use crate::runtime::Work;
+use crate::work::Work;
 
 const EXTENSION: &str = "json";
 
@@ -20,7 +20,7 @@ const EXTENSION: &str = "json";
 pub(super) type Record = BTreeMap<PathBuf, Option<u32>>;
 
 /// The paths that were copied into a volume, by the records in `directory`. Blocks.
-pub(crate) fn copied_paths(directory: &Path, volume: &str) -> Vec<PathBuf> {
+pub fn copied_paths(directory: &Path, volume: &str) -> Vec<PathBuf> {
     let stored = std::fs::read(directory.join(format!("{volume}.{EXTENSION}"))).unwrap_or_default();
     serde_json::from_slice::<Record>(&stored).unwrap_or_default().into_keys().collect()
 }

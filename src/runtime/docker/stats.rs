@@ -10,7 +10,8 @@ use futures::StreamExt as _;
 use futures::stream;
 use quorate_model::TaskId;
 
-use crate::runtime::{Counters, Unit};
+use crate::observed::Counters;
+use crate::unit::Unit;
 
 /// Maximum concurrent stats requests.
 const CONCURRENCY: usize = 8;

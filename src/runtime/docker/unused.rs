@@ -10,7 +10,7 @@ use bollard::query_parameters::{
 
 use super::create;
 use super::fault::is_status;
-use crate::runtime::Owner;
+use crate::unit::Owner;
 
 /// The label of a shared tmpfs volume. No other volume is ever removed here.
 pub(super) const TMPFS_LABEL: &str = "quorate.tmpfs";

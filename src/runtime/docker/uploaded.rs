@@ -4,31 +4,31 @@
 //! uploads can therefore rename another image.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bollard::Docker;
 use bollard::query_parameters::{ImportImageOptionsBuilder, TagImageOptionsBuilder};
 use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
 use prost::bytes::Bytes;
 use quorate_base::sync::lock;
+use quorate_model::TaskId;
 use quorate_model::image::{PREFIX, layers_named_in, namespace_of};
 use quorate_pki::Checksum;
-use quorate_wire::agent::{DescribeImageRequest, ReadImageRequest};
 use quorate_wire::common::ImageBlob;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
 
 use super::DockerRuntime;
 use super::access::{id_of, inspect};
 use super::fault::Operation;
 use super::image::Layers;
 use super::layer::Unpacked;
-use crate::runtime::{Unit, within};
-use crate::step::Fault;
-use crate::storage_client::StorageClient;
+use crate::fault::Fault;
+use crate::timeout::within;
+use crate::unit::Unit;
 
 /// The engine responds only after it has read the whole archive. Each chunk has its own, shorter limit.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
@@ -40,6 +40,29 @@ const ID_TAG_LENGTH: usize = 16;
 const MAX_CONFIGURATION_BYTES: u64 = 16 << 20;
 /// The unit of a tar archive.
 const BLOCK: u64 = 512;
+
+/// An uploaded image, and the task that entitles the node to read it.
+#[derive(Debug, Clone, Copy)]
+pub struct ImageRequest<'a> {
+    /// The task that runs the image.
+    pub task: TaskId,
+    /// The image's name and tag.
+    pub reference: &'a str,
+}
+
+/// Where uploaded images come from. The runtime verifies what it reads.
+pub trait ImageSource: Send + Sync + fmt::Debug {
+    /// Lists the image's blobs: its configuration, then its layers.
+    fn describe<'a>(&'a self, image: ImageRequest<'a>) -> BoxFuture<'a, Result<Vec<ImageBlob>, Fault>>;
+
+    /// Reads a piece of a blob, starting at `offset`.
+    fn read<'a>(
+        &'a self,
+        image: ImageRequest<'a>,
+        digest: &'a str,
+        offset: u64,
+    ) -> BoxFuture<'a, Result<Bytes, Fault>>;
+}
 
 /// Whether `image` comes from the managers.
 ///
@@ -55,11 +78,6 @@ pub(super) fn is_uploaded(image: &str, unit: &Unit) -> Result<bool, Fault> {
     Ok(image.starts_with(PREFIX))
 }
 
-fn fault(image: &str, status: &Status) -> Fault {
-    let message = format!("cannot fetch {image}: {}", status.message());
-    if status.code() == Code::NotFound { Fault::permanent(message) } else { Fault::unavailable(message) }
-}
-
 fn malformed(image: &str) -> Fault {
     Fault::permanent(format!(
         "{image} lacks the layers that its configuration names: build and upload it again"
@@ -71,27 +89,10 @@ fn damaged(image: &str, digest: &str) -> Fault {
     Fault::transient(format!("cannot fetch {image}: blob {digest:.12} is damaged: {remedy}"))
 }
 
-/// Reads a blob from `offset`.
-async fn read(
-    client: &StorageClient,
-    image: &DescribeImageRequest,
-    digest: &str,
-    offset: u64,
-) -> Result<Bytes, Fault> {
-    let request = ReadImageRequest {
-        image: Some(image.clone()),
-        digest: digest.to_owned(),
-        offset,
-        listing: String::new(),
-    };
-    let read = client.call(|mut rpc| Box::pin(async move { rpc.read_image(request).await })).await;
-    Ok(read.map_err(|status| fault(&image.reference, &status))?.data)
-}
-
 /// The digests of the layers that an image's configuration names.
 async fn named_layers(
-    client: &StorageClient,
-    image: &DescribeImageRequest,
+    source: &dyn ImageSource,
+    image: ImageRequest<'_>,
     configuration: &ImageBlob,
 ) -> Result<Vec<String>, Fault> {
     if configuration.size_bytes > MAX_CONFIGURATION_BYTES {
@@ -102,7 +103,7 @@ async fn named_layers(
     }
     let mut content = Vec::new();
     while (content.len() as u64) < configuration.size_bytes {
-        let data = read(client, image, &configuration.digest, content.len() as u64).await?;
+        let data = source.read(image, &configuration.digest, content.len() as u64).await?;
         if data.is_empty() {
             break;
         }
@@ -111,9 +112,9 @@ async fn named_layers(
     let mut checksum = Checksum::default();
     checksum.update(&content);
     if checksum.hex() != configuration.digest {
-        return Err(damaged(&image.reference, &configuration.digest));
+        return Err(damaged(image.reference, &configuration.digest));
     }
-    layers_named_in(&content).ok_or_else(|| malformed(&image.reference))
+    layers_named_in(&content).ok_or_else(|| malformed(image.reference))
 }
 
 /// Adds a piece of a compressed layer. `None` if it cannot be unpacked.
@@ -123,9 +124,10 @@ async fn unpack(so_far: Option<Unpacked>, data: Bytes) -> Option<Unpacked> {
 }
 
 impl DockerRuntime {
-    /// Fetches uploaded images through `client`.
-    pub(crate) fn with_storage(self, client: Arc<StorageClient>) -> Self {
-        Self { storage: Some(client), ..self }
+    /// Fetches uploaded images from `source`.
+    #[must_use]
+    pub fn with_image_source(self, source: Arc<dyn ImageSource>) -> Self {
+        Self { image_source: Some(source), ..self }
     }
 
     /// Ensures that the engine has an uploaded image. Its tag never moves, so the pull policy does not apply.
@@ -142,33 +144,28 @@ impl DockerRuntime {
         if tag.len() >= ID_TAG_LENGTH && local_id.starts_with(&format!("sha256:{tag}")) {
             return Ok(());
         }
-        let client = self
-            .storage
+        let source = self
+            .image_source
             .as_deref()
             .ok_or_else(|| Fault::permanent(format!("no manager can send {image}")))?;
-        let node = client.node.clone();
-        let agent_id = client.agent_id.clone();
-        let request =
-            DescribeImageRequest { node, agent_id, task_id: unit.task.0, reference: image.to_owned() };
-        let sent = request.clone();
-        let describe = client.call(|mut rpc| Box::pin(async move { rpc.describe_image(sent).await }));
+        let request = ImageRequest { task: unit.task, reference: image };
+        let describe = source.describe(request);
         let is_own = self.pulled.contains(local_id).await;
-        let described = if is_own {
+        let blobs = if is_own {
             // A restart must not depend on the managers.
-            let Some(Ok(described)) = within(&self.clock, CONFIRM_TIMEOUT, describe).await else {
+            let Some(Ok(blobs)) = within(&self.clock, CONFIRM_TIMEOUT, describe).await else {
                 return Ok(());
             };
-            Ok(described)
+            blobs
         } else {
-            describe.await
+            describe.await?
         };
-        let blobs = described.map_err(|status| fault(image, &status))?.blobs;
         let (configuration, uploaded) = blobs.split_first().ok_or_else(|| malformed(image))?;
         let id = format!("sha256:{}", configuration.digest);
         if local_id == id {
             return Ok(());
         }
-        let named = named_layers(client, &request, configuration).await?;
+        let named = named_layers(source, request, configuration).await?;
         if named.len() != uploaded.len() {
             return Err(malformed(image));
         }
@@ -193,7 +190,7 @@ impl DockerRuntime {
             };
             tokio::try_join!(
                 Box::pin(load),
-                Box::pin(Archive { client, request, sender, layers }.write(&blobs, &named))
+                Box::pin(Archive { source, request, sender, layers }.write(&blobs, &named))
             )?;
         }
         self.pulled.record(engine, image, &std::collections::BTreeSet::new()).await;
@@ -203,8 +200,8 @@ impl DockerRuntime {
 
 /// An archive in the format of `docker save`, on its way to the engine.
 struct Archive<'a> {
-    client: &'a StorageClient,
-    request: DescribeImageRequest,
+    source: &'a dyn ImageSource,
+    request: ImageRequest<'a>,
     sender: mpsc::Sender<io::Result<Bytes>>,
     layers: &'a Layers,
 }
@@ -226,12 +223,12 @@ impl Archive<'_> {
                 layers.filter(|(blob, _)| blob.digest == digest).map(|(_, id)| id).collect();
             let actual = self.content(&digest, size, wanted.iter().any(|id| **id != digest)).await?;
             if wanted.iter().any(|id| **id != actual) {
-                return Err(malformed(&self.request.reference));
+                return Err(malformed(self.request.reference));
             }
             self.pad(size, 0).await;
         }
         let manifest = serde_json::json!([{
-            "Config": names.first(), "Layers": names.get(1..), "RepoTags": [&self.request.reference],
+            "Config": names.first(), "Layers": names.get(1..), "RepoTags": [self.request.reference],
         }]);
         let manifest = manifest.to_string();
         let size = manifest.len() as u64;
@@ -244,11 +241,11 @@ impl Archive<'_> {
     /// Sends a blob, and returns the digest of its uncompressed content.
     async fn content(&self, digest: &str, size: u64, is_compressed: bool) -> Result<String, Fault> {
         let mut unpacked = None;
-        let image = &self.request.reference;
+        let image = self.request.reference;
         let mut checksum = Checksum::default();
         let mut offset = 0;
         while offset < size {
-            let data = read(self.client, &self.request, digest, offset).await?;
+            let data = self.source.read(self.request, digest, offset).await?;
             if data.is_empty() || data.len() as u64 > size - offset {
                 break;
             }

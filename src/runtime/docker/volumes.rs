@@ -15,9 +15,18 @@ use quorate_wire::agent::ImageVolume;
 
 use super::fault::{Operation, is_status};
 use super::{DockerRuntime, create, reference, tuning};
-use crate::runtime::{Owner, Unit};
-use crate::step::Fault;
-use crate::volumes::has_record;
+use crate::fault::Fault;
+use crate::unit::{Owner, Unit};
+
+/// The extension of a [`volume_record`].
+pub const VOLUME_RECORD_EXTENSION: &str = "volume";
+
+/// The file in `volumes_dir` that makes the engine's volume of this name a cluster volume. The agent writes it, and the runtime
+/// then no longer removes the volume with a container.
+#[must_use]
+pub fn volume_record(volumes_dir: &Path, engine_name: &str) -> PathBuf {
+    volumes_dir.join(format!("{engine_name}.{VOLUME_RECORD_EXTENSION}"))
+}
 
 fn fault(error: &Error) -> Fault {
     match error {
@@ -28,7 +37,7 @@ fn fault(error: &Error) -> Fault {
 
 impl DockerRuntime {
     /// The mount point of a volume, if it exists.
-    pub(crate) async fn find_volume(&self, name: &str) -> Result<Option<String>, Fault> {
+    pub async fn find_volume(&self, name: &str) -> Result<Option<String>, Fault> {
         match self.engine().await?.inspect_volume(name).await {
             Ok(volume) => Ok(Some(volume.mountpoint)),
             Err(error) if is_status(&error, 404) => Ok(None),
@@ -37,7 +46,7 @@ impl DockerRuntime {
     }
 
     /// Creates a volume, and returns its mount point.
-    pub(crate) async fn create_volume(
+    pub async fn create_volume(
         &self,
         name: &str,
         (driver, options): (&str, &BTreeMap<String, String>),
@@ -54,7 +63,7 @@ impl DockerRuntime {
     }
 
     /// Removes a volume, and the stopped task containers that would keep the engine from doing so.
-    pub(crate) async fn remove_volume(&self, name: &str) -> Result<(), Fault> {
+    pub async fn remove_volume(&self, name: &str) -> Result<(), Fault> {
         let engine = self.engine().await?;
         for container in self.mounting(name, true).await? {
             if let (Some(id), Some(_)) = (&container.id, unit(&container)) {
@@ -70,8 +79,9 @@ impl DockerRuntime {
 
     /// Removes a container with its anonymous volumes, except those that have become cluster volumes.
     pub(super) async fn remove_container(&self, engine: &Docker, container: &str) -> Result<(), Error> {
-        let is_kept =
-            |name: &String| self.config.volumes_dir.as_ref().is_some_and(|dir| has_record(dir, name));
+        let is_kept = |name: &String| {
+            self.config.volumes_dir.as_ref().is_some_and(|dir| volume_record(dir, name).exists())
+        };
         let found = engine.inspect_container(container, None).await?;
         let requested = found.host_config.and_then(|host| host.mounts).unwrap_or_default();
         let is_named = |name: &String| requested.iter().any(|mount| mount.source.as_ref() == Some(name));
@@ -89,7 +99,7 @@ impl DockerRuntime {
     }
 
     /// The paths that the container's image declares with `VOLUME`. None if the engine lacks the image.
-    pub(crate) async fn declared_volumes(&self, spec: &ContainerSpec) -> Result<Vec<String>, Fault> {
+    pub async fn declared_volumes(&self, spec: &ContainerSpec) -> Result<Vec<String>, Fault> {
         let engine = self.engine().await?;
         let name = self.local_name(&engine, &reference::pinned(spec), tuning::platform(spec)).await?;
         let image = match engine.inspect_image(&name).await {
@@ -104,7 +114,7 @@ impl DockerRuntime {
     }
 
     /// The anonymous volumes of a node's containers.
-    pub(crate) async fn anonymous_volumes(&self, owner: &Owner) -> Result<Vec<ImageVolume>, Fault> {
+    pub async fn anonymous_volumes(&self, owner: &Owner) -> Result<Vec<ImageVolume>, Fault> {
         let filters = HashMap::from([("label", create::owner_labels(owner))]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let listed = self.engine().await?.list_containers(Some(options)).await;
@@ -125,7 +135,7 @@ impl DockerRuntime {
     }
 
     /// The running containers that mount a volume. `None` stands for one that is not a task's.
-    pub(crate) async fn volume_users(&self, name: &str) -> Result<Vec<Option<Unit>>, Fault> {
+    pub async fn volume_users(&self, name: &str) -> Result<Vec<Option<Unit>>, Fault> {
         Ok(self.mounting(name, false).await?.iter().map(unit).collect())
     }
 

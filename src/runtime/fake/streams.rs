@@ -10,12 +10,12 @@ use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::mpsc;
 
 use super::{Fake, FakeRuntime, FakeStore, State};
-use crate::runtime::Unit;
-use crate::runtime::streams::{
+use crate::observed::{Cause, Exit};
+use crate::streams::{
     Exec, ExecInput, ExecOutput, LogItem, LogLine, LogRead, NOT_FOUND, NotStarted, bad_cursor, no_log,
     not_running,
 };
-use crate::step::{Cause, Exit};
+use crate::unit::Unit;
 
 /// Lines that a container keeps.
 const MAX_LINES: usize = 10_000;
@@ -122,7 +122,7 @@ impl FakeRuntime {
     /// arrives.
     pub(super) async fn echo(&self, exec: Exec<'_>) -> Result<i32, ApiError> {
         let Exec { unit, order, mut input, output, .. } = exec;
-        if !matches!(self.store.observe(&self.clock, unit), crate::step::Observed::Running { .. }) {
+        if !matches!(self.store.observe(&self.clock, unit), crate::observed::Observed::Running { .. }) {
             return Err(not_running(unit));
         }
         let [program, ..] = order.command.as_slice() else {

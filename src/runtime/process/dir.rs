@@ -12,9 +12,9 @@ use quorate_model::{Epoch, Invalid, JobVersion, Name, Slot, StopPolicy, TaskId};
 use serde::{Deserialize, Serialize};
 
 use super::cannot;
-use crate::runtime::shim::{ALIVE, RUN, Run, State};
-use crate::runtime::{Owner, Unit};
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::shim::{ALIVE, RUN, Run, State};
+use crate::unit::{Owner, Unit};
 
 /// The identity file.
 const UNIT: &str = "unit.json";

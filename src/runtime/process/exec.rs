@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use quorate_base::durable;
 use quorate_wire::agent::ExecOrder;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::io::AsyncWriteExt as _;
@@ -17,12 +18,12 @@ use tokio::sync::{mpsc, watch};
 use super::output::{Copier, Source};
 use super::terminal::Terminal;
 use super::{ProcessRuntime, observe, shim_ended, user};
-use crate::durable;
-use crate::runtime::shim::State;
-use crate::runtime::shim::launch::{Input, pass_env};
-use crate::runtime::streams::{Exec, ExecInput, ExecOutput, NOT_EXECUTABLE, NotStarted, failed, not_running};
-use crate::runtime::{Unit, within};
-use crate::step::Observed;
+use crate::observed::Observed;
+use crate::shim::State;
+use crate::shim::launch::{Input, pass_env};
+use crate::streams::{Exec, ExecInput, ExecOutput, NOT_EXECUTABLE, NotStarted, failed, not_running};
+use crate::timeout::within;
+use crate::unit::Unit;
 
 /// Time between SIGHUP and SIGKILL after the caller disconnects.
 const GRACE: Duration = Duration::from_secs(5);
@@ -131,8 +132,8 @@ impl ProcessRuntime {
             Some(result) => result,
             None => copies.await,
         };
-        copied.map_err(|error| refuse(format!("some output was lost: {}", durable::text(&error))))?;
-        let status = status.map_err(|error| refuse(durable::text(&error)))?;
+        copied.map_err(|error| refuse(format!("some output was lost: {}", durable::error_text(&error))))?;
+        let status = status.map_err(|error| refuse(durable::error_text(&error)))?;
         Ok(status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(-1))
     }
 
@@ -147,7 +148,7 @@ impl ProcessRuntime {
         };
         let cannot = |why: String| format!("cannot run {program}: {why}");
         let mut launch = run.launch(dir.path(), if order.tty { Input::Terminal } else { Input::Inherit });
-        let not_spawned = |error| refuse(cannot(durable::text(&error)));
+        let not_spawned = |error| refuse(cannot(durable::error_text(&error)));
         let mut env = run.environment().map_err(not_spawned)?;
         if !order.user.is_empty() {
             let user = user::resolve(&order.user)
@@ -168,7 +169,7 @@ impl ProcessRuntime {
         pass_env(command.as_std_mut(), env.iter().chain(&order.env));
         if order.tty {
             return in_terminal(command, (order.rows, order.columns), launch.user).map_err(|error| {
-                refuse(format!("cannot allocate a terminal: {}", durable::text(&error))).into()
+                refuse(format!("cannot allocate a terminal: {}", durable::error_text(&error))).into()
             });
         }
         command.stdin(if order.stdin { Stdio::piped() } else { Stdio::null() });

@@ -11,10 +11,11 @@ use quorate_wire::status::ApiError;
 use tokio::sync::mpsc;
 
 use super::{ProcessRuntime, observe};
-use crate::runtime::Unit;
-use crate::runtime::shim::log::{OUTPUT, base_of, numbered};
-use crate::runtime::streams::{LogItem, LogLine, LogRead, MAX_PIECE, bad_cursor, failed, no_log};
-use crate::step::{Fault, Observed};
+use crate::fault::Fault;
+use crate::observed::Observed;
+use crate::shim::log::{OUTPUT, base_of, numbered};
+use crate::streams::{LogItem, LogLine, LogRead, MAX_PIECE, bad_cursor, failed, no_log};
+use crate::unit::Unit;
 
 /// Polling interval when following.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use tokio::process::{ChildStderr, ChildStdout};
 use tokio::sync::{mpsc, watch};
 
 use super::terminal::Terminal;
-use crate::runtime::streams::ExecOutput;
+use crate::streams::ExecOutput;
 
 const CHUNK: usize = 16 * 1024;
 /// How long to wait for more output after the exit. Time spent waiting for the caller does not count.

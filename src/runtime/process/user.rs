@@ -7,20 +7,24 @@ use std::path::Path;
 
 use nix::unistd::{Gid, Group, Uid, User, geteuid, getgrouplist};
 
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// Resolves `user`, `uid`, `user:group` or `uid:gid` to numeric IDs.
 ///
 /// # Errors
 /// A permanent fault if the user or group is unknown, or the agent cannot switch to that user.
-pub(crate) fn resolve(text: &str) -> Result<(u32, u32), Fault> {
+pub fn resolve(text: &str) -> Result<(u32, u32), Fault> {
+    resolve_for(geteuid(), text)
+}
+
+/// [`resolve`] for an agent that runs as `me`.
+fn resolve_for(me: Uid, text: &str) -> Result<(u32, u32), Fault> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let (uid, own_gid) = uid(user)?;
     let gid = match group {
         Some(group) => gid(group)?,
         None => own_gid,
     };
-    let me = geteuid();
     if !me.is_root() && me.as_raw() != uid {
         return Err(Fault::permanent(format!(
             "the agent runs as user {me} and cannot become {text}: run it as root or remove user from the job"
@@ -85,12 +89,14 @@ mod tests {
         let me = geteuid().as_raw();
         assert_eq!(resolve(&format!("{me}:{}", getegid())).unwrap().0, me);
         assert_eq!(resolve(&format!("{me}:7")).unwrap(), (me, 7));
-        if geteuid().is_root() {
-            assert_eq!(resolve("root").unwrap(), (0, 0));
-            assert_eq!(resolve("4242").unwrap(), (4242, 4242));
-        } else {
-            assert!(resolve("0").unwrap_err().message.contains("run it as root"));
-        }
+    }
+
+    #[test]
+    fn only_root_can_switch_to_another_user() {
+        let root = Uid::from_raw(0);
+        assert_eq!(resolve_for(root, "root").unwrap(), (0, 0));
+        assert_eq!(resolve_for(root, "4242").unwrap(), (4242, 4242));
+        assert!(resolve_for(Uid::from_raw(4242), "0").unwrap_err().message.contains("run it as root"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::Deserialize;
 
-use crate::step::Fault;
+use crate::fault::Fault;
 
 /// The value of an `imagePull.secret`: `USER:PASSWORD` or a Docker `config.json`.
 #[derive(Clone, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use std::{fs, io};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use quorate_base::durable;
 use serde::{Deserialize, Serialize};
 
-use crate::durable;
 use crate::systemd::SCOPE_PREFIX;
 
 const MOUNT: &str = "/sys/fs/cgroup";
@@ -167,7 +167,7 @@ fn own_path<'a>(own: &'a str, controller: &str) -> &'a Path {
 fn create_dir(path: PathBuf) -> Result<PathBuf, String> {
     match fs::create_dir(&path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            Err(format!("{}: {}", path.display(), durable::text(&error)))
+            Err(format!("{}: {}", path.display(), durable::error_text(&error)))
         }
         _ => Ok(path),
     }
@@ -175,7 +175,7 @@ fn create_dir(path: PathBuf) -> Result<PathBuf, String> {
 
 fn write(dir: &Path, file: &str, value: &str) -> Result<(), String> {
     let path = dir.join(file);
-    fs::write(&path, value).map_err(|error| format!("{}: {}", path.display(), durable::text(&error)))
+    fs::write(&path, value).map_err(|error| format!("{}: {}", path.display(), durable::error_text(&error)))
 }
 
 #[cfg(test)]

@@ -15,11 +15,11 @@ use std::process::{Command, ExitCode, Stdio};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{Gid, Uid, geteuid, seteuid, setgid, setgroups, setsid, setuid};
+use quorate_base::durable;
 use serde::{Deserialize, Serialize};
 
 use super::cgroup::Cgroup;
-use crate::durable;
-use crate::runtime::streams::{NOT_EXECUTABLE, not_run_code};
+use crate::streams::{NOT_EXECUTABLE, not_run_code};
 
 /// The flag that selects the launcher.
 pub(super) const FLAG: &str = "--launch";
@@ -61,7 +61,7 @@ pub(super) struct Failure {
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        Self { message: durable::text(&error), code: not_run_code(&error) }
+        Self { message: durable::error_text(&error), code: not_run_code(&error) }
     }
 }
 
@@ -101,7 +101,7 @@ impl Launch {
         }
         // Before the user changes, so that the directories above need not be accessible.
         std::env::set_current_dir(&self.workdir).map_err(|error| Failure {
-            message: format!("working directory {}: {}", self.workdir.display(), durable::text(&error)),
+            message: format!("working directory {}: {}", self.workdir.display(), durable::error_text(&error)),
             code: Some(NOT_EXECUTABLE),
         })?;
         Ok(user.map_or(Ok(()), |(uid, _)| setuid(uid)).map_err(io::Error::from)?)

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::Timestamp;
 
-use crate::runtime::streams::MAX_PIECE;
+use crate::streams::MAX_PIECE;
 
 /// Name of the file that is being written.
 pub(crate) const OUTPUT: &str = "output.log";

@@ -7,9 +7,9 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
 use nix::unistd::setsid;
+use quorate_base::durable;
 
-use crate::durable;
-use crate::runtime::streams::{NOT_EXECUTABLE, not_run_code};
+use crate::streams::{NOT_EXECUTABLE, not_run_code};
 
 /// The flag that selects this mode of the shim.
 pub(crate) const TERMINAL: &str = "--terminal";
@@ -23,7 +23,7 @@ pub(super) fn become_command(mut args: impl Iterator<Item = OsString>) -> ExitCo
         command.uid(uid).gid(gid);
     }
     let error = take_terminal().map_or_else(|error| error, |()| command.exec());
-    eprintln!("cannot run {}: {}", program.display(), durable::text(&error));
+    eprintln!("cannot run {}: {}", program.display(), durable::error_text(&error));
     ExitCode::from(not_run_code(&error).unwrap_or(NOT_EXECUTABLE))
 }
 

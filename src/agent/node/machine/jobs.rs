@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_model::{Name, TaskId};
+use quorate_runtime::Counters;
 use quorate_telemetry::job_metrics::{self, Usage};
 
-use crate::runtime::Counters;
+use crate::task::worker::TaskInfo;
 
 /// Maximum number of jobs with their own series. Later jobs share one.
 const MAX_JOBS: usize = 1_000;
@@ -16,15 +17,6 @@ const RESERVED_JOBS: usize = 50;
 const MAX_IDLE_SAMPLES: u32 = 30;
 /// The label of the shared series. It is not a valid job name.
 const OTHERS: &str = "(others)";
-
-/// The task attributes that metrics need.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct TaskInfo {
-    /// Namespace and name of its job.
-    pub(crate) job: (Name, Name),
-    /// Its restarts in place so far.
-    pub(crate) restarts: u32,
-}
 
 /// A task's counters at the previous sample.
 #[derive(Debug, Clone, Copy, Default)]

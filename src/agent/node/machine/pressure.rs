@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use quorate_model::{NodeCondition, quantity};
+use quorate_runtime::proc::{Memory, Space};
 
-use super::proc::{Memory, Space};
 use crate::config::Pressure;
 
 /// Percentage points by which usage must recover before a condition clears.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use quorate_base::format_duration;
+use quorate_runtime::streams::{Exec, ExecInput, ExecOutput};
+use quorate_runtime::within;
 use quorate_wire::agent::ExecOrder;
 use quorate_wire::status::Reason;
 use tokio::sync::mpsc;
 
 use super::{Attempt, MAX_OUTPUT, Target, with_output};
-use crate::runtime::streams::{Exec, ExecInput, ExecOutput};
-use crate::runtime::within;
 
 /// After a timeout, how long the runtime may take to respond, and then to kill the command.
 const CLEANUP: Duration = Duration::from_secs(3);

@@ -9,8 +9,10 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
 use hyper_util::rt::TokioIo;
 use prost::bytes::Bytes;
+use quorate_base::durable;
 use quorate_model::options::{HttpProbe, Probe};
 use quorate_model::{Name, Port, health};
+use quorate_runtime::innermost;
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
@@ -18,8 +20,6 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::{MAX_OUTPUT, with_output};
-use crate::durable;
-use crate::session::innermost;
 
 /// How long to read a response's body. The status alone decides, but servers log an early disconnect as an error.
 const BODY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -37,7 +37,7 @@ pub(super) async fn probe(probe: &Probe, ip: IpAddr, ports: &BTreeMap<Name, Port
 
 async fn connect(address: SocketAddr) -> Result<TcpStream, String> {
     let stream = TcpStream::connect(address).await;
-    stream.map_err(|error| format!("cannot connect to {address}: {}", durable::text(&error)))
+    stream.map_err(|error| format!("cannot connect to {address}: {}", durable::error_text(&error)))
 }
 
 fn request(

@@ -6,7 +6,7 @@ use quorate_model::HealthState::{self, Healthy, Starting, Unhealthy};
 use quorate_model::health::Timing;
 
 use super::{Attempt, one_line};
-use crate::step::Verdict;
+use crate::task::step::Verdict;
 
 /// The shortest pause between attempts.
 const MIN_PAUSE: Duration = Duration::from_millis(100);

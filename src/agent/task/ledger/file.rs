@@ -6,16 +6,15 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use prost::Message as _;
-use quorate_base::Timestamp;
+use quorate_base::{Timestamp, durable};
 use quorate_model::{Epoch, Name, TaskId, TaskState};
 use quorate_wire::agent;
 use quorate_wire::agent::{AssignedTask, Report, SharedSpec, Workload};
 use thiserror::Error;
 
 use super::{Contents, TaskEntry};
-use crate::durable;
-use crate::step::Record;
-use crate::step::group::Members;
+use crate::task::step::Record;
+use crate::task::step::group::Members;
 
 const MAGIC: &[u8; 8] = b"QRTLEDG1";
 /// Magic, length (8 bytes) and CRC-32 (4 bytes), little-endian.
@@ -153,7 +152,7 @@ fn encode_record(id: TaskId, record: &Record) -> Task {
 pub(super) fn read(path: &Path) -> Result<Contents, Damaged> {
     let read = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contents::default()),
-        Err(error) => Err(durable::text(&error)),
+        Err(error) => Err(durable::error_text(&error)),
         Ok(bytes) => decode(&bytes),
     };
     read.map_err(|reason| Damaged { path: path.to_owned(), reason })

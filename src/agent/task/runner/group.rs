@@ -6,15 +6,15 @@ use std::sync::Arc;
 use futures::future::join_all;
 use quorate_model::group::Role;
 use quorate_model::{Name, TaskState, TaskStatus, TraceContext};
+use quorate_runtime::{Observed, Runtime, Unit};
 use quorate_wire::agent::Workload;
 use tokio::sync::{Mutex, watch};
 use tracing::Instrument as _;
 
 use super::{Core, FAULT_BACKOFF, Intent, Runner};
-use crate::ledger::TaskEntry;
-use crate::runtime::{Runtime, Unit};
-use crate::step::group::Group;
-use crate::step::{Halt, Observed, needs_report};
+use crate::task::ledger::TaskEntry;
+use crate::task::step::group::Group;
+use crate::task::step::{Halt, needs_report};
 
 /// What the runners of a task share.
 #[derive(Debug, Default)]

@@ -2,11 +2,10 @@
 
 use quorate_model::task::MAX_DETAIL;
 use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState};
+use quorate_runtime::{Fault, Work};
 
 use super::Core;
 use crate::files::{Files, Staged};
-use crate::runtime::Work;
-use crate::step::Fault;
 use crate::volumes::Volumes;
 
 /// A task keeps few events. The agent's log has every conflict.

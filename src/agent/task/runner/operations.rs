@@ -7,15 +7,15 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_base::Timestamp;
 use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState, TaskStatus, health};
+use quorate_runtime::{Fault, FaultClass, Observed, Work, within};
 use quorate_telemetry::metrics;
 
 use super::mounts::Mounted;
 use super::sandbox::Connection;
 use super::{Core, Runner};
-use crate::health::{Target, command};
-use crate::runtime::{Work, within};
-use crate::start::Operation;
-use crate::step::{Action, Fault, FaultClass, Observed};
+use crate::task::health::{Target, command};
+use crate::task::start::Operation;
+use crate::task::step::Action;
 
 /// An operation that takes longer is shown as the task's reason. Quicker ones are not worth a write to the log.
 const SLOW: Duration = Duration::from_secs(5);

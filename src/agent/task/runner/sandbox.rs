@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use quorate_model::RuntimeKind;
 use quorate_model::group::Role;
+use quorate_runtime::{Fault, HolderState, Sandbox, Work};
 use quorate_wire::agent::Workload;
 
 use super::Runner;
-use crate::runtime::{HolderState, Sandbox, Work};
-use crate::step::{Fault, Halt};
+use crate::task::step::Halt;
 
 /// How long a single container's start waits for the node's network, before it waits at its gate instead.
 const EARLY_NETWORK_WAIT: Duration = Duration::from_secs(2);

@@ -8,10 +8,11 @@ use futures::FutureExt as _;
 use quorate_base::format_duration;
 use quorate_model::HealthState;
 use quorate_model::group::Role;
+use quorate_runtime::{Fault, Observed};
 
 use super::Runner;
-use crate::health::Monitor;
-use crate::step::{Action, Fault, Observed, Verdict};
+use crate::task::health::Monitor;
+use crate::task::step::{Action, Verdict};
 
 /// How often a task looks whether its runtime is back. This makes no call to the runtime.
 const OUTAGE_POLL: Duration = Duration::from_millis(500);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_base::sync::lock;
 use quorate_model::{ContainerSpec, TaskId, health};
+use quorate_runtime::within;
 use tokio::sync::watch;
 
 use super::{Worker, containers_of};
-use crate::runner::WITHDRAWAL;
-use crate::runtime::within;
-use crate::step::Halt;
+use crate::task::runner::WITHDRAWAL;
+use crate::task::step::Halt;
 
 /// Time for the requests that arrived just before the withdrawal. Only those through a gateway are tracked.
 const SETTLE: Duration = Duration::from_secs(2);

@@ -6,16 +6,24 @@ use std::path::PathBuf;
 use futures::future::join_all;
 use quorate_base::{Clock, Rng};
 use quorate_model::task::{MAX_REASON, cut};
-use quorate_model::{ContainerSpec, RuntimeKind, TaskId, TaskState};
+use quorate_model::{ContainerSpec, Name, RuntimeKind, TaskId, TaskState};
+use quorate_runtime::{Counters, Unit};
 use quorate_wire::common::TaskProgress;
 
 use super::{Worker, containers_of};
-use crate::ledger::TaskEntry;
-use crate::machine::TaskInfo;
-use crate::runtime::{Counters, Unit};
+use crate::task::ledger::TaskEntry;
 
 /// Maximum progress entries per heartbeat.
 const MAX_STARTS: usize = 100;
+
+/// The task attributes that metrics need.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TaskInfo {
+    /// Namespace and name of its job.
+    pub(crate) job: (Name, Name),
+    /// Its restarts in place so far.
+    pub(crate) restarts: u32,
+}
 
 impl Worker {
     /// The agent's clock.

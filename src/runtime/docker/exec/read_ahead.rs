@@ -36,7 +36,7 @@ pub(super) async fn read_ahead<E>(
             item = stream.next(), if open && (queue.is_empty() || (allowance > 0 && bytes < MAX_BYTES)) => {
                 open = matches!(item, Some(Ok(_)));
                 let added = item.as_ref().map_or(0, size);
-                bytes = bytes + added;
+                bytes += added;
                 allowance = allowance.saturating_sub(added);
                 queue.extend(item);
             }

@@ -10,9 +10,9 @@ use std::{fs, io};
 
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, HostConfig, Mount};
 
-use crate::runtime::Work;
-use crate::runtime::docker::create;
-use crate::runtime::docker::host::Host;
+use crate::docker::create;
+use crate::docker::host::Host;
+use crate::work::Work;
 
 const HOSTS: &str = "/etc/hosts";
 const RESOLV_CONF: &str = "/etc/resolv.conf";

@@ -11,8 +11,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixSocket;
 
 use super::request::TARGET;
-use crate::runtime::within;
-use crate::step::Fault;
+use crate::fault::Fault;
+use crate::timeout::within;
 
 /// The abstract socket on which the gate listens.
 const SOCKET_NAME: &str = "quorate-gate";

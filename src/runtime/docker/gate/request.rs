@@ -5,16 +5,16 @@ use std::path::Path;
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ImageConfig, ImageInspect, SystemInfo};
 
-use crate::runtime::Work;
-use crate::runtime::docker::{create, holder};
-use crate::step::Fault;
+use crate::docker::{create, holder};
+use crate::fault::Fault;
+use crate::work::Work;
 
 pub(super) const FILE_NAME: &str = "quorate-gate";
 /// `/dev` is a tmpfs, so the mount leaves no trace in the container's file system.
 pub(super) const TARGET: &str = "/dev/quorate-gate";
 
 /// Whether the engine runs containers on the agent's kernel, and without restrictions that the gate could run into.
-pub(in crate::runtime::docker) fn suits_engine(info: &SystemInfo) -> bool {
+pub(in crate::docker) fn suits_engine(info: &SystemInfo) -> bool {
     let runtime = info.default_runtime.as_deref().unwrap_or_default();
     let is_standard = |option: &String| {
         let name = option.split(',').next().unwrap_or_default();
@@ -59,7 +59,7 @@ fn must_follow_attachment(sysctl: &str) -> bool {
 ///
 /// # Errors
 /// A permanent fault if neither the request nor the image has a command.
-pub(in crate::runtime::docker) fn apply(
+pub(in crate::docker) fn apply(
     body: &mut ContainerCreateBody,
     work: &Work,
     image: ImageConfig,
@@ -86,12 +86,12 @@ fn command(body: &ContainerCreateBody, image: ImageConfig) -> (Vec<String>, Vec<
     (entrypoint.unwrap_or_default(), arguments.unwrap_or_default())
 }
 
-pub(in crate::runtime::docker) fn has_gate(container: &ContainerInspectResponse) -> bool {
+pub(in crate::docker) fn has_gate(container: &ContainerInspectResponse) -> bool {
     container.path.as_deref() == Some(TARGET)
 }
 
 /// Whether the engine failed because of the gate's file, for example because it cannot see or execute it.
-pub(in crate::runtime::docker) fn is_about_gate(error: &Error) -> bool {
+pub(in crate::docker) fn is_about_gate(error: &Error) -> bool {
     matches!(error, Error::DockerResponseServerError { message, .. } if message.contains(&format!("/{FILE_NAME}")))
 }
 
@@ -101,7 +101,7 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
-    use crate::runtime::tests::unit;
+    use crate::unit::testing::unit;
 
     fn overlay_task(options: &Value) -> Work {
         let spec = TaskSpec {

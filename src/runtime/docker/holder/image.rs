@@ -7,8 +7,8 @@ use bollard::Docker;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures::StreamExt as _;
 
-use crate::runtime::docker::fault::{Operation, is_status};
-use crate::step::Fault;
+use crate::docker::fault::{Operation, is_status};
+use crate::fault::Fault;
 
 /// The tag must change with the content.
 pub(super) const IMAGE: &str = "quorate-holder:1";

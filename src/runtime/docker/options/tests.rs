@@ -3,7 +3,7 @@
 use serde_json::{Value, from_value, json, to_value};
 
 use super::*;
-use crate::step::FaultClass;
+use crate::fault::FaultClass;
 
 const LIMITS: LogLimits = LogLimits { file_bytes: 1_000, files: 3 };
 

@@ -8,19 +8,18 @@ pub(crate) mod group;
 mod halt;
 mod health;
 mod history;
-mod observed;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::{Backoff, Timestamp, format_duration};
 use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, health::LEASE_LAPSED};
+pub use quorate_runtime::{Cause, Exit, Fault, FaultClass, Observed};
 
 pub use halt::Halt;
 pub use health::Verdict;
 pub(crate) use history::needs_report;
 use history::with_event;
-pub use observed::{Cause, Exit, Observed};
 
 /// Maximum attempts tracked. A policy that allows more within its window is effectively unlimited.
 const MAX_REMEMBERED: usize = 256;
@@ -93,51 +92,6 @@ impl Record {
         let mut ends = self.ends.iter().rev().skip(usize::from(last_is_over)).copied();
         let until = ends.next()?;
         Some((ends.next().unwrap_or(Timestamp::EPOCH), until))
-    }
-}
-
-/// What an operation's failure means for the task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FaultClass {
-    /// The runtime is unreachable. Retry without using the restart policy.
-    Unavailable,
-    /// A registry limits the rate of pulls. Retry after a long wait, without using the restart policy.
-    Throttled,
-    /// Retry according to the restart policy.
-    Transient,
-    /// Retrying cannot help, so the task ends.
-    Permanent,
-}
-
-/// A failed runtime operation.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Fault {
-    /// How to handle it.
-    pub class: FaultClass,
-    /// What failed and why, for users.
-    pub message: String,
-}
-
-impl Fault {
-    /// See [`FaultClass::Unavailable`].
-    pub fn unavailable(message: impl Into<String>) -> Self {
-        Self { class: FaultClass::Unavailable, message: message.into() }
-    }
-
-    /// See [`FaultClass::Throttled`].
-    pub fn throttled(message: impl Into<String>) -> Self {
-        Self { class: FaultClass::Throttled, message: message.into() }
-    }
-
-    /// See [`FaultClass::Transient`].
-    pub fn transient(message: impl Into<String>) -> Self {
-        Self { class: FaultClass::Transient, message: message.into() }
-    }
-
-    /// See [`FaultClass::Permanent`].
-    pub fn permanent(message: impl Into<String>) -> Self {
-        Self { class: FaultClass::Permanent, message: message.into() }
     }
 }
 
@@ -222,11 +176,10 @@ pub struct Step {
 /// Decides a task's next action.
 #[must_use]
 pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
-    let ended = record.status.state.is_terminal();
     let mut transition = Transition {
         goal,
         record: record.clone(),
-        ended,
+        was_terminal: record.status.state.is_terminal(),
         lease_lapsed: view.lease_lapsed == Some(true),
         now,
     };
@@ -246,44 +199,83 @@ pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
     Step { record: transition.record, action }
 }
 
+/// An attempt that the restart policy allows.
+struct Retry {
+    /// Its number within the policy's window.
+    attempt: u32,
+    delay: Duration,
+}
+
+/// One step in progress: a copy of the record, which the rules change on their way to an action.
 struct Transition<'a> {
     goal: &'a Goal,
     record: Record,
-    /// Whether the task was already terminal, in which case no events are added.
-    ended: bool,
+    /// Whether the task was terminal before this step, in which case no events are added.
+    was_terminal: bool,
     lease_lapsed: bool,
     now: Timestamp,
 }
 
 impl Transition<'_> {
-    fn is_winding_down(&self) -> bool {
-        self.goal.removed
-            || self.goal.desired >= TaskState::Shutdown
-            || self.record.status.state.is_terminal()
+    fn state(&self) -> TaskState {
+        self.record.status.state
     }
 
+    /// Whether a start was ever attempted, so that the program may have run.
+    fn may_have_run(&self) -> bool {
+        self.state() >= TaskState::Starting
+    }
+
+    /// The state of a task that the node gives up on.
+    fn failure_state(&self) -> TaskState {
+        if self.may_have_run() { TaskState::Failed } else { TaskState::Rejected }
+    }
+
+    fn is_retry_pending(&self) -> bool {
+        self.record.retry_at.is_some()
+    }
+
+    /// Whether a user-requested restart is pending.
+    fn is_restart_due(&self) -> bool {
+        self.goal.restarts_asked > self.record.restarts_done
+    }
+
+    /// Whether the container must not run any more.
+    fn is_winding_down(&self) -> bool {
+        self.goal.removed || self.goal.desired >= TaskState::Shutdown || self.state().is_terminal()
+    }
+
+    /// The rules in their order of precedence: a fault, a stop, a requested restart, then the way to running.
     fn decide(&mut self, view: &View) -> Action {
-        let winding_down = self.is_winding_down();
         if let Some(fault) = &view.fault {
-            if let Some(outage) = view.outage {
-                return self.unreachable(fault, outage, view.lease_lapsed.is_some());
-            }
-            let is_stopping = self.record.stop_cause.is_some() && !self.record.is_interrupted();
-            let ending = winding_down || self.restart_due() || is_stopping;
-            return if ending { self.cannot_end(fault) } else { self.faulted(fault, view.throttled_pulls) };
+            return self.handle_fault(fault, view);
         }
         let Some(seen) = &view.seen else { return Action::Inspect };
-        if self.record.status.unknown && !self.ended {
+        // The runtime responds again.
+        if self.record.status.unknown && !self.was_terminal {
             self.record.status.unknown = false;
             self.reason("");
         }
-        if winding_down {
+        if self.is_winding_down() {
             return self.wind_down(seen);
         }
         if view.started {
             self.begin_run();
         }
-        if self.restart_due() { self.restart(seen, view) } else { self.advance(seen, view) }
+        if self.is_restart_due() { self.restart(seen, view) } else { self.advance(seen, view) }
+    }
+
+    fn handle_fault(&mut self, fault: &Fault, view: &View) -> Action {
+        if let Some(outage) = view.outage {
+            let is_single_instance = view.lease_lapsed.is_some();
+            return self.unreachable(fault, outage, is_single_instance);
+        }
+        // An interrupted run keeps its stop cause until the next start, so a fault after it belongs to that start.
+        let is_stopping_run = self.record.stop_cause.is_some() && !self.record.is_interrupted();
+        if self.is_winding_down() || self.is_restart_due() || is_stopping_run {
+            return self.cannot_end(fault);
+        }
+        self.cannot_advance(fault, view.throttled_pulls)
     }
 
     /// The retry has started, so any exit observed from now on belongs to it.
@@ -296,32 +288,24 @@ impl Transition<'_> {
 
     /// Marks the task unknown, and ends it after the grace period so that the leader replaces it. Its container is
     /// stopped when the runtime returns. A single instance that may be running is never given up.
-    fn unreachable(&mut self, fault: &Fault, outage: Outage, single_instance: bool) -> Action {
-        if self.ended {
+    fn unreachable(&mut self, fault: &Fault, outage: Outage, is_single_instance: bool) -> Action {
+        if self.was_terminal {
             return Action::BackOff;
         }
         self.event(TaskEventKind::Fault, None, &fault.message);
-        let started = self.record.status.state >= TaskState::Starting;
+        let may_be_replaced = !(is_single_instance && self.may_have_run());
         match outage {
-            Outage::Exceeded(grace) if !(single_instance && started) => {
-                let state = match (self.goal.desired >= TaskState::Shutdown, started) {
-                    (true, _) => TaskState::Shutdown,
-                    (false, true) => TaskState::Failed,
-                    (false, false) => TaskState::Rejected,
-                };
+            Outage::Exceeded(grace) if may_be_replaced => {
+                let is_stop_desired = self.goal.desired >= TaskState::Shutdown;
+                let state = if is_stop_desired { TaskState::Shutdown } else { self.failure_state() };
                 self.end(state, &format!("{fault}; given up after {}", format_duration(grace)));
             }
-            _ => {
-                self.record.status.unknown = started;
+            Outage::Exceeded(_) | Outage::Recent => {
+                self.record.status.unknown = self.may_have_run();
                 self.reason(&fault.message);
             }
         }
         Action::BackOff
-    }
-
-    /// Whether a user-requested restart is pending.
-    fn restart_due(&self) -> bool {
-        self.goal.restarts_asked > self.record.restarts_done
     }
 
     /// Performs a requested restart, without delay and without counting a failure.
@@ -335,13 +319,16 @@ impl Transition<'_> {
         }
         self.record.restarts_done = self.goal.restarts_asked;
         self.record.stop_cause = None;
-        if self.record.status.state < TaskState::Starting {
+        if !self.may_have_run() {
             // It is about to start anyway; the next attempt comes at once.
             self.record.retry_at = None;
             return self.advance(seen, view);
         }
-        if let (Observed::Exited(exit), None) = (seen, self.record.retry_at) {
-            self.exited(exit);
+        // With a pending retry, the exit has been recorded already.
+        if let Observed::Exited(exit) = seen
+            && !self.is_retry_pending()
+        {
+            self.record_exit(exit);
         }
         let status = &mut self.record.status;
         status.running_since = None;
@@ -354,13 +341,14 @@ impl Transition<'_> {
 
     /// Stop and remove are retried forever, so that no container leaks.
     fn cannot_end(&mut self, fault: &Fault) -> Action {
-        if !self.record.status.state.is_terminal() && fault.class != FaultClass::Unavailable {
+        if !self.state().is_terminal() && fault.class != FaultClass::Unavailable {
             self.reason(&fault.message);
             self.event(TaskEventKind::Fault, None, &fault.message);
         }
         Action::BackOff
     }
 
+    /// Stops the container, ends the task, and then removes what the goal no longer keeps.
     fn wind_down(&mut self, seen: &Observed) -> Action {
         if let Observed::Running { .. } = seen {
             self.event(TaskEventKind::Stopping, None, "");
@@ -368,88 +356,92 @@ impl Transition<'_> {
             return Action::Stop;
         }
         // A run that finished before the request arrived keeps its result, or the leader would repeat the work.
-        if let (Observed::Exited(exit), None, None) = (seen, &self.record.stop_cause, self.record.retry_at)
-            && !(self.ended || self.restart_due() || self.goal.restart.covers(exit.is_failure()))
+        if let Observed::Exited(exit) = seen
+            && self.is_final_result(exit)
         {
-            self.ended(exit);
+            self.finish_run(exit);
         }
-        if !self.record.status.state.is_terminal() {
+        if !self.state().is_terminal() {
             if let Observed::Exited(exit) = seen {
-                self.exited(exit);
+                self.record_exit(exit);
             }
             self.end(TaskState::Shutdown, "stopped as desired");
         }
-        let remove = self.goal.removed || self.goal.desired >= TaskState::Remove;
-        match (remove, seen) {
-            (true, Observed::Absent) if self.goal.removed => Action::Forget,
-            (true, Observed::Created | Observed::Exited(_)) => Action::Remove,
+        let must_remove = self.goal.removed || self.goal.desired >= TaskState::Remove;
+        match seen {
+            Observed::Absent if self.goal.removed => Action::Forget,
+            Observed::Created | Observed::Exited(_) if must_remove => Action::Remove,
             _ => Action::Rest,
         }
     }
 
+    /// Whether this exit would have ended the task even if nobody had asked it to stop.
+    fn is_final_result(&self, exit: &Exit) -> bool {
+        let exited_by_itself = self.record.stop_cause.is_none();
+        let is_recorded = self.was_terminal || self.is_retry_pending();
+        let would_run_again = self.is_restart_due() || self.goal.restart.covers(exit.is_failure());
+        exited_by_itself && !is_recorded && !would_run_again
+    }
+
+    /// Takes a wanted task one step towards running.
     fn advance(&mut self, seen: &Observed, view: &View) -> Action {
-        match (seen, self.wait()) {
+        let retry_delay = self.retry_delay();
+        // Without a pending retry, a container that was started and does not run has ended since the last step.
+        let is_retry = retry_delay.is_some();
+        let has_run = view.started || self.state() >= TaskState::Running;
+        match (seen, retry_delay) {
             (Observed::Running { instance, since }, _) => self.running(instance, *since, view),
-            (_, Some(wait)) if !wait.is_zero() => Action::Wait(wait),
-            (Observed::Exited(_), Some(_)) => self.start(view),
-            (Observed::Exited(exit), None) => {
+            (_, Some(delay)) if !delay.is_zero() => Action::Wait(delay),
+            (Observed::Exited(exit), _) if !is_retry => {
                 if view.started {
                     // It exited before it was observed running.
                     self.event(TaskEventKind::Started, None, "");
                 }
-                self.ended(exit)
+                self.finish_run(exit)
             }
-            (Observed::Created, None) if view.started || self.record.status.state >= TaskState::Running => {
-                self.ended(&Exit::unseen("exited with unknown status"))
+            (Observed::Created, _) if !is_retry && has_run => {
+                self.finish_run(&Exit::unseen("exited with unknown status"))
             }
-            (Observed::Created, _) => self.start(view),
-            (Observed::Absent, None) if self.record.status.state >= TaskState::Starting => {
-                self.ended(&Exit::unseen("its container is gone"))
+            (Observed::Absent, _) if !is_retry && self.may_have_run() => {
+                self.finish_run(&Exit::unseen("its container is gone"))
             }
-            (Observed::Absent, _) => {
-                self.raise(TaskState::Preparing);
-                if self.goal.pull && !view.pulled {
-                    self.event(TaskEventKind::Pulling, None, "");
-                    Action::Pull
-                } else {
-                    Action::Create
-                }
-            }
+            (Observed::Created | Observed::Exited(_), _) => self.start(view),
+            (Observed::Absent, _) => self.prepare(view),
         }
     }
 
+    fn prepare(&mut self, view: &View) -> Action {
+        self.raise(TaskState::Preparing);
+        if self.goal.pull && !view.pulled {
+            self.event(TaskEventKind::Pulling, None, "");
+            return Action::Pull;
+        }
+        Action::Create
+    }
+
     /// The time until the pending retry, if any. It is capped at the maximum delay in case the clock was set back.
-    fn wait(&self) -> Option<Duration> {
+    fn retry_delay(&self) -> Option<Duration> {
         let at = self.record.retry_at?;
         Some(at.since(self.now).min(self.goal.restart.max_delay))
     }
 
+    /// Records a running container, and stops it if it must not go on.
     fn running(&mut self, instance: &Arc<str>, since: Option<Timestamp>, view: &View) -> Action {
-        let known =
-            self.record.status.state == TaskState::Running && self.record.status.instance == *instance;
-        let began = since.unwrap_or(self.now);
-        let anew = since.is_some() && self.record.status.running_since != since;
-        let idle = !self.record.status.is_up() || self.record.retry_at.is_some();
-        let news = !known || anew || view.started || idle;
+        let is_new_run = view.started || !self.is_recorded_run(instance, since);
         if view.adopting {
             self.event(TaskEventKind::Adopted, None, "");
-        } else if news {
+        } else if is_new_run {
             self.event(TaskEventKind::Started, None, "");
         }
-        if news {
+        if is_new_run {
             self.raise(TaskState::Running);
             self.record.retry_at = None;
-            let status = &mut self.record.status;
-            status.instance = Arc::clone(instance);
-            status.running_since = Some(began);
             self.record.stop_cause = None;
+            self.record.status.instance = Arc::clone(instance);
+            self.record.status.running_since = Some(since.unwrap_or(self.now));
         }
         self.set_health(view.health.as_ref());
-        let failed =
-            view.health.as_ref().filter(|health| health.fatal).and_then(|health| health.output.clone());
-        let cause =
-            self.lease_lapsed.then(|| LEASE_LAPSED.to_owned()).or(self.record.stop_cause.take()).or(failed);
-        let Some(cause) = cause else {
+        let Some(cause) = self.cause_to_stop(view) else {
             self.reason(view.drift.unwrap_or_default());
             return Action::AwaitExit;
         };
@@ -459,13 +451,38 @@ impl Transition<'_> {
         Action::Stop
     }
 
+    /// Whether the record already shows this run as up.
+    fn is_recorded_run(&self, instance: &Arc<str>, since: Option<Timestamp>) -> bool {
+        let status = &self.record.status;
+        let is_same_instance = status.state == TaskState::Running && status.instance == *instance;
+        // A restarted container keeps its ID, so only the start time distinguishes its runs.
+        let is_same_start = since.is_none() || status.running_since == since;
+        is_same_instance && is_same_start && status.is_up() && !self.is_retry_pending()
+    }
+
+    /// Why a running container must be stopped, if it must.
+    fn cause_to_stop(&self, view: &View) -> Option<String> {
+        // The lease comes first, because that cause also rules out a restart.
+        if self.lease_lapsed {
+            return Some(LEASE_LAPSED.to_owned());
+        }
+        // A stop that has begun is completed, even if the checks pass again.
+        if let Some(cause) = &self.record.stop_cause {
+            return Some(cause.clone());
+        }
+        view.health.as_ref().filter(|health| health.fatal)?.output.clone()
+    }
+
+    /// Starts a container that exists, unless something holds it back.
     fn start(&mut self, view: &View) -> Action {
         self.raise(TaskState::Ready);
         if self.goal.desired < TaskState::Running || view.halt.is_some() {
             return Action::Rest;
         }
+        let never_restarts = !self.goal.restart.covers(true);
+        let runs_to_completion = !self.goal.restart.covers(false);
         // A job that never restarts may not be safe to run twice.
-        if self.record.is_interrupted() && !self.goal.restart.covers(true) {
+        if self.record.is_interrupted() && never_restarts {
             self.end(
                 TaskState::Failed,
                 "interrupted by a shutdown of the machine, and restart.condition is never",
@@ -473,12 +490,14 @@ impl Transition<'_> {
             return Action::Rest;
         }
         // Work that runs to completion may have been done on another node meanwhile.
-        if view.unconfirmed && !self.goal.restart.covers(false) {
+        if view.unconfirmed && runs_to_completion {
             self.reason("waiting for the leader, because the machine was shut down");
             return Action::Rest;
         }
         if self.lease_lapsed {
-            if self.record.status.state >= TaskState::Starting && !self.record.is_interrupted() {
+            // Every boot ends the lease, so a task that a shutdown interrupted waits for a new one, as a new task does.
+            let has_lost_lease = self.may_have_run() && !self.record.is_interrupted();
+            if has_lost_lease {
                 self.end(TaskState::Failed, LEASE_LAPSED);
             } else {
                 self.reason("waiting for the leader to grant a lease (onNodeLoss.singleInstance)");
@@ -489,38 +508,37 @@ impl Transition<'_> {
         Action::Start
     }
 
-    fn ended(&mut self, exit: &Exit) -> Action {
-        let started = self.record.status.state >= TaskState::Starting;
-        if !started {
+    /// Records the end of a run, and either schedules a restart or ends the task.
+    fn finish_run(&mut self, exit: &Exit) -> Action {
+        if !self.may_have_run() {
             // It started and exited unobserved.
             self.raise(TaskState::Running);
         }
-        self.exited(exit);
+        self.record_exit(exit);
         // A run that the agent had to stop has failed, whatever its exit code.
         let cause = self.record.stop_cause.take();
-        let failure = exit.is_failure() || cause.is_some();
+        let is_failure = exit.is_failure() || cause.is_some();
         let text = cause.unwrap_or_else(|| exit.text());
+        // The leader may have started a replacement by now.
         if text == LEASE_LAPSED {
             self.end(TaskState::Failed, &text);
             return Action::Rest;
         }
-        match self.grant(failure, self.goal.restart.attempts) {
-            Some((attempt, wait)) => {
-                self.record.status.restarts = self.record.status.restarts.saturating_add(1);
-                // The state cannot go backwards, so clearing `running_since` marks the task as down.
-                self.record.status.running_since = None;
-                let max = self.goal.restart.attempts;
-                let count = if is_endless(max) { String::new() } else { format!(" ({attempt} of {max})") };
-                let when = format!("in {}{count}", format_duration(wait));
-                self.reason(&format!("{text}, restarting {when}"));
-                self.event(TaskEventKind::Restarting, None, &when);
-                Action::Wait(wait)
-            }
-            None => self.give_up(failure, &text),
-        }
+        let max = self.goal.restart.attempts;
+        let Some(Retry { attempt, delay }) = self.grant_retry(is_failure, max) else {
+            return self.give_up(is_failure, &text);
+        };
+        self.record.status.restarts = self.record.status.restarts.saturating_add(1);
+        // The state cannot go backwards, so clearing `running_since` marks the task as down.
+        self.record.status.running_since = None;
+        let count = if is_endless(max) { String::new() } else { format!(" ({attempt} of {max})") };
+        let when = format!("in {}{count}", format_duration(delay));
+        self.reason(&format!("{text}, restarting {when}"));
+        self.event(TaskEventKind::Restarting, None, &when);
+        Action::Wait(delay)
     }
 
-    fn exited(&mut self, exit: &Exit) {
+    fn record_exit(&mut self, exit: &Exit) {
         self.record.status.exit_code = exit.code;
         if self.record.ends.len() >= MAX_ENDS {
             self.record.ends.remove(0);
@@ -530,16 +548,18 @@ impl Transition<'_> {
         self.event(kind, code, &exit.detail);
     }
 
-    fn give_up(&mut self, failure: bool, text: &str) -> Action {
+    /// Ends a task whose run is not followed by a restart.
+    fn give_up(&mut self, is_failure: bool, text: &str) -> Action {
         let policy = self.goal.restart;
-        let used_up = policy.attempts > 0 && policy.covers(failure);
-        if used_up {
+        // Then even a success is a failure of the task, which was meant to keep running.
+        let are_restarts_used_up = policy.attempts > 0 && policy.covers(is_failure);
+        if are_restarts_used_up {
             let window = format_duration(policy.window);
             self.end(
                 TaskState::Failed,
                 &format!("{text}, all {} restarts in {window} are used up", policy.attempts),
             );
-        } else if failure {
+        } else if is_failure {
             self.end(TaskState::Failed, text);
         } else {
             self.end(TaskState::Complete, "");
@@ -547,69 +567,60 @@ impl Transition<'_> {
         Action::Rest
     }
 
-    fn faulted(&mut self, fault: &Fault, throttled_pulls: u32) -> Action {
-        let running = self.record.status.state >= TaskState::Running && self.record.retry_at.is_none();
-        let end = if self.record.status.state < TaskState::Starting {
-            TaskState::Rejected
-        } else {
-            TaskState::Failed
-        };
-        if fault.class != FaultClass::Unavailable || !running {
-            self.event(TaskEventKind::Fault, None, &fault.message);
+    /// Handles the failure of any operation but a stop or a removal.
+    fn cannot_advance(&mut self, fault: &Fault, throttled_pulls: u32) -> Action {
+        // A running task is unaffected by a brief failure of its runtime.
+        let is_running = self.state() >= TaskState::Running && !self.is_retry_pending();
+        if is_running && fault.class == FaultClass::Unavailable {
+            return Action::BackOff;
         }
-        let attempts = self.goal.restart.attempts;
-        let max = if is_endless(attempts) { MAX_START_ATTEMPTS } else { attempts };
+        self.event(TaskEventKind::Fault, None, &fault.message);
         match fault.class {
             FaultClass::Unavailable => {
-                // A running task is unaffected by a brief failure.
-                if !running {
-                    self.reason(&fault.message);
-                }
+                self.reason(&fault.message);
                 Action::BackOff
             }
             FaultClass::Throttled => {
-                let wait = THROTTLED.nominal(throttled_pulls.saturating_sub(1));
-                self.reason(&format!("trying again in {}: {}", format_duration(wait), fault.message));
-                Action::Wait(wait)
+                let delay = THROTTLED.nominal(throttled_pulls.saturating_sub(1));
+                self.reason(&format!("trying again in {}: {}", format_duration(delay), fault.message));
+                Action::Wait(delay)
             }
-            FaultClass::Permanent => {
-                self.end(end, &fault.message);
-                Action::Inspect
-            }
-            FaultClass::Transient => match self.grant(true, max) {
-                Some((attempt, wait)) => {
-                    self.reason(&format!(
-                        "{}; trying again in {} ({attempt} of {max})",
-                        fault.message,
-                        format_duration(wait)
-                    ));
-                    Action::Wait(wait)
-                }
-                None => {
-                    self.end(end, &fault.message);
-                    Action::Inspect
-                }
-            },
+            FaultClass::Transient => self.retry_or_fail(fault),
+            FaultClass::Permanent => self.fail(fault),
         }
     }
 
-    /// Grants a retry if the policy allows one. Returns its number within the window and its delay.
-    fn grant(&mut self, failure: bool, attempts: u32) -> Option<(u32, Duration)> {
+    fn retry_or_fail(&mut self, fault: &Fault) -> Action {
+        let attempts = self.goal.restart.attempts;
+        let max = if is_endless(attempts) { MAX_START_ATTEMPTS } else { attempts };
+        let Some(Retry { attempt, delay }) = self.grant_retry(true, max) else { return self.fail(fault) };
+        self.reason(&format!("{fault}; trying again in {} ({attempt} of {max})", format_duration(delay)));
+        Action::Wait(delay)
+    }
+
+    /// Ends the task. The inspection finds whatever the failed operation has left to stop.
+    fn fail(&mut self, fault: &Fault) -> Action {
+        self.end(self.failure_state(), &fault.message);
+        Action::Inspect
+    }
+
+    /// Schedules a retry if the policy allows one, with at most `max_attempts` in its window.
+    fn grant_retry(&mut self, is_failure: bool, max_attempts: u32) -> Option<Retry> {
         let policy = self.goal.restart;
         self.record.retry_at = None;
         self.record.recent.retain(|at| self.now.since(*at) < policy.window);
         let used = u32::try_from(self.record.recent.len()).unwrap_or(u32::MAX);
-        if !policy.covers(failure) || used >= attempts {
+        if !policy.covers(is_failure) || used >= max_attempts {
             return None;
         }
         let attempt = used.saturating_add(1);
         if self.record.recent.len() >= MAX_REMEMBERED {
             self.record.recent.remove(0);
         }
-        let wait = policy.wait(attempt);
+        let delay = policy.wait(attempt);
         self.record.recent.push(self.now);
-        self.record.retry_at = Some(self.now.saturating_add(wait));
-        Some((attempt, wait))
+        self.record.retry_at = Some(self.now.saturating_add(delay));
+        Some(Retry { attempt, delay })
     }
 
     fn end(&mut self, state: TaskState, reason: &str) {
@@ -626,7 +637,7 @@ impl Transition<'_> {
 
     /// Records a task event.
     fn event(&mut self, kind: TaskEventKind, code: Option<i32>, detail: &str) {
-        if !self.ended {
+        if !self.was_terminal {
             with_event(&mut self.record.status, kind, self.now, code, detail);
         }
     }

@@ -45,12 +45,14 @@ impl Members {
 
     /// Records the holder's run. A new run has a new network and empty tmpfs volumes, so prestart containers run again.
     pub(crate) fn follow_holder(&mut self, containers: &Containers, since: Timestamp, now: Timestamp) {
-        if self.holder_since.replace(since).is_none_or(|known| known == since) {
+        let previous = self.holder_since.replace(since);
+        let has_restarted = previous.is_some_and(|known| known != since);
+        if !has_restarted {
             return;
         }
         for (name, record) in &mut self.records {
-            let prestart = containers.get(name).is_some_and(|spec| spec.role() == Role::Prestart);
-            if prestart && record.status.state == TaskState::Complete {
+            let is_prestart = containers.get(name).is_some_and(|spec| spec.role() == Role::Prestart);
+            if is_prestart && record.status.state == TaskState::Complete {
                 record.status.state = TaskState::Ready;
                 record.status.running_since = None;
                 record.retry_at = Some(now);
@@ -84,6 +86,16 @@ pub(crate) fn copy_events(task: &mut TaskStatus, hook: Option<&Name>, old: &Task
     }
 }
 
+/// Orders health states from best to worst.
+const fn severity(state: HealthState) -> u8 {
+    match state {
+        HealthState::Healthy => 0,
+        HealthState::Starting => 1,
+        HealthState::Unhealthy => 2,
+    }
+}
+
+/// A container of the task.
 #[derive(Debug, Clone, Copy)]
 struct Member<'a> {
     name: &'a Name,
@@ -94,17 +106,28 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
+    fn has_ended(&self) -> bool {
+        self.state.is_terminal()
+    }
+
+    /// Whether a start was ever attempted.
+    fn may_have_run(&self) -> bool {
+        self.state >= TaskState::Starting
+    }
+
     /// Whether the containers after it may start. A sidecar's readiness may depend on them, so it does not count.
     fn lets_others_start(&self, restarts_asked: u32) -> bool {
         let Record { status, stop_cause, restarts_done, .. } = self.record;
-        let starting = self.spec.probes().any(|(kind, _)| kind == "startup")
-            && status.health.as_ref().is_none_or(|health| health.state == HealthState::Starting);
-        let up = status.is_running() && !starting && stop_cause.is_none() && *restarts_done >= restarts_asked;
-        self.state == TaskState::Complete || (self.role == Role::Sidecar && up)
+        let has_startup_probe = self.spec.probes().any(|(kind, _)| kind == "startup");
+        let has_verdict = status.health.as_ref().is_some_and(|health| health.state != HealthState::Starting);
+        let has_started_up = status.is_running() && (has_verdict || !has_startup_probe);
+        let is_about_to_stop = stop_cause.is_some() || *restarts_done < restarts_asked;
+        let is_serving_sidecar = self.role == Role::Sidecar && has_started_up && !is_about_to_stop;
+        self.state == TaskState::Complete || is_serving_sidecar
     }
 
     /// Attributes a message to this container, unless it is the main one.
-    fn says(&self, text: &str) -> String {
+    fn attribute(&self, text: &str) -> String {
         if self.role == Role::Main || text.is_empty() {
             return text.to_owned();
         }
@@ -158,12 +181,12 @@ impl<'a> Group<'a> {
 
     /// Whether the task is on its way to a terminal state.
     pub(crate) fn is_ending(&self) -> bool {
-        self.desired >= TaskState::Shutdown || self.main.state.is_terminal() || self.failed().is_some()
+        self.desired >= TaskState::Shutdown || self.main.has_ended() || self.failed().is_some()
     }
 
     /// Whether every container has ended.
     pub(crate) fn has_ended(&self) -> bool {
-        self.all.iter().all(|member| member.state.is_terminal())
+        self.all.iter().all(Member::has_ended)
     }
 
     /// Nothing starts until every image is present, so that a missing one fails the task before it has any effect.
@@ -177,49 +200,50 @@ impl<'a> Group<'a> {
 
     /// The container whose failure ends the task.
     fn failed(&self) -> Option<&Member<'a>> {
-        self.all.iter().find(|one| one.state.is_failure() && !(one.role == Role::Poststop && self.main_ran()))
+        // Once the main container has run, its result stands whatever the cleanup does.
+        let is_cleanup = |member: &Member<'_>| member.role == Role::Poststop && self.main_ran();
+        self.all.iter().find(|member| member.state.is_failure() && !is_cleanup(member))
     }
 
     /// Each container's name, desired state and number of requested restarts.
     pub(crate) fn goals(&self) -> Vec<(&'a Name, TaskState, u32)> {
         let goal = |(index, member): (usize, &Member<'a>)| {
+            let desired = if self.is_ending() {
+                self.desired_when_ending(index)
+            } else {
+                self.desired_when_live(index)
+            };
             let restarts = match member.role {
                 Role::Main => self.restarts_asked,
                 // Sidecars follow once the main container has stopped.
                 Role::Sidecar => self.main.record.restarts_done,
                 Role::Prestart | Role::Poststop => 0,
             };
-            (
-                member.name,
-                if self.is_ending() { self.stopping(index) } else { self.starting(index) },
-                restarts,
-            )
+            (member.name, desired, restarts)
         };
         self.all.iter().enumerate().map(goal).collect()
     }
 
-    fn starting(&self, index: usize) -> TaskState {
-        let due = self.is_prepared()
-            && !self.all[index].state.is_terminal()
-            && self.all[..index].iter().all(|before| before.lets_others_start(self.restarts_asked));
-        if due { self.desired } else { TaskState::Ready }
+    /// Containers start in order. Until its turn, each is only prepared.
+    fn desired_when_live(&self, index: usize) -> TaskState {
+        let has_turn = self.all[..index].iter().all(|before| before.lets_others_start(self.restarts_asked));
+        let may_start = self.is_prepared() && has_turn && !self.all[index].has_ended();
+        if may_start { self.desired } else { TaskState::Ready }
     }
 
-    fn stopping(&self, index: usize) -> TaskState {
-        let ended = |member: &Member<'_>| member.state.is_terminal();
+    /// The main container stops first. The poststop containers then run in order, and the sidecars stop in reverse order.
+    fn desired_when_ending(&self, index: usize) -> TaskState {
         let member = &self.all[index];
         match member.role {
-            Role::Poststop if !ended(&self.main) => TaskState::Ready,
+            Role::Poststop if !self.main.has_ended() => TaskState::Ready,
             Role::Poststop if self.main_ran() => {
-                let due =
-                    self.all[..index].iter().all(|before| before.role == Role::Sidecar || ended(before));
-                if due { TaskState::Running } else { TaskState::Ready }
+                let has_turn =
+                    self.all[..index].iter().all(|before| before.role == Role::Sidecar || before.has_ended());
+                if has_turn { TaskState::Running } else { TaskState::Ready }
             }
-            // Sidecars stop last, in reverse order.
-            Role::Sidecar
-                if member.state >= TaskState::Starting && !self.all[index + 1..].iter().all(ended) =>
-            {
-                TaskState::Running
+            Role::Sidecar if member.may_have_run() => {
+                let is_needed = self.all[index + 1..].iter().any(|after| !after.has_ended());
+                if is_needed { TaskState::Running } else { TaskState::Shutdown }
             }
             _ => TaskState::Shutdown,
         }
@@ -228,10 +252,10 @@ impl<'a> Group<'a> {
     /// The task's status while it has not ended.
     pub(crate) fn status(&self, old: &TaskStatus) -> TaskStatus {
         let main = &self.main.record.status;
-        let begun = |one: &Member<'_>| (TaskState::Starting..=TaskState::Complete).contains(&one.state);
+        let has_begun = |one: &Member<'_>| (TaskState::Starting..=TaskState::Complete).contains(&one.state);
         let state = match main.state {
             TaskState::Running => TaskState::Running,
-            _ if self.all.iter().any(begun) => TaskState::Starting,
+            _ if self.all.iter().any(has_begun) => TaskState::Starting,
             _ if self.is_prepared() => TaskState::Ready,
             _ => TaskState::Preparing,
         };
@@ -252,11 +276,12 @@ impl<'a> Group<'a> {
 
     /// The task's last status: the main container's result, unless another container's failure stopped it.
     pub(crate) fn final_status(&self, old: &TaskStatus) -> TaskStatus {
-        let by_itself = self.main.state.is_terminal() && self.main.state != TaskState::Shutdown;
-        let cause = self.failed().filter(|_| !by_itself).unwrap_or(&self.main);
-        let state = if cause.state.is_terminal() { cause.state } else { TaskState::Shutdown };
+        let has_main_result = self.main.has_ended() && self.main.state != TaskState::Shutdown;
+        let cause = if has_main_result { &self.main } else { self.failed().unwrap_or(&self.main) };
+        let state = if cause.has_ended() { cause.state } else { TaskState::Shutdown };
         let others = self.all.iter().filter(|one| one.state.is_failure() && one.name != cause.name);
-        let reasons = std::iter::once(cause).chain(others).map(|one| one.says(&one.record.status.reason));
+        let reasons =
+            std::iter::once(cause).chain(others).map(|one| one.attribute(&one.record.status.reason));
         let reasons: Vec<String> = reasons.filter(|text| !text.is_empty()).collect();
         let exit_code = cause.record.status.exit_code;
         let running_since = self.main.record.status.running_since;
@@ -266,28 +291,35 @@ impl<'a> Group<'a> {
 
     /// The worst health among the main container and the sidecars that have checks.
     fn health(&self) -> Option<Arc<TaskHealth>> {
-        let counts = |one: &&Member<'_>| {
-            one.role == Role::Main || (one.role == Role::Sidecar && self.main.state == TaskState::Running)
+        let counts = |one: &&Member<'_>| match one.role {
+            Role::Main => true,
+            Role::Sidecar => self.main.state == TaskState::Running,
+            Role::Prestart | Role::Poststop => false,
         };
         let checked = || {
             self.all.iter().filter(counts).filter_map(|one| Some((one, one.record.status.health.as_ref()?)))
         };
-        let (member, worst) =
-            checked().max_by_key(|(_, health)| (health.state != HealthState::Healthy, health.state))?;
+        let (member, worst) = checked().max_by_key(|(_, health)| severity(health.state))?;
         let lapses = checked().map(|(_, health)| health.lapses).fold(0, u32::saturating_add);
-        Some(Arc::new(TaskHealth { state: worst.state, output: member.says(&worst.output).into(), lapses }))
+        Some(Arc::new(TaskHealth {
+            state: worst.state,
+            output: member.attribute(&worst.output).into(),
+            lapses,
+        }))
     }
 
+    /// A failure, or else the reason of the last live container that has one, or else the container that the task waits for.
     fn reason(&self) -> String {
-        let mut live = self.all.iter().filter(|member| !member.state.is_terminal());
+        let mut live = self.all.iter().filter(|member| !member.has_ended());
         let troubled = live.clone().rfind(|member| !member.record.status.reason.is_empty());
         if let Some(member) = self.failed().or(troubled) {
-            return member.says(&member.record.status.reason);
+            return member.attribute(&member.record.status.reason);
         }
         let awaited = match self.main.state {
             TaskState::Running => None,
-            state if state.is_terminal() => live.rfind(|one| one.state >= TaskState::Starting),
-            _ => live.find(|one| one.state >= TaskState::Starting && !one.lets_others_start(0)),
+            // The last container to start is the next to end.
+            state if state.is_terminal() => live.rfind(|one| one.may_have_run()),
+            _ => live.find(|one| one.may_have_run() && !one.lets_others_start(0)),
         };
         let awaited = awaited.filter(|member| member.role != Role::Main);
         awaited.map(|one| format!("waiting for {} {}", one.spec.options.hook, one.name)).unwrap_or_default()

@@ -38,8 +38,9 @@ impl Transition<'_> {
             _ if view.fault.is_some() => self.lose_control(halt),
             Some(Observed::Running { .. }) if is_wanted => return self.withdraw_or_stop(halt),
             Some(Observed::Exited(exit)) if is_wanted && self.record.is_interrupted() => {
+                // The reason changes below, so the exit is recorded once.
                 if &*self.record.status.reason == SHUTTING_DOWN {
-                    self.exited(exit);
+                    self.record_exit(exit);
                 }
                 self.reason(STOPPED);
                 Action::Rest
@@ -47,6 +48,7 @@ impl Transition<'_> {
             // A run that ends by itself keeps its result.
             _ => self.decide(view),
         };
+        // Only what takes a container down is still performed. Pulls, starts and retries wait for the boot.
         match (action, halt) {
             (action @ (Action::Inspect | Action::Stop | Action::Remove | Action::Forget), _) => action,
             (_, Halt::Withdraw) => Action::Rest,
@@ -58,6 +60,7 @@ impl Transition<'_> {
         self.raise(TaskState::Running);
         self.record.status.running_since = None;
         self.reason(SHUTTING_DOWN);
+        // A single instance without a lease cannot wait for the second phase.
         if halt == Halt::Withdraw && !self.lease_lapsed {
             return Action::AwaitExit;
         }
@@ -67,7 +70,7 @@ impl Transition<'_> {
 
     /// Leaves the container to its runtime, which stops it when it is stopped itself.
     fn lose_control(&mut self, halt: Halt) -> Action {
-        if !self.is_winding_down() && self.record.status.state >= TaskState::Starting {
+        if !self.is_winding_down() && self.may_have_run() {
             self.record.status.running_since = None;
             self.reason(SHUTTING_DOWN);
             if halt == Halt::Stop {
@@ -90,7 +93,8 @@ mod tests {
     use quorate_model::{RestartCondition, RestartPolicy};
 
     use super::*;
-    use crate::step::{Exit, Fault, Goal, step};
+    use crate::task::step::{Goal, step};
+    use quorate_runtime::{Exit, Fault};
 
     const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 

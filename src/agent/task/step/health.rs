@@ -36,21 +36,23 @@ impl Transition<'_> {
         let state = verdict.state;
         let (output, lapses) = old.map(|old| (Arc::clone(&old.output), old.lapses)).unwrap_or_default();
         let output: Arc<str> = verdict.output.as_deref().map_or(output, Arc::from);
-        match state {
-            _ if before == Some(state) => {}
-            HealthState::Starting => {}
-            HealthState::Healthy => self.event(TaskEventKind::Healthy, None, ""),
-            HealthState::Unhealthy => self.event(TaskEventKind::Unhealthy, None, &output),
+        if before != Some(state) {
+            match state {
+                HealthState::Starting => {}
+                HealthState::Healthy => self.event(TaskEventKind::Healthy, None, ""),
+                HealthState::Unhealthy => self.event(TaskEventKind::Unhealthy, None, &output),
+            }
         }
-        let lapsed = before == Some(HealthState::Healthy) && state != HealthState::Healthy;
-        let lapses = lapses.saturating_add(lapsed.into());
+        let has_lapsed = before == Some(HealthState::Healthy) && state != HealthState::Healthy;
+        let lapses = lapses.saturating_add(has_lapsed.into());
         self.record.status.health = Some(Arc::new(TaskHealth { state, output, lapses }));
     }
 
     /// A task that waits for a restart must pass its checks again.
     pub(super) fn reset_health_if_down(&mut self) {
         let status = &self.record.status;
-        if !self.ended && status.health.is_some() && status.running_since.is_none() {
+        let is_down = status.running_since.is_none();
+        if is_down && status.health.is_some() && !self.was_terminal {
             self.set_health(Some(&Verdict::new(HealthState::Starting, None)));
         }
     }

@@ -27,6 +27,7 @@ pub(super) fn with_event(
         && last.kind == kind
     {
         if kind == TaskEventKind::Adopted {
+            // The new adoption replaces the last one.
             let before = status.events.len() - 1;
             status.events = status.events.iter().take(before).cloned().collect();
         } else if last.code == code && last.detail.as_deref() == detail {

@@ -16,12 +16,11 @@ mod tuning;
 use std::time::Duration;
 
 use quorate_agent::config::DockerConfig;
-use quorate_agent::runtime::docker::DockerRuntime;
-use quorate_agent::runtime::{Runtime as _, Work};
-use quorate_agent::step::{Cause, Exit, FaultClass, Observed};
 use quorate_base::Clock;
 use quorate_base::test_util::ReservedPort;
 use quorate_model::{ImagePull, Limits, Mount, Port, Resources, StopPolicy, Volume};
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::{Cause, Exit, FaultClass, Observed, Runtime as _, Work};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::support::engine::{Cluster, Registry, docker, engine};

@@ -10,13 +10,12 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_agent::config::{LogLimits, ShimCommand};
-use quorate_agent::runtime::process::ProcessRuntime;
-use quorate_agent::runtime::{Runtime as _, Unit, Work};
-use quorate_agent::step::{Cause, Exit, FaultClass, Observed};
 use quorate_base::Clock;
 use quorate_model::{Epoch, StopPolicy};
+use quorate_runtime::process::ProcessRuntime;
+use quorate_runtime::{Cause, Exit, FaultClass, Observed, Runtime as _, Unit, Work};
 
-use crate::support::{exit, group, instance, pid, processes, shell, shim, soon, unit, until};
+use crate::support::{exit, group, instance, pid, processes, require_root, shell, shim, soon, unit, until};
 
 async fn run(runtime: &ProcessRuntime, work: &Work) -> Observed {
     assert_eq!(runtime.create(work).await, Ok(Observed::Created));
@@ -112,15 +111,15 @@ async fn the_environment_holds_what_the_job_says_the_user_and_a_path() {
 }
 
 #[tokio::test]
-async fn arguments_working_directory_and_user_are_honoured() {
+async fn arguments_working_directory_and_user_are_honoured_as_root() {
+    require_root();
     let root = tempfile::tempdir().unwrap();
     let place = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let mut work = shell(1, "pwd; id -u; echo \"$1\"");
     work.spec.args = vec!["sh".to_owned(), "an argument".to_owned()];
     work.spec.workdir = Some(place.path().to_string_lossy().into_owned());
-    let me = nix::unistd::geteuid();
-    let user = if me.is_root() { 4242 } else { me.as_raw() };
+    let user = 4242;
     work.spec.user = Some(user.to_string());
     fs::set_permissions(place.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     assert_eq!(outcome(&runtime, &work).await.code, Some(0), "{}", output(root.path(), &work, "stderr"));

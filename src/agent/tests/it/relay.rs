@@ -9,11 +9,11 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use quorate_agent::config::{LogLimits, ProcessConfig, RuntimeConfig, Storage};
-use quorate_agent::runtime::fake::FakeStore;
 use quorate_agent::{Agent, AgentConfig};
 use quorate_base::Clock;
 use quorate_model::{Resources, TaskEventKind, TaskState};
 use quorate_pki::Security;
+use quorate_runtime::fake::FakeStore;
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
     Assignment, ExecOrder, LogOrder, RelayResize, ResolveOrder, SignalOrder, relay_request, relay_response,

@@ -15,11 +15,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_agent::config::{RuntimeConfig, Storage};
-use quorate_agent::runtime::fake::FakeStore;
 use quorate_agent::{Agent, AgentConfig, SessionState};
 use quorate_base::{Clock, Rng, TaskGroup};
 use quorate_model::{Resources, TaskState};
 use quorate_pki::Security;
+use quorate_runtime::fake::FakeStore;
 use quorate_wire::agent::{Fence, session_request};
 use tokio::net::TcpListener;
 

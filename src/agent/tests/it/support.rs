@@ -9,16 +9,24 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_agent::config::{LogLimits, ShimCommand};
-use quorate_agent::runtime::process::ProcessRuntime;
-use quorate_agent::runtime::{Owner, Unit, Work};
-use quorate_agent::step::{Exit, Observed};
 use quorate_base::{Clock, TaskGroup};
 use quorate_model::{ContainerSpec, Epoch, JobVersion, Name, RuntimeKind, Slot, StopPolicy, TaskId};
+use quorate_runtime::process::ProcessRuntime;
+use quorate_runtime::{Exit, Observed, Owner, Unit, Work};
 
 /// The timeout that turns a hang into a failure.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) const CLUSTER: &str = "01ARYZ6S41TSV4RRFFQ69G5FAV";
+
+/// The first call of a test whose name ends in `_as_root`.
+#[track_caller]
+pub(crate) fn require_root() {
+    assert!(
+        nix::unistd::geteuid().is_root(),
+        "this test needs root: run it as root, or leave such tests out with -E 'not test(/_as_root$/)'"
+    );
+}
 
 pub(crate) fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()

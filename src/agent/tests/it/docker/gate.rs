@@ -2,16 +2,15 @@
 
 use std::process::Command;
 
-use quorate_agent::runtime::docker::DockerRuntime;
-use quorate_agent::runtime::{HolderState, Runtime as _, Work};
-use quorate_agent::step::{FaultClass, Observed};
 use quorate_model::ClusterVersion;
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::{FaultClass, HolderState, Observed, Runtime as _, Work};
 use quorate_wire::agent::TaskNetwork;
 use serde_json::{from_value, json};
 use tempfile::TempDir;
 
 use crate::support::engine::{Cluster, docker, engine};
-use crate::support::{exit, soon, until};
+use crate::support::{exit, require_root, soon, until};
 
 struct Node {
     cluster: Cluster,
@@ -64,17 +63,12 @@ async fn hold(runtime: &DockerRuntime, work: &Work) -> u32 {
 }
 
 /// Gives the namespace of `pid` an interface that leads nowhere, and starts the program. Like the overlay, that needs root.
-/// Returns false for another user, after checking that the program does not start.
-async fn open(runtime: &DockerRuntime, work: &Work, pid: u32) -> bool {
+async fn open(runtime: &DockerRuntime, work: &Work, pid: u32) {
     let refused = runtime.start(work).await.unwrap_err();
     assert_eq!(refused.message, "waiting for the network: the container has no interface");
-    if !nix::unistd::geteuid().is_root() {
-        return false;
-    }
     let add = format!("--net --target {pid} ip link add eth0 type veth peer name other");
     assert!(Command::new("nsenter").args(add.split(' ')).status().unwrap().success());
     assert!(matches!(runtime.start(work).await, Ok(Observed::Running { .. })));
-    true
 }
 
 fn output(work: &Work) -> String {
@@ -82,7 +76,8 @@ fn output(work: &Work) -> String {
 }
 
 #[tokio::test]
-async fn every_run_waits_for_its_interface_in_one_container_whichever_agent_started_it() {
+async fn every_run_waits_for_its_interface_in_one_container_whichever_agent_started_it_as_root() {
+    require_root();
     let node = Node::new();
     let script = "echo $$ $(id -u) $(hostname) $(hostname -i) $(ls /sys/class/net | grep eth0); exit 3";
     let mut work = node.task(1, script);
@@ -95,33 +90,30 @@ async fn every_run_waits_for_its_interface_in_one_container_whichever_agent_star
         assert_eq!(successor.inspect(&work.unit).await, Ok(Observed::Created));
         assert_eq!(hold(&successor, &work).await, pid);
         assert_eq!(output(&work).lines().count(), run);
-        if open(&successor, &work, pid).await {
-            assert_eq!(exit(soon("the exit", successor.wait(&work.unit)).await.unwrap()).code, Some(3));
-            assert_eq!(output(&work).lines().nth(run), Some("1 65534 web-t1 10.210.0.2 eth0"));
-        } else {
-            break;
-        }
+        open(&successor, &work, pid).await;
+        assert_eq!(exit(soon("the exit", successor.wait(&work.unit)).await.unwrap()).code, Some(3));
+        assert_eq!(output(&work).lines().nth(run), Some("1 65534 web-t1 10.210.0.2 eth0"));
     }
     assert_eq!(node.containers(), 1);
 }
 
 #[tokio::test]
-async fn a_started_program_is_running_has_statistics_and_gets_its_stop_signal() {
+async fn a_started_program_is_running_has_statistics_and_gets_its_stop_signal_as_root() {
+    require_root();
     let node = Node::new();
     let runtime = node.agent().await;
     for (task, init) in [(1, false), (2, true)] {
         let mut work = node.task(task, "trap 'exit 7' TERM; echo ready; while sleep 0.1; do :; done");
         work.spec.options.init = Some(init);
         create(&runtime, &work).await;
-        if open(&runtime, &work, hold(&runtime, &work).await).await {
-            super::ready(&work).await;
-            assert!(matches!(node.agent().await.inspect(&work.unit).await, Ok(Observed::Running { .. })));
-            assert!(!runtime.details(&work).await.unwrap().lost_holder);
-            assert!(runtime.usage(std::slice::from_ref(&work.unit)).await[&work.unit.task].memory_bytes > 0);
-            // The end of the task is for the stop signal, not for the release of its holder.
-            runtime.remove_holder(&work.unit).await.unwrap();
-            assert_eq!(exit(runtime.stop(&work.unit, None).await.unwrap()).code, Some(7));
-        }
+        open(&runtime, &work, hold(&runtime, &work).await).await;
+        super::ready(&work).await;
+        assert!(matches!(node.agent().await.inspect(&work.unit).await, Ok(Observed::Running { .. })));
+        assert!(!runtime.details(&work).await.unwrap().lost_holder);
+        assert!(runtime.usage(std::slice::from_ref(&work.unit)).await[&work.unit.task].memory_bytes > 0);
+        // The end of the task is for the stop signal, not for the release of its holder.
+        runtime.remove_holder(&work.unit).await.unwrap();
+        assert_eq!(exit(runtime.stop(&work.unit, None).await.unwrap()).code, Some(7));
     }
 }
 
@@ -143,7 +135,8 @@ async fn a_waiting_container_is_stopped_without_running_its_program() {
 }
 
 #[tokio::test]
-async fn only_a_container_whose_gate_was_opened_has_run() {
+async fn only_a_container_whose_gate_was_opened_has_run_as_root() {
+    require_root();
     let node = Node::new();
     let runtime = node.agent().await;
     let work = node.task(1, "echo ran; exit 137");
@@ -153,11 +146,10 @@ async fn only_a_container_whose_gate_was_opened_has_run() {
     assert_eq!(runtime.start(&work).await.unwrap_err().class, FaultClass::Unavailable);
     let successor = node.agent().await;
     assert_eq!(successor.inspect(&work.unit).await, Ok(Observed::Created));
-    if open(&successor, &work, hold(&successor, &work).await).await {
-        soon("the exit", successor.wait(&work.unit)).await.unwrap();
-        assert_eq!(exit(node.agent().await.inspect(&work.unit).await.unwrap()).code, Some(137));
-        assert_eq!(output(&work), "ran");
-    }
+    open(&successor, &work, hold(&successor, &work).await).await;
+    soon("the exit", successor.wait(&work.unit)).await.unwrap();
+    assert_eq!(exit(node.agent().await.inspect(&work.unit).await.unwrap()).code, Some(137));
+    assert_eq!(output(&work), "ran");
 }
 
 #[tokio::test]
@@ -176,17 +168,17 @@ async fn a_program_that_the_gate_cannot_find_is_left_to_the_engine() {
 }
 
 #[tokio::test]
-async fn a_container_that_has_run_is_kept_when_its_program_is_gone() {
+async fn a_container_that_has_run_is_kept_when_its_program_is_gone_as_root() {
+    require_root();
     let node = Node::new();
     let runtime = node.agent().await;
     let work = node.task(1, "rm /bin/sh");
     create(&runtime, &work).await;
-    if open(&runtime, &work, hold(&runtime, &work).await).await {
-        soon("the exit", runtime.wait(&work.unit)).await.unwrap();
-        let fault = runtime.start_holder(&work).await.unwrap_err();
-        assert_eq!(fault.message, "cannot start: exec: \"sh\": executable file not found");
-        assert_eq!((fault.class, node.containers()), (FaultClass::Permanent, 1));
-    }
+    open(&runtime, &work, hold(&runtime, &work).await).await;
+    soon("the exit", runtime.wait(&work.unit)).await.unwrap();
+    let fault = runtime.start_holder(&work).await.unwrap_err();
+    assert_eq!(fault.message, "cannot start: exec: \"sh\": executable file not found");
+    assert_eq!((fault.class, node.containers()), (FaultClass::Permanent, 1));
 }
 
 #[tokio::test]
@@ -208,7 +200,8 @@ async fn a_container_from_before_the_end_of_an_upgrade_has_a_holder_and_keeps_it
 }
 
 #[tokio::test]
-async fn a_container_sees_the_same_names_with_a_gate_as_with_a_holder_in_every_run() {
+async fn a_container_sees_the_same_names_with_a_gate_as_with_a_holder_in_every_run_as_root() {
+    require_root();
     // The engine's spelling of the multicast addresses varies with its version.
     let script = "grep -hv '^#\\|^$\\|^f' /etc/hosts /etc/resolv.conf /etc/hostname | sort; \
                   cat /proc/sys/net/ipv6/conf/lo/disable_ipv6; echo 192.0.2.9 added >>/etc/hosts";
@@ -232,7 +225,7 @@ async fn a_container_sees_the_same_names_with_a_gate_as_with_a_holder_in_every_r
         let runtime = gated.agent().await;
         create(&runtime, &work).await;
         for _run in 0..2 {
-            assert!(open(&runtime, &work, hold(&runtime, &work).await).await, "this test needs root");
+            open(&runtime, &work, hold(&runtime, &work).await).await;
             soon("the exit", runtime.wait(&work.unit)).await.unwrap();
         }
         assert_eq!(output(&work), format!("{expected}\n{expected}"));

@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use quorate_agent::config::DockerConfig;
-use quorate_agent::runtime::docker::DockerRuntime;
-use quorate_agent::runtime::{Runtime as _, Work};
-use quorate_agent::secrets::RegistrySecret;
-use quorate_agent::step::{FaultClass, Observed};
 use quorate_base::Clock;
 use quorate_model::ImagePull;
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::secrets::RegistrySecret;
+use quorate_runtime::{FaultClass, Observed, Runtime as _, Work};
 
 use crate::support::engine::{Cluster, FALSE_DIGEST, IMAGE, Registry, docker, engine};
 use crate::support::{name, soon};

@@ -1,6 +1,6 @@
 //! Spec options, confirmed by `docker inspect` and from inside the container.
 
-use quorate_agent::runtime::streams::LogRead;
+use quorate_runtime::streams::LogRead;
 use quorate_wire::status::Reason;
 use serde_json::{Value, from_value, json};
 use tokio::net::TcpSocket;

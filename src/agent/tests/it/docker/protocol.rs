@@ -3,10 +3,9 @@
 use axum::extract::Request;
 use axum::http::StatusCode;
 use quorate_agent::config::DockerConfig;
-use quorate_agent::runtime::Runtime as _;
-use quorate_agent::runtime::docker::DockerRuntime;
-use quorate_agent::step::{Cause, Observed};
 use quorate_base::Clock;
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::{Cause, Observed, Runtime as _};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 

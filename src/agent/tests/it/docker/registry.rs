@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use quorate_agent::secrets::RegistrySecret;
 use quorate_model::TaskState;
+use quorate_runtime::secrets::RegistrySecret;
 use quorate_wire::common;
 use serde_json::json;
 use tokio::process::{Child, Command};

@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal;
 use quorate_agent::config::LogLimits;
-use quorate_agent::runtime::streams::{Exec, ExecInput, ExecOutput, LogItem, LogLine, LogRead};
+use quorate_runtime::streams::{Exec, ExecInput, ExecOutput, LogItem, LogLine, LogRead};
 use quorate_wire::agent::ExecOrder;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::mpsc;

@@ -20,15 +20,13 @@ async fn a_tasks_files_do_not_collide_with_the_shims() {
 }
 
 #[tokio::test]
-async fn another_user_can_use_its_directory_inside_a_private_one() {
+async fn another_user_can_use_its_directory_inside_a_private_one_as_root() {
+    require_root();
     let root = tempfile::tempdir().unwrap();
     fs::set_permissions(root.path(), std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
     let runtime = processes(root.path());
     let mut work = shell(1, "set -e; echo $USER >a; cd /; cat $HOME/a; test ! -r $HOME/../run.json");
     work.spec.user = Some("nobody".to_owned());
-    if !nix::unistd::geteuid().is_root() {
-        return assert!(runtime.create(&work).await.unwrap_err().message.contains("run it as root"));
-    }
     assert_eq!(outcome(&runtime, &work).await.code, Some(0), "{}", output(root.path(), &work, "stderr"));
     assert_eq!(output(root.path(), &work, "stdout"), "nobody\n");
 }
@@ -48,31 +46,43 @@ async fn the_shim_outlives_a_graceful_stop_at_shutdown() {
     assert_eq!(output(root.path(), &work, "stdout"), "ready\nclean\n");
 }
 
-#[tokio::test]
-async fn a_detached_process_ends_with_its_task() {
-    let root = tempfile::tempdir().unwrap();
-    let runtime = processes(root.path());
-    // Either the shim or the cgroup is enough. Only root is sure to get a cgroup.
-    for (task, without_shim) in [(1, false), (2, nix::unistd::geteuid().is_root())] {
-        let work = shell(task, "(setsid sh -c 'echo $$; exec sleep 600' &); exec sleep 600");
-        runtime.create(&work).await.unwrap();
-        if !without_shim {
-            let path = root.path().join(format!("t{task}/main/run.json"));
-            fs::write(&path, fs::read_to_string(&path).unwrap().replace("\"cgroup\"", "\"unused\"")).unwrap();
-        }
-        let shim = parent(pid(&runtime.start(&work).await.unwrap()));
-        let detached = first_line(root.path(), &work).await.parse().unwrap();
-        if without_shim {
-            kill(Pid::from_raw(shim), Signal::SIGKILL).unwrap();
-        }
-        assert!(alive(detached));
-        runtime.stop(&work.unit, None).await.unwrap();
-        until("the detached process to end", || (!alive(detached)).then_some(())).await;
-    }
+/// Leaves a process behind that is in neither the task's session nor its process group.
+const DETACH: &str = "(setsid sh -c 'echo $$; exec sleep 600' &); exec sleep 600";
+
+async fn stop_ends(runtime: &ProcessRuntime, work: &Work, detached: i32) {
+    assert!(alive(detached));
+    runtime.stop(&work.unit, None).await.unwrap();
+    until("the detached process to end", || (!alive(detached)).then_some(())).await;
 }
 
 #[tokio::test]
-async fn limits_are_enforced_or_the_task_is_refused() {
+async fn the_shim_ends_a_detached_process_without_a_cgroup() {
+    let root = tempfile::tempdir().unwrap();
+    let runtime = processes(root.path());
+    let work = shell(1, DETACH);
+    runtime.create(&work).await.unwrap();
+    let path = root.path().join("t1/main/run.json");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("\"cgroup\"", "\"unused\"")).unwrap();
+    runtime.start(&work).await.unwrap();
+    let detached = first_line(root.path(), &work).await.parse().unwrap();
+    stop_ends(&runtime, &work, detached).await;
+}
+
+#[tokio::test]
+async fn the_cgroup_ends_a_detached_process_without_the_shim_as_root() {
+    require_root();
+    let root = tempfile::tempdir().unwrap();
+    let runtime = processes(root.path());
+    let work = shell(1, DETACH);
+    let shim = parent(pid(&run(&runtime, &work).await));
+    let detached = first_line(root.path(), &work).await.parse().unwrap();
+    kill(Pid::from_raw(shim), Signal::SIGKILL).unwrap();
+    stop_ends(&runtime, &work, detached).await;
+}
+
+#[tokio::test]
+async fn limits_are_enforced_as_root() {
+    require_root();
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let limited = |task, script, limit| {
@@ -81,11 +91,7 @@ async fn limits_are_enforced_or_the_task_is_refused() {
         work
     };
     let busy = limited(1, "while :; do :; done", Limits { cpu_millis: 20, ..Limits::default() });
-    runtime.create(&busy).await.unwrap();
-    if let Err(fault) = runtime.start(&busy).await {
-        assert!(!nix::unistd::geteuid().is_root(), "{fault}");
-        return assert!(fault.message.contains("cannot enforce resources.limit"), "{fault}");
-    }
+    run(&runtime, &busy).await;
     let dirs: Vec<String> =
         serde_json::from_slice(&fs::read(root.path().join("t1/main/cgroup.json")).unwrap()).unwrap();
     until("throttling", || {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_agent::runtime::streams::{Exec, ExecOutput};
-use quorate_agent::runtime::{Runtime, Work};
 use quorate_base::Clock;
+use quorate_runtime::streams::{Exec, ExecOutput};
+use quorate_runtime::{Runtime, Work};
 use quorate_wire::agent::ExecOrder;
 use tokio::sync::mpsc;
 

@@ -1,9 +1,8 @@
 //! A slot runs once: single-instance leases, cloned agents and restored backups.
 
-use quorate_agent::runtime::Runtime as _;
-use quorate_agent::runtime::fake::FakeRuntime;
-use quorate_agent::step::Observed;
 use quorate_base::Timestamp;
+use quorate_runtime::fake::FakeRuntime;
+use quorate_runtime::{Observed, Runtime as _};
 use quorate_wire::agent::session_response::Body;
 use quorate_wire::agent::{Assignment, Heard, Refusal};
 

@@ -1,7 +1,7 @@
 //! Tasks of several containers, on the fake and process runtimes.
 
-use quorate_agent::runtime::Unit;
 use quorate_model::HealthState::{Healthy, Unhealthy};
+use quorate_runtime::Unit;
 use quorate_wire::agent::{Assignment, TaskStatus};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_agent::config::Storage;
-use quorate_agent::runtime::fake::FakeStore;
 use quorate_agent::{Agent, SessionState};
+use quorate_runtime::fake::FakeStore;
 use quorate_wire::agent::{Heard, session_request, session_response};
 use quorate_wire::common::duration;
 

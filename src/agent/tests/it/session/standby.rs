@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorate_agent::config::Storage;
-use quorate_agent::runtime::fake::FakeStore;
 use quorate_agent::{Agent, SessionState};
 use quorate_base::{Clock, Rng, Timestamp};
 use quorate_model::TaskState;
+use quorate_runtime::fake::FakeStore;
 
 use super::{config, start};
 use crate::support::manager::{Conn, Manager, fake_task};

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 
 use quorate_agent::config::DockerConfig;
-use quorate_agent::runtime::docker::DockerRuntime;
-use quorate_agent::runtime::{Owner, Unit, Work};
 use quorate_base::{Clock, ClusterId, Rng, TaskKind};
 use quorate_model::{ContainerSpec, ImagePull, RuntimeKind};
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::{Owner, Unit, Work};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 

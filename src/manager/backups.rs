@@ -4,11 +4,9 @@ mod directory;
 
 use std::{convert::Infallible, io, path::PathBuf, time::Duration};
 
-use quorate_base::{TaskGroup, TaskKind, Timestamp};
+use quorate_base::{TaskGroup, TaskKind};
 use quorate_raft::Backup;
-use quorate_telemetry::metrics;
-use quorate_wire::api::ManagerNotice;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tracing::{error, info};
 
 use self::directory::Directory;
@@ -30,34 +28,6 @@ pub struct Schedule {
     pub keep: usize,
 }
 
-/// The outcome of this manager's scheduled backups. Clones share it.
-#[derive(Clone, Default)]
-pub struct Status(watch::Sender<Option<Progress>>);
-
-struct Progress {
-    every: Duration,
-    /// The time of the newest backup, or of the manager's start if there is none.
-    since: Timestamp,
-    failure: Option<String>,
-}
-
-impl Status {
-    /// Sets the gauges. This happens at scrape time, so that the age also grows while a write hangs.
-    pub(crate) fn export(&self, now: Timestamp) {
-        if let Some(progress) = &*self.0.borrow() {
-            metrics::backup_age(now.since(progress.since));
-            metrics::backup_interval(progress.every);
-            metrics::backup_failing(progress.failure.is_some());
-        }
-    }
-
-    /// A warning if the latest attempt failed. It has no topic, because released clients cannot print a new one.
-    pub(crate) fn notice(&self, manager: &str) -> Option<ManagerNotice> {
-        let words = self.0.borrow().as_ref()?.failure.clone()?;
-        Some(ManagerNotice { manager: manager.to_owned(), words, ..ManagerNotice::default() })
-    }
-}
-
 /// Saves backups until `group` ends.
 pub(crate) fn start(core: &Core, schedule: Option<&Schedule>, group: &TaskGroup) {
     if let Some(schedule) = schedule {
@@ -67,7 +37,7 @@ pub(crate) fn start(core: &Core, schedule: Option<&Schedule>, group: &TaskGroup)
 
 async fn run(core: Core, schedule: Schedule, group: TaskGroup) -> Result<(), Infallible> {
     let Schedule { dir, every, keep } = schedule;
-    let report = |since, failure| _ = core.backups.0.send_replace(Some(Progress { every, since, failure }));
+    let report = |since, failure| core.backups.report(every, since, failure);
     let mut since = core.clock.now();
     report(since, None);
     let directory = Directory::new(&dir, &catch_up(&core).await, core.name.as_str());

@@ -1,4 +1,9 @@
-//! The blobs of uploaded images and project files, as files named `NAMESPACE/DIGEST`. A file gets that name only once it is verified.
+//! The blobs of uploaded images and project files, as files named `NAMESPACE/DIGEST`. A file gets that name only once it
+//! is verified.
+
+pub(crate) mod replication;
+pub(crate) mod uploads;
+pub(crate) mod verify;
 
 use std::{
     collections::BTreeSet,
@@ -21,20 +26,20 @@ use quorate_state::{ErrorKind, Rejection, pb::ImageRecord};
 use quorate_wire::{common::ImageBlob, footprint, status::ApiError};
 use tokio::runtime::Handle;
 
-use super::uploads::{Allowance, Chunk, Exceeded, Uploads};
+use self::uploads::{Allowance, Chunk, Exceeded, Uploads};
 
 /// Enough for the largest listings with the most entries.
 const MAX_LISTING_MEMORY: usize = 160 << 20;
 
 /// The blobs of one manager.
-pub(super) struct Blobs {
+pub(crate) struct Blobs {
     root: PathBuf,
     uploads: Mutex<Uploads>,
     /// Where files are read and written. Peers call on the consensus runtime, whose threads all have a raised priority.
     runtime: Handle,
 }
 
-pub(super) fn digests(blobs: &[ImageBlob]) -> Vec<String> {
+pub(crate) fn digests(blobs: &[ImageBlob]) -> Vec<String> {
     blobs.iter().map(|blob| blob.digest.clone()).collect()
 }
 
@@ -47,7 +52,7 @@ fn is_older(path: &Path, time: Timestamp) -> bool {
 }
 
 impl Blobs {
-    pub(super) fn new(root: PathBuf) -> Self {
+    pub(crate) fn new(root: PathBuf) -> Self {
         Self { root, uploads: Mutex::default(), runtime: Handle::current() }
     }
 
@@ -77,17 +82,17 @@ impl Blobs {
     }
 
     /// The size of a complete blob.
-    pub(super) async fn size(&self, namespace: &Name, digest: &str) -> Option<u64> {
+    pub(crate) async fn size(&self, namespace: &Name, digest: &str) -> Option<u64> {
         self.with_file((namespace, digest), |path| Ok(fs::metadata(path)?.len())).await.ok()
     }
 
     /// Marks blobs as wanted at `now`, and returns whether all exist.
-    pub(super) async fn touch(&self, namespace: &Name, digests: &[String], now: Timestamp) -> bool {
+    pub(crate) async fn touch(&self, namespace: &Name, digests: &[String], now: Timestamp) -> bool {
         self.missing(namespace, digests, Some(now)).await.is_empty()
     }
 
     /// The blobs that this manager lacks. The others are marked as wanted at `now`, if that is given.
-    pub(super) async fn missing(
+    pub(crate) async fn missing(
         &self,
         namespace: &Name,
         digests: &[String],
@@ -104,7 +109,7 @@ impl Blobs {
     }
 
     /// The listings of project files, as one.
-    pub(super) async fn listing(
+    pub(crate) async fn listing(
         &self,
         namespace: &Name,
         listings: &[ImageBlob],
@@ -136,7 +141,7 @@ impl Blobs {
     }
 
     /// The packs that listings of project files name.
-    pub(super) async fn packs(
+    pub(crate) async fn packs(
         &self,
         namespace: &Name,
         listings: &[ImageBlob],
@@ -145,7 +150,7 @@ impl Blobs {
     }
 
     /// All blobs of an upload. For project files, this needs their listings.
-    pub(super) async fn all_of(
+    pub(crate) async fn all_of(
         &self,
         namespace: &Name,
         upload: &ImageRecord,
@@ -155,12 +160,12 @@ impl Blobs {
     }
 
     /// Whether a blob was written or touched since `time`.
-    pub(super) async fn wanted_since(&self, namespace: &Name, digest: &str, time: Timestamp) -> bool {
+    pub(crate) async fn wanted_since(&self, namespace: &Name, digest: &str, time: Timestamp) -> bool {
         self.with_file((namespace, digest), move |path| Ok(!is_older(path, time))).await.unwrap_or(false)
     }
 
     /// One chunk of a complete blob.
-    pub(super) async fn read(&self, namespace: &Name, digest: &str, offset: u64) -> Result<Bytes, ApiError> {
+    pub(crate) async fn read(&self, namespace: &Name, digest: &str, offset: u64) -> Result<Bytes, ApiError> {
         let read = move |path: &Path| {
             let mut file = File::open(path)?;
             let mut data = Vec::with_capacity(CHUNK_BYTES);
@@ -172,7 +177,7 @@ impl Blobs {
     }
 
     /// Adds `data` if it continues the blob, and returns the offset at which to go on.
-    pub(super) async fn append(
+    pub(crate) async fn append(
         self: &Arc<Self>,
         namespace: &Name,
         chunk: Chunk,
@@ -188,12 +193,12 @@ impl Blobs {
     }
 
     /// The directory of a namespace's blobs.
-    pub(super) fn directory(&self, namespace: &Name) -> PathBuf {
+    pub(crate) fn directory(&self, namespace: &Name) -> PathBuf {
         self.root.join(namespace.as_str())
     }
 
     /// Deletes the files that are older than `before`, except those that `keep` lists as `NAMESPACE/DIGEST`. Blocks.
-    pub(super) fn sweep(&self, keep: &BTreeSet<PathBuf>, before: Timestamp) {
+    pub(crate) fn sweep(&self, keep: &BTreeSet<PathBuf>, before: Timestamp) {
         let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
         for path in list(self.root.clone()).flat_map(list) {
             if is_older(&path, before) && !path.strip_prefix(&self.root).is_ok_and(|name| keep.contains(name))

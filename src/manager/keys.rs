@@ -1,14 +1,13 @@
-//! Secrets, configs and the data key.
+//! The data key and what it seals: secrets, the CA's key, and the keys of the gateway's certificates.
 //!
 //! The leader seals a secret before proposing it, and opens it only for the node that runs a task with it. The data key
 //! travels between managers outside the log.
 
-mod exchange;
-mod keyring_api;
-mod keys;
-mod objects;
+pub(crate) mod ca;
+mod data_key;
+pub(crate) mod exchange;
 pub(crate) mod sealing;
-mod service;
+pub(crate) mod sites;
 
 use bytes::Bytes;
 use quorate_model::{
@@ -17,40 +16,10 @@ use quorate_model::{
 };
 use quorate_pki::{Identity, Mode, keyring::KeyError};
 use quorate_state::{State, secret::DataId};
-use quorate_wire::{
-    api::{
-        config_service_server::ConfigServiceServer, keyring_service_server::KeyringServiceServer,
-        secret_service_server::SecretServiceServer,
-    },
-    raft::key_exchange_service_server::KeyExchangeServiceServer,
-    status::{ApiError, Reason},
-};
-use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
+use quorate_wire::status::{ApiError, Reason};
 
-pub use self::keys::Keys;
-pub(crate) use self::keys::{data_key, ensure_key, shared_key, start};
-use crate::{core::Core, routing::Router};
-
-/// Implements `SecretService`, `ConfigService` and `KeyringService`.
-#[derive(Clone)]
-struct SecretApi {
-    core: Core,
-    router: Router,
-}
-
-/// Adds the services of the API port.
-pub(crate) fn api_routes(routes: Routes, core: &Core, router: &Router) -> Routes {
-    let api = SecretApi { core: core.clone(), router: router.clone() };
-    routes
-        .add_service(SecretServiceServer::new(api.clone()).accept_compressed(Gzip))
-        .add_service(ConfigServiceServer::new(api.clone()).accept_compressed(Gzip))
-        .add_service(KeyringServiceServer::new(api).accept_compressed(Gzip))
-}
-
-/// Adds the service of the Raft port.
-pub(crate) fn peer_routes(routes: Routes, core: &Core) -> Routes {
-    routes.add_service(KeyExchangeServiceServer::new(exchange::KeyExchange(core.clone())))
-}
+pub(crate) use self::data_key::{data_key, ensure_key, obtain, shared_key, start};
+use crate::core::Core;
 
 /// The value that a container's reference pins, to be sent to `receiver` (see [`require_private`]).
 pub(crate) fn value(
@@ -85,6 +54,6 @@ pub(crate) fn require_private(core: &Core, peer: Option<&Identity>) -> Result<()
     }
 }
 
-fn internal(error: KeyError) -> ApiError {
+pub(crate) fn internal(error: KeyError) -> ApiError {
     ApiError::new(Reason::Internal, error.to_string())
 }

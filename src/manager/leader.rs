@@ -3,13 +3,14 @@
 //! A term's duties run in one task group and stop before the next term's start. They keep no authoritative state in
 //! memory, so a new leader continues from the replicated state alone.
 
+mod acme;
+mod ca;
 mod consistency_check;
 mod controller;
-pub mod liveness;
 mod members;
 mod peer_health;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod version;
 
 use std::{sync::Arc, time::Duration};
@@ -22,10 +23,13 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::{
-    core::{Core, Fence, Leading},
-    dispatcher::Dispatcher,
-    duties::liveness::{Liveness, Unheard},
-    proposer::WriteError,
+    agents::{
+        dispatcher::Dispatcher,
+        leading::{Fence, Leading},
+        liveness::{self, Liveness, Unheard},
+        network_map,
+    },
+    core::{Core, proposer::WriteError},
 };
 
 /// How long the duties of a term may take to end.
@@ -43,7 +47,7 @@ const RETRY: Duration = Duration::from_millis(50);
 const KNOCK: Duration = Duration::from_secs(1);
 
 /// Follows the leadership and runs the duties while this manager leads.
-pub struct Duties {
+pub(crate) struct Duties {
     core: Core,
     dispatcher: Dispatcher,
     leading: watch::Sender<Option<Leading>>,
@@ -51,18 +55,18 @@ pub struct Duties {
 }
 
 /// The part of a manager's configuration that its duties follow.
-pub struct DutiesConfig {
+pub(crate) struct DutiesConfig {
     /// The settings of a new cluster.
-    pub initial: Settings,
+    pub(crate) initial: Settings,
     /// The interval between consistency checks.
-    pub compare: Duration,
+    pub(crate) compare: Duration,
     /// See [`crate::ManagerConfig::suspect_for`].
-    pub suspect_for: Option<Duration>,
+    pub(crate) suspect_for: Option<Duration>,
 }
 
 impl Duties {
     /// Spawns the supervisor in `group`. `leading` publishes the leader context while duties run.
-    pub fn start(
+    pub(crate) fn start(
         core: Core,
         dispatcher: Dispatcher,
         config: DutiesConfig,
@@ -134,8 +138,8 @@ impl Duties {
             info!(limit, "the leader's address has changed; waiting for the nodes to find it");
             liveness.await_nodes(&view);
         }
-        let network = crate::network::Feed::start(&self.core.node, group);
-        let tls = crate::gateway::TlsFeed::start(&self.core, group);
+        let network = network_map::Feed::start(&self.core.node, group);
+        let tls = network_map::TlsFeed::start(&self.core, group);
         let leading = Leading { fence, tls, network, group: group.clone(), liveness: liveness.clone() };
         let timekeeper = liveness.clone();
         let node = self.core.node.clone();
@@ -143,8 +147,8 @@ impl Duties {
         members::start(&self.core, term, group);
         peer_health::start(&self.core, group);
         version::start(&self.core, term, group);
-        crate::ca::duty::start(&self.core, term, group);
-        crate::gateway::start(&self.core, term, group);
+        ca::start(&self.core, term, group);
+        acme::start(&self.core, term, group);
         consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
         self.dispatcher.start_term(term, group);

@@ -1,41 +1,32 @@
 //! A manager: one replica of the control plane.
 //!
 //! ```text
-//! client ──▶ api ──▶ routing ──▶ proposer ──▶ raft ──▶ state ──▶ events
-//!              │        └─ a follower forwards a write to the leader, once
-//!              └─ reads: every manager, from its own view
-//! leader:   duties ─ controller (reconcilers) ─ members ─ liveness
+//! client ──▶ transport ──▶ api ──▶ routing ──▶ proposer ──▶ raft ──▶ state ──▶ events
+//!                           │        └─ a follower forwards a write to the leader, once
+//!                           └─ reads: every manager, from its own view
+//! leader:    controller (reconcilers) ─ members ─ CA ─ ACME
 //! agents ──▶ dispatcher ─ one session per node: complete set, increments, statuses
 //! ```
+//!
+//! Imports between these modules run one way. The README lists them as layers.
 
 mod access;
-pub mod admin;
-mod admission;
+mod agents;
 pub mod api;
 pub mod backups;
-pub mod ca;
-pub mod config;
+mod blobs;
+mod config;
 pub mod core;
-mod deadline;
-pub mod dispatcher;
-pub mod duties;
-mod gateway;
-pub mod health;
-mod http;
-mod hub;
-mod intake;
-pub mod manager;
-mod network;
-mod observer;
-pub mod proposer;
-pub mod routing;
-mod rpc;
-mod scans;
-pub mod secrets;
+mod keys;
+mod leader;
+mod relay;
+mod request;
+mod server;
 #[cfg(quorate_sim)]
 pub mod sim;
-mod storage;
-mod threads;
+mod transport;
+mod watch;
 
 pub use config::{Address, COMPARE, DRAIN, ManagerConfig, RESYNC, WatchLimits};
-pub use manager::{Addresses, Listeners, Manager, StartError};
+pub use keys::ca::signer::restore_identity;
+pub use server::{Addresses, Listeners, Manager, StartError};

@@ -1,7 +1,7 @@
 //! Requests that are relayed to agents: logs, exec and signals.
 //!
 //! Only the leader has agent sessions, so followers forward these to it. Each relay has its own stream (see
-//! `dispatcher::relay`). All buffers are bounded, and slow readers are disconnected.
+//! `agents::dispatcher::relay`). All buffers are bounded, and slow readers are disconnected.
 
 mod admission;
 mod exec;
@@ -13,7 +13,7 @@ mod merge;
 mod pin;
 mod select;
 
-pub(super) use pin::{Unpinned, as_planned, drop_stale, image_fingerprints};
+pub(crate) use pin::{Unpinned, as_planned, drop_stale, image_fingerprints};
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,13 +27,13 @@ use quorate_wire::{
 
 use crate::{
     access,
-    api::{
-        find_task, invalid,
+    agents::{dispatcher::Dispatcher, leading::Leading},
+    core::{Core, routing::Router},
+    request::{
+        RETRY_AFTER, invalid,
+        lookup::find_task,
         slots::{Slot, Slots},
     },
-    core::{Core, Leading},
-    dispatcher::Dispatcher,
-    routing::Router,
 };
 
 /// Maximum concurrent log and exec streams per manager.
@@ -87,7 +87,7 @@ impl Relays {
         self.dispatcher.leading().ok_or_else(|| {
             ApiError::new(Reason::NotLeader, "this manager is not ready to serve as leader")
                 .with("manager", &self.core.name)
-                .after(crate::core::RETRY_AFTER)
+                .after(RETRY_AFTER)
         })
     }
 
@@ -106,7 +106,7 @@ impl Relays {
 
     /// Signals a task's main process. Runs on the leader. The agent deduplicates by `request_id`; `again` means
     /// that an earlier attempt may have reached it.
-    pub(super) async fn signal(
+    pub(crate) async fn signal(
         &self,
         task: &str,
         signal: String,
@@ -168,7 +168,7 @@ fn overloaded(text: String) -> ApiError {
 }
 
 /// Normalizes and validates a signal name.
-pub(super) fn signal_name(path: &str, text: &str) -> Result<String, ApiError> {
+pub(crate) fn signal_name(path: &str, text: &str) -> Result<String, ApiError> {
     let upper = text.to_ascii_uppercase();
     let name = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
     if STOP_SIGNALS.contains(&name.as_str()) {

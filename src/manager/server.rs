@@ -1,5 +1,9 @@
 //! Manager startup and shutdown. Startup binds the ports, builds the services, then spawns tasks.
 
+mod observer;
+mod ports;
+mod threads;
+
 use std::{
     io,
     net::SocketAddr,
@@ -9,46 +13,24 @@ use std::{
 
 use quorate_base::{
     Rng,
-    tasks::{ShutdownReport, TaskGroup, TaskKind},
+    tasks::{ShutdownReport, TaskGroup},
     time::{Clock, format_duration},
 };
 use quorate_pki::{Connections, ListenError, Listener, PkiError, Profile};
 use quorate_raft::{Advertised, FatalError, Node, Setup, StartError as ConsensusError};
 use quorate_storage::{LogOptions, OpenError, Opened, Storage};
 use quorate_telemetry::{metrics, recorder};
-use quorate_wire::{
-    agent::agent_service_server::AgentServiceServer,
-    api::{
-        cluster_service_server::ClusterServiceServer, deployment_service_server::DeploymentServiceServer,
-        job_service_server::JobServiceServer, node_service_server::NodeServiceServer,
-        raft_service_server::RaftServiceServer, snapshot_service_server::SnapshotServiceServer,
-        stack_service_server::StackServiceServer, task_service_server::TaskServiceServer,
-    },
-};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
+use self::threads::Threads;
 use crate::{
-    access, admin,
-    api::{
-        ClusterApi, DeploymentApi, JobApi, NodeApi, RaftApi, Relays, SnapshotApi, TaskApi, WatchApi,
-        WatchServer,
-    },
-    ca,
+    agents::{dispatcher::Dispatcher, leading::Leading},
     config::ManagerConfig,
-    core::{Core, Leading},
-    dispatcher::Dispatcher,
-    duties::{Duties, DutiesConfig},
-    health, http,
-    hub::Hub,
-    intake::{self, MAX_AGENT_MESSAGE, MAX_API_MESSAGE},
-    observer,
-    proposer::Proposer,
-    routing::Router,
-    rpc, secrets,
-    threads::Threads,
+    core::{Core, key_store::KeyStore},
+    leader::{Duties, DutiesConfig},
+    transport::admin,
+    watch::hub::Hub,
 };
 
 /// Time limit for a graceful shutdown.
@@ -222,18 +204,8 @@ impl Manager {
         };
         let starting = threads.consensus.run(async move { Node::start_watched(setup, &tasks, watch).await });
         let (node, hub) = starting.await.map_err(no_threads)??;
-        let proposer = Proposer::start(node.clone(), clock.clone(), &group);
-        let core = Core {
-            name: config.name.clone(),
-            node,
-            proposer,
-            security: config.security.clone(),
-            keys: secrets::Keys::open(&config.data_dir),
-            backups: crate::backups::Status::default(),
-            plans: Default::default(),
-            clock,
-            leaving: CancellationToken::new(),
-        };
+        let keys = KeyStore::open(&config.data_dir);
+        let core = Core::start(config.name.clone(), node, config.security.clone(), keys, clock, &group);
         let (leading, duties_on) = watch::channel::<Option<Leading>>(None);
         let dispatcher = Dispatcher::new(core.clone(), duties_on, config.resync);
         let process = threads.process();
@@ -241,7 +213,7 @@ impl Manager {
         let sources = admin::Sources { metrics, process, snapshots, hub, log: config.log.clone(), settings };
         let calls = group.child("calls");
         let connections = [&listeners.api, &listeners.agents].map(Listener::connections);
-        serve(&config, &core, &dispatcher, listeners, sources, &threads, (&group, &calls)).await?;
+        ports::serve(&config, &core, &dispatcher, listeners, sources, &threads, (&group, &calls)).await?;
         let duties = DutiesConfig {
             initial: config.settings.clone(),
             compare: config.compare,
@@ -371,145 +343,6 @@ async fn open_store(config: &ManagerConfig, mut rng: Rng) -> Result<Opened, Star
         warn!(?snapshot, "skipped a damaged snapshot");
     }
     Ok(opened)
-}
-
-/// Builds the services and starts the servers.
-async fn serve(
-    config: &ManagerConfig,
-    core: &Core,
-    dispatcher: &Dispatcher,
-    listeners: Listeners,
-    sources: admin::Sources,
-    threads: &Threads,
-    (group, calls): (&TaskGroup, &TaskGroup),
-) -> Result<(), StartError> {
-    let hub = sources.hub.clone();
-    let (reporter, health_service) = tonic_health::server::health_reporter();
-    health::not_serving(&reporter).await;
-    let router = Router::new(core.clone());
-    let describe = || {
-        tonic_reflection::server::Builder::configure()
-            .register_encoded_file_descriptor_set(quorate_wire::PUBLIC_DESCRIPTORS)
-            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-    };
-    let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), calls.clone());
-    let tasks = TaskApi::new(core.clone(), router.clone(), relays.clone());
-    let admin_address = config.admin.advertised(listeners.admin.local_addr());
-    let zone = config.zone.clone();
-    let cluster =
-        ClusterApi::new(core.clone(), router.clone(), dispatcher.clone(), admin_address, zone, calls.clone());
-    let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
-    let jobs = JobApi::new(core.clone(), router.clone(), relays);
-    let scheduling = jobs.scheduling().max_decoding_message_size(MAX_API_MESSAGE);
-    let stacks = StackServiceServer::new(jobs.clone());
-    let jobs = JobServiceServer::new(jobs);
-    let nodes = NodeApi::new(core.clone(), router.clone(), dispatcher.clone());
-    let deployments = DeploymentApi::new(core.clone(), router.clone());
-    let snapshots = SnapshotApi::new(core.clone(), calls.clone());
-    // Some clients compress requests by default. tonic applies the size limit to the decompressed message too.
-    let api = Routes::new(jobs.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
-        .add_service(stacks.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
-        .add_service(scheduling.accept_compressed(Gzip))
-        .add_service(TaskServiceServer::new(tasks).accept_compressed(Gzip))
-        .add_service(NodeServiceServer::new(nodes).accept_compressed(Gzip))
-        .add_service(DeploymentServiceServer::new(deployments).accept_compressed(Gzip))
-        .add_service(ClusterServiceServer::new(cluster).accept_compressed(Gzip))
-        .add_service(SnapshotServiceServer::new(snapshots).accept_compressed(Gzip))
-        .add_service(RaftServiceServer::new(raft).accept_compressed(Gzip))
-        .add_service(crate::api::JobFileApi::server(core))
-        .add_service(crate::api::BatchApi::server(core, &router))
-        .add_service(crate::api::NetworkApi::server(core, &router))
-        .add_service(crate::api::PreemptionApi::server(core, &router))
-        .add_service(crate::api::QuotaApi::server(core, &router))
-        .add_service(health_service.accept_compressed(Gzip))
-        .add_service(describe().build_v1()?.accept_compressed(Gzip))
-        .add_service(describe().build_v1alpha()?.accept_compressed(Gzip))
-        .add_service(WatchServer::new(WatchApi::new(core.clone(), hub, config.watches, calls.clone())));
-    let api = ca::api_routes(secrets::api_routes(api, core, &router), core, &router);
-    let api = crate::gateway::api_routes(api, core, &router);
-    let storage = crate::storage::StorageApi::start(core, &router, &config.data_dir, group);
-    let api = storage.api_routes(api);
-    let admin = admin::routes(core.clone(), sources, group.clone());
-    let front = access::Front::new(core);
-    let api = access::serve(api, core, &router, dispatcher, admin.clone(), &front, group);
-    let (agents, peers) = node_routes(core, dispatcher, &storage, &listeners, group);
-    secrets::start(core, group);
-    crate::backups::start(core, config.backup.as_ref(), group);
-    let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
-    observer::start(core.node.clone(), group);
-    let api = http::routes_for(measured(api), &core.security, http::Origins::of(core), front);
-    threads
-        .api
-        .within(|| listeners.api.moved_here().map(|listener| spawn_api(config, api, listener, calls)))?;
-    spawn_grpc(config, Profile::Agent, "agent server", measured(agents), listeners.agents, group);
-    threads.consensus.within(|| {
-        let listener = listeners.raft.moved_here()?;
-        spawn_grpc(config, Profile::Peer, "peer server", measured(peers), listener, group);
-        Ok::<_, ListenError>(())
-    })?;
-    let http = admin::exposed(admin, &core.security);
-    quorate_telemetry::admin::serve(listeners.admin.into_tcp(), http, group);
-    health::follow(core, reporter, group);
-    Ok(())
-}
-
-/// The services of the agent port and of the peer port.
-fn node_routes(
-    core: &Core,
-    dispatcher: &Dispatcher,
-    storage: &crate::storage::StorageApi,
-    listeners: &Listeners,
-    group: &TaskGroup,
-) -> (Routes, Routes) {
-    let sessions = AgentServiceServer::new(dispatcher.clone()).max_decoding_message_size(MAX_AGENT_MESSAGE);
-    let agents = Routes::new(sessions)
-        .add_service(dispatcher.secret_service())
-        .add_service(crate::network::MapService::server(core, dispatcher));
-    let peers = secrets::peer_routes(Routes::new(core.node.service()), core);
-    let (agents, peers) = storage.node_routes(agents, peers);
-    // Inside the gate, which refuses a caller before any of its messages is read.
-    let agents = intake::bound(agents, intake::BUDGET_BYTES);
-    let ports = [
-        (Profile::Api, &listeners.api),
-        (Profile::Agent, &listeners.agents),
-        (Profile::Peer, &listeners.raft),
-    ];
-    match ca::Gate::start(core, ports.map(|(port, listener)| (port, listener.connections())), group) {
-        Some(gate) => (gate.agents(agents), gate.peers(peers)),
-        None => (agents, peers),
-    }
-}
-
-/// Serves the API until `calls` is cancelled, then sends GOAWAY and finishes in-flight requests.
-fn spawn_api(config: &ManagerConfig, routes: Routes, listener: Listener, calls: &TaskGroup) {
-    let mut server = config.security.server(Profile::Api);
-    let over = calls.clone();
-    calls.spawn(TaskKind::critical("api server").drains(), async move {
-        let over = async move { over.cancelled().await };
-        log_exit(
-            "api server",
-            server.add_routes(routes).serve_with_incoming_shutdown(listener.incoming(), over).await,
-        )
-    });
-}
-
-fn spawn_grpc(
-    config: &ManagerConfig,
-    profile: Profile,
-    name: &'static str,
-    routes: Routes,
-    listener: Listener,
-    group: &TaskGroup,
-) {
-    let mut server = config.security.server(profile);
-    group.spawn(TaskKind::critical(name), async move {
-        log_exit(name, server.add_routes(routes).serve_with_incoming(listener.incoming()).await)
-    });
-}
-
-/// Logs why a server ended.
-fn log_exit<E: std::fmt::Display>(server: &'static str, served: Result<(), E>) -> Result<(), E> {
-    served.inspect_err(|error| error!(%error, server, "server failed"))
 }
 
 #[cfg(test)]

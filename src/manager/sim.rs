@@ -6,19 +6,17 @@ use quorate_model::{Name, Settings};
 use quorate_raft::{Baseline, Node, Setup, StartError};
 use quorate_wire::api::{WatchRequest, WatchResponse, job_service_server::JobServiceServer};
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::Routes};
 
 use crate::{
-    api::{JobApi, Relays, WatchApi},
+    agents::dispatcher::Dispatcher,
+    api::JobApi,
     config::{COMPARE, RESYNC, WatchLimits},
-    core::Core,
-    dispatcher::Dispatcher,
-    duties::{Duties, DutiesConfig},
-    hub::Hub,
-    proposer::Proposer,
-    routing::Router,
-    rpc,
+    core::{Core, key_store::KeyStore, routing::Router},
+    leader::{Duties, DutiesConfig},
+    relay::Relays,
+    transport::rpc,
+    watch::{WatchApi, hub::Hub},
 };
 
 /// A cheaply cloneable handle to a manager that is called in process.
@@ -48,18 +46,7 @@ impl Replica {
             (Hub::start(same, &WatchLimits::DEFAULT, &watching), baseline)
         };
         let (node, (hub, baseline)) = Node::start_watched(setup, group, watch).await?;
-        let proposer = Proposer::start(node.clone(), clock.clone(), group);
-        let core = Core {
-            name,
-            node,
-            proposer,
-            security,
-            keys: crate::secrets::Keys::default(),
-            backups: crate::backups::Status::default(),
-            plans: Default::default(),
-            clock,
-            leaving: CancellationToken::new(),
-        };
+        let core = Core::start(name, node, security, KeyStore::default(), clock, group);
         let (leading, duties_on) = watch::channel(None);
         let dispatcher = Dispatcher::new(core.clone(), duties_on, RESYNC);
         let router = Router::new(core.clone());

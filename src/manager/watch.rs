@@ -1,12 +1,14 @@
-//! `WatchService`.
+//! Watches. The `hub` turns state updates into changes, and each watch sends a snapshot and then follows them.
 //!
 //! Responses are raw bytes, so that a change is encoded only once for thousands of watchers.
 
-mod body;
+pub(crate) mod body;
 mod follow;
+pub(crate) mod hub;
 mod message;
-mod server;
-mod snapshot;
+mod opening;
+#[cfg(test)]
+mod tests;
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,19 +25,21 @@ use quorate_wire::{
 };
 use tokio::sync::{oneshot, watch};
 
+use self::{
+    body::WatchStream,
+    hub::{Hub, filter::Filter, registry::WatchHandle},
+    opening::Opening,
+};
 use crate::{
     access,
-    api::{
+    config::WatchLimits,
+    core::Core,
+    request::{
+        RETRY_AFTER,
         output::Output,
         slots::{Slot, Slots},
     },
-    config::WatchLimits,
-    core::{Core, RETRY_AFTER},
-    hub::{Hub, filter::Filter, registry::WatchHandle},
 };
-use body::WatchStream;
-pub(crate) use server::WatchServer;
-use snapshot::Opening;
 
 /// How long a lagging manager may take to reach the start revision.
 const LAG_DEADLINE: Duration = Duration::from_secs(2);
@@ -130,7 +134,7 @@ impl WatchApi {
     ///
     /// # Errors
     /// An invalid filter, an unavailable revision, no leader, or too many watches.
-    async fn watch(&self, request: &pb::WatchRequest) -> Result<WatchStream, ApiError> {
+    pub(crate) async fn watch(&self, request: &pb::WatchRequest) -> Result<WatchStream, ApiError> {
         let filter = Filter::read(request)?;
         let permit = self.permit()?;
         let snapshot = if request.start_revision == 0 {
@@ -255,6 +259,3 @@ impl Watch {
         error.with("manager", &self.core.name)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -8,9 +8,10 @@ use futures::future::Either;
 use quorate_base::sync::lock;
 use quorate_model::{JobSpec, TaskId};
 use quorate_state::{
-    Actor, Rejection, State,
+    Actor, State,
     access::{Grants, Permission, audit_log::clip},
-    pb::{AuditContext, access_operation::Kind},
+    caps::Author,
+    pb::AuditContext,
     secret::DataId,
 };
 use quorate_wire::{
@@ -23,12 +24,10 @@ use tonic::{
 };
 
 use super::{
-    audit_api::EVENT_BYTES,
     caller::{ANONYMOUS, CALLER, Caller},
     check::{self, Audit, Rules},
     recorder::Recorder,
 };
-use crate::{core::Core, proposer::WriteError};
 
 tokio::task_local! {
     static CALL: Arc<Call>;
@@ -36,7 +35,7 @@ tokio::task_local! {
 
 /// An API call. Dropping it records its outcome, unless a log entry or another manager does.
 pub(crate) struct Call {
-    pub(super) caller: Caller,
+    pub(crate) caller: Caller,
     trail: Option<Trail>,
 }
 
@@ -57,11 +56,11 @@ struct Progress {
 }
 
 impl Call {
-    pub(super) fn unaudited(caller: Caller) -> Arc<Self> {
+    pub(crate) fn unaudited(caller: Caller) -> Arc<Self> {
         Arc::new(Self { caller, trail: None })
     }
 
-    pub(super) fn audited(
+    pub(crate) fn audited(
         caller: Caller,
         audit: Audit,
         context: AuditContext,
@@ -77,7 +76,7 @@ impl Call {
     }
 
     /// Runs `handler` as this call.
-    pub(super) fn scope<T>(self: Arc<Self>, handler: impl Future<Output = T>) -> impl Future<Output = T> {
+    pub(crate) fn scope<T>(self: Arc<Self>, handler: impl Future<Output = T>) -> impl Future<Output = T> {
         CALL.scope(self, handler)
     }
 
@@ -148,7 +147,7 @@ pub(crate) fn as_current_call<T, F: Future<Output = T>>(work: F) -> impl Future<
 }
 
 /// The author of the current call's writes.
-pub(crate) fn actor() -> Actor {
+pub(crate) fn principal() -> Actor {
     Actor::User(CALL.try_with(|call| call.caller.name.clone()).unwrap_or_else(|_| ANONYMOUS.into()))
 }
 
@@ -205,6 +204,11 @@ pub(crate) fn is_confined() -> bool {
     CALL.try_with(|call| call.caller.is_confined()).unwrap_or(false)
 }
 
+/// Whether all default caps apply to the current call.
+pub(crate) fn author() -> Author {
+    Author::of(is_confined())
+}
+
 /// Identifies the credential of a caller who gets only a share of a manager's resources.
 pub(crate) fn caller_key() -> Option<Arc<str>> {
     CALL.try_with(|call| (!call.caller.grants.is_admin()).then(|| call.caller.key())).ok().flatten()
@@ -242,23 +246,20 @@ pub(crate) fn audit_context() -> Option<Arc<AuditContext>> {
     call.trail.as_ref().filter(|trail| trail.audit == Audit::Once).map(|trail| trail.context.clone())
 }
 
-/// On the leader, commits the start of a call that acts outside the state machine.
-///
-/// # Errors
-/// The event may not be committed, so the call must not run.
-pub(crate) async fn audit_start(core: &Core) -> Result<(), ApiError> {
-    let Some(call) = current() else { return Ok(()) };
-    let due = |trail: &&Trail| trail.audit == Audit::Around && !lock(&trail.progress).started;
-    let Some(trail) = call.trail.as_ref().filter(due) else { return Ok(()) };
-    let command = Kind::RecordAction(call.event(trail, AuditResult::Started, String::new())).into();
-    // Boxed, so that it does not enlarge the future of every write.
-    match Box::pin(core.proposer.submit(actor(), None, command, EVENT_BYTES)).await {
-        Ok(_) => lock(&trail.progress).started = true,
-        // Cluster version 1 has no audit log.
-        Err(WriteError::Rejected(Rejection::NeedsVersion { .. })) => {}
-        // The call itself has certainly not run.
-        Err(WriteError::Unknown) => return Err(core.no_leader()),
-        Err(error) => return Err(core.write_failed(error)),
-    }
-    Ok(())
+/// The event that must be committed before the current call runs, if it acts outside the state machine and
+/// [`mark_started`] has not been called.
+pub(crate) fn unrecorded_start() -> Option<AuditEvent> {
+    let call = current()?;
+    let trail = call.trail.as_ref()?;
+    let is_due = trail.audit == Audit::Around && !lock(&trail.progress).started;
+    is_due.then(|| call.event(trail, AuditResult::Started, String::new()))
+}
+
+/// Notes that the start of the current call is in the audit log, so that its end is recorded too.
+pub(crate) fn mark_started() {
+    let _no_call = CALL.try_with(|call| {
+        if let Some(trail) = &call.trail {
+            lock(&trail.progress).started = true;
+        }
+    });
 }

@@ -15,16 +15,19 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use crate::{core::RETRY_AFTER, routing::FORWARDED_BY};
+use crate::{
+    access::certificate,
+    request::{FORWARDED_BY, RETRY_AFTER},
+};
 
 /// The header in which a manager forwards a caller, as `KIND ID ADDRESS`.
-pub(super) const CALLER: &str = "quorate-caller";
+pub(crate) const CALLER: &str = "quorate-caller";
 /// The name of callers in the modes without authentication.
-pub(super) const ANONYMOUS: &str = "anonymous";
+pub(crate) const ANONYMOUS: &str = "anonymous";
 
 /// What a caller has proved to hold.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Credential {
+pub(crate) enum Credential {
     /// Nothing, in a mode that allows it.
     None,
     /// A token, by ID.
@@ -37,19 +40,19 @@ pub(super) enum Credential {
 
 /// An authenticated caller.
 #[derive(Debug, Clone)]
-pub(super) struct Caller {
-    pub(super) credential: Credential,
-    pub(super) source: SocketAddr,
-    pub(super) name: Arc<str>,
-    pub(super) grants: Grants,
-    pub(super) expires: Option<Timestamp>,
+pub(crate) struct Caller {
+    pub(crate) credential: Credential,
+    pub(crate) source: SocketAddr,
+    pub(crate) name: Arc<str>,
+    pub(crate) grants: Grants,
+    pub(crate) expires: Option<Timestamp>,
     /// Zero for the default.
-    pub(super) rate_limit: u32,
+    pub(crate) rate_limit: u32,
 }
 
 impl Credential {
     /// Its kind and ID.
-    pub(super) fn parts(&self) -> (&'static str, &str) {
+    pub(crate) fn parts(&self) -> (&'static str, &str) {
         match self {
             Self::None => ("none", ""),
             Self::Token(id) => ("token", id),
@@ -59,7 +62,7 @@ impl Credential {
     }
 
     /// The policies that are bound to it.
-    pub(super) fn policies<'a>(&self, view: &'a State) -> Option<&'a [String]> {
+    pub(crate) fn policies<'a>(&self, view: &'a State) -> Option<&'a [String]> {
         match self {
             Self::None | Self::Manager(_) => None,
             Self::Token(id) => Some(&view.get::<AccessTokenRecord>(id)?.info.as_ref()?.policies),
@@ -68,7 +71,7 @@ impl Credential {
     }
 
     /// Looks up its holder's current permissions.
-    pub(super) fn resolve(
+    pub(crate) fn resolve(
         self,
         source: SocketAddr,
         view: &State,
@@ -99,7 +102,7 @@ impl Credential {
 
 impl Caller {
     /// The value of the [`CALLER`] header.
-    pub(super) fn header(&self) -> String {
+    pub(crate) fn header(&self) -> String {
         let (kind, id) = self.credential.parts();
         format!("{kind} {id} {}", self.source)
     }
@@ -110,20 +113,20 @@ impl Caller {
     }
 
     /// Identifies its credential.
-    pub(super) fn key(&self) -> Arc<str> {
+    pub(crate) fn key(&self) -> Arc<str> {
         let (kind, id) = self.credential.parts();
         format!("{kind} {id}").into()
     }
 
     /// The same caller according to a newer view.
-    pub(super) fn refreshed(&self, view: &State, now: Timestamp) -> Result<Self, ApiError> {
+    pub(crate) fn refreshed(&self, view: &State, now: Timestamp) -> Result<Self, ApiError> {
         self.credential.clone().resolve(self.source, view, now)
     }
 }
 
 /// Identifies the caller. A token takes precedence over a certificate, which may be a proxy's. Unless credentials are
 /// `required`, a caller without any may do everything.
-pub(super) fn authenticate(
+pub(crate) fn authenticate(
     view: &State,
     connection: &Connection,
     headers: &HeaderMap,
@@ -131,7 +134,7 @@ pub(super) fn authenticate(
     now: Timestamp,
 ) -> Result<Caller, ApiError> {
     let source = connection.address();
-    let peer = crate::ca::authenticate(view, connection, now);
+    let peer = certificate::authenticate(view, connection, now);
     if headers.contains_key(FORWARDED_BY) || headers.contains_key(CALLER) {
         let (credential, source) = match peer.map(|peer| peer.map(|peer| peer.role)) {
             // Without its caller, the call must not run with the manager's own permissions.
@@ -172,6 +175,12 @@ pub(super) fn authenticate(
         (None, None) => Credential::None,
     };
     credential.resolve(source, view, now)
+}
+
+/// Finds a token by ID or name.
+pub(crate) fn find_token<'a>(view: &'a State, text: &str) -> Option<&'a quorate_wire::api::AccessToken> {
+    let by_id = view.get::<AccessTokenRecord>(text).and_then(|record| record.info.as_ref());
+    by_id.or_else(|| view.access_tokens().find(|token| token.name == text))
 }
 
 fn parse_bearer(value: &HeaderValue) -> Result<AccessToken, ApiError> {

@@ -8,27 +8,26 @@ use quorate_state::{
 };
 use quorate_wire::status::{ApiError, Reason};
 
-use super::node_role;
-use crate::core::RETRY_AFTER;
+use crate::request::RETRY_AFTER;
 
 /// The holder of a registered key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Peer {
+pub(crate) struct Peer {
     /// Its name.
-    pub name: String,
+    pub(crate) name: String,
     /// Its current role.
-    pub role: Role,
+    pub(crate) role: Role,
     /// A hash of its key.
-    pub id: String,
+    pub(crate) id: String,
     /// A user's policies.
-    pub policies: Vec<String>,
+    pub(crate) policies: Vec<String>,
 }
 
 /// The client of an API connection, or `None` if it has no certificate.
 ///
 /// # Errors
 /// [`Reason::Unauthenticated`], or a retryable error if `state` is too old to know the key.
-pub fn authenticate(
+pub(crate) fn authenticate(
     state: &State,
     connection: &Connection,
     now: Timestamp,
@@ -42,7 +41,7 @@ pub fn authenticate(
     Ok(Some(peer))
 }
 
-pub(super) fn holder(state: &State, certificate: &Certificate, now: Timestamp) -> Result<Peer, ApiError> {
+pub(crate) fn holder(state: &State, certificate: &Certificate, now: Timestamp) -> Result<Peer, ApiError> {
     let foreign = || refused("the client certificate is not registered in this cluster");
     let Identity { name, role, id } = certificate.identity.clone().ok_or_else(foreign)?;
     if role == Role::User {
@@ -70,7 +69,7 @@ pub(super) fn holder(state: &State, certificate: &Certificate, now: Timestamp) -
 }
 
 /// Whether the certificate claims to be from a later state than this.
-pub(super) fn is_ahead(state: &State, certificate: &Certificate) -> bool {
+pub(crate) fn is_ahead(state: &State, certificate: &Certificate) -> bool {
     state.authority().is_none() || certificate.revision.is_some_and(|issued| issued > state.applied().index.0)
 }
 
@@ -78,7 +77,7 @@ pub(super) fn is_ahead(state: &State, certificate: &Certificate) -> bool {
 ///
 /// # Errors
 /// [`Reason::PermissionDenied`].
-pub fn speaks_for(who: Option<&Identity>, node: &str) -> Result<(), ApiError> {
+pub(crate) fn speaks_for(who: Option<&Identity>, node: &str) -> Result<(), ApiError> {
     match who {
         Some(who) if who.name != node => Err(ApiError::new(
             Reason::PermissionDenied,
@@ -88,11 +87,15 @@ pub fn speaks_for(who: Option<&Identity>, node: &str) -> Result<(), ApiError> {
     }
 }
 
-pub(super) fn refused(why: &str) -> ApiError {
+pub(crate) fn refused(why: &str) -> ApiError {
     ApiError::new(Reason::Unauthenticated, why)
 }
 
-pub(super) fn not_ready() -> ApiError {
+pub(crate) fn not_ready() -> ApiError {
     ApiError::new(Reason::NoLeader, "this manager has not caught up with the certificate authority yet")
         .after(RETRY_AFTER)
+}
+
+pub(crate) fn node_role(manager: bool) -> Role {
+    if manager { Role::Manager } else { Role::Agent }
 }

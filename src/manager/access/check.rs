@@ -13,11 +13,11 @@ use quorate_wire::{
 };
 
 use super::caller::{Caller, Credential};
-use crate::api::find_task;
+use crate::request::lookup::find_task;
 
 /// How a call gets into the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Audit {
+pub(crate) enum Audit {
     /// It is a read or a dry run.
     No,
     /// One event, in the same log entry as its command if it has one.
@@ -34,11 +34,11 @@ pub(super) struct Check<'a> {
 }
 
 /// The result of a rule.
-pub(super) struct Verdict {
-    pub(super) error: Option<ApiError>,
-    pub(super) audit: Audit,
+pub(crate) struct Verdict {
+    pub(crate) error: Option<ApiError>,
+    pub(crate) audit: Audit,
     /// An empty namespace means all of them.
-    pub(super) context: AuditContext,
+    pub(crate) context: AuditContext,
 }
 
 impl<'a> Check<'a> {

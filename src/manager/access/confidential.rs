@@ -2,15 +2,12 @@
 //!
 //! Whoever may write a namespace's jobs can read them from inside a task anyway.
 
-use std::collections::BTreeMap;
-
 use quorate_state::access::{Grants, Permission};
 use quorate_wire::{
     api as pb,
     status::{ApiError, Reason},
 };
 
-use super::stacks::STACK_LABEL;
 use crate::access;
 
 const NEEDED: Permission = Permission::WriteJob;
@@ -21,7 +18,7 @@ pub(crate) fn are_visible(grants: &Grants, namespace: &str) -> bool {
 }
 
 /// A job as the current caller may see it.
-pub(super) fn job(mut job: pb::Job) -> pb::Job {
+pub(crate) fn job(mut job: pb::Job) -> pb::Job {
     if !access::allows(NEEDED, Some(&job.namespace)) {
         pb::hide_values(&mut job);
     }
@@ -29,7 +26,7 @@ pub(super) fn job(mut job: pb::Job) -> pb::Job {
 }
 
 /// A diff of a namespace's job as the current caller may see it.
-pub(super) fn diff(namespace: &str, mut diff: Vec<pb::FieldDiff>) -> Vec<pb::FieldDiff> {
+pub(crate) fn diff(namespace: &str, mut diff: Vec<pb::FieldDiff>) -> Vec<pb::FieldDiff> {
     if !access::allows(NEEDED, Some(namespace)) {
         // The values of a diff are JSON.
         pb::hide_diff_values(&mut diff, &format!("\"{}\"", pb::HIDDEN));
@@ -37,16 +34,12 @@ pub(super) fn diff(namespace: &str, mut diff: Vec<pb::FieldDiff>) -> Vec<pb::Fie
     diff
 }
 
-/// Checks that the current caller may read a config's value. Those of a stack are files of its project.
+/// Checks that the current caller may read a config's value. Those of a `stack` are files of its project.
 ///
 /// # Errors
 /// `PERMISSION_DENIED`. A placeholder could be mistaken for the value, and written back.
-pub(crate) fn check_config(
-    namespace: &str,
-    name: &str,
-    labels: &BTreeMap<String, String>,
-) -> Result<(), ApiError> {
-    let Some(stack) = labels.get(STACK_LABEL) else { return Ok(()) };
+pub(crate) fn check_config(namespace: &str, name: &str, stack: Option<&String>) -> Result<(), ApiError> {
+    let Some(stack) = stack else { return Ok(()) };
     if [NEEDED, Permission::WriteConfig].into_iter().any(|one| access::allows(one, Some(namespace))) {
         return Ok(());
     }

@@ -13,14 +13,13 @@ use quorate_wire::{
 };
 
 use super::{
-    auth_api::find_token,
-    caller::Caller,
+    caller::{Caller, find_token},
     check::{Audit, Check, Verdict},
 };
 
-pub(super) const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+pub(crate) const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The methods that need no credentials: load balancers check health, and the schema is public.
-pub(super) const PUBLIC: [&str; 4] = [
+pub(crate) const PUBLIC: [&str; 4] = [
     HEALTH_CHECK,
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -29,15 +28,15 @@ pub(super) const PUBLIC: [&str; 4] = [
 
 /// The rule of one method.
 #[derive(Clone, Copy)]
-pub(super) struct Rule {
-    pub(super) method: &'static str,
+pub(crate) struct Rule {
+    pub(crate) method: &'static str,
     audit: Audit,
     check: fn(&mut Check<'_>, Bytes) -> Result<(), DecodeError>,
 }
 
 impl Rule {
     /// Decides on a request, given its first message.
-    pub(super) fn evaluate(&self, view: &State, caller: &Caller, message: &Bytes) -> Verdict {
+    pub(crate) fn evaluate(&self, view: &State, caller: &Caller, message: &Bytes) -> Verdict {
         let mut check = Check::new(view, caller, self.audit);
         if let Err(error) = (self.check)(&mut check, message.clone()) {
             check.require(Err(ApiError::new(
@@ -75,7 +74,7 @@ mod requests {
 macro_rules! rules {
     (|$c:ident, $r:ident| $($service:ident { $($audit:ident $method:ident($request:ident) => $check:expr;)+ })+) => {
         /// The rule of the method at `path`.
-        pub(super) fn rule(path: &str) -> Option<Rule> {
+        pub(crate) fn rule(path: &str) -> Option<Rule> {
             match path.strip_prefix("/quorate.api.v1.")? {
                 $($(concat!(stringify!($service), "/", stringify!($method)) => Some(Rule {
                     method: stringify!($method),
@@ -397,7 +396,7 @@ fn holds_policies(check: &mut Check<'_>, bindings: &[String]) {
 }
 
 /// Hides text that is too long for a name or ID: it is probably a token in the wrong place.
-pub(super) fn identifier(text: &str) -> &str {
+pub(crate) fn identifier(text: &str) -> &str {
     if text.len() <= quorate_model::name::MAX_NAME { text } else { "(not shown)" }
 }
 

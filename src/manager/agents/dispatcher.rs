@@ -56,7 +56,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::warn;
 
 use self::outbox::{Outbox, Queued};
-use crate::core::{Core, Leading};
+use crate::{access::certificate::speaks_for, agents::leading::Leading, core::Core};
 
 /// How long a connected agent may take to send its hello.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ impl Handle {
 
 /// The sessions of this manager.
 #[derive(Clone)]
-pub struct Dispatcher {
+pub(crate) struct Dispatcher {
     core: Core,
     leading: watch::Receiver<Option<Leading>>,
     sessions: Arc<Mutex<BTreeMap<NodeId, Arc<Handle>>>>,
@@ -112,7 +112,7 @@ pub struct Dispatcher {
 impl Dispatcher {
     /// Creates a dispatcher, which redirects agents until the leader's duties start.
     #[must_use]
-    pub fn new(core: Core, leading: watch::Receiver<Option<Leading>>, resync: Duration) -> Self {
+    pub(crate) fn new(core: Core, leading: watch::Receiver<Option<Leading>>, resync: Duration) -> Self {
         let ids = RequestIds::new(core.clock.clone(), Rng::from_entropy());
         let sessions = Arc::default();
         let heartbeats = Arc::default();
@@ -295,7 +295,7 @@ impl AgentService for Dispatcher {
         let Some(session_request::Body::Hello(hello)) = first.and_then(|m| m.body) else {
             return Err(Status::invalid_argument("the first message of a session must be a hello"));
         };
-        crate::ca::speaks_for(caller.as_ref(), &hello.node)?;
+        speaks_for(caller.as_ref(), &hello.node)?;
         let leading = self.leading.borrow().clone();
         Ok(Response::new(match leading {
             Some(leading) => self.begin(leading, hello, inbound),

@@ -1,6 +1,8 @@
 //! `EnrollmentService`. Any manager renews certificates from its own state, so that managers with outdated ones can
 //! regain a quorum. Whatever must be written is redirected to the leader.
 
+mod departure;
+
 use std::time::Duration;
 
 use quorate_pki::{Certificate, Connection, Identity, JoinToken, Profile, PublicKey, RENEWAL_POLL, Subject};
@@ -10,24 +12,43 @@ use quorate_state::{
     pb::{AuditContext, CaJoin, CaJoinToken, CaNode, ca_node_update::Change, ca_operation::Kind as Op},
 };
 use quorate_wire::{
-    ca::{self as pb, enrollment_service_server::EnrollmentService},
+    ca::{
+        self as pb,
+        enrollment_service_server::{EnrollmentService, EnrollmentServiceServer},
+    },
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, server::NamedService as _, service::Routes};
 
-use super::{
-    Gate, OPERATION_BYTES,
-    authenticate::{not_ready, refused},
-    bad_request, departure,
-    gate::client_certificate,
-    node_role,
-    signer::signer,
-    update_node, views,
+use crate::{
+    access::certificate::{node_role, not_ready, refused},
+    core::Core,
+    keys::ca::{OPERATION_BYTES, bad_request, signer::signer, update_node, views},
+    request::name,
+    transport::{
+        gate::{Gate, client_certificate},
+        intake,
+    },
 };
-use crate::api::name;
+
+/// Implements `EnrollmentService`.
+struct EnrollmentApi {
+    core: Core,
+    gate: Gate,
+}
+
+/// Adds the service to the `guarded` routes of the agent port. It checks its own callers, because a joining node has no
+/// certificate yet.
+pub(crate) fn add_to(guarded: Routes, core: &Core, gate: &Gate) -> Routes {
+    let api = EnrollmentApi { core: core.clone(), gate: gate.clone() };
+    let enrollment = Routes::new(EnrollmentServiceServer::new(api));
+    let enrollment = intake::bound(enrollment, intake::ANONYMOUS_BUDGET_BYTES);
+    let path = format!("/{}/{{*rest}}", EnrollmentServiceServer::<EnrollmentApi>::NAME);
+    guarded.into_axum_router().route_service(&path, enrollment).into()
+}
 
 #[tonic::async_trait]
-impl EnrollmentService for Gate {
+impl EnrollmentService for EnrollmentApi {
     async fn get_root(
         &self,
         _: Request<pb::GetRootRequest>,
@@ -43,8 +64,8 @@ impl EnrollmentService for Gate {
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewResponse>, Status> {
         let certificate = client_certificate(request.extensions())?;
         let request = request.get_ref();
-        let mut changed = self.changed.subscribe();
-        let mut isolated = self.isolated.subscribe();
+        let mut changed = self.gate.changed.subscribe();
+        let mut isolated = self.gate.isolated.subscribe();
         let response = self.renewal(certificate, request).await?;
         let current = |now: &pb::Enrollment| now.certificate.is_empty() && now.roots == request.roots;
         if !request.wait
@@ -65,7 +86,7 @@ impl EnrollmentService for Gate {
     async fn leave(&self, request: Request<pb::LeaveRequest>) -> Result<Response<pb::LeaveResponse>, Status> {
         let certificate = client_certificate(request.extensions())?;
         let view = self.core.view(None).await?;
-        let who = self.admit(Profile::Agent, &view, certificate)?;
+        let who = self.gate.admit(Profile::Agent, &view, certificate)?;
         let redirect = self.leader_address(&view)?;
         if redirect.is_none() {
             self.write_audited(audit(&request, "Leave", &who.name, &who.id), Op::Revoke(who.id)).await?;
@@ -75,7 +96,7 @@ impl EnrollmentService for Gate {
     }
 }
 
-impl Gate {
+impl EnrollmentApi {
     async fn join_node(&self, request: &Request<pb::JoinRequest>) -> Result<pb::JoinResponse, ApiError> {
         let pb::JoinRequest { token, name: node, csr } = request.get_ref();
         let token: JoinToken = token.parse().map_err(|error| refused(&bad_request(error).message))?;
@@ -118,14 +139,14 @@ impl Gate {
         {
             return Err(not_ready());
         }
-        if self.admit(Profile::Agent, &view, certificate).is_err() {
+        if self.gate.admit(Profile::Agent, &view, certificate).is_err() {
             // Only the latest state proves that a node was removed.
             view = self.core.view(None).await?;
         }
-        let who = self.admit(Profile::Agent, &view, certificate)?;
+        let who = self.gate.admit(Profile::Agent, &view, certificate)?;
         let leader = self.leader_address(&view);
         let mut response = pb::RenewResponse {
-            stale: leader.is_err() || *self.isolated.borrow(),
+            stale: leader.is_err() || *self.gate.isolated.borrow(),
             ..pb::RenewResponse::default()
         };
         if let Some(operation) = self.unrecorded(&view, &who, certificate) {
@@ -161,7 +182,7 @@ impl Gate {
         let ca = view.authority()?;
         let node = view.get::<CaNode>(&who.name).filter(|node| node.id == who.id);
         let generation = ca.generation;
-        if node.is_none_or(|node| !node.manager) && self.is_restored(certificate) {
+        if node.is_none_or(|node| !node.manager) && self.gate.is_restored(certificate) {
             let name = who.name.clone();
             let id = who.id.clone();
             let created_ms = self.core.clock.now().as_millis();

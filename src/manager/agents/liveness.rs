@@ -46,11 +46,11 @@ const CHECKS_PER_LEASE: u32 = 20;
 const REMEMBERED_FOR: Duration = Duration::from_secs(180);
 
 /// How long an operator has to give the nodes the new addresses of the managers.
-pub(super) const AFTER_MOVE: Duration = Duration::from_secs(600);
+pub(crate) const AFTER_MOVE: Duration = Duration::from_secs(600);
 
 /// The last contact with each agent in this term.
 #[derive(Debug)]
-pub struct Liveness {
+pub(crate) struct Liveness {
     clock: Clock,
     /// See [`crate::ManagerConfig::suspect_for`].
     suspect_for: Option<Duration>,
@@ -102,26 +102,26 @@ struct Suspension {
 
 /// The result of checking leases.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Silence {
+pub(crate) struct Silence {
     /// Ready nodes whose leases have expired and that may be marked down now.
-    pub overdue: Vec<NodeId>,
+    pub(crate) overdue: Vec<NodeId>,
     /// Ready nodes that have been silent for a lease but must not be marked down yet, in order of ID.
-    pub suspected: Vec<NodeId>,
+    pub(crate) suspected: Vec<NodeId>,
     /// Set while some of them wait because they fell silent together.
-    pub hold: Option<Hold>,
+    pub(crate) hold: Option<Hold>,
     /// How long until the next check is due; `None` = no other node is ready.
-    pub next: Option<Duration>,
+    pub(crate) next: Option<Duration>,
 }
 
 /// A mass silence that the leader is waiting out. It prints as a message for operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Hold {
+pub(crate) struct Hold {
     /// The held nodes whose leases have expired.
-    pub nodes: usize,
+    pub(crate) nodes: usize,
     /// All ready nodes.
-    pub ready: usize,
+    pub(crate) ready: usize,
     /// The time until the first of them is marked down, unless something changes.
-    pub left: Duration,
+    pub(crate) left: Duration,
 }
 
 impl std::fmt::Display for Hold {
@@ -139,7 +139,7 @@ impl std::fmt::Display for Hold {
 /// The nodes that were silent when a term ended. Without it, leaders that change faster than a hold lasts would never
 /// replace a lost zone.
 #[derive(Debug)]
-pub(super) struct Unheard {
+pub(crate) struct Unheard {
     at: Mono,
     silences: BTreeMap<NodeId, Duration>,
     /// What is left of the waits after a move.
@@ -149,7 +149,7 @@ pub(super) struct Unheard {
 /// Suspends a node's lease until dropped.
 #[derive(Debug)]
 #[must_use]
-pub struct Unread {
+pub(crate) struct Unread {
     liveness: Arc<Liveness>,
     node: NodeId,
 }
@@ -165,13 +165,13 @@ impl Drop for Unread {
 impl Liveness {
     /// Starts tracking a new term. Its time stands still unless [`Self::keep_time`] runs.
     #[must_use]
-    pub fn new(clock: Clock, suspect_for: Option<Duration>) -> Self {
+    pub(crate) fn new(clock: Clock, suspect_for: Option<Duration>) -> Self {
         let contacts = Mutex::new(Contacts::new(clock.monotonic()));
         Self { clock, suspect_for, contacts, returned: Notify::new() }
     }
 
     /// Ticks the clock for as long as it is polled.
-    pub(super) async fn keep_time(&self, node: &quorate_raft::Node) -> Result<(), Infallible> {
+    pub(crate) async fn keep_time(&self, node: &quorate_raft::Node) -> Result<(), Infallible> {
         let leadership = node.leadership();
         loop {
             self.clock.sleep(TICK).await;
@@ -194,10 +194,11 @@ impl Liveness {
     }
 
     /// Renews the node's lease.
-    pub fn heard(&self, node: NodeId) {
+    pub(crate) fn heard(&self, node: NodeId) {
         let mut contacts = lock(&self.contacts);
         let now = self.now(&contacts);
-        if contacts.last.insert(node, now).is_none() {
+        let is_first_contact = contacts.last.insert(node, now).is_none();
+        if is_first_contact {
             contacts.arrival = now;
             contacts.earlier.remove(&node);
         }
@@ -209,14 +210,14 @@ impl Liveness {
     }
 
     /// Gives every ready node [`AFTER_MOVE`] to find this manager at its new address.
-    pub(super) fn await_nodes(&self, view: &State) {
+    pub(crate) fn await_nodes(&self, view: &State) {
         let mut contacts = lock(&self.contacts);
         let end = self.now(&contacts) + AFTER_MOVE;
         contacts.awaited = ready_nodes(view).map(|node| (node, end)).collect();
     }
 
     /// Records that another agent was refused the node's name.
-    pub fn claimed(&self, node: NodeId, agent: &str) {
+    pub(crate) fn claimed(&self, node: NodeId, agent: &str) {
         let mut contacts = lock(&self.contacts);
         if contacts.claimants.get(&node).is_some_and(|known| known.agent == agent) {
             return;
@@ -229,12 +230,12 @@ impl Liveness {
     }
 
     /// Completes when a suspected node has been heard or superseded.
-    pub(super) async fn returned(&self) {
+    pub(crate) async fn returned(&self) {
         self.returned.notified().await;
     }
 
     /// Suspends the node's lease while the leader keeps its agent waiting.
-    pub fn unread(self: &Arc<Self>, node: NodeId) -> Unread {
+    pub(crate) fn unread(self: &Arc<Self>, node: NodeId) -> Unread {
         let mut contacts = lock(&self.contacts);
         let since = self.now(&contacts);
         contacts.unread.entry(node).or_insert(Suspension { guards: 0, since }).guards += 1;
@@ -243,14 +244,14 @@ impl Liveness {
 
     /// Time since the last contact with the node, or since the term began if there was none.
     #[must_use]
-    pub fn quiet(&self, node: NodeId) -> Duration {
+    pub(crate) fn quiet(&self, node: NodeId) -> Duration {
         let contacts = lock(&self.contacts);
         contacts.quiet(node, self.now(&contacts))
     }
 
     /// Checks the lease of every ready node.
     #[must_use]
-    pub fn silence(&self, view: &State) -> Silence {
+    pub(crate) fn silence(&self, view: &State) -> Silence {
         let mut contacts = lock(&self.contacts);
         let now = self.now(&contacts);
         contacts.check(view, self.suspect_for, now)
@@ -258,7 +259,7 @@ impl Liveness {
 
     /// Checks `nodes` again just before they are proposed as down, and returns those that are still overdue. They stay
     /// overdue until [`Self::settle`], since a proposal cannot be withdrawn.
-    pub(super) fn confirm(&self, view: &State, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    pub(crate) fn confirm(&self, view: &State, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let mut contacts = lock(&self.contacts);
         let now = self.now(&contacts);
         let overdue = contacts.check(view, self.suspect_for, now).overdue;
@@ -268,36 +269,36 @@ impl Liveness {
     }
 
     /// Records that the command that marks the node down has been applied.
-    pub(super) fn settle(&self, node: NodeId) {
+    pub(crate) fn settle(&self, node: NodeId) {
         lock(&self.contacts).verdicts.remove(&node);
     }
 
     /// Whether a command that marks the node down may still commit.
     #[must_use]
-    pub fn has_verdict(&self, node: NodeId) -> bool {
+    pub(crate) fn has_verdict(&self, node: NodeId) -> bool {
         lock(&self.contacts).verdicts.contains(&node)
     }
 
     /// Whether the node was suspected at the last check and has not been heard since.
     #[must_use]
-    pub fn is_suspected(&self, node: NodeId) -> bool {
+    pub(crate) fn is_suspected(&self, node: NodeId) -> bool {
         lock(&self.contacts).suspected.contains(&node)
     }
 
     /// All such nodes.
     #[must_use]
-    pub fn suspected(&self) -> Vec<NodeId> {
+    pub(crate) fn suspected(&self) -> Vec<NodeId> {
         lock(&self.contacts).suspected.iter().copied().collect()
     }
 
     /// The mass silence at the last check, if any.
     #[must_use]
-    pub fn hold(&self) -> Option<Hold> {
+    pub(crate) fn hold(&self) -> Option<Hold> {
         lock(&self.contacts).hold
     }
 
     /// What the next term of this manager inherits.
-    pub(super) fn unheard(&self, view: &State) -> Unheard {
+    pub(crate) fn unheard(&self, view: &State) -> Unheard {
         let contacts = lock(&self.contacts);
         let now = self.now(&contacts);
         let lease = stretched_lease(view);
@@ -309,7 +310,7 @@ impl Liveness {
     }
 
     /// Continues the holds of this manager's previous term, if that was recent. Every node still gets a full lease.
-    pub(super) fn inherit(&self, unheard: Unheard) {
+    pub(crate) fn inherit(&self, unheard: Unheard) {
         if self.clock.monotonic().since(unheard.at) <= REMEMBERED_FOR {
             let mut contacts = lock(&self.contacts);
             contacts.earlier = unheard.silences;
@@ -367,7 +368,9 @@ impl Contacts {
 
     /// What is left of the lease that a new or resumed leader gives every node.
     fn grace_left(&self, lease: Duration, now: Duration) -> Duration {
-        let start = self.arrival.min(lease * (MAX_LEASES - 1)).max(self.resumed);
+        // Each first contact renews it, up to a limit. The end of a long interruption renews it without one.
+        let last_arrival = self.arrival.min(lease * (MAX_LEASES - 1));
+        let start = last_arrival.max(self.resumed);
         (start + lease).saturating_sub(now)
     }
 
@@ -380,8 +383,9 @@ impl Contacts {
     fn check(&mut self, view: &State, suspect_for: Option<Duration>, now: Duration) -> Silence {
         let lease = stretched_lease(view);
         let policy = Policy::new(lease, suspect_for);
-        let min_interval = lease / CHECKS_PER_LEASE;
-        let mut next = None;
+        let mut next = NextCheck::new(lease);
+
+        // A node counts as silent before its lease ends, so that a group is complete when its first lease does.
         let mut ready = 0;
         let mut silent = Vec::new();
         for node in ready_nodes(view) {
@@ -390,39 +394,53 @@ impl Contacts {
             if quiet >= policy.silent_after() {
                 silent.push(SilentNode { node, quiet, earlier: self.earlier(node) });
             } else {
-                next = sooner(next, policy.silent_after().saturating_sub(quiet).max(min_interval));
+                next.about(policy.silent_after().saturating_sub(quiet));
             }
         }
+
         let mut held = self.holds.review(policy, ready, &silent, now);
+        // After the review, so that a superseded node still counts towards the size of its group.
         held.retain(|node, _| !self.is_superseded(*node));
+
+        // A node expires when the longest of its four waits is over.
         let grace_left = self.grace_left(lease, now);
         let mut expired = Vec::new();
         for &SilentNode { node, quiet, .. } in &silent {
             let lease_left = lease.saturating_sub(quiet);
             let hold_left = held.get(&node).copied().unwrap_or_default();
-            let left = lease_left.max(grace_left).max(hold_left).max(self.move_wait_left(node, now));
+            let move_wait_left = self.move_wait_left(node, now);
+            let left = lease_left.max(grace_left).max(hold_left).max(move_wait_left);
             if left.is_zero() {
                 expired.push((quiet, node));
                 continue;
             }
-            next = sooner(next, left);
+            next.exactly(left);
             if !lease_left.is_zero() {
                 // It becomes suspected then.
-                next = sooner(next, lease_left.max(min_interval));
+                next.about(lease_left);
             }
         }
+
         let (admitted, more_in) = self.limit.admit(expired, now, view.settings().node_lease, ready);
-        self.verdicts.retain(|node| view.node(*node).is_some_and(|node| node.status == NodeStatus::Ready));
+        if let Some(delay) = more_in {
+            next.exactly(delay);
+        }
+        // A proposed verdict cannot be withdrawn, so its node stays overdue even if it has been heard since.
+        let is_ready = |node: &NodeId| view.node(*node).is_some_and(|node| node.status == NodeStatus::Ready);
+        self.verdicts.retain(is_ready);
         let overdue: BTreeSet<NodeId> = admitted.into_iter().chain(self.verdicts.iter().copied()).collect();
+
         let past_lease = silent.iter().filter(|one| one.quiet >= lease).map(|one| one.node);
         self.suspected = past_lease.filter(|node| !overdue.contains(node)).collect();
-        let waits: Vec<Duration> = self.suspected.iter().filter_map(|node| held.get(node).copied()).collect();
-        self.hold = waits.iter().min().map(|&left| Hold { nodes: waits.len(), ready, left });
+        // The notice for operators counts only the held nodes whose leases have ended.
+        let hold_waits: Vec<Duration> =
+            self.suspected.iter().filter_map(|node| held.get(node).copied()).collect();
+        self.hold = hold_waits.iter().min().map(|&left| Hold { nodes: hold_waits.len(), ready, left });
         Silence {
             overdue: overdue.into_iter().collect(),
             suspected: self.suspected.iter().copied().collect(),
             hold: self.hold,
-            next: next.into_iter().chain(more_in).min(),
+            next: next.delay,
         }
     }
 }
@@ -442,6 +460,24 @@ fn ready_nodes(view: &State) -> impl Iterator<Item = NodeId> + '_ {
     view.nodes().filter(|node| node.status == NodeStatus::Ready).map(|node| node.id)
 }
 
-fn sooner(known: Option<Duration>, other: Duration) -> Option<Duration> {
-    Some(known.map_or(other, |known| known.min(other)))
+/// The delay until the next check: the shortest that any node asks for.
+struct NextCheck {
+    delay: Option<Duration>,
+    min_interval: Duration,
+}
+
+impl NextCheck {
+    fn new(lease: Duration) -> Self {
+        Self { delay: None, min_interval: lease / CHECKS_PER_LEASE }
+    }
+
+    /// For a check that may mark a node down.
+    fn exactly(&mut self, delay: Duration) {
+        self.delay = Some(self.delay.map_or(delay, |known| known.min(delay)));
+    }
+
+    /// For a check that cannot. It may be late, so that thousands of nodes do not cause a check each.
+    fn about(&mut self, delay: Duration) {
+        self.exactly(delay.max(self.min_interval));
+    }
 }

@@ -7,6 +7,7 @@ mod feed;
 mod frontier;
 mod publisher;
 mod stream;
+mod tls_feed;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -21,9 +22,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-pub(crate) use self::feed::Feed;
 use self::stream::NodeStream;
-use crate::{core::Core, dispatcher::Dispatcher};
+use crate::{
+    access::certificate::speaks_for, agents::dispatcher::Dispatcher, core::Core, keys::require_private,
+    request::name,
+};
+
+pub(crate) use self::{feed::Feed, tls_feed::TlsFeed};
 
 /// How long a connected agent may take to send its hello.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
@@ -62,16 +67,16 @@ impl NetworkMapService for MapService {
         let Some(Body::Hello(hello)) = first.and_then(|message| message.body) else {
             return Err(Status::invalid_argument("the first message must be a hello"));
         };
-        crate::ca::speaks_for(caller.as_ref(), &hello.node)?;
+        speaks_for(caller.as_ref(), &hello.node)?;
         let leading = self.dispatcher.leading().ok_or_else(not_leader)?;
         let view = self.core.node.view();
         if (hello.epoch, hello.revision) > (view.epoch().0, view.applied().index.0) {
             return Err(Status::unavailable("this manager's state is older than the node's network map"));
         }
-        let node = view.node_named(&crate::api::name("node", &hello.node)?);
+        let node = view.node_named(&name("node", &hello.node)?);
         let node = node.filter(|node| node.agent == hello.agent_id).map(Arc::clone);
         let node = node.ok_or_else(|| Status::unavailable("this agent has not registered its node"))?;
-        let private = crate::secrets::require_private(&self.core, caller.as_ref()).is_ok();
+        let private = require_private(&self.core, caller.as_ref()).is_ok();
         let (outbox, responses) = mpsc::channel(OUTBOX);
         let mut stream = NodeStream::new(self.core.clone(), leading.clone(), node, outbox.clone(), hello);
         leading.group.spawn(TaskKind::best_effort("network stream"), async move {

@@ -1,6 +1,6 @@
 //! `NodeStorageService`, which agents call on the leader.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use quorate_model::{ClusterVersion, Name, Node, TaskId, image::namespace_of};
@@ -11,14 +11,17 @@ use quorate_state::{
     volume::{self, inventory},
 };
 use quorate_wire::{
-    agent::{self as pb, node_storage_service_server::NodeStorageService, volume_pages},
+    agent::{
+        self as pb,
+        node_storage_service_server::{NodeStorageService, NodeStorageServiceServer},
+        volume_pages,
+    },
     common::ImageBlob,
     status::{ApiError, Reason},
 };
 use tonic::{Request, Response, Status};
 
-use super::StorageApi;
-use crate::{api::name, ca::speaks_for};
+use crate::{access::certificate::speaks_for, blobs::Blobs, core::Core, request::name};
 
 /// How long a call waits for new orders.
 const POLL: Duration = Duration::from_secs(30);
@@ -28,6 +31,19 @@ const RECHECK: Duration = Duration::from_millis(50);
 const MAX_REPORTED: usize = 16;
 /// The maximum size of one reported volume, and of a node's storage classes. Valid ones are smaller.
 const MAX_ENTRY_BYTES: usize = 64 << 10;
+
+/// Implements `NodeStorageService`.
+pub(crate) struct NodeStorageApi {
+    core: Core,
+    blobs: Arc<Blobs>,
+}
+
+/// The service, for the agent port.
+pub(crate) fn server(core: &Core, blobs: &Arc<Blobs>) -> NodeStorageServiceServer<NodeStorageApi> {
+    let api = NodeStorageApi { core: core.clone(), blobs: blobs.clone() };
+    // Older agents send all their volumes and orders in one message.
+    NodeStorageServiceServer::new(api).max_decoding_message_size(16 << 20)
+}
 
 /// The orders that an agent has.
 enum Known {
@@ -81,7 +97,7 @@ fn to_record(view: &State, node: &Node, mut report: StorageReport, is_last: bool
     Some(report)
 }
 
-impl StorageApi {
+impl NodeStorageApi {
     /// Waits until the node's orders differ from `known`, or its report may have another effect than in `view`.
     async fn orders_changed(&self, mut view: State, node: &str, known: &Known) {
         let is_enabled =
@@ -129,7 +145,7 @@ fn image_for(view: &State, request: &pb::DescribeImageRequest) -> Result<(Name, 
 }
 
 #[tonic::async_trait]
-impl NodeStorageService for StorageApi {
+impl NodeStorageService for NodeStorageApi {
     async fn sync_volumes(
         &self,
         request: Request<pb::SyncVolumesRequest>,
@@ -162,7 +178,7 @@ impl NodeStorageService for StorageApi {
         let change = has_report.then(|| to_record(&view, member, report, !continued)).flatten();
         let recorded = change.is_some();
         if let Some(report) = change {
-            Box::pin(self.submit(actor, None, Action::Report(report).into())).await?;
+            Box::pin(self.core.submit_operation(actor, None, Action::Report(report).into())).await?;
         } else if skip == 0 && !continued && known.is_current(&view, &node) {
             let _unchanged = tokio::time::timeout(POLL, self.orders_changed(view, &node, &known)).await;
         }

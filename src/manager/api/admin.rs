@@ -6,17 +6,20 @@ use quorate_model::Invalid;
 use quorate_telemetry::admin;
 use quorate_wire::{
     agent::{AdminOrder, relay_order::Order, relay_request::Body},
-    api::{self as pb, admin_service_client::AdminServiceClient, admin_service_server::AdminService},
+    api::{
+        self as pb,
+        admin_service_client::AdminServiceClient,
+        admin_service_server::{AdminService, AdminServiceServer},
+    },
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status, transport::Channel};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip, transport::Channel};
 
 use crate::{
-    api::{LeaderRequest, MAX_RESPONSE_BYTES, invalid, name},
-    core::Core,
-    dispatcher::Dispatcher,
-    proposer::WriteError,
-    routing::Router,
+    agents::dispatcher::Dispatcher,
+    api::Context,
+    core::{Core, proposer::WriteError, routing::Router},
+    request::{MAX_RESPONSE_BYTES, invalid, leader::LeaderRequest, name},
 };
 
 /// Size limit of the method, path and body together.
@@ -26,11 +29,21 @@ const AGENT_DEADLINE: Duration = Duration::from_secs(8);
 
 /// Implements `AdminService`.
 pub(super) struct AdminApi {
-    pub(super) core: Core,
-    pub(super) router: Router,
-    pub(super) dispatcher: Dispatcher,
+    core: Core,
+    router: Router,
+    dispatcher: Dispatcher,
     /// This manager's admin routes.
-    pub(super) routes: axum::Router,
+    routes: axum::Router,
+}
+
+pub(super) fn server(context: &Context<'_>) -> AdminServiceServer<AdminApi> {
+    let api = AdminApi {
+        core: context.core.clone(),
+        router: context.router.clone(),
+        dispatcher: context.dispatcher.clone(),
+        routes: context.admin_routes.clone(),
+    };
+    AdminServiceServer::new(api).accept_compressed(Gzip)
 }
 
 impl LeaderRequest for pb::CallAdminRouteRequest {}

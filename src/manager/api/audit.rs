@@ -1,23 +1,28 @@
 //! `AuditService`.
 
+pub(super) mod delivery;
+
 use quorate_model::Invalid;
 use quorate_state::{Command, State, pb::access_operation::Kind};
 use quorate_wire::{
-    api::{self as pb, Page, audit_service_client::AuditServiceClient, audit_service_server::AuditService},
+    api::{
+        self as pb, Page,
+        audit_service_client::AuditServiceClient,
+        audit_service_server::{AuditService, AuditServiceServer},
+    },
     common::moment,
     status::ApiError,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::require_tls;
+use super::common::require_tls;
 use crate::{
-    api::{idempotency_key, invalid, principal},
-    core::Core,
-    routing::Router,
+    access::{principal, recorder::EVENT_BYTES},
+    api::Context,
+    core::{Core, routing::Router},
+    request::{idempotency_key, invalid, leader::writes},
 };
 
-/// An upper estimate of an event's encoded size.
-pub(super) const EVENT_BYTES: usize = 1024;
 const MAX_PAGE: usize = 1000;
 /// Events examined for one page, which bounds the time that a selective filter takes.
 const MAX_SCANNED: usize = 10_000;
@@ -25,11 +30,22 @@ const MAX_SCANNED: usize = 10_000;
 /// Implements `AuditService`.
 #[derive(Clone)]
 pub(super) struct AuditApi {
-    pub(super) core: Core,
-    pub(super) router: Router,
+    core: Core,
+    router: Router,
 }
 
+pub(super) fn server(context: &Context<'_>) -> AuditServiceServer<AuditApi> {
+    let api = AuditApi::new(context);
+    AuditServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(RecordAuditEventRequest);
+
 impl AuditApi {
+    fn new(context: &Context<'_>) -> Self {
+        Self { core: context.core.clone(), router: context.router.clone() }
+    }
+
     async fn record(
         &self,
         request: pb::RecordAuditEventRequest,

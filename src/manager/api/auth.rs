@@ -11,17 +11,30 @@ use quorate_state::{
     pb::{AccessTokenRecord, access_operation::Kind},
 };
 use quorate_wire::{
-    api::{self as pb, auth_service_client::AuthServiceClient, auth_service_server::AuthService},
+    api::{
+        self as pb,
+        auth_service_client::AuthServiceClient,
+        auth_service_server::{AuthService, AuthServiceServer},
+    },
     common::{ResponseMeta, timestamp},
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::{caller::ANONYMOUS, current, require_tls, rules::identifier};
+use super::common::require_tls;
 use crate::{
-    api::{LeaderRequest, invalid, name, principal, replayed, request_hash_of},
-    core::Core,
-    routing::Router,
+    access::{
+        caller::{ANONYMOUS, find_token},
+        current, principal,
+        rules::identifier,
+    },
+    api::{Context, common::replayed},
+    core::{Core, routing::Router},
+    request::{
+        invalid,
+        leader::{LeaderRequest, writes},
+        name, request_hash_of,
+    },
 };
 
 /// The longest lifetime of a token that expires.
@@ -29,15 +42,16 @@ const MAX_TTL_SECONDS: u64 = 10 * 366 * 24 * 3600;
 
 /// Implements `AuthService`.
 pub(super) struct AuthApi {
-    pub(super) core: Core,
-    pub(super) router: Router,
+    core: Core,
+    router: Router,
 }
 
-/// Finds a token by ID or name.
-pub(super) fn find_token<'a>(view: &'a State, text: &str) -> Option<&'a pb::AccessToken> {
-    let by_id = view.get::<AccessTokenRecord>(text).and_then(|record| record.info.as_ref());
-    by_id.or_else(|| view.access_tokens().find(|token| token.name == text))
+pub(super) fn server(context: &Context<'_>) -> AuthServiceServer<AuthApi> {
+    let api = AuthApi { core: context.core.clone(), router: context.router.clone() };
+    AuthServiceServer::new(api).accept_compressed(Gzip)
 }
+
+writes!(CreateTokenRequest, RevokeTokenRequest, ApplyPolicyRequest, DeletePolicyRequest);
 
 impl AuthApi {
     fn meta(&self) -> Option<ResponseMeta> {

@@ -23,14 +23,17 @@ use quorate_wire::{
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
+    access::principal,
     api::{
-        dry_run, idempotency_key, invalid,
+        Context,
+        common::{
+            admission, dry_run,
+            written::{self, on_leader},
+        },
         jobs::find,
-        name, principal, request_hash_of,
-        written::{self, on_leader},
     },
-    core::Core,
-    routing::Router,
+    core::{Core, routing::Router},
+    request::{idempotency_key, invalid, leader::writes, name, request_hash_of},
 };
 
 /// Keeps a page of runs with the largest parameters within gRPC's default message size.
@@ -38,16 +41,19 @@ const MAX_PAGE_SIZE: u32 = 200;
 
 /// Implements `BatchService`.
 #[derive(Clone)]
-pub(crate) struct BatchApi {
+pub(super) struct BatchApi {
     core: Core,
     router: Router,
 }
 
-impl BatchApi {
-    pub(crate) fn server(core: &Core, router: &Router) -> BatchServiceServer<Self> {
-        BatchServiceServer::new(Self { core: core.clone(), router: router.clone() }).accept_compressed(Gzip)
-    }
+pub(super) fn server(context: &Context<'_>) -> BatchServiceServer<BatchApi> {
+    let api = BatchApi { core: context.core.clone(), router: context.router.clone() };
+    BatchServiceServer::new(api).accept_compressed(Gzip)
+}
 
+writes!(DispatchJobRequest, PauseJobRequest);
+
+impl BatchApi {
     async fn dispatch(&self, request: pb::DispatchJobRequest) -> Result<pb::DispatchJobResponse, ApiError> {
         let ns = namespace(&request.namespace)?;
         let job = name("name", &request.name)?;
@@ -59,7 +65,7 @@ impl BatchApi {
         // `apply` reports a missing job, unless this is a retry.
         let spec = view.job_named(&ns, &job).and_then(|job| job.spec());
         // The run has the template's spec, which may have come to need more since it was stored.
-        spec.map(|spec| crate::admission::job(&view, spec, || None)).transpose()?;
+        spec.map(|spec| admission::job(&view, spec, || None)).transpose()?;
         let times = spec.map(|spec| Schedule::of(spec).map_err(|error| error.invalid)?.times(spec, now));
         let dispatch = BatchDispatch {
             namespace: ns.to_string(),

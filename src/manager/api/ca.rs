@@ -1,27 +1,41 @@
 //! `CaService`: reads, and the routing of writes.
 
+mod roles;
+mod writes;
+
 use quorate_state::pb::{CaJoinToken, CaNode, CaUser};
 use quorate_wire::api::{
     self as pb,
     ca_service_client::CaServiceClient,
     ca_service_server::{CaService, CaServiceServer},
 };
-use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip, service::Routes};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::{roles, views, writes};
-use crate::{core::Core, routing::Router};
+use crate::{
+    api::Context,
+    core::{Core, routing::Router},
+    keys::ca::views,
+    request::leader::{membership_changes, writes},
+};
 
-struct CaApi {
+pub(super) struct CaApi {
     core: Core,
     router: Router,
 }
 
-/// Adds the service to the API port.
-pub(crate) fn api_routes(routes: Routes, core: &Core, router: &Router) -> Routes {
-    routes.add_service(
-        CaServiceServer::new(CaApi { core: core.clone(), router: router.clone() }).accept_compressed(Gzip),
-    )
+pub(super) fn server(context: &Context<'_>) -> CaServiceServer<CaApi> {
+    let api = CaApi { core: context.core.clone(), router: context.router.clone() };
+    CaServiceServer::new(api).accept_compressed(Gzip)
 }
+
+writes!(
+    RotateCaRequest,
+    IssueCertificateRequest,
+    RevokeCertificateRequest,
+    CreateJoinTokenRequest,
+    RevokeJoinTokenRequest
+);
+membership_changes!(SetNodeRoleRequest);
 
 /// Runs the function of the same name as the RPC on the leader.
 macro_rules! on_leader {

@@ -1,4 +1,6 @@
-//! `ClusterService`. Status works without a leader. Membership changes are in [`members`](super::members).
+//! `ClusterService`. Status works without a leader. Membership changes are in [`members`].
+
+pub(super) mod members;
 
 use std::sync::{Arc, Mutex};
 
@@ -8,57 +10,65 @@ use quorate_raft::{RaftStatus, Role};
 use quorate_state::{Request as IdempotencyKey, State};
 use quorate_wire::{
     api::{
-        self as pb, cluster_service_client::ClusterServiceClient, cluster_service_server::ClusterService,
+        self as pb,
+        cluster_service_client::ClusterServiceClient,
+        cluster_service_server::{ClusterService, ClusterServiceServer},
         raft_id,
     },
     common::duration,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use crate::{core::Core, dispatcher::Dispatcher, duties::liveness::node_names, routing::Router, scans};
+use crate::{
+    agents::{dispatcher::Dispatcher, liveness::node_names},
+    api::Context,
+    core::{Core, routing::Router, scans},
+    request::leader::membership_changes,
+};
 
 /// Implements `ClusterService`.
 #[derive(Clone)]
-pub struct ClusterApi {
-    pub(super) core: Core,
+pub(super) struct ClusterApi {
+    core: Core,
     router: Router,
     dispatcher: Dispatcher,
+    /// The `host:port` of this manager's admin port.
     admin: String,
     /// The configured zone of this manager.
     zone: Option<String>,
     /// The last untargeted leadership transfer that was recorded as done but then failed.
-    pub(super) failed_transfer: Arc<Mutex<Option<IdempotencyKey>>>,
+    failed_transfer: Arc<Mutex<Option<IdempotencyKey>>>,
     /// The last transfer to a named manager, and the term that it ended.
-    pub(super) attempted_transfer: Arc<Mutex<Option<(IdempotencyKey, Term)>>>,
+    attempted_transfer: Arc<Mutex<Option<(IdempotencyKey, Term)>>>,
     /// Held by a membership change until its request ID is recorded.
-    pub(super) changing: Arc<tokio::sync::Mutex<()>>,
-    pub(super) calls: TaskGroup,
+    changing: Arc<tokio::sync::Mutex<()>>,
+    calls: TaskGroup,
 }
 
-impl ClusterApi {
-    /// The service of a manager whose admin port is at `admin`, `host:port`.
-    #[must_use]
-    pub fn new(
-        core: Core,
-        router: Router,
-        dispatcher: Dispatcher,
-        admin: String,
-        zone: Option<String>,
-        calls: TaskGroup,
-    ) -> Self {
-        Self {
-            core,
-            router,
-            dispatcher,
-            admin,
-            zone,
-            failed_transfer: Arc::default(),
-            attempted_transfer: Arc::default(),
-            changing: Arc::default(),
-            calls,
-        }
-    }
+pub(super) fn server(context: &Context<'_>) -> ClusterServiceServer<ClusterApi> {
+    let api = ClusterApi {
+        core: context.core.clone(),
+        router: context.router.clone(),
+        dispatcher: context.dispatcher.clone(),
+        admin: context.admin_address.clone(),
+        zone: context.config.zone.clone(),
+        failed_transfer: Arc::default(),
+        attempted_transfer: Arc::default(),
+        changing: Arc::default(),
+        calls: context.calls.clone(),
+    };
+    ClusterServiceServer::new(api).accept_compressed(Gzip)
+}
 
+membership_changes!(
+    AddManagerRequest,
+    SetManagerRoleRequest,
+    RemoveManagersRequest,
+    ReplaceManagerRequest,
+    TransferLeadershipRequest
+);
+
+impl ClusterApi {
     /// Says that this leader is waiting out a mass silence, if it is.
     fn hold_notice(&self, view: &State) -> Option<pb::ManagerNotice> {
         let liveness = self.dispatcher.leading()?.liveness;
@@ -157,8 +167,11 @@ impl ClusterService for ClusterApi {
             tasks_pending: view.unplaced_count() as u32,
             jobs: view.jobs().count() as u32,
             admin_address: self.admin.clone(),
-            divergences: super::raft::divergences(&self.core),
-            notices: super::raft::notices(&self.core).into_iter().chain(self.hold_notice(&view)).collect(),
+            divergences: super::raft_status::divergences(&self.core),
+            notices: super::raft_status::notices(&self.core)
+                .into_iter()
+                .chain(self.hold_notice(&view))
+                .collect(),
         }))
     }
 

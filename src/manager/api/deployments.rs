@@ -7,31 +7,42 @@ use quorate_state::{
 };
 use quorate_wire::{
     api::{
-        self as pb, Page, deployment_service_client::DeploymentServiceClient,
-        deployment_service_server::DeploymentService, namespace,
+        self as pb, Page,
+        deployment_service_client::DeploymentServiceClient,
+        deployment_service_server::{DeploymentService, DeploymentServiceServer},
+        namespace,
     },
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     access::check_spec,
     api::{
-        invalid,
+        Context,
+        common::{
+            replayed,
+            written::{self, on_leader},
+        },
         jobs::find,
-        name, replayed, request_hash_of,
-        written::{self, on_leader},
     },
-    core::Core,
-    routing::Router,
+    core::{Core, routing::Router},
+    request::{invalid, leader::writes, name, request_hash_of},
 };
 
 /// Implements `DeploymentService`.
 #[derive(Clone)]
-pub struct DeploymentApi {
+pub(super) struct DeploymentApi {
     core: Core,
     router: Router,
 }
+
+pub(super) fn server(context: &Context<'_>) -> DeploymentServiceServer<DeploymentApi> {
+    let api = DeploymentApi { core: context.core.clone(), router: context.router.clone() };
+    DeploymentServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(ControlDeploymentRequest);
 
 /// The retained deployments of a job, newest first.
 pub(super) fn of_job<'a>(view: &'a State, job: &Job) -> impl Iterator<Item = pb::Deployment> + use<'a> {
@@ -56,12 +67,6 @@ fn select(view: &State, job: &Job, version: u32) -> Result<pb::Deployment, ApiEr
 }
 
 impl DeploymentApi {
-    /// The service.
-    #[must_use]
-    pub fn new(core: Core, router: Router) -> Self {
-        Self { core, router }
-    }
-
     async fn control(
         &self,
         request: pb::ControlDeploymentRequest,

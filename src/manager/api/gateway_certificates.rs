@@ -15,14 +15,17 @@ use quorate_wire::{
     common::timestamp,
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip, service::Routes};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::sites::{Site, certificate_for, open, sites};
 use crate::{
-    api::{idempotency_key, invalid, principal, version_gate},
-    core::Core,
-    routing::Router,
-    secrets,
+    access::principal,
+    api::{Context, common::version_gate},
+    core::{Core, routing::Router},
+    keys::{
+        self,
+        sites::{Site, certificate_for, open, sites},
+    },
+    request::{idempotency_key, invalid, leader::writes},
 };
 
 const MAX_URL_BYTES: usize = 2048;
@@ -31,16 +34,17 @@ const MAX_NAME_BYTES: usize = 254;
 const MAX_ROOTS_BYTES: usize = 64 << 10;
 const ACME_OFF: &str = "ACME is off: choose a directory with quorate gateway acme";
 
-struct GatewayApi {
+pub(super) struct GatewayApi {
     core: Core,
     router: Router,
 }
 
-/// Adds the service to the API port.
-pub(crate) fn api_routes(routes: Routes, core: &Core, router: &Router) -> Routes {
-    let api = GatewayApi { core: core.clone(), router: router.clone() };
-    routes.add_service(GatewayServiceServer::new(api).accept_compressed(Gzip))
+pub(super) fn server(context: &Context<'_>) -> GatewayServiceServer<GatewayApi> {
+    let api = GatewayApi { core: context.core.clone(), router: context.router.clone() };
+    GatewayServiceServer::new(api).accept_compressed(Gzip)
 }
+
+writes!(UpdateGatewayRequest);
 
 fn settings(pb::AcmeDirectory { url, email, ca_pem }: pb::AcmeDirectory) -> Result<AcmeSettings, Invalid> {
     let https = url.parse::<hyper::Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
@@ -80,7 +84,7 @@ impl GatewayApi {
         let mut due = None;
         // The expiry of the certificate, or the state of a host without one.
         let (expiry, message) = if let Some(id) = site.secret {
-            let pem = secrets::data_key(&self.core).map(|key| open(view, &key, id).unwrap_or_default());
+            let pem = keys::data_key(&self.core).map(|key| open(view, &key, id).unwrap_or_default());
             match pem.map(|pem| certificate_for(host, &pem)) {
                 Ok(Ok(certificate)) => (Ok(certificate.leaf.not_after), String::new()),
                 Ok(Err(why)) => (Err("failed"), why),
@@ -152,7 +156,7 @@ impl GatewayService for GatewayApi {
         &self,
         request: Request<pb::UpdateGatewayRequest>,
     ) -> Result<Response<pb::UpdateGatewayResponse>, Status> {
-        secrets::require_private(&self.core, None)?;
+        keys::require_private(&self.core, None)?;
         version_gate::require(&self.core, "ACME certificates").await?;
         let local = |body| Box::pin(self.update(body));
         let forward =

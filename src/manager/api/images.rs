@@ -1,5 +1,7 @@
 //! `ImageService`. The leader serves every call, so that an upload stays on one manager.
 
+use std::sync::Arc;
+
 use quorate_model::{
     Invalid, Name,
     caps::Cap,
@@ -11,27 +13,59 @@ use quorate_state::{
 };
 use quorate_wire::{
     api::{
-        self as pb, image_service_client::ImageServiceClient, image_service_server::ImageService, namespace,
+        self as pb,
+        image_service_client::ImageServiceClient,
+        image_service_server::{ImageService, ImageServiceServer},
+        namespace,
     },
     common::ImageBlob,
     status::ApiError,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::{
-    StorageApi,
-    blobs::digests,
-    uploads::{Allowance, Chunk},
-    verify,
-};
 use crate::{
-    access, admission,
-    api::{LeaderRequest, invalid, request_hash_of, version_gate},
+    access,
+    api::{
+        Context,
+        common::{version_gate, written},
+    },
+    blobs::{
+        Blobs, digests,
+        replication::Replicator,
+        uploads::{Allowance, Chunk},
+        verify,
+    },
+    core::{Core, routing::Router},
+    request::{
+        invalid,
+        leader::{LeaderRequest, writes},
+        request_hash_of,
+    },
 };
 
 const FEATURE: &str = "uploaded images";
 /// Bounds a response. The next call lists the rest.
 const MAX_MISSING: usize = 20_000;
+
+/// Implements `ImageService`.
+pub(super) struct ImageApi {
+    core: Core,
+    router: Router,
+    blobs: Arc<Blobs>,
+    replicator: Replicator,
+}
+
+pub(super) fn server(context: &Context<'_>) -> ImageServiceServer<ImageApi> {
+    let api = ImageApi {
+        core: context.core.clone(),
+        router: context.router.clone(),
+        blobs: context.blobs.clone(),
+        replicator: context.replicator.clone(),
+    };
+    ImageServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(CreateImageRequest);
 
 impl LeaderRequest for pb::CheckImageRequest {}
 
@@ -51,7 +85,7 @@ fn owner(within: &str, reference: &str) -> Result<Name, ApiError> {
         .ok_or_else(|| invalid(Invalid::new("reference", expected)))
 }
 
-impl StorageApi {
+impl ImageApi {
     async fn check(&self, request: pb::CheckImageRequest) -> Result<pb::CheckImageResponse, ApiError> {
         let namespace = owner(&request.namespace, &request.reference)?;
         let view = self.core.view(None).await?;
@@ -61,7 +95,7 @@ impl StorageApi {
             let blobs = self.blobs.all_of(&namespace, image).await.unwrap_or_default();
             response.present = !blobs.is_empty()
                 && self.blobs.touch(&namespace, &digests(&blobs), self.core.clock.now()).await;
-            response.replicated = response.present && self.majority_has(&namespace, &blobs).await;
+            response.replicated = response.present && self.replicator.majority_has(&namespace, &blobs).await;
         }
         if !request.listings.is_empty() {
             check_blobs("listings", &request.listings).map_err(invalid)?;
@@ -103,7 +137,7 @@ impl StorageApi {
 
     fn allowance(&self, namespace: &Name) -> Allowance {
         let view = self.core.node.view();
-        let cap = |cap| view.cap_for(namespace.as_str(), cap, admission::author());
+        let cap = |cap| view.cap_for(namespace.as_str(), cap, access::author());
         Allowance {
             uploads: cap(Cap::Uploads),
             bytes: cap(Cap::BlobBytes),
@@ -152,13 +186,14 @@ impl StorageApi {
             created_ms: 0,
             files: request.files,
         };
-        let revision = self.write(&request.request_id, Action::CreateImage(image).into()).await?;
+        let revision =
+            written::commit(&self.core, &request.request_id, Action::CreateImage(image).into()).await?;
         Ok(pb::CreateImageResponse { meta: Some(self.core.meta(&self.core.node.view())), revision })
     }
 }
 
 #[tonic::async_trait]
-impl ImageService for StorageApi {
+impl ImageService for ImageApi {
     async fn check_image(
         &self,
         request: Request<pb::CheckImageRequest>,

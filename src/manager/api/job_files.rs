@@ -17,19 +17,21 @@ use quorate_wire::{
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use crate::core::Core;
+use crate::{
+    api::Context,
+    core::Core,
+    request::{invalid, name},
+};
 
 /// Parses job files, one at a time, so that parsing cannot starve the manager.
-pub(crate) struct JobFileApi {
+pub(super) struct JobFileApi {
     core: Core,
     parser: Arc<Semaphore>,
 }
 
-impl JobFileApi {
-    pub(crate) fn server(core: &Core) -> JobFileServiceServer<Self> {
-        let api = Self { core: core.clone(), parser: Arc::new(Semaphore::new(1)) };
-        JobFileServiceServer::new(api).accept_compressed(Gzip)
-    }
+pub(super) fn server(context: &Context<'_>) -> JobFileServiceServer<JobFileApi> {
+    let api = JobFileApi { core: context.core.clone(), parser: Arc::new(Semaphore::new(1)) };
+    JobFileServiceServer::new(api).accept_compressed(Gzip)
 }
 
 #[tonic::async_trait]
@@ -57,13 +59,10 @@ fn parse(request: &pb::ParseJobFileRequest) -> Result<pb::ParseJobFileResponse, 
         ("violations", request.violations.len(), 100),
     ] {
         if length > limit {
-            return Err(super::invalid(Invalid::new(
-                field,
-                format!("has length {length}; the limit is {limit}"),
-            )));
+            return Err(invalid(Invalid::new(field, format!("has length {length}; the limit is {limit}"))));
         }
     }
-    let namespace = (!request.namespace.is_empty()).then(|| super::name("namespace", &request.namespace));
+    let namespace = (!request.namespace.is_empty()).then(|| name("namespace", &request.namespace));
     let mut response = pb::ParseJobFileResponse::default();
     match load(request, namespace.transpose()?) {
         Ok(file) => {

@@ -1,5 +1,6 @@
 //! `JobService`.
 
+pub(super) mod plan;
 mod versions;
 
 use std::sync::Arc;
@@ -9,35 +10,57 @@ use quorate_model::{Invalid, Job, JobSpec, Name, Revision, Selector};
 use quorate_state::{Command, Receipt, Rejection, State};
 use quorate_wire::{
     api::{
-        self as pb, Page, job_service_client::JobServiceClient, job_service_server::JobService, namespace,
-        parse_etag,
+        self as pb, Page,
+        job_service_client::JobServiceClient,
+        job_service_server::{JobService, JobServiceServer},
+        namespace, parse_etag,
     },
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
+    access::{confidential, principal},
     api::{
-        MAX_RESPONSE_BYTES, Relays, confidential, dry_run, idempotency_key, invalid, name,
-        pages::choices,
-        principal,
-        relays::{Unpinned, as_planned, drop_stale},
-        replayed, request_hash_of, version_gate,
-        written::{self, WrittenJob, on_leader, with_request_id},
+        Context,
+        common::{
+            admission, dry_run, replayed, version_gate,
+            written::{self, WrittenJob, on_leader, with_request_id},
+        },
     },
-    core::Core,
-    proposer::{Committed, WriteError},
-    routing::Router,
-    scans,
+    core::{
+        Core,
+        pages::choices,
+        proposer::{Committed, WriteError},
+        routing::Router,
+        scans,
+    },
+    keys,
+    relay::{Relays, Unpinned, as_planned, drop_stale},
+    request::{
+        MAX_RESPONSE_BYTES, idempotency_key, invalid,
+        leader::{LeaderRequest, writes},
+        lookup::job_not_found,
+        name, request_hash_of,
+    },
+    transport::intake::MAX_API_MESSAGE,
 };
 
-/// Implements `JobService`.
+/// Implements `JobService`, and the two services that plan jobs: `StackService` and `SchedulingService`.
 #[derive(Clone)]
 pub struct JobApi {
     pub(super) core: Core,
     pub(super) router: Router,
     pub(super) relays: Relays,
 }
+
+pub(super) fn server(context: &Context<'_>) -> JobServiceServer<JobApi> {
+    let api = JobApi::new(context.core.clone(), context.router.clone(), context.relays.clone());
+    JobServiceServer::new(api).max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip)
+}
+
+writes!(ApplyJobRequest, ScaleJobRequest, DeleteJobRequest, RevertJobRequest, RestartJobRequest);
+impl LeaderRequest for pb::PlanJobRequest {}
 
 /// The approximate encoded size of a small command, in bytes.
 const SMALL_COMMAND_BYTES: usize = 512;
@@ -51,9 +74,9 @@ impl JobApi {
         Self { core, router, relays }
     }
 
-    /// See [`crate::admission::job`].
+    /// See [`admission::job`].
     pub(super) fn admit(&self, view: &State, spec: &JobSpec) -> Result<(), ApiError> {
-        crate::admission::job(view, spec, || crate::secrets::data_key(&self.core).ok())
+        admission::job(view, spec, || keys::data_key(&self.core).ok())
     }
 
     /// Writes one command about a job.
@@ -310,8 +333,8 @@ pub(super) fn merged(
     let sent = sent.unwrap_or_default();
     let ns = namespace(&sent.namespace)?;
     let job = name("spec.name", &sent.name)?;
-    let found = view.job_named(&ns, &job).ok_or_else(|| not_found(&ns, &job))?;
-    let stored = found.spec().ok_or_else(|| not_found(&ns, &job))?;
+    let found = view.job_named(&ns, &job).ok_or_else(|| job_not_found(&ns, &job))?;
+    let stored = found.spec().ok_or_else(|| job_not_found(&ns, &job))?;
     let mut spec = pb::accept_spec(Some(pb::merge_spec(stored, &sent, paths)?))?;
     if (&spec.namespace, &spec.name) != (&ns, &job) {
         let why = "namespace and name identify the job and cannot be replaced";
@@ -329,19 +352,13 @@ pub(super) fn settle_stop_signals(view: &State, spec: &mut JobSpec) {
 
 /// The job that a request names.
 pub(super) fn find<'a>(view: &'a State, (ns, job): &(Name, Name)) -> Result<&'a Arc<Job>, ApiError> {
-    view.job_named(ns, job).ok_or_else(|| not_found(ns, job))
+    view.job_named(ns, job).ok_or_else(|| job_not_found(ns, job))
 }
 
 /// Looks up the stored job.
 fn stored(view: &State, (ns, name): (&Name, &Name)) -> pb::Job {
     let gone = || pb::Job { namespace: ns.to_string(), name: name.to_string(), ..pb::Job::default() };
     view.job_named(ns, name).map_or_else(gone, |job| pb::job(view, job))
-}
-
-/// The error for a missing job.
-pub(super) fn not_found(ns: &Name, job: &Name) -> ApiError {
-    ApiError::new(Reason::JobNotFound, format!("there is no job {ns}/{job}"))
-        .with("job", format_args!("{ns}/{job}"))
 }
 
 #[tonic::async_trait]
@@ -380,7 +397,7 @@ impl JobService for JobApi {
         let ns = namespace(&request.namespace)?;
         let job = name("name", &request.name)?;
         let view = self.core.view(request.read.as_ref()).await?;
-        let found = view.job_named(&ns, &job).ok_or_else(|| not_found(&ns, &job))?;
+        let found = view.job_named(&ns, &job).ok_or_else(|| job_not_found(&ns, &job))?;
         let is_large = scans::are_large(&view, [found.id]);
         let job = Some(confidential::job(scans::LISTINGS.run(is_large, || pb::job(&view, found)).await));
         Ok(Response::new(pb::GetJobResponse { meta: Some(self.core.meta(&view)), job }))

@@ -6,20 +6,42 @@ use quorate_state::{
     pb::{SecretKeyring, SecretKeyringUpdate, secret_operation::Action},
 };
 use quorate_wire::{
-    api::{self as pb, keyring_service_client::KeyringServiceClient, keyring_service_server::KeyringService},
+    api::{
+        self as pb,
+        keyring_service_client::KeyringServiceClient,
+        keyring_service_server::{KeyringService, KeyringServiceServer},
+    },
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::{SecretApi, internal, keys, require_private};
-use crate::api::request_hash_of;
+use crate::{
+    access::principal,
+    api::{Context, secrets},
+    core::{Core, routing::Router},
+    keys::{self, internal, require_private},
+    request::{leader::writes, request_hash_of},
+};
+
+/// Implements `KeyringService`.
+pub(super) struct KeyringApi {
+    core: Core,
+    router: Router,
+}
+
+pub(super) fn server(context: &Context<'_>) -> KeyringServiceServer<KeyringApi> {
+    let api = KeyringApi { core: context.core.clone(), router: context.router.clone() };
+    KeyringServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(UpdateKeyringRequest);
 
 fn keyring(view: &State) -> Result<&SecretKeyring, ApiError> {
     let text = "the cluster has no data key yet: its first secret creates one";
     view.keyring().ok_or_else(|| ApiError::new(Reason::WrongState, text))
 }
 
-impl SecretApi {
+impl KeyringApi {
     async fn unlock_key(&self, view: &State) -> Result<String, ApiError> {
         let keyring = keyring(view)?;
         let key = keys::obtain(&self.core, keyring).await?;
@@ -37,7 +59,10 @@ impl SecretApi {
             update.generation = keyring(&self.core.view(None).await?)?.generation + 1;
             update.wrapped = key.wrap(update.generation).map_err(internal)?.into();
         }
-        let revision = self.submit(Action::UpdateKeyring(update), idempotency).await?.revision.0;
+        let action = Action::UpdateKeyring(update);
+        let bytes = action.encoded_len();
+        let written = self.core.proposer.submit(principal(), idempotency, action.into(), bytes).await;
+        let revision = written.map_err(|error| self.core.write_failed(error))?.revision.0;
         let view = self.core.node.view();
         let unlock_key = self.unlock_key(&view).await?;
         Ok(pb::UpdateKeyringResponse { meta: Some(self.core.meta(&view)), unlock_key, revision })
@@ -45,7 +70,7 @@ impl SecretApi {
 }
 
 #[tonic::async_trait]
-impl KeyringService for SecretApi {
+impl KeyringService for KeyringApi {
     async fn get_keyring(
         &self,
         request: Request<pb::GetKeyringRequest>,
@@ -76,7 +101,7 @@ impl KeyringService for SecretApi {
         request: Request<pb::UpdateKeyringRequest>,
     ) -> Result<Response<pb::UpdateKeyringResponse>, Status> {
         require_private(&self.core, None)?;
-        self.require_version().await?;
+        secrets::require_version(&self.core).await?;
         let local = |body| Box::pin(self.update(body));
         let forward =
             async |channel, request| KeyringServiceClient::new(channel).update_keyring(request).await;

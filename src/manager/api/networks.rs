@@ -19,23 +19,29 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     api::{
-        MAX_RESPONSE_BYTES, idempotency_key, invalid,
+        Context,
+        common::written::{self, Written, on_leader},
         jobs::find,
-        name,
-        written::{self, Written, on_leader},
     },
-    core::Core,
-    routing::Router,
+    core::{Core, routing::Router},
+    request::{MAX_RESPONSE_BYTES, idempotency_key, invalid, leader::writes, name},
 };
 
 /// The maximum size of a request, which bounds the log entry of an invalid one.
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 
 /// Implements `NetworkService`.
-pub(crate) struct NetworkApi {
+pub(super) struct NetworkApi {
     core: Core,
     router: Router,
 }
+
+pub(super) fn server(context: &Context<'_>) -> NetworkServiceServer<NetworkApi> {
+    let api = NetworkApi { core: context.core.clone(), router: context.router.clone() };
+    NetworkServiceServer::new(api).max_decoding_message_size(MAX_REQUEST_BYTES).accept_compressed(Gzip)
+}
+
+writes!(CreateNetworkRequest, DeleteNetworkRequest, UpdateNetworkSettingsRequest);
 
 /// The key prefix of a namespace filter.
 fn prefix(filter: &str) -> Result<String, ApiError> {
@@ -53,11 +59,6 @@ fn describer(view: &State) -> impl FnMut(&NetworkRecord) -> pb::Network {
 }
 
 impl NetworkApi {
-    pub(crate) fn server(core: &Core, router: &Router) -> NetworkServiceServer<Self> {
-        let server = NetworkServiceServer::new(Self { core: core.clone(), router: router.clone() });
-        server.max_decoding_message_size(MAX_REQUEST_BYTES).accept_compressed(Gzip)
-    }
-
     async fn write(
         &self,
         action: Action,
@@ -259,7 +260,7 @@ impl NetworkService for NetworkApi {
     ) -> Result<Response<pb::UpdateNetworkSettingsResponse>, Status> {
         // An older leader would drop the new fields of a forwarded request without noticing.
         if request.get_ref().settings.as_ref().is_some_and(|change| change.uses_safeguards()) {
-            super::version_gate::reach(&self.core, quorate_model::ClusterVersion::V3).await?;
+            super::common::version_gate::reach(&self.core, quorate_model::ClusterVersion::V3).await?;
         }
         on_leader!(self.configure(request), NetworkServiceClient::update_network_settings)
     }

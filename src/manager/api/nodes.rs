@@ -8,37 +8,48 @@ use quorate_model::{Name, Node, NodeId, Selector, TaskId};
 use quorate_state::State;
 use quorate_wire::{
     api::{
-        self as pb, ByteBudget, Page, node_service_client::NodeServiceClient,
-        node_service_server::NodeService,
+        self as pb, ByteBudget, Page,
+        node_service_client::NodeServiceClient,
+        node_service_server::{NodeService, NodeServiceServer},
     },
     common::duration,
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     access::can_see_task,
-    api::{MAX_RESPONSE_BYTES, invalid, name, pages::choices, written::on_leader},
-    core::Core,
-    dispatcher::Dispatcher,
-    routing::Router,
+    agents::dispatcher::Dispatcher,
+    api::{Context, common::written::on_leader},
+    core::{Core, pages::choices, routing::Router},
+    request::{
+        MAX_RESPONSE_BYTES, invalid,
+        leader::{LeaderRequest, writes},
+        name,
+    },
 };
 
 /// Implements `NodeService`.
 #[derive(Clone)]
-pub struct NodeApi {
+pub(super) struct NodeApi {
     core: Core,
     router: Router,
     dispatcher: Dispatcher,
 }
 
-impl NodeApi {
-    /// The service.
-    #[must_use]
-    pub fn new(core: Core, router: Router, dispatcher: Dispatcher) -> Self {
-        Self { core, router, dispatcher }
-    }
+pub(super) fn server(context: &Context<'_>) -> NodeServiceServer<NodeApi> {
+    let api = NodeApi {
+        core: context.core.clone(),
+        router: context.router.clone(),
+        dispatcher: context.dispatcher.clone(),
+    };
+    NodeServiceServer::new(api).accept_compressed(Gzip)
+}
 
+writes!(CordonNodeRequest, DrainNodeRequest, LabelNodeRequest, RemoveNodeRequest);
+impl LeaderRequest for pb::ListUsageRequest {}
+
+impl NodeApi {
     /// Converts a node, adding the fields that only the leader tracks.
     fn node(&self, view: &State, node: &Node) -> pb::Node {
         let mut reported = pb::node(view, node);

@@ -13,25 +13,27 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     api::{
-        idempotency_key, invalid,
-        written::{self, on_leader},
+        Context,
+        common::written::{self, on_leader},
     },
-    core::Core,
-    routing::Router,
+    core::{Core, routing::Router},
+    request::{idempotency_key, invalid, leader::writes},
 };
 
 /// Implements `PreemptionService`.
-pub(crate) struct PreemptionApi {
+pub(super) struct PreemptionApi {
     core: Core,
     router: Router,
 }
 
-impl PreemptionApi {
-    pub(crate) fn server(core: &Core, router: &Router) -> PreemptionServiceServer<Self> {
-        PreemptionServiceServer::new(Self { core: core.clone(), router: router.clone() })
-            .accept_compressed(Gzip)
-    }
+pub(super) fn server(context: &Context<'_>) -> PreemptionServiceServer<PreemptionApi> {
+    let api = PreemptionApi { core: context.core.clone(), router: context.router.clone() };
+    PreemptionServiceServer::new(api).accept_compressed(Gzip)
+}
 
+writes!(UpdatePreemptionRequest);
+
+impl PreemptionApi {
     async fn update(
         &self,
         request: pb::UpdatePreemptionRequest,

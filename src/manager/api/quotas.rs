@@ -18,20 +18,28 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::{idempotency_key, principal, version_gate};
-use crate::{core::Core, routing::Router};
+use super::common::version_gate;
+use crate::{
+    access::principal,
+    api::Context,
+    core::{Core, routing::Router},
+    request::{idempotency_key, leader::writes},
+};
 
 /// Implements `QuotaService`.
-pub(crate) struct QuotaApi {
+pub(super) struct QuotaApi {
     core: Core,
     router: Router,
 }
 
-impl QuotaApi {
-    pub(crate) fn server(core: &Core, router: &Router) -> QuotaServiceServer<Self> {
-        QuotaServiceServer::new(Self { core: core.clone(), router: router.clone() }).accept_compressed(Gzip)
-    }
+pub(super) fn server(context: &Context<'_>) -> QuotaServiceServer<QuotaApi> {
+    let api = QuotaApi { core: context.core.clone(), router: context.router.clone() };
+    QuotaServiceServer::new(api).accept_compressed(Gzip)
+}
 
+writes!(SetQuotaRequest, DeleteQuotaRequest);
+
+impl QuotaApi {
     /// Returns the revision of the write.
     async fn write(&self, request_id: &str, action: Action) -> Result<u64, ApiError> {
         let bytes = action.encoded_len();

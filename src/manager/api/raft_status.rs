@@ -6,16 +6,21 @@ use quorate_model::{Revision, task::cut};
 use quorate_raft::{Content, LogEntry, MemberStatus, Topic};
 use quorate_state::{Command, Envelope};
 use quorate_wire::{
-    api::{self as pb, raft_id, raft_service_client::RaftServiceClient, raft_service_server::RaftService},
+    api::{
+        self as pb, raft_id,
+        raft_service_client::RaftServiceClient,
+        raft_service_server::{RaftService, RaftServiceServer},
+    },
     common::{duration, timestamp},
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
-    api::{cluster::raft_status, principal},
-    core::Core,
-    routing::Router,
+    access::principal,
+    api::{Context, cluster::raft_status},
+    core::{Core, routing::Router},
+    request::leader::LeaderRequest,
 };
 
 /// Default number of entries per response.
@@ -35,11 +40,23 @@ const SMALL: usize = 64;
 
 /// Implements `RaftService`.
 #[derive(Clone)]
-pub struct RaftApi {
+pub(super) struct RaftApi {
     core: Core,
     router: Router,
     version: String,
 }
+
+pub(super) fn server(context: &Context<'_>) -> RaftServiceServer<RaftApi> {
+    let api = RaftApi {
+        core: context.core.clone(),
+        router: context.router.clone(),
+        version: context.config.version.clone(),
+    };
+    RaftServiceServer::new(api).accept_compressed(Gzip)
+}
+
+impl LeaderRequest for pb::MarkStateRequest {}
+impl LeaderRequest for pb::GetReplicationRequest {}
 
 /// Formats a digest.
 fn hex(digest: u64) -> String {
@@ -76,12 +93,6 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
 }
 
 impl RaftApi {
-    /// The service of a manager whose binary has that version.
-    #[must_use]
-    pub fn new(core: Core, router: Router, version: String) -> Self {
-        Self { core, router, version }
-    }
-
     /// The members and their RPC statistics.
     fn members(&self, members: &[MemberStatus]) -> Vec<pb::RaftMember> {
         let leadership = self.core.node.leadership().borrow().clone();

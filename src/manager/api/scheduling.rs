@@ -11,19 +11,23 @@ use quorate_wire::api::{
     scheduling_service_client::SchedulingServiceClient,
     scheduling_service_server::{SchedulingService, SchedulingServiceServer},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use crate::api::{JobApi, written::on_leader};
+use crate::{
+    api::{Context, JobApi, common::written::on_leader},
+    request::leader::writes,
+    transport::intake::MAX_API_MESSAGE,
+};
 
 /// The most tasks or jobs that a plan lists.
 const MAX_LISTED: usize = 1000;
 
-impl JobApi {
-    /// The server of `SchedulingService`.
-    pub(crate) fn scheduling(&self) -> SchedulingServiceServer<Self> {
-        SchedulingServiceServer::new(self.clone())
-    }
+pub(super) fn server(context: &Context<'_>) -> SchedulingServiceServer<JobApi> {
+    let api = JobApi::new(context.core.clone(), context.router.clone(), context.relays.clone());
+    SchedulingServiceServer::new(api).max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip)
 }
+
+writes!(ControlRebalanceRequest);
 
 fn node_name(view: &State, node: Option<NodeId>) -> String {
     node.and_then(|id| view.node(id)).map(|node| node.name.to_string()).unwrap_or_default()

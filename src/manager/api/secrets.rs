@@ -1,21 +1,52 @@
 //! `SecretService` and `ConfigService`, which differ only in their message types and in whether a read has the value.
 
+mod objects;
+
 use quorate_model::secret::DataKind;
 use quorate_state::{pb::secret_operation::Action, secret::DataId};
 use quorate_wire::{
     api::{
-        self as pb, Page, config_service_client::ConfigServiceClient, config_service_server::ConfigService,
-        secret_service_client::SecretServiceClient, secret_service_server::SecretService,
+        self as pb, Page,
+        config_service_client::ConfigServiceClient,
+        config_service_server::{ConfigService, ConfigServiceServer},
+        secret_service_client::SecretServiceClient,
+        secret_service_server::{SecretService, SecretServiceServer},
     },
     status::ApiError,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::{
-    SecretApi,
-    objects::{Write, Written, checked},
+use self::objects::{Write, Written, checked};
+use crate::{
+    access::confidential,
+    api::{Context, common::version_gate, stacks::STACK_LABEL},
+    core::{Core, routing::Router},
+    request::{MAX_RESPONSE_BYTES, leader::writes},
 };
-use crate::api::{MAX_RESPONSE_BYTES, confidential};
+
+/// Implements `SecretService` and `ConfigService`.
+pub(super) struct SecretApi {
+    core: Core,
+    router: Router,
+}
+
+pub(super) fn server(context: &Context<'_>) -> SecretServiceServer<SecretApi> {
+    let api = SecretApi { core: context.core.clone(), router: context.router.clone() };
+    SecretServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(CreateSecretRequest, RotateSecretRequest, DeleteSecretRequest);
+
+pub(super) fn config_server(context: &Context<'_>) -> ConfigServiceServer<SecretApi> {
+    let api = SecretApi { core: context.core.clone(), router: context.router.clone() };
+    ConfigServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(CreateConfigRequest, RotateConfigRequest, DeleteConfigRequest);
+
+pub(super) async fn require_version(core: &Core) -> Result<(), ApiError> {
+    version_gate::require(core, "secrets and configs").await
+}
 
 impl SecretApi {
     async fn secret(&self, request: pb::GetSecretRequest) -> Result<pb::GetSecretResponse, ApiError> {
@@ -28,7 +59,7 @@ impl SecretApi {
         let id =
             checked(DataId { kind: DataKind::Config, namespace: &request.namespace, name: &request.name })?;
         let (view, config) = self.get(id, request.read.as_ref()).await?;
-        confidential::check_config(id.namespace, id.name, &id.record(&view)?.labels)?;
+        confidential::check_config(id.namespace, id.name, id.record(&view)?.labels.get(STACK_LABEL))?;
         let version = id.version(&view, Some(request.version).filter(|version| *version > 0))?;
         let value = version.content.clone().unwrap_or_default().data;
         Ok(pb::GetConfigResponse { meta: Some(self.core.meta(&view)), config, value })
@@ -71,7 +102,7 @@ macro_rules! service {
             }
 
             async fn $delete(&self, request: Request<pb::$Delete>) -> Result<Response<pb::$Deleted>, Status> {
-                self.require_version().await?;
+                require_version(&self.core).await?;
                 let local = |body: pb::$Delete| async move {
                     let id = DataId { kind: $kind, namespace: &body.namespace, name: &body.name };
                     let revision = self.delete(id, &body.request_id).await?;

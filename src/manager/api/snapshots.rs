@@ -10,15 +10,19 @@ use std::{
 use bytes::Bytes;
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_wire::{
-    api::{self as pb, snapshot_service_server::SnapshotService},
+    api::{
+        self as pb,
+        snapshot_service_server::{SnapshotService, SnapshotServiceServer},
+    },
     status::{ApiError, Reason},
 };
 use tokio::sync::{Semaphore, mpsc};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
-    api::output::{Output, ResponseStream},
+    api::Context,
     core::Core,
+    request::output::{Output, ResponseStream},
 };
 
 /// Maximum concurrent backups. Each occupies a core.
@@ -32,17 +36,19 @@ const WAITING: usize = 4;
 
 /// Serves backups.
 #[derive(Clone)]
-pub(crate) struct SnapshotApi {
+pub(super) struct SnapshotApi {
     core: Core,
     group: TaskGroup,
     permit: Arc<Semaphore>,
 }
 
-impl SnapshotApi {
-    /// The service; `group` ends with the manager.
-    pub(crate) fn new(core: Core, group: TaskGroup) -> Self {
-        Self { core, group, permit: Arc::new(Semaphore::new(MAX_CONCURRENT)) }
-    }
+pub(super) fn server(context: &Context<'_>) -> SnapshotServiceServer<SnapshotApi> {
+    let api = SnapshotApi {
+        core: context.core.clone(),
+        group: context.calls.clone(),
+        permit: Arc::new(Semaphore::new(MAX_CONCURRENT)),
+    };
+    SnapshotServiceServer::new(api).accept_compressed(Gzip)
 }
 
 #[tonic::async_trait]

@@ -15,11 +15,13 @@ use quorate_pki::keyring::DataKey;
 use quorate_state::State;
 use quorate_wire::{
     api::{
-        self as pb, StackAction, stack_service_client::StackServiceClient, stack_service_server::StackService,
+        self as pb, StackAction,
+        stack_service_client::StackServiceClient,
+        stack_service_server::{StackService, StackServiceServer},
     },
     status::ApiError,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use self::{
     draft::{Draft, Step},
@@ -27,15 +29,35 @@ use self::{
     survey::Survey,
 };
 use crate::{
+    access::principal,
     api::{
-        JobApi, MAX_RESPONSE_BYTES, apply_to, plan, principal, request_hash_of, version_gate,
-        written::{self, with_request_id},
+        Context, JobApi,
+        common::{
+            apply_to, version_gate,
+            written::{self, with_request_id},
+        },
+        jobs::plan,
     },
-    secrets::{self, sealing},
+    keys::{self, sealing},
+    relay::drop_stale,
+    request::{
+        MAX_RESPONSE_BYTES,
+        leader::{LeaderRequest, writes},
+        request_hash_of,
+    },
+    transport::intake::MAX_API_MESSAGE,
 };
 
 /// What a command adds to the size of its object, in bytes.
 const COMMAND_BYTES: usize = 512;
+
+pub(super) fn server(context: &Context<'_>) -> StackServiceServer<JobApi> {
+    let api = JobApi::new(context.core.clone(), context.router.clone(), context.relays.clone());
+    StackServiceServer::new(api).max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip)
+}
+
+writes!(ApplyStackRequest);
+impl LeaderRequest for pb::PlanStackRequest {}
 
 /// A stack that has passed validation, with its images resolved.
 struct Prepared {
@@ -65,7 +87,7 @@ impl JobApi {
     /// The checks that must pass before a stack is forwarded to the leader.
     async fn admit_stack(&self, spec: Option<&pb::StackSpec>) -> Result<(), ApiError> {
         if spec.is_some_and(|spec| !spec.secrets.is_empty()) {
-            secrets::require_private(&self.core, None)?;
+            keys::require_private(&self.core, None)?;
         }
         version_gate::require(&self.core, "stacks").await?;
         for job in spec.map(|spec| spec.jobs.as_slice()).unwrap_or_default() {
@@ -83,7 +105,7 @@ impl JobApi {
         resolve: &[StackAction],
     ) -> Result<Prepared, ApiError> {
         let now = self.core.clock.now();
-        let mut key = secrets::data_key(&self.core).ok();
+        let mut key = keys::data_key(&self.core).ok();
         if !stack.rest.secrets.is_empty() {
             let (found, init) = sealing::dry_run_key(&self.core, &view).await?;
             init.map(|init| apply_to(&mut view, now, init)).transpose()?;
@@ -156,7 +178,7 @@ impl JobApi {
         let view = self.core.view(None).await?;
         let mut prepared = self.prepare(stack, view, &[StackAction::Create, StackAction::Update]).await?;
         if !prepared.stack.rest.secrets.is_empty() {
-            prepared.key = Some(secrets::shared_key(&self.core).await?);
+            prepared.key = Some(keys::shared_key(&self.core).await?);
         }
         // Resolving images can take seconds.
         prepared.view = self.core.node.view();
@@ -212,7 +234,7 @@ fn step_id(request_id: &str, write: &str) -> String {
 
 fn copy_stored_digests(view: &State, spec: &mut JobSpec) {
     let Some(job) = view.job_named(&spec.namespace, &spec.name) else { return };
-    super::relays::drop_stale(job, spec, &[]);
+    drop_stale(job, spec, &[]);
     for (name, container) in spec.containers.iter_mut().filter(|(_, container)| container.digest.is_none()) {
         let stored = job.spec().and_then(|stored| stored.containers.get(name));
         container.digest =

@@ -6,28 +6,34 @@ use quorate_model::{Invalid, JobId, NodeId, Revision, Selector, Slot, Task, Task
 use quorate_state::{Command, Rejection, State, TaskOrder};
 use quorate_wire::{
     api::{
-        self as pb, Page, namespace, parse_task_etag, task_service_client::TaskServiceClient,
-        task_service_server::TaskService,
+        self as pb, Page, namespace, parse_task_etag,
+        task_service_client::TaskServiceClient,
+        task_service_server::{TaskService, TaskServiceServer},
     },
     status::ApiError,
 };
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming, codec::CompressionEncoding::Gzip};
 
 use crate::{
+    access::principal,
     api::{
-        MAX_RESPONSE_BYTES, dry_run, find_task, invalid, name,
-        output::ResponseStream,
-        pages::choices,
-        principal,
-        relays::{Relays, signal_name},
-        replayed, request_hash_of,
-        written::{self, with_request_id},
+        Context,
+        common::{
+            dry_run, replayed,
+            written::{self, with_request_id},
+        },
     },
-    core::Core,
-    hub::filter::labelled,
-    proposer::Committed,
-    routing::Router,
-    scans,
+    core::{Core, pages::choices, proposer::Committed, routing::Router, scans},
+    relay::{Relays, signal_name},
+    request::{
+        MAX_RESPONSE_BYTES, invalid,
+        leader::{LeaderRequest, writes},
+        lookup::{find_task, job_not_found},
+        name,
+        output::ResponseStream,
+        request_hash_of,
+    },
+    watch::hub::filter::labelled,
 };
 
 /// Approximate size of an `OrderTask` command.
@@ -35,17 +41,31 @@ const SMALL: usize = 64;
 
 /// Implements `TaskService`.
 #[derive(Clone)]
-pub struct TaskApi {
+pub(super) struct TaskApi {
     core: Core,
     router: Router,
     relays: Relays,
 }
 
-impl TaskApi {
-    /// The service.
-    #[must_use]
-    pub(crate) fn new(core: Core, router: Router, relays: Relays) -> Self {
-        Self { core, router, relays }
+pub(super) fn server(context: &Context<'_>) -> TaskServiceServer<TaskApi> {
+    let api = TaskApi {
+        core: context.core.clone(),
+        router: context.router.clone(),
+        relays: context.relays.clone(),
+    };
+    TaskServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(StopTaskRequest, RestartTaskRequest);
+
+impl LeaderRequest for pb::SignalTaskRequest {
+    fn request_id(&self) -> &str {
+        &self.request_id
+    }
+
+    /// Signal delivery happens outside the log.
+    fn is_idempotent(&self) -> bool {
+        false
     }
 }
 
@@ -192,7 +212,7 @@ impl Filter {
         } else {
             let ns = namespace(&request.namespace)?;
             let job = name("job", &request.job)?;
-            Some(view.job_named(&ns, &job).ok_or_else(|| super::jobs::not_found(&ns, &job))?.id)
+            Some(view.job_named(&ns, &job).ok_or_else(|| job_not_found(&ns, &job))?.id)
         };
         let node = if request.node.is_empty() {
             None

@@ -13,24 +13,44 @@ use quorate_state::{
 };
 use quorate_wire::{
     api::{
-        self as pb, Page, namespace, volume_service_client::VolumeServiceClient,
-        volume_service_server::VolumeService,
+        self as pb, Page, namespace,
+        volume_service_client::VolumeServiceClient,
+        volume_service_server::{VolumeService, VolumeServiceServer},
     },
     status::{ApiError, Reason},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::StorageApi;
-use crate::api::{MAX_RESPONSE_BYTES, invalid, name, version_gate};
+use crate::{
+    api::{
+        Context,
+        common::{version_gate, written},
+    },
+    core::{Core, routing::Router},
+    request::{MAX_RESPONSE_BYTES, invalid, leader::writes, name},
+};
 
 /// How long a write waits for the node, so that its response usually shows the result.
 const NODE_WAIT: Duration = Duration::from_secs(2);
+
+/// Implements `VolumeService`.
+pub(super) struct VolumeApi {
+    core: Core,
+    router: Router,
+}
+
+pub(super) fn server(context: &Context<'_>) -> VolumeServiceServer<VolumeApi> {
+    let api = VolumeApi { core: context.core.clone(), router: context.router.clone() };
+    VolumeServiceServer::new(api).accept_compressed(Gzip)
+}
+
+writes!(CreateVolumeRequest, DeleteVolumeRequest);
 
 /// The command for a request.
 ///
 /// # Errors
 /// The request is malformed.
-pub(crate) fn create_command(request: &pb::CreateVolumeRequest) -> Result<Command, ApiError> {
+fn create_command(request: &pb::CreateVolumeRequest) -> Result<Command, ApiError> {
     let request = request.clone();
     optional_names([("node", &request.node), ("storage_class", &request.storage_class)])?;
     let options = VolumeOptions {
@@ -103,7 +123,7 @@ fn deleting(view: &State, namespace: &str, name: &str) -> Vec<String> {
     view.list::<NodeStorage>("").filter(has).map(|storage| storage.node.clone()).collect()
 }
 
-impl StorageApi {
+impl VolumeApi {
     /// The first view that satisfies `done`, or the latest after [`NODE_WAIT`].
     async fn settled(&self, done: &(dyn Fn(&State) -> bool + Sync)) -> State {
         let mut applied = self.core.node.applied();
@@ -113,7 +133,7 @@ impl StorageApi {
     }
 
     async fn create(&self, request: pb::CreateVolumeRequest) -> Result<pb::CreateVolumeResponse, ApiError> {
-        let revision = self.write(&request.request_id, create_command(&request)?).await?;
+        let revision = written::commit(&self.core, &request.request_id, create_command(&request)?).await?;
         let namespace = namespace(&request.namespace)?;
         let find = |view: &State| view.volume(namespace.as_str(), &request.name).map(describer(view));
         let view =
@@ -126,7 +146,8 @@ impl StorageApi {
         let name = request.name;
         check_name("name", &name, MAX_ID).map_err(invalid)?;
         let delete = VolumeDelete { namespace: namespace.clone(), name: name.clone(), force: request.force };
-        let revision = self.write(&request.request_id, Action::Delete(delete).into()).await?;
+        let revision =
+            written::commit(&self.core, &request.request_id, Action::Delete(delete).into()).await?;
         let view = self
             .settled(&|view| !deleting(view, &namespace, &name).iter().any(|node| is_ready(view, node)))
             .await;
@@ -141,7 +162,7 @@ impl StorageApi {
 }
 
 #[tonic::async_trait]
-impl VolumeService for StorageApi {
+impl VolumeService for VolumeApi {
     async fn create_volume(
         &self,
         request: Request<pb::CreateVolumeRequest>,

@@ -1,4 +1,4 @@
-//! A custom gRPC service, because tonic's generated one cannot send pre-encoded responses.
+//! `WatchService`. It is a custom gRPC service, because tonic's generated one cannot send pre-encoded responses.
 
 use std::{
     convert::Infallible,
@@ -22,7 +22,7 @@ use tonic::{
     server::NamedService,
 };
 
-use super::{
+use crate::watch::{
     WatchApi,
     body::{WatchBody, WatchStream},
 };
@@ -32,14 +32,18 @@ const PATH: &str = "/quorate.api.v1.WatchService/Watch";
 
 /// Serves [`WatchApi`].
 #[derive(Clone)]
-pub(crate) struct WatchServer(WatchApi);
+pub(super) struct WatchServer(WatchApi);
+
+pub(super) fn server(context: &super::Context<'_>) -> WatchServer {
+    WatchServer(WatchApi::new(
+        context.core.clone(),
+        context.hub.clone(),
+        context.config.watches,
+        context.calls.clone(),
+    ))
+}
 
 impl WatchServer {
-    /// The service, to be added to a server.
-    pub(crate) const fn new(api: WatchApi) -> Self {
-        Self(api)
-    }
-
     /// Reads the one message of a request, and opens the watch.
     async fn watch(&self, request: http::Request<Body>) -> Result<WatchStream, Status> {
         if request.uri().path() != PATH {

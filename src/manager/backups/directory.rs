@@ -8,7 +8,7 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use quorate_base::Timestamp;
+use quorate_base::{Timestamp, durable::sync_directory};
 
 /// What follows the prefix in a file name, with 0 for any digit.
 const PATTERN: &str = "0000-00-00T000000.000Z.backup";
@@ -54,7 +54,7 @@ impl Directory {
             fs::rename(&partial, &path)
         });
         saved.inspect_err(|_| _ = fs::remove_file(&partial))?;
-        File::open(&self.path)?.sync_all()?;
+        sync_directory(&self.path)?;
         for old in self.list()?.iter().rev().filter(|old| **old != path).skip(keep.saturating_sub(1)) {
             fs::remove_file(old)
                 .map_err(|error| io::Error::other(format!("cannot delete {}: {error}", old.display())))?;

@@ -1,10 +1,13 @@
 //! Keeps each manager's blobs in line with the image records: copies what is missing, and collects what is unused.
 
-use std::{collections::BTreeSet, future::ready, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, future::ready, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use quorate_base::time::Timestamp;
+use quorate_base::{
+    tasks::{TaskGroup, TaskKind},
+    time::Timestamp,
+};
 use quorate_model::{Name, image::namespace_of};
 use quorate_pki::Profile;
 use quorate_state::{
@@ -14,14 +17,20 @@ use quorate_state::{
 };
 use quorate_wire::{
     common::ImageBlob,
-    raft::{self as pb, blob_service_client::BlobServiceClient, blob_service_server::BlobService},
+    raft::{
+        self as pb,
+        blob_service_client::BlobServiceClient,
+        blob_service_server::{BlobService, BlobServiceServer},
+    },
 };
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, transport::Channel};
 
-use super::uploads::{Allowance, Chunk};
-use super::{StorageApi, blobs::digests};
-use crate::api::name;
+use super::{
+    Blobs, digests,
+    uploads::{Allowance, Chunk},
+};
+use crate::{core::Core, request::name};
 
 /// The time limit for asking a peer what it has.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,12 +45,19 @@ const INTERVAL: Duration = Duration::from_secs(600);
 /// How long an image that no job uses is kept after it was last uploaded or asked for.
 const GRACE_MILLIS: u64 = 24 * 3_600_000;
 
+/// Copies blobs between this manager and the others. Implements `BlobService`.
+#[derive(Clone)]
+pub(crate) struct Replicator {
+    core: Core,
+    blobs: Arc<Blobs>,
+}
+
 fn images(view: &State) -> Vec<ImageRecord> {
     view.list::<ImageRecord>("").cloned().collect()
 }
 
 #[tonic::async_trait]
-impl BlobService for StorageApi {
+impl BlobService for Replicator {
     async fn has_blobs(
         &self,
         request: Request<pb::HasBlobsRequest>,
@@ -62,7 +78,23 @@ impl BlobService for StorageApi {
     }
 }
 
-impl StorageApi {
+impl Replicator {
+    /// Copies and collects blobs until `group` ends.
+    pub(crate) fn start(core: &Core, blobs: &Arc<Blobs>, group: &TaskGroup) -> Self {
+        let replicator = Self { core: core.clone(), blobs: blobs.clone() };
+        let owned = replicator.clone();
+        group.spawn(TaskKind::critical("image blobs"), async move {
+            tokio::join!(Box::pin(owned.replicate()), Box::pin(owned.collect()));
+            Ok::<_, Infallible>(())
+        });
+        replicator
+    }
+
+    /// The service, for the peer port.
+    pub(crate) fn server(&self) -> BlobServiceServer<Self> {
+        BlobServiceServer::new(self.clone())
+    }
+
     /// A client of the peer, if it has the blobs.
     async fn holder(
         &self,
@@ -85,7 +117,7 @@ impl StorageApi {
     }
 
     /// Whether a majority of the voters has the blobs, given that this one does.
-    pub(super) async fn majority_has(&self, namespace: &Name, blobs: &[ImageBlob]) -> bool {
+    pub(crate) async fn majority_has(&self, namespace: &Name, blobs: &[ImageBlob]) -> bool {
         let calls: FuturesUnordered<_> =
             self.peers(true).into_iter().map(|peer| self.holder(peer, namespace, blobs)).collect();
         let needed = calls.len().div_ceil(2);
@@ -93,7 +125,7 @@ impl StorageApi {
     }
 
     /// Copies missing blobs from peers whenever the records change.
-    pub(super) async fn replicate(&self) {
+    async fn replicate(&self) {
         let mut applied = self.core.node.applied();
         let mut reported = BTreeSet::new();
         // Only the periodic check looks at these again.
@@ -192,7 +224,7 @@ impl StorageApi {
     }
 
     /// The leader deletes the records of unused images, and every manager the files without a record.
-    pub(super) async fn collect(&self) {
+    async fn collect(&self) {
         loop {
             self.core.clock.sleep(INTERVAL).await;
             // A manager that is behind would take new blobs for unused ones.
@@ -217,7 +249,8 @@ impl StorageApi {
                 if unused && !self.blobs.wanted_since(&namespace, &config.digest, before).await {
                     let actor = Actor::Manager(self.core.name.clone());
                     let delete = Action::DeleteImage(image.reference);
-                    let _retried_later = Box::pin(self.submit(actor, None, delete.into())).await;
+                    let _retried_later =
+                        Box::pin(self.core.submit_operation(actor, None, delete.into())).await;
                 }
             }
             let blobs = Arc::clone(&self.blobs);

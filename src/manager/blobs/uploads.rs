@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_base::time::Timestamp;
+use quorate_base::{durable::sync_directory, time::Timestamp};
 use quorate_model::caps::Cap;
 use quorate_pki::Checksum;
 use quorate_wire::common::ImageBlob;
@@ -25,27 +25,27 @@ const MIN_COUNTED_BYTES: u64 = 64 << 10;
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 /// A part of a blob.
-pub(super) struct Chunk {
-    pub(super) blob: ImageBlob,
-    pub(super) offset: u64,
-    pub(super) data: Bytes,
+pub(crate) struct Chunk {
+    pub(crate) blob: ImageBlob,
+    pub(crate) offset: u64,
+    pub(crate) data: Bytes,
     /// When it arrived.
-    pub(super) at: Timestamp,
+    pub(crate) at: Timestamp,
 }
 
 /// What a namespace may store. The default is for copies between managers, which must never be refused.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Allowance {
-    pub(super) uploads: Option<u64>,
-    pub(super) bytes: Option<u64>,
+pub(crate) struct Allowance {
+    pub(crate) uploads: Option<u64>,
+    pub(crate) bytes: Option<u64>,
     /// Whether it must leave the others as much of the disk as it takes itself.
-    pub(super) shares_disk: bool,
+    pub(crate) shares_disk: bool,
 }
 
 /// A cap that a new blob would exceed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Exceeded {
-    pub(super) cap: Cap,
+    pub(crate) cap: Cap,
     pub(super) needed: u64,
     pub(super) limit: u64,
 }
@@ -186,7 +186,7 @@ impl Uploads {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the content does not match the digest"));
         }
         fs::rename(unfinished, path)?;
-        File::open(directory_of(path))?.sync_all()?;
+        sync_directory(directory_of(path))?;
         if let Some(bytes) = self.complete.get_mut(directory_of(path)) {
             *bytes += counted(end);
         }

@@ -41,7 +41,7 @@ fn decompress(layer: File) -> io::Result<Box<dyn Read>> {
 
 /// Checks an image whose verified blobs are in `directory`: the tag begins the digest of its configuration, which names
 /// exactly these layers.
-pub(super) fn image(directory: &Path, tag: &str, blobs: &[ImageBlob]) -> Result<(), String> {
+pub(crate) fn image(directory: &Path, tag: &str, blobs: &[ImageBlob]) -> Result<(), String> {
     let (configuration, layers) = blobs.split_first().ok_or("the image has no configuration")?;
     if tag.len() < MIN_TAG_DIGITS || !configuration.digest.starts_with(tag) {
         let expected = &configuration.digest;
@@ -78,7 +78,7 @@ pub(super) fn image(directory: &Path, tag: &str, blobs: &[ImageBlob]) -> Result<
 }
 
 /// Checks project files: the tag follows from the entries, and the packs hold the files that the entries describe.
-pub(super) fn project_files(directory: &Path, tag: &str, listing: &FileListing) -> Result<(), String> {
+pub(crate) fn project_files(directory: &Path, tag: &str, listing: &FileListing) -> Result<(), String> {
     let entries = listing.packs.iter().flat_map(|pack| &pack.entries);
     let expected = files::tag(entries, listing.adds_only, |bytes| sha256(bytes).unwrap_or_default());
     if tag != expected {

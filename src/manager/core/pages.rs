@@ -20,7 +20,11 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use crate::{access::caller_key, api::invalid, core::Core, scans};
+use crate::{
+    access::caller_key,
+    core::{Core, scans},
+    request::invalid,
+};
 
 /// Maximum number of cached views.
 const MAX_VIEWS: usize = 64;

@@ -10,7 +10,7 @@ use quorate_model::{Name, caps::Cap};
 use quorate_state::State;
 use quorate_wire::status::{ApiError, Reason};
 
-use crate::{access, core::RETRY_AFTER};
+use crate::{access, request::RETRY_AFTER};
 
 /// The number of running plans by namespace or caller.
 #[derive(Clone, Default)]
@@ -44,7 +44,7 @@ impl Plans {
     }
 
     fn for_namespace(&self, view: &State, namespace: &Name) -> Result<Option<Permit>, ApiError> {
-        let Some(limit) = view.cap_for(namespace.as_str(), Cap::Plans, super::author()) else {
+        let Some(limit) = view.cap_for(namespace.as_str(), Cap::Plans, access::author()) else {
             return Ok(None);
         };
         let refusal = || overloaded(Cap::Plans.refusal(namespace.as_str(), limit + 1, limit));

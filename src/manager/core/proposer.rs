@@ -42,11 +42,12 @@ use self::{
     entry::Edited,
     queue::{Proposal, Queue, Responder, Response},
 };
+use crate::{access, request::deadline};
+
 pub(crate) use self::{
     admission::{BacklogGauge, RETRY_AFTER},
     lane::Lane,
 };
-use crate::access;
 
 /// How long a client waits for a commit before the outcome is reported as unknown.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -294,7 +295,7 @@ impl Proposer {
 
     async fn send(&self, envelope: Envelope, bytes: usize) -> Result<Committed, WriteError> {
         let response = self.enqueue(None, envelope, bytes)?;
-        let wait = crate::deadline::at_most(&self.clock, self.node.extend_deadline(DEADLINE));
+        let wait = deadline::at_most(&self.clock, self.node.extend_deadline(DEADLINE));
         match tokio::time::timeout(wait, response).await {
             Ok(Ok(result)) => result,
             // The proposer stopped or the wait timed out. The command may still commit.

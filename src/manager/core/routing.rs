@@ -13,6 +13,7 @@ use quorate_base::{
 };
 use quorate_pki::Profile;
 use quorate_raft::Leadership;
+use quorate_state::{Rejection, pb::access_operation::Kind};
 use quorate_telemetry::{metrics, trace};
 use quorate_wire::{
     api::Page,
@@ -22,16 +23,15 @@ use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status, metadata::AsciiMetadataValue, transport::Channel};
 
 use crate::{
-    access,
-    api::{
-        LeaderRequest,
+    access::{self, recorder::EVENT_BYTES},
+    core::{
+        Core,
         pages::{Pages, expired},
+        proposer::WriteError,
     },
-    core::Core,
+    request::{FORWARDED_BY, RETRY_AFTER, leader::LeaderRequest},
 };
 
-/// Header that marks a forwarded request, which is never forwarded again.
-pub const FORWARDED_BY: &str = "quorate-forwarded-by";
 /// Time limit for finding a leader and for safe retries.
 const RETRY_WINDOW: Duration = Duration::from_millis(1500);
 /// Time limit for a forwarded request.
@@ -41,7 +41,7 @@ const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
 /// Routes requests to the manager that can serve them.
 #[derive(Clone)]
-pub struct Router {
+pub(crate) struct Router {
     core: Core,
     channels: Arc<Mutex<BTreeMap<String, Channel>>>,
     pages: Pages,
@@ -72,7 +72,7 @@ enum Route {
 impl Router {
     /// A router without connections yet.
     #[must_use]
-    pub fn new(core: Core) -> Self {
+    pub(crate) fn new(core: Core) -> Self {
         let pages = Pages::new(core.clone());
         Self { core, channels: Arc::default(), pages }
     }
@@ -191,14 +191,15 @@ impl Router {
         // An unknown outcome must still be reported when later attempts have no effect.
         let mut unknown = None;
         loop {
-            let mut again = true;
+            let mut may_retry_here = true;
             let result = match self.route(&mut leadership, give_up).await {
-                Ok(Route::Local) => match access::audit_start(&self.core).await {
+                Ok(Route::Local) => match self.audit_start().await {
                     Ok(()) => local(body.clone()).await.map(Response::new).map_err(Status::from),
                     Err(error) => Err(error.into()),
                 },
                 Ok(Route::Remote { name, .. }) if forwarded => {
-                    again = false;
+                    // The manager that forwarded it retries, which keeps the request to one hop.
+                    may_retry_here = false;
                     Err(self.second_hop(&name).into())
                 }
                 Ok(Route::Remote { name, address }) => {
@@ -210,15 +211,35 @@ impl Router {
                 Ok(done) => return Ok(done),
                 Err(status) => status,
             };
-            let lost = body.is_idempotent() && outcome_unknown(&status);
-            if again && self.core.clock.monotonic() < give_up && (nothing_done(&status) || lost) {
-                unknown = unknown.or(lost.then_some(status));
+            let is_safe_to_repeat = body.is_idempotent() && outcome_unknown(&status);
+            let has_time = self.core.clock.monotonic() < give_up;
+            if may_retry_here && has_time && (nothing_done(&status) || is_safe_to_repeat) {
+                unknown = unknown.or(is_safe_to_repeat.then_some(status));
                 self.wait_for_change(&mut leadership, give_up).await;
                 continue;
             }
             let reported = if is_definitive(&status) { status } else { unknown.unwrap_or(status) };
             return Err(with_request_id(reported, body.request_id()));
         }
+    }
+
+    /// On the leader, commits the start of a call that acts outside the state machine.
+    ///
+    /// # Errors
+    /// The event may not be committed, so the call must not run.
+    pub(crate) async fn audit_start(&self) -> Result<(), ApiError> {
+        let Some(event) = access::unrecorded_start() else { return Ok(()) };
+        let command = Kind::RecordAction(event).into();
+        // Boxed, so that it does not enlarge the future of every write.
+        match Box::pin(self.core.proposer.submit(access::principal(), None, command, EVENT_BYTES)).await {
+            Ok(_) => access::mark_started(),
+            // Cluster version 1 has no audit log.
+            Err(WriteError::Rejected(Rejection::NeedsVersion { .. })) => {}
+            // The call itself has certainly not run.
+            Err(WriteError::Unknown) => return Err(self.core.no_leader()),
+            Err(error) => return Err(self.core.write_failed(error)),
+        }
+        Ok(())
     }
 
     /// Connects to the leader for a stream, or returns `None` on the leader. Streams get their own connections,
@@ -292,7 +313,7 @@ impl Router {
         .with("manager", self.core.name.as_str())
         .with("leader", leader)
         .with("leader_address", self.core.api_address(leader))
-        .after(crate::core::RETRY_AFTER)
+        .after(RETRY_AFTER)
     }
 
     async fn forward_to_leader<Q: LeaderRequest, A, F, FF>(
@@ -341,7 +362,7 @@ impl Router {
     fn unreachable(&self, name: &str, address: &str, why: &str) -> Status {
         ApiError::new(Reason::NoLeader, format!("the leader {name} cannot be reached at {address}: {why}"))
             .with("manager", self.core.name.as_str())
-            .after(crate::core::RETRY_AFTER)
+            .after(RETRY_AFTER)
             .into()
     }
 

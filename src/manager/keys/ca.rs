@@ -1,43 +1,27 @@
-//! The certificate authority: enrollment of nodes, its API, and authentication of certificates.
+//! What the CA's duty, its API and the enrollment of nodes share.
 
-mod authenticate;
-mod departure;
-pub(crate) mod duty;
-mod enrollment;
-mod gate;
-mod roles;
-mod service;
-mod signer;
-mod views;
-mod writes;
+pub(crate) mod signer;
+pub(crate) mod views;
 
-use quorate_pki::{PkiError, Role};
+use quorate_pki::PkiError;
 use quorate_state::pb::{CaNodeUpdate, ca_node_update::Change, ca_operation::Kind as Op};
 use quorate_wire::status::{ApiError, Reason};
 
-pub use self::authenticate::{Peer, authenticate, speaks_for};
-pub use self::signer::restore_identity;
-pub(crate) use self::{gate::Gate, service::api_routes};
-
 /// An upper estimate of an operation's size.
-const OPERATION_BYTES: usize = 4096;
+pub(crate) const OPERATION_BYTES: usize = 4096;
 
-fn node_role(manager: bool) -> Role {
-    if manager { Role::Manager } else { Role::Agent }
-}
-
-fn update_node(name: &str, change: Change) -> Op {
+pub(crate) fn update_node(name: &str, change: Change) -> Op {
     Op::UpdateNode(CaNodeUpdate { name: name.to_owned(), expect: 0, change: Some(change) })
 }
 
-fn millis(span: std::time::Duration) -> u64 {
+pub(crate) fn millis(span: std::time::Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn internal(error: impl ToString) -> ApiError {
+pub(crate) fn internal(error: impl ToString) -> ApiError {
     ApiError::new(Reason::Internal, error.to_string())
 }
 
-fn bad_request(error: PkiError) -> ApiError {
+pub(crate) fn bad_request(error: PkiError) -> ApiError {
     ApiError::new(Reason::ArgumentInvalid, error.to_string())
 }

@@ -1,18 +1,9 @@
-//! This manager's copy of the data key: creating it, obtaining it, and keeping it on or off the disk.
+//! Creates the data key, obtains it from other managers, and keeps it on or off the disk.
 
-use std::{
-    convert::Infallible,
-    io,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{convert::Infallible, time::Duration};
 
-use quorate_base::{
-    sync::lock,
-    tasks::{TaskGroup, TaskKind},
-};
-use quorate_pki::keyring::{DataKey, KEY_FILE};
+use quorate_base::tasks::{TaskGroup, TaskKind};
+use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Actor,
     pb::{SecretKeyring, SecretKeyringInit, secret_operation::Action},
@@ -21,7 +12,7 @@ use quorate_wire::status::{ApiError, Reason};
 use tracing::{info, warn};
 
 use super::{exchange, internal};
-use crate::core::{Core, RETRY_AFTER};
+use crate::{core::Core, request::RETRY_AFTER};
 
 /// The minimum time between checks of the key against the replicated keyring.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,60 +23,6 @@ const WARN_AFTER: u32 = 6;
 const WARN_EVERY: u32 = 600;
 /// How long a write waits for other managers to obtain a new key.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A manager's copy of the data key. Clones share it. The default has no key file.
-#[derive(Debug, Clone, Default)]
-pub struct Keys(Arc<Inner>);
-
-#[derive(Debug, Default)]
-struct Inner {
-    data_dir: Option<PathBuf>,
-    key: Mutex<Option<DataKey>>,
-    /// The ID of the key in the key file. The lock serializes changes of the file.
-    stored: tokio::sync::Mutex<Option<String>>,
-    /// The ID of the key that a majority of the voters was seen to have.
-    shared: Mutex<String>,
-}
-
-impl Keys {
-    /// Reads the key file, if there is one. A damaged one is replaced with another manager's copy.
-    #[must_use]
-    pub fn open(data_dir: &Path) -> Self {
-        let key = DataKey::load(data_dir).unwrap_or_else(|error| {
-            warn!(%error, path = %data_dir.join(KEY_FILE).display(), "cannot read the key file");
-            None
-        });
-        let stored = key.as_ref().map(|key| key.id().to_owned()).into();
-        Self(Arc::new(Inner {
-            data_dir: Some(data_dir.to_owned()),
-            key: key.into(),
-            stored,
-            ..Inner::default()
-        }))
-    }
-
-    pub(super) fn get(&self, id: &str) -> Option<DataKey> {
-        lock(&self.0.key).clone().filter(|key| key.id() == id)
-    }
-
-    pub(super) fn set(&self, key: DataKey) {
-        *lock(&self.0.key) = Some(key);
-    }
-
-    /// Writes the key file, or erases it for `None`, and returns the ID that it now holds.
-    async fn write_file(&self, key: Option<DataKey>) -> Result<Option<String>, ApiError> {
-        let id = key.as_ref().map(|key| key.id().to_owned());
-        let Some(dir) = self.0.data_dir.clone() else { return Ok(id) };
-        let path = dir.join(KEY_FILE);
-        let write = move || key.map_or_else(|| DataKey::erase(&dir), |key| key.store(&dir));
-        match tokio::task::spawn_blocking(write).await.map_err(io::Error::other) {
-            Ok(Ok(())) => Ok(id),
-            Ok(Err(error)) | Err(error) => {
-                Err(ApiError::new(Reason::Internal, format!("cannot update {}: {error}", path.display())))
-            }
-        }
-    }
-}
 
 /// The cluster's data key, if this manager has it. Needs no quorum.
 pub(crate) fn data_key(core: &Core) -> Result<DataKey, ApiError> {
@@ -98,7 +35,7 @@ fn locked(core: &Core) -> ApiError {
 }
 
 /// The key of `keyring`, from memory or from another manager.
-pub(super) async fn obtain(core: &Core, keyring: &SecretKeyring) -> Result<DataKey, ApiError> {
+pub(crate) async fn obtain(core: &Core, keyring: &SecretKeyring) -> Result<DataKey, ApiError> {
     if let Some(key) = core.keys.get(&keyring.key_id) {
         return Ok(key);
     }
@@ -113,7 +50,7 @@ pub(crate) async fn ensure_key(core: &Core) -> Result<DataKey, ApiError> {
     if let Ok(key) = data_key(core) {
         return Ok(key);
     }
-    let mut stored = core.keys.0.stored.lock().await;
+    let mut stored = core.keys.lock_file().await;
     let term = core.node.leadership().borrow().term;
     let view = core.view(None).await?;
     if let Some(keyring) = view.keyring() {
@@ -123,7 +60,7 @@ pub(crate) async fn ensure_key(core: &Core) -> Result<DataKey, ApiError> {
         }
     }
     // An earlier proposal with an unknown outcome may still commit, so its key is used again.
-    let earlier = lock(&core.keys.0.key).clone();
+    let earlier = core.keys.latest();
     let key = earlier.map_or_else(DataKey::generate, Ok).map_err(internal)?;
     core.keys.set(key.clone());
     *stored = core.keys.write_file(Some(key.clone())).await?;
@@ -139,7 +76,7 @@ pub(crate) async fn ensure_key(core: &Core) -> Result<DataKey, ApiError> {
 /// Like [`ensure_key`], once a majority of the voters has the key: an acknowledged secret must outlive any minority.
 pub(crate) async fn shared_key(core: &Core) -> Result<DataKey, ApiError> {
     let key = ensure_key(core).await?;
-    if *lock(&core.keys.0.shared) == key.id() {
+    if core.keys.is_shared(key.id()) {
         return Ok(key);
     }
     let shared = async {
@@ -151,13 +88,13 @@ pub(crate) async fn shared_key(core: &Core) -> Result<DataKey, ApiError> {
         ApiError::new(Reason::NoLeader, "a majority of the managers does not have the data key yet")
             .after(RETRY_AFTER)
     })?;
-    *lock(&core.keys.0.shared) = key.id().to_owned();
+    core.keys.mark_shared(key.id());
     Ok(key)
 }
 
 /// Obtains the key, then stores or erases its file as the autolock setting requires.
 async fn reconcile(core: &Core) -> Result<(), ApiError> {
-    let mut stored = core.keys.0.stored.lock().await;
+    let mut stored = core.keys.lock_file().await;
     let Some(keyring) = core.node.view().keyring().cloned() else { return Ok(()) };
     let wanted = Some(obtain(core, &keyring).await?).filter(|_| !keyring.autolock);
     // A manager that is catching up sees earlier settings, which must not reach the disk.

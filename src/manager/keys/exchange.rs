@@ -6,8 +6,9 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use quorate_pki::{Identity, Profile, keyring::DataKey};
 use quorate_wire::raft::{
-    FetchKeyRequest, FetchKeyResponse, key_exchange_service_client::KeyExchangeServiceClient,
-    key_exchange_service_server::KeyExchangeService,
+    FetchKeyRequest, FetchKeyResponse,
+    key_exchange_service_client::KeyExchangeServiceClient,
+    key_exchange_service_server::{KeyExchangeService, KeyExchangeServiceServer},
 };
 use tonic::{Request, Response, Status};
 
@@ -18,7 +19,12 @@ use crate::core::Core;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Implements `KeyExchangeService`. The Raft port admits no certificate other than a manager's.
-pub(super) struct KeyExchange(pub(super) Core);
+pub(crate) struct KeyExchange(Core);
+
+/// The service, for the peer port.
+pub(crate) fn server(core: &Core) -> KeyExchangeServiceServer<KeyExchange> {
+    KeyExchangeServiceServer::new(KeyExchange(core.clone()))
+}
 
 #[tonic::async_trait]
 impl KeyExchangeService for KeyExchange {

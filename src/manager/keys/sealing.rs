@@ -10,8 +10,8 @@ use quorate_state::{
 };
 use quorate_wire::status::ApiError;
 
-use super::{internal, keys};
-use crate::core::Core;
+use super::internal;
+use crate::{core::Core, keys};
 
 /// The write of a value, sealed with `key` if it is a secret.
 pub(crate) fn seal(id: DataId<'_>, value: &Bytes, key: Option<&DataKey>) -> Result<SecretWrite, ApiError> {

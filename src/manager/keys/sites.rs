@@ -9,14 +9,14 @@ use quorate_state::{Rejection, State, pb::ServiceRecord, secret::DataId};
 use quorate_wire::status::{ApiError, Reason};
 
 /// Where a host's certificate comes from.
-pub(super) struct Site<'a> {
-    pub(super) service: &'a ServiceRecord,
+pub(crate) struct Site<'a> {
+    pub(crate) service: &'a ServiceRecord,
     /// `None` means ACME.
-    pub(super) secret: Option<DataId<'a>>,
+    pub(crate) secret: Option<DataId<'a>>,
 }
 
 /// The sites by host. If several routes of a host name a certificate, the first one counts.
-pub(super) fn sites(view: &State) -> BTreeMap<&str, Site<'_>> {
+pub(crate) fn sites(view: &State) -> BTreeMap<&str, Site<'_>> {
     let mut sites = BTreeMap::new();
     for service in view.list::<ServiceRecord>("") {
         for route in service.routes.iter().filter(|route| route.acme || !route.tls_secret.is_empty()) {
@@ -32,13 +32,13 @@ fn secret<'a>(namespace: &'a str, name: &'a str) -> DataId<'a> {
 }
 
 /// The latest value of a secret.
-pub(super) fn open(view: &State, key: &DataKey, id: DataId<'_>) -> Option<Bytes> {
+pub(crate) fn open(view: &State, key: &DataKey, id: DataId<'_>) -> Option<Bytes> {
     let sealed = &id.version(view, None).ok()?.content.as_ref()?.data;
     key.open(&id.key(), sealed).ok().map(Bytes::from_owner)
 }
 
 /// Parses a certificate, or says why it cannot serve `host`.
-pub(super) fn certificate_for(host: &str, pem: &[u8]) -> Result<SiteCertificate, String> {
+pub(crate) fn certificate_for(host: &str, pem: &[u8]) -> Result<SiteCertificate, String> {
     let certificate = SiteCertificate::from_pem(pem).map_err(|error| error.to_string())?;
     if certificate.covers(host.trim_end_matches('.')) {
         return Ok(certificate);
@@ -84,4 +84,9 @@ pub(crate) fn check_rotation(
         }
     }
     Ok(())
+}
+
+/// The context with which a host's ACME key is sealed.
+pub(crate) fn key_context(host: &str) -> String {
+    format!("acme/key/{host}")
 }

@@ -1,6 +1,8 @@
 //! The leader's duty: orders the ACME certificates that are due. A new leader starts an interrupted order again.
 
 mod hints;
+mod https;
+mod protocol;
 mod queue;
 
 use std::{
@@ -23,13 +25,14 @@ use quorate_state::{
 };
 use tracing::{info, warn};
 
-use self::queue::{Order, Outcome, Queue};
-use super::{
-    acme::{self, Error},
-    sites::sites,
-    transport,
+use self::{
+    protocol::Error,
+    queue::{Order, Outcome, Queue},
 };
-use crate::{core::Core, secrets};
+use crate::{
+    core::Core,
+    keys::{self, sites::sites},
+};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a result could not be stored, so that no back-off applies.
@@ -40,7 +43,7 @@ const PROPAGATION: Duration = Duration::from_secs(2);
 const MAX_ERROR_CHARS: usize = 500;
 
 /// Starts the duty in the term's group.
-pub(crate) fn start(core: &Core, term: Term, group: &TaskGroup) {
+pub(super) fn start(core: &Core, term: Term, group: &TaskGroup) {
     group.spawn(
         TaskKind::best_effort("acme"),
         Duty { core: core.clone(), term, account_lost: false.into() }.run(),
@@ -114,7 +117,7 @@ impl Duty {
         if !has_work {
             return Ok(());
         }
-        let key = secrets::shared_key(&self.core).boxed().await?;
+        let key = keys::shared_key(&self.core).boxed().await?;
         let account = self.attempt(self.account(settings, &key).boxed()).await;
         let mut running = FuturesUnordered::new();
         let mut result = Ok(());
@@ -146,8 +149,8 @@ impl Duty {
             .get::<AcmeAccount>("")
             .cloned()
             .filter(|_| !self.account_lost.load(Relaxed));
-        let http = transport::client(settings, &self.core.clock)?;
-        let (account, record) = acme::account(http, settings, stored.as_ref(), key).await?;
+        let http = https::client(settings, &self.core.clock)?;
+        let (account, record) = protocol::account(http, settings, stored.as_ref(), key).await?;
         if stored.as_ref() != Some(&record) {
             self.submit(Action::Register(record)).await?;
             self.account_lost.store(false, Relaxed);
@@ -167,7 +170,7 @@ impl Duty {
         let previous = self.core.node.view().get::<AcmeCertificate>(host).and_then(|one| one.issued.clone());
         let issued = match account {
             Ok(account) => {
-                self.attempt(acme::order(account, host, previous.as_ref(), key, publish).boxed()).await
+                self.attempt(protocol::order(account, host, previous.as_ref(), key, publish).boxed()).await
             }
             Err(failure) => Err(Failure {
                 message: format!("cannot use the directory: {}", failure.message),
@@ -208,12 +211,12 @@ impl Duty {
         let result = tokio::time::timeout(TIMEOUT, exchange).await;
         let result = result.unwrap_or_else(|_| Err("the authority did not respond in time".into()));
         result.map_err(|error| {
-            let text = transport::with_causes(error.as_ref());
+            let text = https::with_causes(error.as_ref());
             self.account_lost.fetch_or(text.contains("acme:error:accountDoesNotExist"), Relaxed);
             let line = text.trim_start_matches("API error: ").replace(char::is_control, " ");
             Failure {
                 message: line.chars().take(MAX_ERROR_CHARS).collect(),
-                retry_after: transport::retry_after(&error).unwrap_or_default(),
+                retry_after: https::retry_after(&error).unwrap_or_default(),
             }
         })
     }

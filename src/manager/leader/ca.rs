@@ -17,8 +17,13 @@ use quorate_state::{
 use quorate_wire::status::ApiError;
 use tracing::warn;
 
-use super::{internal, millis, signer::seal};
-use crate::{core::Core, secrets};
+use crate::{
+    core::{Core, proposer::WriteError},
+    keys::{
+        self,
+        ca::{internal, millis, signer::seal},
+    },
+};
 
 /// The minimum time between passes.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -26,7 +31,7 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the duty in the term's group, if this manager uses TLS.
-pub(crate) fn start(core: &Core, term: Term, group: &TaskGroup) {
+pub(super) fn start(core: &Core, term: Term, group: &TaskGroup) {
     if let Some(tls) = core.security.tls() {
         group.spawn(TaskKind::critical("ca"), run(core.clone(), tls.clone(), term));
     }
@@ -58,7 +63,7 @@ async fn pass(core: &Core, tls: &Tls, term: Term) -> Result<(), ApiError> {
             core.proposer.submit_fenced(Actor::Manager(core.name.clone()), term, operation.into()).await;
         match written {
             // Another write came first; the next pass sees it.
-            Ok(_) | Err(crate::proposer::WriteError::Rejected(_)) => {}
+            Ok(_) | Err(WriteError::Rejected(_)) => {}
             Err(error) => return Err(core.write_failed(error)),
         }
     }
@@ -97,7 +102,7 @@ async fn import(core: &Core, tls: &Tls) -> Result<Op, ApiError> {
     let (me, admin) = tls.identity().zip(bootstrap.admin.identity).ok_or_else(missing)?;
     let authority = CaAuthority {
         root: bootstrap.authority.root().to_owned(),
-        sealed_key: seal(&bootstrap.authority, &secrets::ensure_key(core).await?)?,
+        sealed_key: seal(&bootstrap.authority, &keys::ensure_key(core).await?)?,
         generation: 1,
         lifetime_ms: millis(bootstrap.lifetime),
         ..CaAuthority::default()

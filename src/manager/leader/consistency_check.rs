@@ -7,7 +7,10 @@ use quorate_model::Term;
 use quorate_state::Command;
 use tracing::debug;
 
-use crate::{core::Core, duties::actor, proposer::WriteError};
+use crate::{
+    core::{Core, proposer::WriteError},
+    leader::actor,
+};
 
 /// Divides the first interval of a term, so that checks still run when terms are short.
 const SOONER: u32 = 10;

@@ -21,12 +21,12 @@ use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use crate::{
-    core::Core,
-    duties::{
-        actor,
-        liveness::{Liveness, Silence, node_names},
+    agents::liveness::{Liveness, Silence, node_names},
+    core::{
+        Core,
+        proposer::{BacklogGauge, Committed, Lane, WriteError},
     },
-    proposer::{BacklogGauge, Committed, Lane, WriteError},
+    leader::actor,
 };
 
 /// Minimum debounce delay between passes.

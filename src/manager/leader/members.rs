@@ -8,7 +8,10 @@ use quorate_raft::{MemberStatus, StepDown};
 use quorate_state::Command;
 use tracing::warn;
 
-use crate::{core::Core, duties::actor, proposer::WriteError};
+use crate::{
+    core::{Core, proposer::WriteError},
+    leader::actor,
+};
 
 /// The debounce delay.
 const DEBOUNCE: Duration = Duration::from_millis(20);

@@ -100,10 +100,10 @@ fn poll<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::duties::tests;
+    use crate::core::fixtures;
 
     fn member(id: u64, answered: Option<u64>) -> MemberStatus {
-        MemberStatus { last_answer: answered.map(Duration::from_secs), ..tests::member(id) }
+        MemberStatus { last_answer: answered.map(Duration::from_secs), ..fixtures::member(id) }
     }
 
     #[test]

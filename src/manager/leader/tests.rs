@@ -2,86 +2,23 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_base::{Rng, tasks::TaskGroup, time::Clock};
-use quorate_pki::Security;
-use quorate_raft::{Advertised, LeaderInfo, Leadership, MemberStatus, Node, RaftConfig, Setup};
+use quorate_base::tasks::TaskGroup;
+use quorate_raft::{LeaderInfo, Leadership};
 use quorate_state::{Actor, Command, State};
-use quorate_storage::{LogOptions, MemoryDisk, Storage};
 use quorate_wire::{api, common};
 
 use futures::FutureExt as _;
-use quorate_model::{ClusterVersion, RaftId, Term};
+use quorate_model::{RaftId, Term};
 use tokio::sync::watch;
 
-use super::{GRACE, controller, liveness::Liveness, lost, members};
+use super::{GRACE, controller, lost, members};
 use crate::{
-    core::Core,
-    proposer::{Proposer, WriteError},
+    agents::liveness::Liveness,
+    core::{Core, fixtures::alone, proposer::WriteError},
 };
 
 /// Longest wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A voter with default status.
-pub(crate) fn member(id: u64) -> MemberStatus {
-    MemberStatus {
-        id: RaftId(id),
-        name: format!("m{id}"),
-        addr: String::new(),
-        api_addr: String::new(),
-        agent_addr: String::new(),
-        version: String::new(),
-        supports: ClusterVersion::V1,
-        voter: true,
-        to_vote: false,
-        replaces: None,
-        matched: None,
-        last_answer: None,
-    }
-}
-
-/// Starts a single-manager cluster and waits for it to lead.
-pub(crate) async fn alone(group: &TaskGroup) -> Core {
-    alone_with(&MemoryDisk::new(), group).await
-}
-
-/// Starts a single-manager cluster on an existing disk.
-pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
-    let mut rng = Rng::seeded(1);
-    let opened = Storage::open_memory(disk, "m1", LogOptions::default(), &mut rng).expect("a store");
-    // Nobody else dials it: the address is only a name.
-    let addr = "127.0.0.1:1".to_owned();
-    let managers = [("m1".to_owned(), addr.clone())].into();
-    let config = RaftConfig::default();
-    let security = Security::PlaintextLoopback;
-    let setup = Setup {
-        opened,
-        addr,
-        advertised: Advertised::default(),
-        managers,
-        join: Vec::new(),
-        config,
-        security: security.clone(),
-        rng,
-    };
-    let node = Node::start(setup, group).await.expect("a node");
-    let mut leadership = node.leadership();
-    leadership.wait_for(|l| l.me).await.expect("leadership");
-    let clock = Clock::system();
-    let proposer = Proposer::start(node.clone(), clock.clone(), group);
-    let leaving = Default::default();
-    Core {
-        name: "m1".parse().expect("a name"),
-        node,
-        proposer,
-        security,
-        keys: crate::secrets::Keys::default(),
-        backups: crate::backups::Status::default(),
-        plans: Default::default(),
-        clock,
-        leaving,
-    }
-}
 
 /// A service whose tasks the controller has to create.
 fn service(replicas: u32) -> Command {

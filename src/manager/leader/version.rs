@@ -8,7 +8,10 @@ use quorate_raft::MemberStatus;
 use quorate_state::{Command, Rejection};
 use tracing::{info, warn};
 
-use crate::{core::Core, duties::actor, proposer::WriteError};
+use crate::{
+    core::{Core, proposer::WriteError},
+    leader::actor,
+};
 
 /// The minimum interval between checks. An upgrade is recorded in the log, so only a new revision triggers one.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -48,14 +51,14 @@ fn common(members: &[MemberStatus]) -> Option<ClusterVersion> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::duties::tests;
+    use crate::core::fixtures;
 
     #[test]
     fn a_single_old_member_holds_the_version_back_even_without_a_vote() {
         let member = |id, supports, voter| MemberStatus {
             supports: ClusterVersion(supports),
             voter,
-            ..tests::member(id)
+            ..fixtures::member(id)
         };
         let mut members = vec![member(1, 3, true), member(2, 4, true), member(3, 2, false)];
         assert_eq!(common(&members), Some(ClusterVersion(2)));

@@ -97,7 +97,7 @@ impl Admission {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::relays::select::tests::source;
+    use crate::relay::select::tests::source;
 
     fn ids(sources: &[Source]) -> Vec<u64> {
         sources.iter().map(|source| source.task.id.0).collect()

@@ -21,11 +21,11 @@ use super::{
 };
 use crate::{
     access,
-    api::{
+    agents::dispatcher::relay::{Link, Listener, Speaker},
+    request::{
         invalid,
         output::{Disconnected, Output, ResponseStream},
     },
-    dispatcher::relay::{Link, Listener, Speaker},
 };
 
 /// Time limit for receiving the start message.
@@ -39,7 +39,7 @@ const QUEUE_CAPACITY: usize = 16;
 
 impl Relays {
     /// Runs a command in a task's container, through the leader.
-    pub(in crate::api) async fn exec(
+    pub(crate) async fn exec(
         &self,
         request: Request<Streaming<pb::ExecRequest>>,
     ) -> Result<Response<ResponseStream<pb::ExecResponse>>, Status> {
@@ -99,7 +99,7 @@ impl Relays {
         let permit = self.permit()?;
         let caller = access::caller_key();
         let on_node = node_permit(&self.node_commands, caller.as_deref(), &placed.name, "commands")?;
-        access::audit_start(&self.core).await?;
+        self.router.audit_start().await?;
         let call = access::current();
         let started =
             pb::ExecStarted { meta, task: placed.task.id.to_string(), node: placed.name.to_string() };

@@ -8,8 +8,6 @@ use quorate_state::State;
 use quorate_wire::{api as pb, status::Reason};
 use tokio::sync::mpsc;
 
-use crate::api::output::Disconnected;
-
 use super::{
     Relays,
     admission::{Admission, MAX_PER_NODE},
@@ -17,6 +15,7 @@ use super::{
     merge::{self, LogItem},
     select::{MAX_TASKS, Source},
 };
+use crate::request::output::Disconnected;
 
 /// Minimum interval between scans for new tasks. A busy cluster changes a thousand times per second.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);

@@ -4,7 +4,10 @@ use futures::{Stream, StreamExt as _, stream};
 use quorate_wire::status::{ApiError, Reason};
 use tonic::{Response, Status, Streaming, transport::Channel};
 
-use crate::{api::output::ResponseStream, routing::LeaderConnection};
+use crate::{
+    core::routing::LeaderConnection,
+    request::{RETRY_AFTER, output::ResponseStream},
+};
 
 /// Determines when the leader counts as lost and which error the client gets.
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +26,7 @@ impl StreamKind {
         }
         let text = format!("lost the connection to the leader: {}", status.message());
         match self {
-            Self::Log => ApiError::new(Reason::NoLeader, text).after(crate::core::RETRY_AFTER).into(),
+            Self::Log => ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER).into(),
             Self::Command => may_have_run(&text).into(),
         }
     }

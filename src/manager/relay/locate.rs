@@ -15,7 +15,7 @@ const CONCURRENCY: usize = 256;
 
 impl Relays {
     /// The response of each node. `None` for one that gave none.
-    pub(in crate::api) async fn locate(
+    pub(crate) async fn locate(
         &self,
         nodes: &[&Node],
         locations: Vec<String>,

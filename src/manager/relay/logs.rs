@@ -13,11 +13,6 @@ use quorate_wire::{
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
-use crate::{
-    access,
-    api::output::{Disconnected, Output, ResponseStream, with_keepalive},
-};
-
 use super::{
     Placed, Relays, STALL_TIMEOUT,
     admission::Admission,
@@ -25,6 +20,13 @@ use super::{
     merge::{self, LogItem},
     node_permit, placed,
     select::{MAX_POSITIONS, Query, Source, TAIL},
+};
+use crate::{
+    access,
+    request::{
+        RETRY_AFTER,
+        output::{Disconnected, Output, ResponseStream, with_keepalive},
+    },
 };
 
 /// Capacity of each task's merge queue.
@@ -38,7 +40,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Relays {
     /// Reads logs, here or at the leader.
-    pub(in crate::api) async fn read_logs(
+    pub(crate) async fn read_logs(
         &self,
         request: Request<pb::ReadLogsRequest>,
     ) -> Result<Response<ResponseStream<pb::ReadLogsResponse>>, Status> {
@@ -230,7 +232,7 @@ pub(super) async fn read(
 
 fn cut_off(node: &Name) -> ApiError {
     let text = format!("the log stream from the agent of node {node} was interrupted");
-    ApiError::new(Reason::AgentUnreachable, text).with("node", node).after(crate::core::RETRY_AFTER)
+    ApiError::new(Reason::AgentUnreachable, text).with("node", node).after(RETRY_AFTER)
 }
 
 /// The start position of a log, unless only its tail was requested.

@@ -6,7 +6,7 @@ use quorate_model::TaskId;
 use quorate_wire::api as pb;
 use tokio::sync::mpsc;
 
-use crate::api::output::{Disconnected, Output};
+use crate::request::output::{Disconnected, Output};
 
 /// Approximate maximum size of a response.
 const MAX_BYTES: usize = 256 << 10;

@@ -23,6 +23,7 @@ use quorate_wire::{
 };
 
 use super::Relays;
+use crate::keys;
 
 /// Time limit for resolving a job's images concurrently. Agents wait up to 5 s for a registry.
 const RESOLVE_TIMEOUT: Duration = Duration::from_millis(5500);
@@ -39,12 +40,12 @@ const UNKNOWN: &str = "no node could resolve the tag, so tasks may run different
 
 /// Resolution errors by image reference.
 #[derive(Default)]
-pub(in crate::api) struct Unpinned(BTreeMap<String, String>);
+pub(crate) struct Unpinned(BTreeMap<String, String>);
 
 impl Unpinned {
     /// One warning per unpinned image. A replayed request does not know the original cause and gets the default
     /// explanation.
-    pub(in crate::api) fn warnings(&self, spec: &JobSpec) -> Vec<String> {
+    pub(crate) fn warnings(&self, spec: &JobSpec) -> Vec<String> {
         let images: BTreeSet<String> =
             spec.containers.values().filter_map(|spec| wants_pin(spec)).map(|order| order.image).collect();
         let why = |image: &String| self.0.get(image).map_or(UNKNOWN, String::as_str);
@@ -56,7 +57,7 @@ impl Unpinned {
 }
 
 /// The digest prefixes that a plan's etag includes, in container order.
-pub(in crate::api) fn image_fingerprints(spec: &JobSpec) -> Vec<String> {
+pub(crate) fn image_fingerprints(spec: &JobSpec) -> Vec<String> {
     tagged(spec).map(|(image, container)| image_fingerprint(image, container.digest.as_deref())).collect()
 }
 
@@ -64,11 +65,7 @@ pub(in crate::api) fn image_fingerprints(spec: &JobSpec) -> Vec<String> {
 ///
 /// # Errors
 /// `ETAG_MISMATCH` for the first image that differs.
-pub(in crate::api) fn as_planned(
-    planned: &[String],
-    spec: &JobSpec,
-    unpinned: &Unpinned,
-) -> Result<(), ApiError> {
+pub(crate) fn as_planned(planned: &[String], spec: &JobSpec, unpinned: &Unpinned) -> Result<(), ApiError> {
     if planned.is_empty() {
         return Ok(());
     }
@@ -101,7 +98,7 @@ fn tagged(spec: &JobSpec) -> impl Iterator<Item = (&str, &ContainerSpec)> {
 
 /// Clears digests that belong to a different image reference. A read-modify-write, or a mask that names only the
 /// image, carries the old digest along. To keep it, name it in the mask or in the reference (`web:2@sha256:…`).
-pub(in crate::api) fn drop_stale(job: &Job, spec: &mut JobSpec, mask: &[String]) {
+pub(crate) fn drop_stale(job: &Job, spec: &mut JobSpec, mask: &[String]) {
     for (name, container) in &mut spec.containers {
         let kept = job.specs.values().flat_map(|kept| kept.containers.values());
         let mut same = kept.filter(|one| one.digest.is_some() && one.digest == container.digest).peekable();
@@ -114,7 +111,7 @@ pub(in crate::api) fn drop_stale(job: &Job, spec: &mut JobSpec, mask: &[String])
 
 impl Relays {
     /// Fills in digests and the versions of secrets and configs, and returns the errors for images that could not be resolved.
-    pub(in crate::api) async fn pin(&self, view: &State, spec: &mut JobSpec) -> Unpinned {
+    pub(crate) async fn pin(&self, view: &State, spec: &mut JobSpec) -> Unpinned {
         // The state machine pins these versions again, and reports what is missing.
         if spec.containers.values().any(|container| container.references().next().is_some())
             && let Ok(pinned) = quorate_state::secret::pin(view, &Arc::new(spec.clone()))
@@ -139,7 +136,7 @@ impl Relays {
             }
             let image = order.image.clone();
             if let Some(reference) = container.registry_secret() {
-                match crate::secrets::value(&self.core, view, (namespace, &**container), &reference, None) {
+                match keys::value(&self.core, view, (namespace, &**container), &reference, None) {
                     Ok(value) => order.registry_secret = value,
                     Err(error) => return Some((image, error.to_string())),
                 }

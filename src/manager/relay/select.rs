@@ -12,7 +12,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use crate::api::{find_task, invalid, name};
+use crate::request::{invalid, lookup::find_task, name};
 
 /// Maximum concurrent logs for one request.
 pub(super) const MAX_TASKS: usize = 256;
@@ -260,7 +260,7 @@ pub(super) mod tests {
     use super::*;
 
     /// A task with that number on that node.
-    pub(in crate::api::relays) fn source(task: u64, node: u32) -> Source {
+    pub(in crate::relay) fn source(task: u64, node: u32) -> Source {
         let status = TaskStatus::by_manager(TaskState::Running, Timestamp::EPOCH);
         let task = Task {
             id: TaskId(task),

@@ -1,15 +1,15 @@
-//! Task references: `t42`, `web[1]` or `shop/web[1]`.
+//! Finds the task that a request names: `t42`, `web[1]` or `shop/web[1]`.
 
 use std::sync::Arc;
 
-use quorate_model::{Invalid, Job, Slot, SlotRole, Task, TaskId};
+use quorate_model::{Invalid, Job, Name, Slot, SlotRole, Task, TaskId};
 use quorate_state::State;
 use quorate_wire::{
     api::namespace,
     status::{ApiError, Reason},
 };
 
-use crate::api::{invalid, jobs, name};
+use crate::request::{invalid, name};
 
 /// Resolves a task reference. A slot resolves to its newest primary task, not to a canary or a discarded successor.
 ///
@@ -33,7 +33,7 @@ fn slot_of<'a>(view: &'a State, text: &str) -> Result<Option<(&'a Arc<Job>, Slot
     let (ns, job) = job.split_once('/').unwrap_or(("", job));
     let ns = namespace(ns)?;
     let job = name("task", job)?;
-    let found = view.job_named(&ns, &job).ok_or_else(|| jobs::not_found(&ns, &job))?;
+    let found = view.job_named(&ns, &job).ok_or_else(|| job_not_found(&ns, &job))?;
     Ok(Some((found, slot)))
 }
 
@@ -45,4 +45,10 @@ fn no_reference(text: &str) -> ApiError {
 
 fn task_not_found(task: impl std::fmt::Display) -> ApiError {
     ApiError::new(Reason::TaskNotFound, format!("there is no task {task}")).with("task", task)
+}
+
+/// The error for a missing job.
+pub(crate) fn job_not_found(ns: &Name, job: &Name) -> ApiError {
+    ApiError::new(Reason::JobNotFound, format!("there is no job {ns}/{job}"))
+        .with("job", format_args!("{ns}/{job}"))
 }

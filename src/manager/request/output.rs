@@ -8,14 +8,16 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::request::RETRY_AFTER;
+
 /// A server-streaming response.
-pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(crate) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Queue capacity in messages.
 const OUTBOX: usize = 8;
 
 /// The sending half of a response stream.
-pub(super) struct Output<T> {
+pub(crate) struct Output<T> {
     responses: mpsc::Sender<Result<T, Status>>,
     end: Option<oneshot::Sender<Option<Status>>>,
     /// How long the client may leave pending messages unread.
@@ -24,7 +26,7 @@ pub(super) struct Output<T> {
 
 /// Why a stream can no longer be written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Disconnected {
+pub(crate) enum Disconnected {
     /// The client disconnected.
     Closed,
     /// The client read too slowly.
@@ -34,12 +36,12 @@ pub(super) enum Disconnected {
 impl<T: Send + 'static> Output<T> {
     /// Creates a sender and its stream, with the given stall timeout. Dropping the sender without calling `end`
     /// fails the stream with `NOT_LEADER`.
-    pub(super) fn new(stall_timeout: Duration) -> (Self, ResponseStream<T>) {
+    pub(crate) fn new(stall_timeout: Duration) -> (Self, ResponseStream<T>) {
         Self::or_else(stall_timeout, deposed)
     }
 
     /// Like [`Self::new`], with a custom error for a dropped sender.
-    pub(super) fn or_else(stall_timeout: Duration, lost: fn() -> ApiError) -> (Self, ResponseStream<T>) {
+    pub(crate) fn or_else(stall_timeout: Duration, lost: fn() -> ApiError) -> (Self, ResponseStream<T>) {
         let (responses, reading) = mpsc::channel(OUTBOX);
         let (end, ended) = oneshot::channel();
         let last = stream::once(ended).filter_map(move |ended: Result<Option<Status>, _>| {
@@ -55,7 +57,7 @@ impl<T: Send + 'static> Output<T> {
     ///
     /// # Errors
     /// The client disconnected or stalled. Nothing more can be sent.
-    pub(super) async fn send(&mut self, response: T) -> Result<(), Disconnected> {
+    pub(crate) async fn send(&mut self, response: T) -> Result<(), Disconnected> {
         let sent = self.offer(response).await;
         if sent == Err(Disconnected::TooSlow) {
             let text = format!(
@@ -71,7 +73,7 @@ impl<T: Send + 'static> Output<T> {
     ///
     /// # Errors
     /// [`Disconnected`]
-    pub(super) async fn offer(&mut self, response: T) -> Result<(), Disconnected> {
+    pub(crate) async fn offer(&mut self, response: T) -> Result<(), Disconnected> {
         // Avoid creating a timer when the queue has room.
         let response = match self.responses.try_send(Ok(response)) {
             Ok(()) => return Ok(()),
@@ -88,7 +90,7 @@ impl<T: Send + 'static> Output<T> {
     ///
     /// # Errors
     /// [`Disconnected`]
-    pub(super) async fn read(&self) -> Result<(), Disconnected> {
+    pub(crate) async fn read(&self) -> Result<(), Disconnected> {
         // The stall timeout applies to each message separately.
         for read in 1..=OUTBOX {
             match tokio::time::timeout(self.stall_timeout, self.responses.reserve_many(read)).await {
@@ -100,12 +102,12 @@ impl<T: Send + 'static> Output<T> {
     }
 
     /// Waits until the client disconnects.
-    pub(super) async fn closed(&self) {
+    pub(crate) async fn closed(&self) {
         self.responses.closed().await;
     }
 
     /// Ends the stream, optionally with an error.
-    pub(super) fn end(&mut self, error: Option<ApiError>) {
+    pub(crate) fn end(&mut self, error: Option<ApiError>) {
         if let Some(end) = self.end.take() {
             let _gone = end.send(error.map(Status::from));
         }
@@ -114,7 +116,7 @@ impl<T: Send + 'static> Output<T> {
 
 /// Inserts an empty message whenever the stream is idle, so that clients can detect a frozen or partitioned
 /// manager.
-pub(super) fn with_keepalive<T: Default + Send + 'static>(
+pub(crate) fn with_keepalive<T: Default + Send + 'static>(
     responses: ResponseStream<T>,
     pulse: Duration,
 ) -> ResponseStream<T> {
@@ -125,8 +127,7 @@ pub(super) fn with_keepalive<T: Default + Send + 'static>(
 }
 
 fn deposed() -> ApiError {
-    ApiError::new(Reason::NotLeader, "leadership was lost: resume on another manager")
-        .after(crate::core::RETRY_AFTER)
+    ApiError::new(Reason::NotLeader, "leadership was lost: resume on another manager").after(RETRY_AFTER)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ const SHARES: usize = 4;
 
 /// A pool of slots. Clones share it.
 #[derive(Debug, Clone)]
-pub(super) struct Slots {
+pub(crate) struct Slots {
     total: usize,
     share: usize,
     used: Arc<Mutex<Used>>,
@@ -26,14 +26,14 @@ struct Used {
 
 /// The limit that a request ran into.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Limit {
+pub(crate) enum Limit {
     Total(usize),
     Share(usize),
 }
 
 impl Limit {
     /// The refusal, for slots that are called `what` in the plural.
-    pub(super) fn describe(self, what: &str) -> String {
+    pub(crate) fn describe(self, what: &str) -> String {
         match self {
             Self::Total(total) => format!("this manager has reached its limit of {total} {what}"),
             Self::Share(share) => format!(
@@ -45,17 +45,17 @@ impl Limit {
 
 impl Slots {
     /// A pool of `total` slots.
-    pub(super) fn new(total: usize) -> Self {
+    pub(crate) fn new(total: usize) -> Self {
         Self { total, share: total.div_ceil(SHARES), used: Arc::default() }
     }
 
     /// A pool that limits only its holders, because the total is enforced elsewhere.
-    pub(super) fn per_holder(share: usize) -> Self {
+    pub(crate) fn per_holder(share: usize) -> Self {
         Self { total: usize::MAX, share, used: Arc::default() }
     }
 
     /// Takes a slot. Only the total applies without a holder.
-    pub(super) fn acquire(&self, holder: Option<Arc<str>>) -> Result<Slot, Limit> {
+    pub(crate) fn acquire(&self, holder: Option<Arc<str>>) -> Result<Slot, Limit> {
         let mut used = lock(&self.used);
         if used.total >= self.total {
             return Err(Limit::Total(self.total));
@@ -72,14 +72,14 @@ impl Slots {
     }
 
     /// The number of slots in use.
-    pub(super) fn in_use(&self) -> usize {
+    pub(crate) fn in_use(&self) -> usize {
         lock(&self.used).total
     }
 }
 
 /// Frees its slot when dropped.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(crate) struct Slot {
     used: Arc<Mutex<Used>>,
     holder: Option<Arc<str>>,
 }

@@ -9,7 +9,7 @@ use quorate_state::{Change, Event, Object, State};
 use quorate_telemetry::{metrics, trace::Span};
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::scans;
+use crate::core::scans;
 
 /// Interval between watchdog heartbeats from the main runtime.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);

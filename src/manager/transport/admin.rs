@@ -1,5 +1,6 @@
 //! The admin HTTP server: `/livez /readyz /leader /follower /metrics /config /snapshots /log-level /logs`.
 
+mod certificates;
 mod gauges;
 mod settings;
 
@@ -18,8 +19,9 @@ use quorate_telemetry::{admin, logging::LogHandle, metrics, process::Process, re
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::{core::Core, transport::health::Readiness, watch::hub::Hub};
+
 pub(crate) use self::settings::of as settings;
-use crate::{core::Core, health::Readiness, hub::Hub};
 
 /// What the handlers share.
 #[derive(Clone)]
@@ -29,23 +31,23 @@ struct Admin {
 }
 
 /// Data sources for the admin routes, in addition to [`Core`].
-pub struct Sources {
+pub(crate) struct Sources {
     /// The metrics recorder.
-    pub metrics: recorder::Handle,
+    pub(crate) metrics: recorder::Handle,
     /// The process and its threads.
-    pub process: Process,
+    pub(crate) process: Process,
     /// The snapshot store.
-    pub snapshots: SnapshotStore,
+    pub(crate) snapshots: SnapshotStore,
     /// The watches.
     pub(crate) hub: Hub,
     /// The log filter and recent lines. `None` disables the log routes.
-    pub log: Option<LogHandle>,
+    pub(crate) log: Option<LogHandle>,
     /// The settings in effect.
-    pub settings: Value,
+    pub(crate) settings: Value,
 }
 
 /// The routes.
-pub fn routes(core: Core, sources: Sources, group: TaskGroup) -> Router {
+pub(crate) fn routes(core: Core, sources: Sources, group: TaskGroup) -> Router {
     let Sources { metrics, process, snapshots, hub, log, settings } = sources;
     let measured = core.clone();
     let stored = snapshots.clone();

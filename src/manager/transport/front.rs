@@ -9,14 +9,15 @@ use quorate_wire::status::{ApiError, Reason};
 use tonic::Code;
 use tracing::warn;
 
-use super::{
-    caller::{self, CALLER, Caller, Credential},
-    limits::{Limiter, Rate},
-    rules::{HEALTH_CHECK, PUBLIC},
-};
 use crate::{
-    core::{Core, RETRY_AFTER},
-    intake::{self, ANONYMOUS_BUDGET_BYTES, Account, BUDGET_BYTES, Budget, Charge},
+    access::{
+        caller::{self, CALLER, Caller, Credential},
+        limits::{Limiter, Rate},
+        rules::{HEALTH_CHECK, PUBLIC},
+    },
+    core::Core,
+    request::RETRY_AFTER,
+    transport::intake::{self, ANONYMOUS_BUDGET_BYTES, Account, BUDGET_BYTES, Budget, Charge},
 };
 
 /// Requests per second of a credential that is not an administrator's. A burst may be twice as large.

@@ -11,17 +11,14 @@ use quorate_state::{
     Resource as _, State,
     pb::{CaAuthority, CaNode},
 };
-use quorate_wire::{
-    ca::enrollment_service_server::EnrollmentServiceServer,
-    status::{ApiError, Reason},
-};
+use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::watch;
-use tonic::{Status, server::NamedService as _, service::Routes};
+use tonic::{Status, service::Routes};
 
-use super::authenticate::{Peer, holder, is_ahead, refused};
 use crate::{
-    core::{Core, RETRY_AFTER},
-    intake,
+    access::certificate::{Peer, holder, is_ahead, refused},
+    core::Core,
+    request::RETRY_AFTER,
 };
 
 /// The minimum time between checks for changes.
@@ -35,12 +32,12 @@ const ISOLATION: Duration = Duration::from_secs(1);
 /// Guards the ports of a manager that uses TLS.
 #[derive(Clone)]
 pub(crate) struct Gate {
-    pub(super) core: Core,
+    core: Core,
     tls: Tls,
     /// The revision of the last change to a root, a role or a key's validity.
-    pub(super) changed: watch::Sender<Option<Revision>>,
+    pub(crate) changed: watch::Sender<Option<Revision>>,
     /// Whether this manager was removed or has lost its leader, so that it would miss such a change.
-    pub(super) isolated: watch::Sender<bool>,
+    pub(crate) isolated: watch::Sender<bool>,
 }
 
 impl Gate {
@@ -60,12 +57,9 @@ impl Gate {
         Some(gate)
     }
 
-    /// Guards the services of the agent port, and adds enrollment, which checks its own callers.
+    /// Guards the services of the agent port.
     pub(crate) fn agents(&self, routes: Routes) -> Routes {
-        let enrollment = Routes::new(EnrollmentServiceServer::new(self.clone()));
-        let enrollment = intake::bound(enrollment, intake::ANONYMOUS_BUDGET_BYTES);
-        let path = format!("/{}/{{*rest}}", EnrollmentServiceServer::<Self>::NAME);
-        self.guard(Profile::Agent, routes).into_axum_router().route_service(&path, enrollment).into()
+        self.guard(Profile::Agent, routes)
     }
 
     /// Guards the services of the peer port.
@@ -108,7 +102,7 @@ impl Gate {
     }
 
     /// The holder of a certificate, if it may use the port.
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &self,
         port: Profile,
         view: &State,
@@ -136,7 +130,7 @@ impl Gate {
     }
 
     /// Whether this is a Raft member's certificate that was signed offline with the CA key.
-    pub(super) fn is_restored(&self, certificate: &Certificate) -> bool {
+    pub(crate) fn is_restored(&self, certificate: &Certificate) -> bool {
         let is_member =
             |who: &Identity| self.core.node.status().members.iter().any(|member| member.name == who.name);
         certificate.revision.is_none()
@@ -182,7 +176,7 @@ impl Gate {
     }
 }
 
-pub(super) fn client_certificate(extensions: &Extensions) -> Result<&Certificate, ApiError> {
+pub(crate) fn client_certificate(extensions: &Extensions) -> Result<&Certificate, ApiError> {
     let certificate = extensions.get::<Connection>().and_then(Connection::certificate);
     certificate.ok_or_else(|| refused("this port requires a node's certificate"))
 }

@@ -1,4 +1,6 @@
-//! Authorizes every API call, whatever its protocol, and follows it to its end.
+//! Authorizes every API call, whatever its protocol, and follows it to its end. A method without a rule is refused.
+
+mod body;
 
 use std::{sync::Arc, task::Poll, time::Duration};
 
@@ -18,18 +20,18 @@ use quorate_wire::{
 };
 use tonic::{Code, Status, service::Routes};
 
-use super::{
-    body::{self, Half},
-    call::Call,
-    caller::Caller,
-    check::{Audit, Verdict},
-    front::{Decision, Front, catch_up},
-    recorder::Recorder,
-    rules::{self, Rule},
-};
+use self::body::Half;
+use super::front::{Decision, Front, catch_up};
 use crate::{
+    access::{
+        call::Call,
+        caller::Caller,
+        check::{Audit, Verdict},
+        recorder::Recorder,
+        rules::{self, Rule},
+    },
     core::Core,
-    intake::{self, Account, Charge, MESSAGE_DEADLINE, Messages},
+    transport::intake::{self, Account, Charge, MESSAGE_DEADLINE, Messages},
 };
 
 /// How often an open stream is authorized again.
@@ -42,7 +44,7 @@ struct Guard {
 }
 
 /// Puts every route behind the guard.
-pub(super) fn protect(routes: Routes, core: Core, front: Front, recorder: Recorder) -> Routes {
+pub(crate) fn protect(routes: Routes, core: Core, front: Front, recorder: Recorder) -> Routes {
     let guard = Arc::new(Guard { core, front, recorder });
     routes.into_axum_router().layer(from_fn_with_state(guard, serve)).into()
 }

@@ -10,27 +10,27 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::core::Core;
 
 /// Health service name that is serving when this manager can serve stale reads.
-pub const READ: &str = "quorate.read";
+pub(crate) const READ: &str = "quorate.read";
 /// Health service name that is serving only on the leader.
-pub const LEADER: &str = "quorate.leader";
+pub(crate) const LEADER: &str = "quorate.leader";
 
 /// What a manager is able to do now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Readiness {
+pub(crate) struct Readiness {
     /// It belongs to a cluster and has applied its first entries.
-    pub joined: bool,
+    pub(crate) joined: bool,
     /// It knows a leader.
-    pub has_leader: bool,
+    pub(crate) has_leader: bool,
     /// It is the leader.
-    pub is_leader: bool,
+    pub(crate) is_leader: bool,
     /// It is about to stop.
-    pub stopping: bool,
+    pub(crate) stopping: bool,
 }
 
 impl Readiness {
     /// Derives readiness from the Raft node.
     #[must_use]
-    pub fn of(node: &Node, now: &Leadership, stopping: bool) -> Self {
+    pub(crate) fn of(node: &Node, now: &Leadership, stopping: bool) -> Self {
         Self {
             joined: node.view().cluster().is_some(),
             has_leader: now.me || now.leader.is_some(),
@@ -41,13 +41,13 @@ impl Readiness {
 
     /// Whether it can serve every call.
     #[must_use]
-    pub fn ready(self) -> bool {
+    pub(crate) fn ready(self) -> bool {
         self.joined && self.has_leader && !self.stopping
     }
 
     /// A short reason for probe responses.
     #[must_use]
-    pub fn why_not(self) -> &'static str {
+    pub(crate) fn why_not(self) -> &'static str {
         match self {
             Self { stopping: true, .. } => "stopping",
             Self { joined: false, .. } => "not joined to a cluster yet",
@@ -58,14 +58,14 @@ impl Readiness {
 }
 
 /// Marks every health service as not serving. Call this before the server starts.
-pub async fn not_serving(reporter: &HealthReporter) {
+pub(crate) async fn not_serving(reporter: &HealthReporter) {
     for name in ["", READ, LEADER].into_iter().chain(services()) {
         reporter.set_service_status(name, ServingStatus::NotServing).await;
     }
 }
 
 /// Spawns a task that keeps the reporter up to date.
-pub fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
+pub(crate) fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
     let node = core.node.clone();
     let leaving = core.leaving.clone();
     let stop = group.clone();

@@ -10,7 +10,7 @@ mod logs;
 mod origins;
 mod sse;
 mod stream;
-mod ui;
+mod web_ui;
 
 use std::{convert::Infallible, time::Duration};
 
@@ -32,11 +32,12 @@ use tonic_web::{GrpcWebLayer, GrpcWebService};
 use tower::{Layer as _, ServiceExt as _};
 
 use self::error::HttpError;
-pub(crate) use self::origins::Origins;
-use crate::{
-    access::{Admitted, Front},
+use crate::transport::{
+    front::{Admitted, Front},
     intake::{self, Account, Charge, Limits, MAX_API_MESSAGE, MESSAGE_DEADLINE},
 };
+
+pub(crate) use self::origins::Origins;
 
 /// Maximum size of a buffered request body: one message plus framing.
 const MAX_BODY: usize = MAX_API_MESSAGE + (64 << 10);
@@ -98,15 +99,15 @@ pub(crate) fn routes_for(grpc: Routes, security: &Security, origins: Origins, fr
     let check_host = async |State(services): State<Services>, request: Request| {
         services.check_host(&request).map(|()| request)
     };
-    let to_ui = get(async || Redirect::temporary(ui::ROOT)).fallback(serve);
+    let to_ui = get(async || Redirect::temporary(web_ui::ROOT)).fallback(serve);
     axum::Router::new()
         .route(sse::PATH, get(sse::watch))
         .route(logs::PATH, get(logs::read))
         .route(discovery::PATH, get(discovery::prometheus))
         .route("/", to_ui.clone())
         .route("/ui", to_ui)
-        .route(ui::ROOT, get(ui::file))
-        .route("/ui/{*file}", get(ui::file))
+        .route(web_ui::ROOT, get(web_ui::file))
+        .route("/ui/{*file}", get(web_ui::file))
         .route_layer(map_request_with_state(services.clone(), check_host))
         .fallback(serve)
         .with_state(services)

@@ -30,7 +30,7 @@ use tonic::{Code, Status, service::Routes};
 use tracing::Instrument as _;
 
 use self::failures::Failures;
-use crate::deadline;
+use crate::request::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
 const OTHERS: [&str; 26] = [
@@ -293,16 +293,22 @@ mod tests {
         let protos = [
             (
                 "quorate.agent.v1.NetworkMapService",
-                include_str!("../../proto/quorate/agent/v1/network.proto"),
+                include_str!("../../../proto/quorate/agent/v1/network.proto"),
             ),
             (
                 "quorate.agent.v1.SecretDeliveryService",
-                include_str!("../../proto/quorate/agent/v1/secret.proto"),
+                include_str!("../../../proto/quorate/agent/v1/secret.proto"),
             ),
-            ("quorate.ca.v1.EnrollmentService", include_str!("../../proto/quorate/ca/v1/enrollment.proto")),
-            ("quorate.raft.v1.KeyExchangeService", include_str!("../../proto/quorate/raft/v1/keyring.proto")),
-            ("quorate.agent.v1.AgentService", include_str!("../../proto/quorate/agent/v1/agent.proto")),
-            ("quorate.raft.v1.RaftService", include_str!("../../proto/quorate/raft/v1/raft.proto")),
+            (
+                "quorate.ca.v1.EnrollmentService",
+                include_str!("../../../proto/quorate/ca/v1/enrollment.proto"),
+            ),
+            (
+                "quorate.raft.v1.KeyExchangeService",
+                include_str!("../../../proto/quorate/raft/v1/keyring.proto"),
+            ),
+            ("quorate.agent.v1.AgentService", include_str!("../../../proto/quorate/agent/v1/agent.proto")),
+            ("quorate.raft.v1.RaftService", include_str!("../../../proto/quorate/raft/v1/raft.proto")),
         ];
         let mut defined = BTreeSet::new();
         for (service, text) in protos {

@@ -16,13 +16,13 @@ use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
 use super::follow::ChangeStream;
-use crate::api::output::ResponseStream;
+use crate::request::output::ResponseStream;
 
 /// Messages are combined until a frame reaches this size.
 const TARGET_FRAME_BYTES: usize = 32 << 10;
 
 /// A watch's gRPC-framed messages. An error ends the stream and says where to resume.
-pub(super) enum WatchStream {
+pub(crate) enum WatchStream {
     /// Sending the snapshot. The receiver yields the next phase.
     Opening(ResponseStream<Bytes>, oneshot::Receiver<ChangeStream>),
     /// Sending changes.
@@ -68,13 +68,13 @@ impl Stream for WatchStream {
 }
 
 /// Adapts the stream to an HTTP body.
-pub(super) struct WatchBody {
+pub(crate) struct WatchBody {
     stream: WatchStream,
     ended: bool,
 }
 
 impl WatchBody {
-    pub(super) const fn new(stream: WatchStream) -> Self {
+    pub(crate) const fn new(stream: WatchStream) -> Self {
         Self { stream, ended: false }
     }
 }

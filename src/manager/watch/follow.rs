@@ -17,7 +17,7 @@ use quorate_telemetry::metrics;
 use tokio::sync::oneshot;
 
 use super::{End, Watch, message};
-use crate::hub::{
+use crate::watch::hub::{
     registry::{Signal, WatchHandle},
     ring::{Entry, Missing},
 };
@@ -26,7 +26,7 @@ use crate::hub::{
 const BATCH_SIZE: usize = 64;
 
 /// Yields the changes after the watch's cursor on demand.
-pub(super) struct ChangeStream {
+pub(crate) struct ChangeStream {
     watch: Watch,
     /// Buffered revisions. `messages` holds the unsent parts of the first.
     entries: VecDeque<Arc<Entry>>,
@@ -220,7 +220,7 @@ mod tests {
     use quorate_model::Revision;
 
     use super::*;
-    use crate::hub::registry::Registry;
+    use crate::watch::hub::registry::Registry;
 
     const PATIENCE: Duration = Duration::from_secs(10);
 

@@ -30,12 +30,13 @@ use quorate_raft::{Baseline, Update};
 use quorate_state::State;
 use tokio::sync::{broadcast, watch};
 
-use crate::{config::WatchLimits, scans};
 use changes::Lookup;
 use registry::{Registration, Registry};
 use ring::{Bounds, Entry, Missing, Ring};
 use tallies::Tallies;
 use throttle::Throttle;
+
+use crate::{config::WatchLimits, core::scans};
 
 /// Updates processed between yields to the runtime.
 const BATCH_SIZE: usize = 64;

@@ -9,7 +9,7 @@ use quorate_state::access::Grants;
 use quorate_wire::{api as pb, common::timestamp};
 
 use super::{MAX_BYTES, MAX_CHANGES};
-use crate::hub::{filter::Filter, ring::Entry};
+use crate::watch::hub::{filter::Filter, ring::Entry};
 
 /// The field number of `WatchResponse.changes`.
 const CHANGES: u32 = 2;

@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 
 use super::{End, MAX_BYTES, MAX_CHANGES, Watch, follow::ChangeStream, message};
 use crate::{
-    api::output::{Disconnected, Output},
-    hub::{filter::Filter, object_view::ObjectView},
+    request::output::{Disconnected, Output},
+    watch::hub::{filter::Filter, object_view::ObjectView},
 };
 
 /// Objects examined between yields to the runtime.

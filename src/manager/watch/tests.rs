@@ -12,7 +12,7 @@ use quorate_state::{Actor, Command, Envelope, NewTasks, Object, Position, State,
 use hyper::body::Body as _;
 
 use super::{body::WatchBody, follow::ChangeStream, *};
-use crate::{duties::tests::alone, hub::object_view::ObjectView};
+use crate::{core::fixtures::alone, watch::hub::object_view::ObjectView};
 
 /// Longest wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(60);

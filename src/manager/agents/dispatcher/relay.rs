@@ -20,8 +20,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    core::RETRY_AFTER,
-    dispatcher::{Dispatcher, Handle, outbox::Queued},
+    access::certificate::speaks_for,
+    agents::dispatcher::{Dispatcher, Handle, outbox::Queued},
+    request::RETRY_AFTER,
 };
 
 /// The maximum number of pending relays.
@@ -158,7 +159,7 @@ impl Dispatcher {
         let Some(relay_request::Body::Hello(hello)) = first.and_then(|m| m.body) else {
             return Err(Status::invalid_argument("the first message of a relay must be a hello"));
         };
-        crate::ca::speaks_for(caller.as_ref(), &hello.node)?;
+        speaks_for(caller.as_ref(), &hello.node)?;
         let waiting = {
             let mut all = lock(&self.relays.waiting);
             let meant = all.get(&hello.relay_id).is_some_and(|waiting| waiting.node.as_str() == hello.node);

@@ -14,6 +14,7 @@ use quorate_wire::{
 use tonic::{Request, Response, Status};
 
 use super::Dispatcher;
+use crate::{access::certificate::speaks_for, keys};
 
 impl Dispatcher {
     /// The delivery service, for the agent port.
@@ -30,7 +31,7 @@ impl SecretDeliveryService for Dispatcher {
     ) -> Result<Response<FetchSecretsResponse>, Status> {
         let caller = request.extensions().get::<Identity>();
         let body = request.get_ref();
-        crate::ca::speaks_for(caller, &body.node)?;
+        speaks_for(caller, &body.node)?;
         // A stale view could show a task that has since been stopped.
         let view = self.core.view(None).await?;
         let id = TaskId(body.task_id);
@@ -47,7 +48,7 @@ impl SecretDeliveryService for Dispatcher {
         })?;
         let mut values = BTreeMap::new();
         for reference in container.references() {
-            let value = crate::secrets::value(&self.core, &view, (namespace, container), &reference, caller)?;
+            let value = keys::value(&self.core, &view, (namespace, container), &reference, caller)?;
             values.insert(reference.key(), value);
         }
         let payload = view.task(id).and_then(|task| view.run(task.job)?.payload.clone());

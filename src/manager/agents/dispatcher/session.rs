@@ -32,18 +32,20 @@ use self::{
     registration::{Admitted, RecordUpdates},
 };
 use crate::{
-    core::Leading,
-    dispatcher::{
-        Dispatcher, Handle, agent_addresses,
-        feed::Feed,
-        inbox::Resync,
-        managers_of,
-        outbox::{Outbox, Queued},
-        statuses::{self, Source},
-        urgency::Urgency,
+    agents::{
+        dispatcher::{
+            Dispatcher, Handle, agent_addresses,
+            feed::Feed,
+            inbox::Resync,
+            managers_of,
+            outbox::{Outbox, Queued},
+            statuses::{self, Source},
+            urgency::Urgency,
+        },
+        leading::Leading,
+        liveness::BEATS_PER_LEASE,
     },
-    duties::liveness::BEATS_PER_LEASE,
-    proposer::WriteError,
+    core::proposer::WriteError,
 };
 
 /// How many leases a live agent may go without reading. One of 0.2.0 or earlier reads nothing while it applies its

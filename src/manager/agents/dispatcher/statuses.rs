@@ -28,8 +28,8 @@ use self::{
     backlog::{Backlog, Batch, Entry, MAX_WRITE_BYTES},
 };
 use super::urgency::Urgency;
-use crate::{
-    core::Core,
+use crate::core::{
+    Core,
     proposer::{Lane, WriteError},
 };
 

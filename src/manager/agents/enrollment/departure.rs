@@ -10,8 +10,7 @@ use quorate_state::{
     volume::node,
 };
 
-use super::OPERATION_BYTES;
-use crate::core::Core;
+use crate::{core::Core, keys::ca::OPERATION_BYTES};
 
 const LABEL: &str = "quorate.left";
 

@@ -106,16 +106,19 @@ impl Holds {
         let known = std::mem::take(&mut self.max_waits);
         let mut held = BTreeMap::new();
         for &SilentNode { node, quiet, earlier } in silent {
-            let first = silences.partition_point(|other| *other + policy.stagger() < quiet);
-            let end = silences.partition_point(|other| *other <= quiet + policy.stagger());
-            let wait = policy.wait(Counts { ready, silent: silent.len(), together: end - first });
+            // Its group is the nodes whose silence is within a stagger of its own.
+            let group_start = silences.partition_point(|other| *other + policy.stagger() < quiet);
+            let group_end = silences.partition_point(|other| *other <= quiet + policy.stagger());
+            let wait = policy.wait(Counts { ready, silent: silent.len(), together: group_end - group_start });
             let max_wait = wait.max(known.get(&node).copied().unwrap_or_default());
             if max_wait.is_zero() {
                 continue;
             }
             self.max_waits.insert(node, max_wait);
             let left_of = |wait| policy.lease.saturating_add(wait).saturating_sub(quiet + earlier);
-            let left = left_of(wait).max(for_stragglers.min(left_of(max_wait)));
+            // Returns extend a hold, but never beyond the longest wait for which the node has qualified.
+            let as_straggler = for_stragglers.min(left_of(max_wait));
+            let left = left_of(wait).max(as_straggler);
             if !left.is_zero() {
                 held.insert(node, left);
             }

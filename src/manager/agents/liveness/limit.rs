@@ -34,7 +34,10 @@ impl RateLimit {
         }
         let admitted: Vec<NodeId> =
             expired.iter().map(|(_, node)| *node).filter(|node| self.0.contains_key(node)).collect();
-        let oldest = self.0.values().min().filter(|_| admitted.len() < expired.len());
-        (admitted, oldest.map(|at| lease.saturating_sub(now.saturating_sub(*at))))
+        let some_must_wait = admitted.len() < expired.len();
+        // There is room again when the oldest admission is a lease old.
+        let oldest = self.0.values().min().filter(|_| some_must_wait);
+        let more_in = oldest.map(|at| lease.saturating_sub(now.saturating_sub(*at)));
+        (admitted, more_in)
     }
 }

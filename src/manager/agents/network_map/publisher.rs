@@ -109,7 +109,7 @@ mod tests {
     use quorate_wire::{agent::MapScope, common::NetworkSettings};
 
     use super::*;
-    use crate::network::frontier::Withdrawal;
+    use crate::agents::network_map::frontier::Withdrawal;
 
     /// An overlay of three nodes, with a ready task on the first.
     fn cluster() -> (Lab, [NodeId; 3], TaskId) {

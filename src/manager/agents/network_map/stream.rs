@@ -18,7 +18,10 @@ use super::{
     feed::Subscription,
     frontier::{Frontier, Withdrawal},
 };
-use crate::core::{Core, Leading};
+use crate::{
+    agents::{leading::Leading, liveness::stretched_lease},
+    core::Core,
+};
 
 /// How often an announcement that was not stored in full is tried again.
 const ANNOUNCE_RETRY: Duration = Duration::from_secs(2);
@@ -115,7 +118,7 @@ impl NodeStream {
     async fn send_map(&self, message: Option<MapMessage>) -> Result<(), Status> {
         let message =
             message.ok_or_else(|| Status::unavailable("the stream lags behind, or was replaced"))?;
-        let lease = crate::duties::liveness::stretched_lease(&self.view()?);
+        let lease = stretched_lease(&self.view()?);
         for body in message.into_bodies(self.accepts_parts) {
             let message = Box::new(Ok(SyncNetworkResponse { body: Some(body) }));
             let sent = self.outbox.send_timeout(message, lease).await;

@@ -11,11 +11,13 @@ use quorate_state::{
 use quorate_wire::agent::{GatewayCertificate, GatewayTls};
 use tokio::sync::watch;
 
-use super::{
-    key_context,
-    sites::{open, sites},
+use crate::{
+    core::Core,
+    keys::{
+        data_key,
+        sites::{key_context, open, sites},
+    },
 };
-use crate::{core::Core, secrets::data_key};
 
 /// The minimum time between updates.
 const DEBOUNCE: Duration = Duration::from_millis(50);
@@ -57,20 +59,24 @@ async fn follow(core: Core, sender: watch::Sender<GatewayTls>) -> Result<(), Inf
         let _either = tokio::time::timeout(INTERVAL, applied.changed()).await;
         let view = core.node.view();
         let key = data_key(&core).ok();
-        let unchanged = key.is_some() == had_key.is_some()
-            && [view.changed_since::<ServiceRecord>(&before), before.changed_since(&view)]
-                .iter()
-                .flatten()
-                .all(|service| service.routes.is_empty())
-            && view.changed_since::<SecretRecord>(&before).is_empty()
-            && view.changed_since::<AcmeCertificate>(&before).is_empty();
-        if !unchanged {
+        let was_locked_or_unlocked = key.is_some() != had_key.is_some();
+        if was_locked_or_unlocked || inputs_changed(&before, &view) {
             let tls = compute(&view, key.as_ref());
             sender.send_if_modified(|sent| std::mem::replace(sent, tls) != *sent);
         }
         before = view;
         had_key = key;
     }
+}
+
+/// Whether a route, a secret or an ACME certificate has changed.
+fn inputs_changed(before: &State, view: &State) -> bool {
+    // Both directions, because a service that has lost its routes has them only in the earlier state.
+    let services = [view.changed_since::<ServiceRecord>(before), before.changed_since(view)];
+    let routes_changed = services.iter().flatten().any(|service| !service.routes.is_empty());
+    routes_changed
+        || !view.changed_since::<SecretRecord>(before).is_empty()
+        || !view.changed_since::<AcmeCertificate>(before).is_empty()
 }
 
 fn compute(view: &State, key: Option<&DataKey>) -> GatewayTls {

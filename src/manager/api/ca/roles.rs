@@ -13,14 +13,12 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{
-    update_node,
-    writes::{idempotency, write},
-};
+use super::writes::{idempotency, write};
 use crate::{
-    api::{invalid, members::refused, name, replayed},
-    core::Core,
-    proposer::WriteError,
+    api::{cluster::members::refused, common::replayed},
+    core::{Core, proposer::WriteError},
+    keys::ca::update_node,
+    request::{invalid, name},
 };
 
 pub(super) fn is_manager(role: pb::CertificateRole) -> Result<bool, ApiError> {

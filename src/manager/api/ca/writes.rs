@@ -15,16 +15,19 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{
-    OPERATION_BYTES, bad_request, internal, millis, node_role,
-    roles::is_manager,
-    signer::{seal, signer},
-    views,
-};
+use super::roles::is_manager;
 use crate::{
-    api::{invalid, name, principal, request_hash_of},
+    access::{certificate::node_role, principal},
     core::Core,
-    secrets,
+    keys::{
+        self,
+        ca::{
+            OPERATION_BYTES, bad_request, internal, millis,
+            signer::{seal, signer},
+            views,
+        },
+    },
+    request::{invalid, name, request_hash_of},
 };
 
 const DEFAULT_GRACE: Duration = Duration::from_secs(60);
@@ -47,7 +50,7 @@ pub(super) async fn rotate_ca(
     let rotate = CaRotate {
         generation: current.generation,
         root: next.root().to_owned(),
-        sealed_key: seal(&next, &secrets::data_key(core)?)?,
+        sealed_key: seal(&next, &keys::data_key(core)?)?,
         cross_certificate: signer(core, &view)?.cross_sign(&next, now).map_err(internal)?,
         grace_ms: millis(grace.unwrap_or(DEFAULT_GRACE)),
         lifetime_ms: lifetime.map_or(current.lifetime_ms, millis),

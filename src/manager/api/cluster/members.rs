@@ -15,10 +15,10 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 use crate::{
-    access,
-    api::{ClusterApi, invalid, name, principal, replayed, request_hash_of},
-    core::Core,
-    proposer::WriteError,
+    access::{self, principal},
+    api::{cluster::ClusterApi, common::replayed},
+    core::{Core, proposer::WriteError},
+    request::{invalid, name, request_hash_of},
 };
 
 /// Approximate size of the command that records a request ID.
@@ -299,7 +299,7 @@ mod tests {
     use quorate_raft::ClockOffset;
 
     use super::*;
-    use crate::duties::tests::alone;
+    use crate::core::fixtures::alone;
 
     #[tokio::test]
     async fn each_refusal_has_a_reason_of_its_own_and_all_of_its_hints() {

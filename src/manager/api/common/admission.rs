@@ -3,20 +3,12 @@
 //!
 //! The state machine repeats the checks that concurrent writes could get around.
 
-mod plans;
-
 use quorate_model::{InvalidList, JobSpec, JobStatus};
 use quorate_pki::keyring::DataKey;
-use quorate_state::{Rejection, State, access::change, caps::Author, secret::DataId};
+use quorate_state::{Rejection, State, access::change, secret::DataId};
 use quorate_wire::status::ApiError;
 
-pub(crate) use self::plans::Plans;
-use crate::{access, gateway};
-
-/// Whether all default caps apply to the current call.
-pub(crate) fn author() -> Author {
-    Author::of(access::is_confined())
-}
+use crate::{access, keys::sites};
 
 /// Admits a spec as the newest version of its job. `key` opens the certificates of its routes; a locked manager has none.
 ///
@@ -30,14 +22,14 @@ pub(crate) fn job(view: &State, spec: &JobSpec, key: impl Fn() -> Option<DataKey
         return Err(Rejection::JobInvalid(InvalidList::from(invalid)).into());
     }
     access::check_spec(view, spec)?;
-    gateway::check_spec(view, spec, key)?;
+    sites::check_spec(view, spec, key)?;
     // A spec that changes nothing is not stored, even if its job has ended or the namespace is full.
     let is_stored = || {
         let job = view.job_named(&spec.namespace, &spec.name).filter(|job| job.status != JobStatus::Stopped);
         job.and_then(|job| job.spec()).is_some_and(|stored| stored.kind == spec.kind)
             && change::keeps_tasks(view, spec)
     };
-    view.check_job_caps(spec, author())
+    view.check_job_caps(spec, access::author())
         .or_else(|refusal| if is_stored() { Ok(()) } else { Err(refusal.into()) })
 }
 
@@ -53,5 +45,5 @@ pub(crate) fn data(
     resubmitted: &[JobSpec],
 ) -> Result<(), ApiError> {
     access::check_users_of(view, id)?;
-    gateway::check_rotation(view, id, value, |job| resubmitted.iter().any(|spec| spec.name.as_str() == job))
+    sites::check_rotation(view, id, value, |job| resubmitted.iter().any(|spec| spec.name.as_str() == job))
 }

@@ -16,7 +16,7 @@ const RAISE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// # Errors
 /// `CLUSTER_TOO_OLD`, or the error of a linearizable read.
-pub(super) async fn check(core: &Core, sent: Option<&pb::JobSpec>) -> Result<(), ApiError> {
+pub(crate) async fn check(core: &Core, sent: Option<&pb::JobSpec>) -> Result<(), ApiError> {
     let current = || core.node.view().settings().version;
     if current() >= ClusterVersion::NEWEST {
         return Ok(());
@@ -48,7 +48,7 @@ pub(crate) async fn require(core: &Core, feature: &str) -> Result<(), ApiError> 
 }
 
 /// Waits briefly for the cluster to reach a version.
-pub(super) async fn reach(core: &Core, needs: ClusterVersion) -> Result<(), ApiError> {
+pub(crate) async fn reach(core: &Core, needs: ClusterVersion) -> Result<(), ApiError> {
     let current = || core.node.view().settings().version;
     let mut applied = core.node.applied();
     let raised = async { while current() < needs && applied.changed().await.is_ok() {} };

@@ -13,25 +13,22 @@ use quorate_wire::{
 };
 use tonic::Status;
 
-use crate::{
-    api::{dry_run, principal},
-    core::Core,
-};
+use crate::{access::principal, api::common::dry_run, core::Core, request::idempotency_key};
 
 /// The approximate encoded size of an operation, in bytes.
 const OPERATION_BYTES: usize = 512;
 
 /// The outcome of an operation.
-pub(super) struct Written {
+pub(crate) struct Written {
     /// A state that includes it.
-    pub(super) view: State,
-    pub(super) receipt: Receipt,
+    pub(crate) view: State,
+    pub(crate) receipt: Receipt,
     /// 0 if it was only validated.
-    pub(super) revision: u64,
+    pub(crate) revision: u64,
 }
 
 /// Commits or only validates an operation.
-pub(super) async fn operation(
+pub(crate) async fn operation(
     core: &Core,
     command: Command,
     idempotency: Option<Request>,
@@ -46,30 +43,36 @@ pub(super) async fn operation(
     Ok(Written { view: core.node.view(), receipt: committed.receipt, revision: committed.revision.0 })
 }
 
+/// Commits an operation on behalf of the current caller, and returns the revision of the write.
+pub(crate) async fn commit(core: &Core, request_id: &str, command: Command) -> Result<u64, ApiError> {
+    let request = idempotency_key(request_id, &command)?;
+    Box::pin(core.submit_operation(principal(), request, command)).await
+}
+
 /// Serves a write that needs cluster version 2 on the leader: `$local` runs it there, and `$client::$call` forwards it.
 macro_rules! on_leader {
     ($api:ident.$local:ident($request:ident), $client:ident::$call:ident) => {{
-        $crate::api::version_gate::require(&$api.core, &stringify!($call).replace('_', " ")).await?;
+        $crate::api::common::version_gate::require(&$api.core, &stringify!($call).replace('_', " ")).await?;
         let forward = async |channel, request| $client::new(channel).$call(request).await;
         let id = $request.get_ref().request_id.clone();
         let response = $api.router.write($request, |body| $api.$local(body), forward).await;
-        response.map_err($crate::api::written::with_request_id(id))
+        response.map_err($crate::api::common::written::with_request_id(id))
     }};
 }
-pub(super) use on_leader;
+pub(crate) use on_leader;
 
 /// A job after a write.
-pub(super) struct WrittenJob {
+pub(crate) struct WrittenJob {
     /// The job to return.
-    pub(super) job: pb::Job,
+    pub(crate) job: pb::Job,
     /// The spec of that version, if it is still retained.
-    pub(super) spec: Option<Arc<JobSpec>>,
+    pub(crate) spec: Option<Arc<JobSpec>>,
     /// A description of any later change to the job.
-    pub(super) since: Option<String>,
+    pub(crate) since: Option<String>,
 }
 
 /// The job as the write with that receipt left it.
-pub(super) fn job(view: &State, (ns, name): (&Name, &Name), receipt: &Receipt) -> WrittenJob {
+pub(crate) fn job(view: &State, (ns, name): (&Name, &Name), receipt: &Receipt) -> WrittenJob {
     let mut job = pb::Job { namespace: ns.to_string(), name: name.to_string(), ..pb::Job::default() };
     let Receipt::Job { id, version, edited, status, .. } = receipt else {
         return WrittenJob { job, spec: None, since: None };
@@ -93,7 +96,7 @@ pub(super) fn job(view: &State, (ns, name): (&Name, &Name), receipt: &Receipt) -
 }
 
 /// The task that a write was about, with the etag that the write gave it.
-pub(super) fn task(view: &State, receipt: &Receipt) -> Option<pb::Task> {
+pub(crate) fn task(view: &State, receipt: &Receipt) -> Option<pb::Task> {
     let Receipt::Task { id, edited } = receipt else { return None };
     let gone = || pb::Task { id: id.to_string(), ..pb::Task::default() };
     let task = view.task(*id).map_or_else(gone, |task| pb::task(view, task));
@@ -101,7 +104,7 @@ pub(super) fn task(view: &State, receipt: &Receipt) -> Option<pb::Task> {
 }
 
 /// Adds the request ID to an error whose outcome is unknown.
-pub(super) fn with_request_id(request_id: String) -> impl FnOnce(Status) -> Status {
+pub(crate) fn with_request_id(request_id: String) -> impl FnOnce(Status) -> Status {
     move |status| {
         if request_id.is_empty() || !ApiError::is_ours(&status) {
             return status;

@@ -10,10 +10,12 @@ use quorate_wire::{
     status::ApiError,
 };
 
-use crate::api::{
-    JobApi,
-    jobs::{merged, settle_stop_signals},
-    relays::image_fingerprints,
+use crate::{
+    api::{
+        JobApi, common,
+        jobs::{merged, settle_stop_signals},
+    },
+    relay::image_fingerprints,
 };
 
 /// The maximum number of slots in a response.
@@ -47,7 +49,7 @@ impl JobApi {
             return Ok(Vec::new());
         }
         let (state, _) =
-            super::dry_run(&self.core, Command::ApplyJob { spec: Arc::new(spec.clone()), expect: None })?;
+            common::dry_run(&self.core, Command::ApplyJob { spec: Arc::new(spec.clone()), expect: None })?;
         let unmet = state
             .job_named(&spec.namespace, &spec.name)
             .into_iter()
@@ -56,7 +58,7 @@ impl JobApi {
     }
 }
 
-pub(super) fn response(
+pub(crate) fn response(
     view: &State,
     spec: &JobSpec,
     outcome: &DryRun,

@@ -14,7 +14,14 @@ use quorate_wire::{
 };
 
 use super::{JobApi, find, receipt_flags};
-use crate::api::{confidential, deployments, idempotency_key, name, replayed, request_hash_of, written};
+use crate::{
+    access::confidential,
+    api::{
+        common::{replayed, written},
+        deployments,
+    },
+    request::{idempotency_key, name, request_hash_of},
+};
 
 /// The maximum number of differences listed per version.
 const MAX_DIFFS: usize = 20;

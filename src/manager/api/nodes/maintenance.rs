@@ -17,7 +17,8 @@ use quorate_wire::{
 use super::{NodeApi, not_found};
 use crate::{
     access::can_see_task,
-    api::{dry_run, idempotency_key, invalid, name, replayed, written},
+    api::common::{dry_run, replayed, written},
+    request::{idempotency_key, invalid, name},
 };
 
 /// The longest deadline of a drain.

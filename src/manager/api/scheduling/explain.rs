@@ -5,8 +5,9 @@ use quorate_wire::{api as pb, status::ApiError};
 
 use super::node_name;
 use crate::{
-    api::{find_task, name, nodes::not_found},
+    api::nodes::not_found,
     core::Core,
+    request::{lookup::find_task, name},
 };
 
 pub(super) async fn explain(

@@ -15,11 +15,11 @@ use super::{MAX_LISTED, task_move};
 use crate::{
     access::{authorize_step, can_see_task},
     api::{
-        JobApi, invalid,
+        JobApi,
         jobs::{merged, settle_stop_signals},
-        name,
         nodes::not_found,
     },
+    request::{invalid, name},
 };
 
 const MAX_SPECS: usize = 100;

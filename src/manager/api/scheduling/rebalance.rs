@@ -17,8 +17,13 @@ use quorate_wire::{
 
 use super::{MAX_LISTED, task_move};
 use crate::{
-    api::{JobApi, jobs::find, name, replayed, request_hash_of, written},
+    api::{
+        JobApi,
+        common::{replayed, written},
+        jobs::find,
+    },
     core::Core,
+    request::{name, request_hash_of},
 };
 
 /// The most rebalances that one request starts or lists.

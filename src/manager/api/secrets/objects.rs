@@ -19,10 +19,13 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{SecretApi, keys, require_private, sealing};
+use super::{SecretApi, require_version};
 use crate::{
-    api::{idempotency_key, invalid, principal, request_hash_of},
-    proposer::Committed,
+    access::principal,
+    api::common::admission,
+    core::proposer::Committed,
+    keys::{self, require_private, sealing},
+    request::{idempotency_key, invalid, request_hash_of},
 };
 
 /// A request to create or rotate.
@@ -44,16 +47,12 @@ pub(super) struct Written {
 }
 
 impl SecretApi {
-    pub(super) async fn require_version(&self) -> Result<(), ApiError> {
-        crate::api::version_gate::require(&self.core, "secrets and configs").await
-    }
-
     /// The checks that must pass before a value is forwarded to the leader.
     pub(super) async fn admit(&self, kind: DataKind) -> Result<(), ApiError> {
         if kind == DataKind::Secret {
             require_private(&self.core, None)?;
         }
-        self.require_version().await
+        require_version(&self.core).await
     }
 
     pub(super) async fn submit(
@@ -79,7 +78,7 @@ impl SecretApi {
         // A malformed request must not create the data key.
         request_hash_of(&request.request_id, || 0)?;
         let id = DataId { kind, namespace: namespace.as_str(), name: &request.name };
-        crate::admission::data(&self.core.node.view(), id, &value, &[])?;
+        admission::data(&self.core.node.view(), id, &value, &[])?;
         let key = match kind {
             DataKind::Secret => Some(Box::pin(keys::shared_key(&self.core)).await?),
             DataKind::Config => None,

@@ -1,16 +1,22 @@
 //! Works out the writes that a stack needs, by trying them on a copy of the state.
+//!
+//! Each step sees the effect of the earlier ones, so the steps must be committed in the order in which they are tried:
+//! orphans, networks, secrets and configs, and then the `jobs` that refer to them.
 
-use std::{collections::BTreeMap, sync::Arc};
+mod jobs;
+mod restart;
+
+use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobSpec, JobStatus, Revision, TaskState, secret::DataKind};
+use quorate_model::{Job, JobSpec, JobStatus, Revision, network::DEFAULT_NETWORK, secret::DataKind};
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Command, Receipt, Resource as _, State,
     pb::{
-        AuditContext, NetworkOperation, NetworkRecord, RolloutRestart, SecretWrite, network_operation,
-        rollout_operation, secret_operation::Action, volume_operation,
+        AuditContext, NetworkOperation, NetworkRecord, SecretWrite, network_operation,
+        secret_operation::Action,
     },
     secret::DataId,
 };
@@ -21,13 +27,12 @@ use quorate_wire::{
 
 use super::{
     input::{Errors, STACK_LABEL, Stack},
-    survey::{self, Survey},
+    survey::Survey,
 };
 use crate::{
     access::authorize_step,
-    admission,
-    api::{apply_to, invalid, jobs::settle_stop_signals},
-    secrets::sealing,
+    api::common::{admission, apply_to},
+    keys::sealing,
 };
 
 /// What happens to one object.
@@ -47,10 +52,23 @@ pub(super) struct Step {
 
 impl Step {
     fn new(kind: &str, name: &str, action: StackAction) -> Self {
-        let kind = kind.to_owned();
-        let name = name.to_owned();
-        let action = action.into();
-        Self { change: pb::StackChange { kind, name, action, ..Default::default() }, ..Self::default() }
+        let change = pb::StackChange {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            action: action.into(),
+            ..Default::default()
+        };
+        Self { change, ..Self::default() }
+    }
+
+    fn writes(&self) -> bool {
+        !self.commands.is_empty()
+    }
+
+    /// Sets the action for an object that already exists. Call it after the last command.
+    fn report_update(&mut self) {
+        let action = if self.writes() { StackAction::Update } else { StackAction::Unchanged };
+        self.change.set_action(action);
     }
 }
 
@@ -76,24 +94,27 @@ impl<'a> Draft<'a> {
         let mut draft = Self { stack, survey, key, now, state: view.clone(), steps: Vec::new() };
         let mut errors = Errors::default();
         // Orphans go first, so that their successors can take their ports and host names.
-        for job in view.jobs_by_name(Some(&stack.namespace), None).filter(|job| is_orphan(stack, job)) {
-            let step = draft.orphan(job);
-            draft.keep("removeOrphans", step, &mut errors);
+        let stored_jobs = view.jobs_by_name(Some(&stack.namespace), None);
+        for job in stored_jobs.filter(|job| is_orphan(stack, job)) {
+            let step = draft.try_orphan(job);
+            draft.record("removeOrphans", step, &mut errors);
         }
         for (index, network) in stack.rest.networks.iter().enumerate() {
-            let step = draft.network(network);
-            draft.keep(&format!("networks[{index}]"), step, &mut errors);
+            let step = draft.try_network(network);
+            draft.record(&format!("networks[{index}]"), step, &mut errors);
         }
         for (kind, index, data) in stack.data() {
-            let step = draft.data(kind, data, key.filter(|_| kind == DataKind::Secret));
-            draft.keep(&format!("{kind}s[{index}]"), step, &mut errors);
+            let step = draft.try_data(kind, data);
+            draft.record(&format!("{kind}s[{index}]"), step, &mut errors);
         }
         // The jobs would only repeat these errors.
         errors.into_result(stack)?;
-        draft.jobs().map(|()| draft)
+        draft.try_jobs()?;
+        Ok(draft)
     }
 
-    fn keep(&mut self, path: &str, step: Result<Step, ApiError>, errors: &mut Errors) {
+    /// Keeps a step, or its error under the `path` of its object, so that one response reports every object's error.
+    fn record(&mut self, path: &str, step: Result<Step, ApiError>, errors: &mut Errors) {
         match step {
             Ok(step) => self.steps.push(step),
             Err(error) => errors.add(path, error),
@@ -109,16 +130,21 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
+    /// A step needs the permissions of the call that would make the same change by itself.
     fn authorize(&self, method: &str, request: Vec<u8>) -> Result<Option<AuditContext>, ApiError> {
         authorize_step(&self.state, method, request, &format!("stack {}", self.stack.name))
     }
 
-    /// The last edit that a write of the job expects.
-    fn expected(&self, name: &str, job: Option<&Job>) -> Option<Revision> {
-        Some(self.stack.seen.get(name).copied().unwrap_or(job.map_or(Revision(0), |job| job.edited)))
+    /// The last edit that a write of the job expects: the one that the client saw in its plan, or else the current one.
+    /// Revision 0 expects that the job does not exist.
+    fn expected_edit(&self, name: &str, stored: Option<&Job>) -> Revision {
+        let seen = self.stack.seen.get(name).copied();
+        let current = stored.map_or(Revision(0), |job| job.edited);
+        seen.unwrap_or(current)
     }
 
-    fn orphan(&mut self, job: &Job) -> Result<Step, ApiError> {
+    /// An orphan is only reported, unless the request asks to remove it.
+    fn try_orphan(&mut self, job: &Job) -> Result<Step, ApiError> {
         if !self.stack.rest.remove_orphans {
             return Ok(Step::new("job", job.name.as_str(), StackAction::Orphan));
         }
@@ -131,235 +157,111 @@ impl<'a> Draft<'a> {
             ..Default::default()
         };
         step.audit = self.authorize("JobService/DeleteJob", request.encode_to_vec())?;
-        let expect = self.expected(name.as_str(), Some(job));
+        let expect = Some(self.expected_edit(name.as_str(), Some(job)));
         self.run(&mut step, "purge", Command::DeleteJob { namespace, name, purge: true, expect })?;
         Ok(step)
     }
 
-    fn network(&mut self, sent: &pb::CreateNetworkRequest) -> Result<Step, ApiError> {
-        let pb::CreateNetworkRequest { name, internal, labels, .. } = sent.clone();
+    /// Creates a network. One that exists is never changed.
+    fn try_network(&mut self, sent: &pb::CreateNetworkRequest) -> Result<Step, ApiError> {
         let namespace = self.stack.namespace.to_string();
-        let record =
-            NetworkRecord { namespace: namespace.clone(), name, internal, labels, ..Default::default() };
-        let mut step = Step::new("network", &sent.name, StackAction::Unchanged);
-        let implicit = (sent.name == "default").then(NetworkRecord::default);
-        if let Some(stored) = self.state.get::<NetworkRecord>(&record.key()).or(implicit.as_ref()) {
-            if stored.internal != internal {
-                let message = format!(
-                    "network {} exists with internal set to {}, which cannot change: rename or remove it",
-                    sent.name, stored.internal
-                );
-                return Err(ApiError::new(Reason::WrongState, message));
-            }
-            if stored.labels.get(STACK_LABEL) != sent.labels.get(STACK_LABEL) {
-                let warning = "it was created outside this stack and is shared; declare it as external";
-                step.change.warnings.push(warning.to_owned());
-            }
-            return Ok(step);
+        let record = NetworkRecord {
+            namespace: namespace.clone(),
+            name: sent.name.clone(),
+            internal: sent.internal,
+            labels: sent.labels.clone(),
+            ..Default::default()
+        };
+        // A namespace has its default network even before that has a record.
+        let implicit = (sent.name == DEFAULT_NETWORK).then(NetworkRecord::default);
+        if let Some(existing) = self.state.get::<NetworkRecord>(&record.key()).or(implicit.as_ref()) {
+            return reuse_network(existing, sent);
         }
+        let mut step = Step::new("network", &sent.name, StackAction::Create);
         let request = pb::CreateNetworkRequest { namespace, ..sent.clone() };
         step.audit = self.authorize("NetworkService/CreateNetwork", request.encode_to_vec())?;
         step.hash = pb::fingerprint("ApplyStack", &record);
         step.bytes = record.encoded_len();
-        step.change.set_action(StackAction::Create);
         let create = NetworkOperation { action: Some(network_operation::Action::Create(record)) };
         self.run(&mut step, "create", create.into())?;
         Ok(step)
     }
 
-    fn data(
-        &mut self,
-        kind: DataKind,
-        data: &pb::StackData,
-        key: Option<&DataKey>,
-    ) -> Result<Step, ApiError> {
+    /// Creates or rotates a secret or config.
+    fn try_data(&mut self, kind: DataKind, data: &pb::StackData) -> Result<Step, ApiError> {
         let stack = self.stack;
         let id = DataId { kind, namespace: stack.namespace.as_str(), name: &data.name };
-        let stored = id.record(&self.state).ok().map(|record| record.labels.clone());
-        let service = if kind == DataKind::Secret { "Secret" } else { "Config" };
-        let verb = if stored.is_some() { "Rotate" } else { "Create" };
+        let stored_labels = id.record(&self.state).ok().map(|record| record.labels.clone());
         let mut step = Step::new(&kind.to_string(), &data.name, StackAction::Create);
-        // The four requests have the same fields. Comparing a value needs the permission to write it.
-        let namespace = id.namespace.to_owned();
-        let name = data.name.clone();
-        let request = pb::CreateConfigRequest { namespace, name, ..Default::default() };
+
+        // Even if nothing changes: comparing a value needs the permission to write it.
+        let service = if kind == DataKind::Secret { "Secret" } else { "Config" };
+        let verb = if stored_labels.is_some() { "Rotate" } else { "Create" };
+        // The four requests have the same fields.
+        let request = pb::CreateConfigRequest {
+            namespace: id.namespace.to_owned(),
+            name: data.name.clone(),
+            ..Default::default()
+        };
         step.audit = self.authorize(&format!("{service}Service/{verb}{service}"), request.encode_to_vec())?;
+
+        // A config is stored in plain text.
+        let key = self.key.filter(|_| kind == DataKind::Secret);
         let mut write = SecretWrite { labels: data.labels.clone(), ..sealing::seal(id, &data.value, key)? };
         step.hash = pb::fingerprint("ApplyStack", &sealing::without_ciphertext(&write));
         step.bytes = write.encoded_len();
-        let Some(labels) = stored else {
+
+        let Some(stored_labels) = stored_labels else {
             admission::data(&self.state, id, &data.value, &stack.jobs)?;
-            return self.run(&mut step, "write", Action::Create(write).into()).map(|()| step);
+            self.run(&mut step, "write", Action::Create(write).into())?;
+            return Ok(step);
         };
-        stack.check_owner(
-            &step.change.kind,
-            &data.name,
-            labels.get(STACK_LABEL).map_or("", String::as_str),
-        )?;
+        let owner = stored_labels.get(STACK_LABEL).map_or("", String::as_str);
+        stack.check_owner(&step.change.kind, &data.name, owner)?;
+
         // Applying these jobs pins the new version, in one rollout with their other changes.
         write.skip_jobs = stack.jobs.iter().map(|job| job.name.to_string()).collect();
         write.skip_jobs.extend(stack.rest.other_jobs.iter().cloned());
-        let command = Command::from(Action::Rotate(write));
+        let rotate = Command::from(Action::Rotate(write));
         let before = self.state.clone();
-        self.run(&mut step, "write", command.clone())?;
-        // An unchanged value affects no job.
-        if !step.commands.is_empty() {
+        self.run(&mut step, "write", rotate.clone())?;
+        // Only the state machine can tell whether the value is new, so admission follows the rotation here.
+        let has_new_value = step.writes();
+        if has_new_value {
             admission::data(&before, id, &data.value, &stack.jobs)?;
+        } else if id.record(&self.state)?.labels != stored_labels {
+            // New labels affect no job, and their receipt says "unchanged", but they must still be written.
+            step.commands.push(("write", rotate));
         }
-        if step.commands.is_empty() && id.record(&self.state)?.labels != labels {
-            step.commands.push(("write", command));
-        }
-        step.change.set_action(if step.commands.is_empty() {
-            StackAction::Unchanged
-        } else {
-            StackAction::Update
-        });
+        step.report_update();
         Ok(step)
-    }
-
-    /// Tries the jobs, each after those that it depends on. The state machine refuses the last job of a cycle.
-    fn jobs(&mut self) -> Result<(), ApiError> {
-        let stack = self.stack;
-        let mut errors = Errors::default();
-        let mut unvisited: BTreeMap<&str, usize> =
-            stack.jobs.iter().enumerate().map(|(index, job)| (job.name.as_str(), index)).collect();
-        // Jobs that shrink go first, so that the others can have the quota that they free.
-        let mut roots: Vec<&JobSpec> = stack.jobs.iter().collect();
-        roots.sort_by_cached_key(|spec| self.state.raises_quota_usage(spec));
-        for root in roots {
-            let mut path: Vec<usize> = unvisited.remove(root.name.as_str()).into_iter().collect();
-            while let Some(&index) = path.last() {
-                let spec = &stack.jobs[index];
-                let mut dependencies = spec.job_options.depends_on.iter();
-                if let Some(next) = dependencies.find_map(|one| unvisited.remove(one.job.as_str())) {
-                    path.push(next);
-                } else {
-                    let step = self.job(spec.clone());
-                    self.keep(&format!("jobs[{index}]"), step, &mut errors);
-                    path.pop();
-                }
-            }
-        }
-        errors.into_result(stack)
-    }
-
-    fn job(&mut self, mut spec: JobSpec) -> Result<Step, ApiError> {
-        let namespace = spec.namespace.clone();
-        let name = spec.name.clone();
-        let mut step = Step::new("job", name.as_str(), StackAction::Create);
-        let mut sent = pb::JobSpec::from(&spec);
-        sent.containers.values_mut().for_each(|container| container.digest.clear());
-        let request = pb::ApplyJobRequest { spec: Some(sent), ..Default::default() };
-        step.hash = pb::fingerprint("ApplyStack", &request);
-        step.bytes = request.encoded_len();
-        step.audit = self.authorize("JobService/ApplyJob", request.encode_to_vec())?;
-        admission::job(&self.state, &spec, || self.key.cloned())?;
-        settle_stop_signals(&self.state, &mut spec);
-        let before = self.state.clone();
-        let old = self.state.job_named(&namespace, &name).cloned();
-        let mut expect = self.expected(name.as_str(), old.as_deref());
-        if let Some((old, stored)) = old.as_ref().and_then(|old| Some((old, old.spec()?))) {
-            self.stack.check_owner("job", name.as_str(), &stored.job_options.stack)?;
-            // A batch takes new versions only when it is stopped.
-            if stored.kind.is_batch() && old.status != JobStatus::Failed && self.has_outdated_data(stored) {
-                let namespace = namespace.clone();
-                let name = name.clone();
-                let expect = expect.take();
-                self.run(&mut step, "stop", Command::DeleteJob { namespace, name, purge: false, expect })?;
-            }
-        }
-        let spec = Arc::new(spec);
-        self.run(&mut step, "apply", Command::ApplyJob { spec: spec.clone(), expect })?;
-        if let Some(old) = old {
-            if let Some(restart) = self.restart(&old, &spec) {
-                let expect = step.commands.is_empty().then_some(old.edited.0);
-                let restart = rollout_operation::Kind::Restart(RolloutRestart { expect, ..restart });
-                self.run(&mut step, "restart", restart.into())?;
-            }
-            let changed = !step.commands.is_empty();
-            step.change.set_action(if changed { StackAction::Update } else { StackAction::Unchanged });
-        }
-        if !step.commands.is_empty() {
-            self.place_data(before, &spec, &mut step.change.warnings)?;
-        }
-        step.spec = Some(spec);
-        Ok(step)
-    }
-
-    /// Adds the steps that give a changing job's paths their nodes, and checks that its data can be on one. `before` is the
-    /// state without the change.
-    fn place_data(
-        &mut self,
-        mut before: State,
-        spec: &JobSpec,
-        warnings: &mut Vec<String>,
-    ) -> Result<(), ApiError> {
-        self.survey.check_room(&before, spec).map_err(invalid)?;
-        for locate in self.survey.locate(&before, spec, warnings) {
-            let mut step = Step::new("location", &locate.location, StackAction::Create);
-            step.hash = pb::fingerprint("ApplyStack", &locate.location);
-            step.bytes = locate.encoded_len();
-            let command = Command::from(volume_operation::Action::Locate(locate));
-            apply_to(&mut before, self.now, command.clone())?;
-            self.run(&mut step, "locate", command)?;
-            self.steps.push(step);
-        }
-        survey::check_nodes(&before, spec, warnings).map_err(invalid)
-    }
-
-    /// Whether a spec pins an earlier version of one of the stack's own secrets or configs.
-    fn has_outdated_data(&self, stored: &JobSpec) -> bool {
-        stored.containers.values().any(|container| {
-            container.references().filter(|one| one.fixed_version().is_none()).any(|one| {
-                let id = DataId { kind: one.kind, namespace: stored.namespace.as_str(), name: one.name() };
-                id.record(&self.state).is_ok_and(|record| {
-                    record.labels.get(STACK_LABEL).is_some_and(|owner| owner == self.stack.name.as_str())
-                        && container.pinned_version(&one) != Some(record.version)
-                })
-            })
-        })
-    }
-
-    /// The restart of a job that needs new tasks, if applying its spec has not given it any.
-    fn restart(&self, old: &Job, wanted: &JobSpec) -> Option<RolloutRestart> {
-        let job = self.state.job(old.id).filter(|job| job.same_since == old.same_since)?;
-        let stored = job.spec()?;
-        let moved =
-            wanted.containers.iter().filter(|_| self.stack.rest.pull).filter_map(|(name, container)| {
-                let digest = container.digest.as_ref()?;
-                (stored.containers.get(name)?.digest.as_ref() != Some(digest))
-                    .then(|| (name.to_string(), digest.clone()))
-            });
-        let digests: BTreeMap<String, String> = moved.collect();
-        let recreate = self.stack.rest.recreate.iter().any(|name| name == job.name.as_str());
-        (recreate || !digests.is_empty() || has_failed(&self.state, job)).then(|| RolloutRestart {
-            namespace: job.namespace.to_string(),
-            job: job.name.to_string(),
-            expect: None,
-            digests,
-        })
     }
 }
 
+/// The step for a network that exists.
+fn reuse_network(existing: &NetworkRecord, sent: &pb::CreateNetworkRequest) -> Result<Step, ApiError> {
+    if existing.internal != sent.internal {
+        let message = format!(
+            "network {} exists with internal set to {}, which cannot change: rename or remove it",
+            sent.name, existing.internal
+        );
+        return Err(ApiError::new(Reason::WrongState, message));
+    }
+    let mut step = Step::new("network", &sent.name, StackAction::Unchanged);
+    let has_other_owner = existing.labels.get(STACK_LABEL) != sent.labels.get(STACK_LABEL);
+    if has_other_owner {
+        let warning = "it was created outside this stack and is shared; declare it as external";
+        step.change.warnings.push(warning.to_owned());
+    }
+    Ok(step)
+}
+
+/// Whether the stack owns a stored job, and no longer declares it.
 fn is_orphan(stack: &Stack, job: &Job) -> bool {
-    job.status != JobStatus::Purging
-        && job.spec().is_some_and(|spec| spec.job_options.stack == stack.name.as_str())
-        && !stack.jobs.iter().any(|spec| spec.name == job.name)
-        && !stack.rest.other_jobs.iter().any(|name| name == job.name.as_str())
-}
-
-/// Whether the job has given up, or has no task left that works. A service that exited with 0 has not failed.
-fn has_failed(state: &State, job: &Job) -> bool {
-    if job.status != JobStatus::Active || job.spec().is_some_and(|spec| spec.kind.is_batch()) {
-        return job.status == JobStatus::Failed;
-    }
-    let summary = pb::job(state, job);
-    let counts = summary.counts.unwrap_or_default();
-    let current = || state.tasks_of(job.id).filter(|task| job.is_current(task.version));
-    let newest: BTreeMap<_, _> = current().map(|task| (task.slot, task.status.state)).collect();
-    let exited = !newest.is_empty() && newest.values().all(|state| *state == TaskState::Complete);
-    let stuck = summary.deployment.is_some_and(|one| one.status() == pb::DeploymentStatus::Failed)
-        || counts.given_up > 0
-        || (counts.running + counts.unknown == 0 && current().any(|task| task.status.state.is_failure()));
-    stuck && !summary.converged && !exited
+    let is_being_purged = job.status == JobStatus::Purging;
+    let is_owned = job.spec().is_some_and(|spec| spec.job_options.stack == stack.name.as_str());
+    let is_submitted = || stack.jobs.iter().any(|spec| spec.name == job.name);
+    // The stack declares these too, but this request leaves them as they are.
+    let is_left_out = || stack.rest.other_jobs.iter().any(|name| name == job.name.as_str());
+    is_owned && !is_being_purged && !is_submitted() && !is_left_out()
 }

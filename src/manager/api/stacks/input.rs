@@ -11,7 +11,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use crate::api::{invalid, name};
+use crate::request::{invalid, name};
 
 /// The maximum number of objects in a stack.
 const MAX_OBJECTS: usize = 1000;

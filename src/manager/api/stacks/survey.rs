@@ -118,18 +118,23 @@ impl Survey {
         for location in unrecorded(state, spec).filter(|_| !self.0.is_empty()) {
             let is_written = spec.keeps_data_in(location);
             let holders = self.holders(location);
+            // A silent node is assumed to have it too.
             let is_everywhere = holders.len() + silent.len() == self.0.len() && holders.len() > 1;
             let current = current_nodes(state, spec);
-            let is_allowed = |name: &&&Name| {
+            let is_allowed = |name: &Name| {
                 state.node_named(name).is_some_and(|node| spec.placement.violated_by(node).is_none())
             };
-            let chosen = holders.iter().filter(is_allowed).min_by_key(|node| !current.contains(**node));
+            let mut allowed = holders.iter().copied().filter(|node| is_allowed(node));
+            // A node on which the job ran has the copy that it used.
+            let last_used = allowed.clone().find(|node| current.contains(node));
+            let chosen = last_used.or_else(|| allowed.next());
             if !silent.is_empty() && holders.is_empty() {
                 warnings.push(format!(
                     "{} did not respond, and may have {location}",
                     names(silent.iter().copied())
                 ));
             }
+            // A path that every node has and the job only reads, such as /etc/localtime, ties it to no node.
             if is_everywhere && !is_written {
                 continue;
             }
@@ -144,6 +149,7 @@ impl Survey {
                 )),
                 _ => {}
             }
+            // A path that is written needs a record even if no node has it yet.
             if is_written || chosen.is_some() {
                 let node = chosen.map(ToString::to_string).unwrap_or_default();
                 records.push(VolumeLocate {

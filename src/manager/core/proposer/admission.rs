@@ -49,7 +49,9 @@ pub(super) enum Class {
 
 impl Class {
     pub(super) fn of(view: &State, envelope: &Envelope) -> Self {
-        if envelope.fence.is_some() || !matches!(envelope.actor, Actor::User(_)) {
+        let is_fenced = envelope.fence.is_some();
+        let is_from_user = matches!(envelope.actor, Actor::User(_));
+        if is_fenced || !is_from_user {
             return Self::Internal;
         }
         // A retry of a committed write only fetches its result.
@@ -67,10 +69,12 @@ impl Class {
             Self::Internal => return Ok(()),
         };
         let left_by_others = capacity.saturating_sub(total - own);
-        if own < left_by_others / 2 { Ok(()) } else { Err(Refusal::QueueFull.record()) }
+        let share = left_by_others / 2;
+        if own < share { Ok(()) } else { Err(Refusal::QueueFull.record()) }
     }
 }
 
+/// Whether a command can make the cluster start tasks. Any applied spec counts, even one that changes nothing.
 fn starts_tasks(view: &State, command: &Command) -> bool {
     match command {
         Command::ApplyJob { .. } => true,
@@ -146,7 +150,9 @@ impl Admission {
         if backlog <= limit {
             return Ok(());
         }
-        let admitted = if backlog > limit * SEVERE {
+        // Separate limiters, so that a caller who has used up one ration still gets the other's burst.
+        let is_severe = backlog > limit * SEVERE;
+        let admitted = if is_severe {
             self.severe_rations.admit(caller.clone(), SEVERE_RATION, now)
         } else {
             self.rations.admit(caller.clone(), RATION, now)

@@ -12,9 +12,9 @@ use quorate_wire::{status::Reason, store::write_record};
 use tokio::sync::watch;
 
 use super::*;
-use crate::{
-    core::Core,
-    duties::tests::{alone, alone_with},
+use crate::core::{
+    Core,
+    fixtures::{alone, alone_with},
 };
 
 impl Proposer {

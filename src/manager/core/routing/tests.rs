@@ -4,10 +4,18 @@ use futures::poll;
 use quorate_base::tasks::TaskGroup;
 use quorate_model::{RaftId, Term};
 use quorate_raft::LeaderInfo;
-use quorate_wire::api as pb;
 
 use super::*;
-use crate::{deadline::scope, duties::tests::alone};
+use crate::{core::fixtures::alone, request::deadline::scope};
+
+#[derive(Clone)]
+struct IdempotentWrite;
+
+impl LeaderRequest for IdempotentWrite {
+    fn request_id(&self) -> &str {
+        "01J"
+    }
+}
 
 fn led_by(term: u64, name: Option<&str>) -> Leadership {
     let leader = name.map(|name| LeaderInfo { id: RaftId(1), name: name.to_owned(), addr: String::new() });
@@ -39,7 +47,7 @@ async fn a_try_of_unknown_outcome_is_not_forgotten_for_later_ones_that_did_nothi
             let reason = if first { Reason::CommitTimeout } else { then };
             async move { Err::<(), _>(ApiError::new(reason, "x")) }
         };
-        let body = pb::ScaleJobRequest { request_id: "01J".to_owned(), ..Default::default() };
+        let body = IdempotentWrite;
         let refused = router.write(Request::new(body), local, never).await.unwrap_err();
         assert_eq!(ApiError::from_status(&refused).reason, reported);
         assert!(tries.into_inner() > 1);

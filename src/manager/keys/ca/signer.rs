@@ -8,19 +8,19 @@ use quorate_state::{State, ca::authority};
 use quorate_wire::status::ApiError;
 
 use super::internal;
-use crate::{core::Core, secrets};
+use crate::{core::Core, keys};
 
 /// Binds the ciphertext to its purpose.
 const CONTEXT: &str = "ca-key";
 
-pub(super) fn seal(authority: &Authority, key: &DataKey) -> Result<Bytes, ApiError> {
+pub(crate) fn seal(authority: &Authority, key: &DataKey) -> Result<Bytes, ApiError> {
     Ok(key.seal(CONTEXT, authority.key().to_pem().as_bytes()).map_err(internal)?.into())
 }
 
 /// The CA of `view`, ready to sign. Needs no quorum.
-pub(super) fn signer(core: &Core, view: &State) -> Result<Authority, ApiError> {
+pub(crate) fn signer(core: &Core, view: &State) -> Result<Authority, ApiError> {
     authority(view)?;
-    unseal(view, &secrets::data_key(core)?)
+    unseal(view, &keys::data_key(core)?)
 }
 
 fn unseal(view: &State, key: &DataKey) -> Result<Authority, ApiError> {

@@ -16,11 +16,11 @@ use quorate_wire::{
 };
 
 /// The trusted roots, the current one first.
-pub(super) fn roots(view: &State) -> String {
+pub(crate) fn roots(view: &State) -> String {
     view.authority().map(|ca| format!("{}{}", ca.root, ca.previous_root)).unwrap_or_default()
 }
 
-pub(super) fn authority(view: &State) -> Result<CertificateAuthority, ApiError> {
+pub(crate) fn authority(view: &State) -> Result<CertificateAuthority, ApiError> {
     let ca = quorate_state::ca::authority(view)?;
     let root = Certificate::from_pem(&ca.root).map_err(super::internal)?;
     let pending = view.list::<CaNode>("").filter(|node| node.generation != ca.generation);
@@ -35,7 +35,7 @@ pub(super) fn authority(view: &State) -> Result<CertificateAuthority, ApiError> 
     })
 }
 
-pub(super) fn enrollment(view: &State, certificate: String) -> Enrollment {
+pub(crate) fn enrollment(view: &State, certificate: String) -> Enrollment {
     let managers = view.managers().map(|manager| ManagerAddresses {
         name: manager.name.to_string(),
         api: manager.api_addr.clone(),
@@ -50,7 +50,7 @@ pub(super) fn enrollment(view: &State, certificate: String) -> Enrollment {
     }
 }
 
-pub(super) fn node(node: &CaNode) -> CertificateHolder {
+pub(crate) fn node(node: &CaNode) -> CertificateHolder {
     CertificateHolder {
         id: node.id.clone(),
         name: node.name.clone(),
@@ -60,7 +60,7 @@ pub(super) fn node(node: &CaNode) -> CertificateHolder {
     }
 }
 
-pub(super) fn user(user: &CaUser) -> CertificateHolder {
+pub(crate) fn user(user: &CaUser) -> CertificateHolder {
     CertificateHolder {
         id: user.id.clone(),
         name: user.name.clone(),
@@ -71,7 +71,7 @@ pub(super) fn user(user: &CaUser) -> CertificateHolder {
     }
 }
 
-pub(super) fn token(token: &CaJoinToken) -> JoinToken {
+pub(crate) fn token(token: &CaJoinToken) -> JoinToken {
     JoinToken {
         id: token.id.clone(),
         role: role(token.manager).into(),

@@ -12,8 +12,8 @@ use quorate_state::{
 };
 use tracing::{debug, info};
 
-use super::{Duty, Error, acme, sites, transport};
-use crate::secrets;
+use super::{Duty, Error, https, protocol, sites};
+use crate::keys;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum time between two requests for one host, whatever the authority suggests.
@@ -49,15 +49,16 @@ impl Duty {
     async fn registered_account(&self, settings: &AcmeSettings) -> Result<Account, Error> {
         let stored = self.core.node.view().get::<AcmeAccount>("").cloned();
         let stored = stored.filter(|stored| stored.directory == settings.directory).ok_or("no account")?;
-        let key = secrets::data_key(&self.core)?;
-        acme::open(transport::client(settings, &self.core.clock)?, &stored, &key).await
+        let key = keys::data_key(&self.core)?;
+        protocol::open(https::client(settings, &self.core.clock)?, &stored, &key).await
     }
 
     /// Returns how long to wait before asking again.
     async fn follow_hint(&self, account: &Account, stored: &AcmeCertificate) -> Duration {
         let host = stored.host.as_str();
         let Some(issued) = &stored.issued else { return MIN_INTERVAL };
-        let (window, ask_again) = match self.attempt(acme::renewal_window(account, issued).boxed()).await {
+        let (window, ask_again) = match self.attempt(protocol::renewal_window(account, issued).boxed()).await
+        {
             Ok(hint) => hint,
             Err(failure) => {
                 debug!(host, error = failure.message, "no renewal hint");

@@ -25,7 +25,7 @@ use quorate_state::pb::AcmeSettings;
 use tokio::net::TcpStream;
 use tower::ServiceExt as _;
 
-use super::acme::Error;
+use super::protocol::Error;
 
 /// The longest `Retry-After` that is obeyed, so that a wrong one cannot make a certificate expire.
 const MAX_RETRY_AFTER: Duration = Duration::from_hours(24);

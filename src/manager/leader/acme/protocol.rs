@@ -10,7 +10,8 @@ use instant_acme::{
 use quorate_pki::{Certificate, keyring::DataKey};
 use quorate_state::pb::{AcmeAccount, AcmeChallenge, AcmeIssued, AcmeSettings};
 
-use super::{key_context, sites::certificate_for, transport};
+use super::https;
+use crate::keys::sites::{certificate_for, key_context};
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -77,7 +78,7 @@ async fn new_order(account: &Account, host: &str, previous: Option<&AcmeIssued>)
     let identifiers = [Identifier::Dns(host.to_owned())];
     if let Some(replaced) = previous.and_then(|previous| identifier(previous).ok()) {
         match account.new_order(&NewOrder::new(&identifiers).replaces(replaced)).await.map_err(Error::from) {
-            Err(error) if transport::retry_after(&error).is_none() => {
+            Err(error) if https::retry_after(&error).is_none() => {
                 tracing::debug!(host, %error, "ordering without naming the previous certificate");
             }
             result => return result,

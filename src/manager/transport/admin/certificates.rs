@@ -7,7 +7,7 @@ use quorate_pki::{keyring::DataKey, site::SiteCertificate};
 use quorate_state::{State, pb::AcmeCertificate, secret::DataId};
 use quorate_telemetry::certificate_metrics::HostCertificate;
 
-use super::sites::{Site, open, sites};
+use crate::keys::sites::{Site, open, sites};
 
 /// Without `key`, the validity of certificates in secrets is unknown.
 pub(crate) fn certificate_gauges(view: &State, key: Option<&DataKey>) -> Vec<HostCertificate> {

@@ -10,7 +10,7 @@ use quorate_storage::SnapshotStore;
 use quorate_telemetry::{certificate_metrics, metrics};
 use quorate_wire::api::JobSummary;
 
-use crate::{core::Core, gateway::certificate_gauges, secrets};
+use crate::{core::Core, keys, transport::admin::certificates::certificate_gauges};
 
 /// Why a task may wait for a node.
 const PENDING_REASONS: [&str; 14] = [
@@ -85,7 +85,7 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
         metrics::raft_failure_tolerance(voters().filter(answers).count().saturating_sub(quorum));
         count(&core.node.view());
         count_deployments(&core.node.view());
-        let key = secrets::data_key(core).ok();
+        let key = keys::data_key(core).ok();
         certificate_metrics::set(certificate_gauges(&core.node.view(), key.as_ref()));
     }
     now.me

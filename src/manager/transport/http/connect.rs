@@ -23,7 +23,7 @@ use super::{
     media_type, read_body,
     stream::StreamingCall,
 };
-use crate::intake::Account;
+use crate::transport::intake::Account;
 
 /// Optional path prefix that separates the API from the rest of a site.
 const PREFIX: &str = "/api";

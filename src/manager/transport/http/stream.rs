@@ -28,7 +28,7 @@ use super::{
     error::HttpError,
     read_body,
 };
-use crate::intake::{Account, Compressed, Limits, Messages};
+use crate::transport::intake::{Account, Compressed, Limits, Messages};
 
 /// Request messages, converted to protobuf.
 type Requests = BoxStream<'static, Result<Bytes, ApiError>>;

@@ -8,7 +8,7 @@ use std::{
 use quorate_base::sync::lock;
 use quorate_wire::status::{ApiError, Reason};
 
-use crate::core::RETRY_AFTER;
+use crate::request::RETRY_AFTER;
 
 /// Whatever the others hold, a caller gets one part in this many.
 const LEAST_SHARE: usize = 32;

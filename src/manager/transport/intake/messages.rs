@@ -209,7 +209,7 @@ mod tests {
     use quorate_base::Rng;
 
     use super::*;
-    use crate::intake::{Budget, MAX_API_MESSAGE};
+    use crate::transport::intake::{Budget, MAX_API_MESSAGE};
 
     const EXEC: &str = "/quorate.api.v1.TaskService/Exec";
 

@@ -5,14 +5,15 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorate_model::{Invalid, InvalidList, Job, JobSpec, Name, Selector, TaskId};
 use quorate_state::Object;
 
+use quorate_wire::{
+    api::{self as pb, namespace},
+    status::{ApiError, Reason},
+};
+
 use super::{
     changes::Lookup,
     resources::{WATCHED, Watched},
     ring::Tagged,
-};
-use quorate_wire::{
-    api::{self as pb, namespace},
-    status::{ApiError, Reason},
 };
 
 /// The spec whose labels apply to a job and all of its tasks, in lists and watches: always the latest.
@@ -59,11 +60,11 @@ impl PartialEq for Labels {
 pub(crate) struct Tags {
     pub(crate) kind: pb::ObjectKind,
     /// Namespace and name of the job.
-    pub(crate) job: Option<(Name, Name)>,
+    pub(super) job: Option<(Name, Name)>,
     /// The namespace of a resource that belongs to no job.
-    pub(crate) namespace: Option<Name>,
-    pub(crate) task: Option<TaskId>,
-    pub(crate) node: Option<Name>,
+    pub(super) namespace: Option<Name>,
+    pub(super) task: Option<TaskId>,
+    pub(super) node: Option<Name>,
     pub(crate) labels: Labels,
 }
 

@@ -14,7 +14,7 @@ use quorate_state::{Object, Stored, access::Grants};
 use quorate_wire::api::{self as pb, JobSummary, TaskSetting, change};
 
 use super::{changes::Lookup, resources::Watched};
-use crate::api::confidential;
+use crate::access::confidential;
 
 /// An object and the derived data shown with it.
 #[derive(Debug, Clone, PartialEq)]

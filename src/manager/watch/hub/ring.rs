@@ -163,7 +163,7 @@ mod tests {
     use quorate_wire::api::JobSummary;
 
     use super::*;
-    use crate::hub::changes::Lookup;
+    use crate::watch::hub::changes::Lookup;
 
     const BOUNDS: Bounds = Bounds { entries: 4, bytes: usize::MAX };
 

@@ -88,7 +88,7 @@ mod tests {
     use quorate_base::time::Timestamp;
 
     use super::*;
-    use crate::hub::registry::{Registration, Signal};
+    use crate::watch::hub::registry::{Registration, Signal};
 
     /// Registers `each` watches in every group.
     fn throttle(clock: &Clock, each: usize) -> (Throttle, Vec<Registration>) {

@@ -10,7 +10,7 @@ use quorate_wire::agent::{self as pb, session_response::Body};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Open, Session, SessionError};
-use crate::{
+use crate::agents::{
     dispatcher::{
         feed::Feed,
         inbox::{Resync, Work},
@@ -18,7 +18,7 @@ use crate::{
         spans,
         urgency::Urgency,
     },
-    duties::liveness,
+    liveness,
 };
 
 /// Changes of a node's tasks within this time go out as one message.

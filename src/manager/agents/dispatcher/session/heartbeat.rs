@@ -11,11 +11,11 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::{Open, Session, SessionError};
-use crate::{
+use crate::agents::{
     dispatcher::{
         Managers, agent_addresses, duplicates::Claim, inbox::Resync, managers_of, outbox::Queued, stalls,
     },
-    duties::liveness::{self, BEATS_PER_LEASE},
+    liveness::{self, BEATS_PER_LEASE},
 };
 
 /// Heartbeats per response. With thousands of agents, responses cost more than the heartbeats.

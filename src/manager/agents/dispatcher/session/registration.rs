@@ -9,9 +9,11 @@ use quorate_wire::{agent as pb, status::Reason};
 
 use super::{Open, Session, SessionError};
 use crate::{
-    dispatcher::{duplicates::Claim, stalls},
-    duties::liveness,
-    proposer::{Committed, Lane, WriteError},
+    agents::{
+        dispatcher::{duplicates::Claim, stalls},
+        liveness,
+    },
+    core::proposer::{Committed, Lane, WriteError},
 };
 
 /// The pause before a write that the log was too slow for is repeated.

@@ -14,8 +14,9 @@ use tonic::codec::{DecodeBuf, Decoder};
 
 use super::*;
 use crate::{
-    core::{Core, Fence},
-    duties::{liveness::Liveness, tests::alone},
+    agents::{leading::Fence, liveness::Liveness},
+    config::RESYNC,
+    core::{Core, fixtures::alone},
 };
 
 /// Longest wait for a condition.
@@ -72,10 +73,10 @@ fn leader(core: &Core, term: Term, group: &TaskGroup) -> (Dispatcher, Leading) {
     let fence = Fence { epoch: Epoch(1), term };
     let liveness = Arc::new(Liveness::new(core.clock.clone(), None));
     let network = Arc::default();
-    let tls = crate::gateway::TlsFeed::start(core, group);
+    let tls = crate::agents::network_map::TlsFeed::start(core, group);
     let leading = Leading { fence, tls, network, group: group.child("term"), liveness };
     let (_, duties_on) = watch::channel(Some(leading.clone()));
-    (Dispatcher::new(core.clone(), duties_on, crate::RESYNC), leading)
+    (Dispatcher::new(core.clone(), duties_on, RESYNC), leading)
 }
 
 fn batch(count: u64) -> pb::StatusBatch {

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 /// Collects acknowledgements until the session can send them.
 #[derive(Debug, Default)]
-pub(in crate::dispatcher) struct Acks {
+pub(in crate::agents::dispatcher) struct Acks {
     owed: Mutex<Owed>,
     added: Notify,
 }
@@ -47,7 +47,7 @@ impl Acks {
 
     /// Acknowledges nothing if statuses have waited since the last call. An agent of 0.2.0 or earlier leaves a leader
     /// that sends it no acknowledgement for six leases.
-    pub(in crate::dispatcher) fn remind(&self) {
+    pub(in crate::agents::dispatcher) fn remind(&self) {
         let mut owed = lock(&self.owed);
         if owed.is_stuck {
             self.add(&mut owed, []);
@@ -61,12 +61,12 @@ impl Acks {
     }
 
     /// How many statuses the next message acknowledges.
-    pub(in crate::dispatcher) fn count(&self) -> usize {
+    pub(in crate::agents::dispatcher) fn count(&self) -> usize {
         lock(&self.owed).next.as_ref().map_or(0, |ack| ack.marks.len())
     }
 
     /// Waits for the next message. Cancel safe.
-    pub(in crate::dispatcher) async fn next(&self) -> pb::StatusAck {
+    pub(in crate::agents::dispatcher) async fn next(&self) -> pb::StatusAck {
         loop {
             let next = lock(&self.owed).next.take();
             match next {

@@ -11,7 +11,7 @@ use quorate_model::{NodeId, TaskId};
 use quorate_state::Report;
 
 use super::Source;
-use crate::dispatcher::urgency::Urgency;
+use crate::agents::dispatcher::urgency::Urgency;
 
 /// The most statuses in one write.
 pub(super) const MAX_WRITE: usize = 500;

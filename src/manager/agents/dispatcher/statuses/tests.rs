@@ -7,7 +7,7 @@ use quorate_state::{NewTasks, lab};
 use quorate_telemetry::recorder;
 
 use super::{backlog::MAX_WRITE, *};
-use crate::duties::tests::alone;
+use crate::core::fixtures::alone;
 
 fn source(node: u32) -> Arc<Source> {
     Source::new(NodeId(node), "n".parse().unwrap(), CancellationToken::new())

@@ -151,7 +151,7 @@ async fn a_manager_with_a_restored_identity_registers_its_new_key() {
     let dir = cluster.tls_dir("m1");
     cluster.power_off(0).await;
     fs::remove_dir_all(&dir).unwrap();
-    quorate_manager::ca::restore_identity(&state, &data_key(&cluster), &dir, "m1").unwrap();
+    quorate_manager::restore_identity(&state, &data_key(&cluster), &dir, "m1").unwrap();
     cluster.run_in(0, Mode::Mtls).await;
     renewed(&cluster.manager_security(0), |new| new.revision.is_some()).await;
     list_jobs(&cluster, 0, &cluster.manager_security(0)).await.unwrap();

@@ -13,7 +13,7 @@ use quorate_state::access::Grants;
 use quorate_wire::api::change;
 
 use super::*;
-use crate::hub::{filter::Filter, object_view::ObjectView};
+use crate::watch::hub::{filter::Filter, object_view::ObjectView};
 
 /// Applies commands as one revision; what it changed.
 fn step(state: &mut State, commands: Vec<Command>) -> Arc<[Event]> {

@@ -1,0 +1,170 @@
+//! The steps of a stack's jobs.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use prost::Message as _;
+use quorate_model::{Job, JobSpec, JobStatus, secret::Reference};
+use quorate_state::{
+    Command, State,
+    pb::{RolloutRestart, rollout_operation, volume_operation},
+    secret::DataId,
+};
+use quorate_wire::{
+    api::{self as pb, StackAction},
+    status::ApiError,
+};
+
+use super::{Draft, Step, restart};
+use crate::{
+    api::{
+        common::{admission, apply_to},
+        jobs::settle_stop_signals,
+        stacks::{
+            input::{Errors, STACK_LABEL},
+            survey,
+        },
+    },
+    request::invalid,
+};
+
+impl Draft<'_> {
+    /// Tries every job, and reports the errors of all.
+    pub(super) fn try_jobs(&mut self) -> Result<(), ApiError> {
+        let stack = self.stack;
+        let mut errors = Errors::default();
+        for index in order(&self.state, &stack.jobs) {
+            let step = self.try_job(stack.jobs[index].clone());
+            self.record(&format!("jobs[{index}]"), step, &mut errors);
+        }
+        errors.into_result(stack)
+    }
+
+    /// A job takes up to three commands, in this order: stop, apply and restart. Only the first of them checks
+    /// the expected edit, because each of them is an edit itself.
+    fn try_job(&mut self, mut spec: JobSpec) -> Result<Step, ApiError> {
+        let mut step = Step::new("job", spec.name.as_str(), StackAction::Create);
+        let request = without_digests(&spec);
+        step.hash = pb::fingerprint("ApplyStack", &request);
+        step.bytes = request.encoded_len();
+        step.audit = self.authorize("JobService/ApplyJob", request.encode_to_vec())?;
+        admission::job(&self.state, &spec, || self.key.cloned())?;
+        settle_stop_signals(&self.state, &mut spec);
+        let spec = Arc::new(spec);
+
+        let before = self.state.clone();
+        let old = self.state.job_named(&spec.namespace, &spec.name).cloned();
+        let mut expect = Some(self.expected_edit(spec.name.as_str(), old.as_deref()));
+        if let Some(old) = &old
+            && let Some(stored) = old.spec()
+        {
+            self.stack.check_owner("job", spec.name.as_str(), &stored.job_options.stack)?;
+            if self.must_stop_first(old, stored) {
+                let stop = Command::DeleteJob {
+                    namespace: spec.namespace.clone(),
+                    name: spec.name.clone(),
+                    purge: false,
+                    expect: expect.take(),
+                };
+                self.run(&mut step, "stop", stop)?;
+            }
+        }
+        self.run(&mut step, "apply", Command::ApplyJob { spec: spec.clone(), expect })?;
+        if let Some(old) = &old {
+            if let Some(restart) = restart::needed(&self.state, self.stack, old, &spec) {
+                let is_first_write = !step.writes();
+                let expect = is_first_write.then_some(old.edited.0);
+                let restart = rollout_operation::Kind::Restart(RolloutRestart { expect, ..restart });
+                self.run(&mut step, "restart", restart.into())?;
+            }
+            step.report_update();
+        }
+        // An unchanged job keeps its tasks, so its data stays where it is.
+        if step.writes() {
+            self.place_data(before, &spec, &mut step.change.warnings)?;
+        }
+        step.spec = Some(spec);
+        Ok(step)
+    }
+
+    /// A batch takes new versions of secrets and configs only when it is stopped. A failed one is restarted instead.
+    fn must_stop_first(&self, job: &Job, stored: &JobSpec) -> bool {
+        stored.kind.is_batch() && job.status != JobStatus::Failed && self.has_outdated_data(stored)
+    }
+
+    /// Whether a spec pins an earlier version of one of the stack's own secrets or configs.
+    fn has_outdated_data(&self, stored: &JobSpec) -> bool {
+        stored.containers.values().any(|container| {
+            // A reference that asks for a certain version is never outdated.
+            let mut following =
+                container.references().filter(|reference| reference.fixed_version().is_none());
+            following.any(|reference| {
+                let latest = self.latest_own_version(stored, &reference);
+                latest.is_some() && container.pinned_version(&reference) != latest
+            })
+        })
+    }
+
+    /// The latest version of a secret or config, if it exists and belongs to this stack.
+    fn latest_own_version(&self, spec: &JobSpec, reference: &Reference<'_>) -> Option<u32> {
+        let id = DataId { kind: reference.kind, namespace: spec.namespace.as_str(), name: reference.name() };
+        let record = id.record(&self.state).ok()?;
+        let owner = record.labels.get(STACK_LABEL)?;
+        (owner == self.stack.name.as_str()).then_some(record.version)
+    }
+
+    /// Adds the steps that give a changing job's paths their nodes, and checks that its data can be on one. `before` is
+    /// the state without the change. These steps precede the job's own, which its caller adds.
+    fn place_data(
+        &mut self,
+        mut before: State,
+        spec: &JobSpec,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ApiError> {
+        self.survey.check_room(&before, spec).map_err(invalid)?;
+        for locate in self.survey.locate(&before, spec, warnings) {
+            let mut step = Step::new("location", &locate.location, StackAction::Create);
+            step.hash = pb::fingerprint("ApplyStack", &locate.location);
+            step.bytes = locate.encoded_len();
+            let command = Command::from(volume_operation::Action::Locate(locate));
+            // The last check compares the new spec with the stored one, and must see the new locations too.
+            apply_to(&mut before, self.now, command.clone())?;
+            self.run(&mut step, "locate", command)?;
+            self.steps.push(step);
+        }
+        survey::check_nodes(&before, spec, warnings).map_err(invalid)
+    }
+}
+
+/// The indexes of `jobs` in the order in which they are applied: each after those that it depends on. A cycle is cut
+/// where the search meets it, and the state machine refuses its last job.
+fn order(state: &State, jobs: &[JobSpec]) -> Vec<usize> {
+    let mut unvisited: BTreeMap<&str, usize> =
+        jobs.iter().enumerate().map(|(index, job)| (job.name.as_str(), index)).collect();
+    // Jobs that shrink go first, so that the others can have the quota that they free.
+    let (growing, others): (Vec<&JobSpec>, Vec<&JobSpec>) =
+        jobs.iter().partition(|spec| state.raises_quota_usage(spec));
+    let mut order = Vec::with_capacity(jobs.len());
+    for root in others.into_iter().chain(growing) {
+        let Some(root) = unvisited.remove(root.name.as_str()) else { continue };
+        // A depth-first search. Each job on the path waits for the next.
+        let mut path = vec![root];
+        while let Some(&index) = path.last() {
+            let mut dependencies = jobs[index].job_options.depends_on.iter();
+            match dependencies.find_map(|dependency| unvisited.remove(dependency.job.as_str())) {
+                Some(dependency) => path.push(dependency),
+                None => order.extend(path.pop()),
+            }
+        }
+    }
+    order
+}
+
+/// The request that a step is hashed and authorized as. A retry may resolve a tag to another digest, and must still
+/// have the same hash.
+fn without_digests(spec: &JobSpec) -> pb::ApplyJobRequest {
+    let mut sent = pb::JobSpec::from(spec);
+    for container in sent.containers.values_mut() {
+        container.digest.clear();
+    }
+    pb::ApplyJobRequest { spec: Some(sent), ..Default::default() }
+}

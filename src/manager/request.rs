@@ -1,0 +1,48 @@
+//! What every handler needs to take a request apart and to respond. Nothing here knows the manager or the caller.
+
+pub(crate) mod deadline;
+pub(crate) mod leader;
+pub(crate) mod lookup;
+pub(crate) mod output;
+pub(crate) mod slots;
+
+use std::time::Duration;
+
+use quorate_base::id::RequestId;
+use quorate_model::{Invalid, Name};
+use quorate_state::{Command, Request};
+use quorate_wire::status::{ApiError, Reason};
+
+/// Header that marks a forwarded request, which is never forwarded again.
+pub(crate) const FORWARDED_BY: &str = "quorate-forwarded-by";
+/// Retry delay suggested during an election.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Maximum size of a forwarded response. Managers of earlier releases do not split pages by size.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
+
+/// Parses the name in the request's field `path`.
+pub(crate) fn name(path: &str, text: &str) -> Result<Name, ApiError> {
+    Name::parse(path, text).map_err(invalid)
+}
+
+/// The error for one invalid field of a request.
+pub(crate) fn invalid(one: Invalid) -> ApiError {
+    ApiError::invalid(Reason::ArgumentInvalid, "the request", one.into())
+}
+
+/// The idempotency key (request ID and command hash) of a write, if it has a request ID.
+pub(crate) fn idempotency_key(request_id: &str, command: &Command) -> Result<Option<Request>, ApiError> {
+    request_hash_of(request_id, || quorate_wire::store::fingerprint(command))
+}
+
+/// Builds an idempotency key with a custom hash, for commands that differ from what the caller sent.
+pub(crate) fn request_hash_of(
+    request_id: &str,
+    fingerprint: impl FnOnce() -> u64,
+) -> Result<Option<Request>, ApiError> {
+    if request_id.is_empty() {
+        return Ok(None);
+    }
+    let id = RequestId::new(request_id).map_err(|e| invalid(Invalid::new("request_id", e.to_string())))?;
+    Ok(Some(Request { id, fingerprint: fingerprint() }))
+}

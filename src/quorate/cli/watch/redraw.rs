@@ -67,8 +67,8 @@ async fn draw_on(
     mut draw: impl AsyncFnMut() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut feed: Option<Feed> = None;
-    let mut began: _ = false;
-    let mut reported: _ = BTreeSet::new();
+    let mut began = false;
+    let mut reported = BTreeSet::new();
     loop {
         // Re-establish a failed watch.
         if !feed.as_ref().is_some_and(Feed::is_active) {

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use quorate_base::{Clock, Rng};
+use quorate_daemon_shared::plaintext;
 use quorate_pki::{EndpointError, Mode, Security, Tls};
 use quorate_raft::{OfflineStore, RecoveryError, Voter};
 use quorate_storage::{OpenError, StorageError};
 use serde_json::Value;
 
 use super::CONFLICT;
-use crate::cli::connection::{self, plaintext};
+use crate::cli::connection;
 use crate::cli::contexts_file::Contexts;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;

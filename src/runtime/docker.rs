@@ -304,7 +304,13 @@ impl DockerRuntime {
                 self.gates.record_failure(&work.unit, &error.to_string());
                 self.create(work).await
             }
-            Err(error) => Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error)),
+            Err(error) => {
+                // After any other error the container may exist, and need its files.
+                if matches!(error, bollard::errors::Error::DockerResponseServerError { .. }) {
+                    self.gates.forget_container(&work.unit).await;
+                }
+                Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error))
+            }
         }
     }
 

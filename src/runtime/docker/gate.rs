@@ -291,8 +291,9 @@ impl DockerRuntime {
             // If this fails, the file of an earlier agent may still do.
             let _file = self.provide_gate().await;
             let engine = self.engine().await?;
-            self.prepare_run(&engine, work, container).await?;
+            // First, because the engine needs the sources of all mounts to copy files into the container.
             self.gates.renew_names(unit, container).await?;
+            self.prepare_run(&engine, work, container).await?;
             self.gates.mark_unopened(work).await;
             match engine.start_container(&unit.to_string(), None).await {
                 Ok(()) => {}

@@ -147,8 +147,10 @@ fn resolv_conf(settings: &HostConfig, of_node: &[u8]) -> String {
 /// An intact file is left alone, so that a full disk does not prevent a restart.
 fn write_if_changed(path: &Path, content: &str) -> io::Result<()> {
     // The container can write to the file, so it may have any size.
-    let has_same_size = fs::metadata(path).is_ok_and(|found| found.len() == content.len() as u64);
-    if has_same_size && fs::read(path)? == content.as_bytes() {
+    let has_same_size_and_mode = fs::metadata(path).is_ok_and(|found| {
+        found.len() == content.len() as u64 && found.permissions().mode() & 0o7777 == MODE
+    });
+    if has_same_size_and_mode && fs::read(path)? == content.as_bytes() {
         return Ok(());
     }
     if let Some(directory) = path.parent() {

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 # The crates whose top-level modules must import each other in one direction only.
-LAYERED_CRATES = ("src/manager", "src/agent", "src/runtime", "src/daemon", "src/daemon/shared", "src/quorate")
+LAYERED_CRATES = ("src/manager", "src/agent", "src/runtime", "src/daemon", "src/daemon-shared", "src/quorate", "chaos")
 
 # Dependencies that only the output of a build script names, by crate directory.
 USED_BY_GENERATED_CODE = {

@@ -101,6 +101,10 @@ fn impairment(
     if state.restarting == Some(true) {
         return Some("the engine is restarting the container");
     }
+    // The engine lists no network for an overlay task whose networking it leaves to the agent.
+    if connected.config.as_ref().is_some_and(|config| config.network_disabled == Some(true)) {
+        return None;
+    }
     let networks = connected.network_settings.as_ref()?.networks.as_ref()?;
     networks.is_empty().then_some("the container is disconnected from its network")
 }

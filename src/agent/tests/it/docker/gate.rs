@@ -109,7 +109,9 @@ async fn a_started_program_is_running_has_statistics_and_gets_its_stop_signal_as
         open(&runtime, &work, hold(&runtime, &work).await).await;
         super::ready(&work).await;
         assert!(matches!(node.agent().await.inspect(&work.unit).await, Ok(Observed::Running { .. })));
-        assert!(!runtime.details(&work).await.unwrap().lost_holder);
+        let details = runtime.details(&work).await.unwrap();
+        assert!(!details.lost_holder);
+        assert_eq!(details.impaired, None);
         assert!(runtime.usage(std::slice::from_ref(&work.unit)).await[&work.unit.task].memory_bytes > 0);
         // The end of the task is for the stop signal, not for the release of its holder.
         runtime.remove_holder(&work.unit).await.unwrap();

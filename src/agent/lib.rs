@@ -23,7 +23,7 @@ pub use agent::{Agent, AgentStatus, StartError};
 pub use config::{AgentConfig, ConfigError};
 pub use leader::SessionState;
 pub use node::data_dir::{DataDirError, Identity, stored_cluster};
-pub use quorate_runtime::{self as runtime, devices, systemd};
+pub use quorate_runtime as runtime;
 pub use task::step;
 
 /// The entry point of the agent's child processes. `args` follow the `agent-shim` subcommand.

@@ -556,6 +556,7 @@ impl Runtime for DockerRuntime {
         Box::pin(async move {
             let engine = self.engine().await?;
             self.copies.lock().await.forget_removed(&engine).await;
+            self.sweep_names(owner).await?;
             let _exclusive = self.shared.write().await;
             unused::remove(&engine, owner).await.map_err(|error| Operation::RemoveUnused.fault(&error))
         })

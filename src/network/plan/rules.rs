@@ -34,7 +34,7 @@ const DECLARATIONS: [(&str, &str); 10] = [
     ("absent_peers", "type ipv4_addr . ipv4_addr"),
     // A task, to the stable address of its slot.
     ("replica_sources", "type ipv4_addr : ipv4_addr"),
-    // The published ports without a backend.
+    // The ports that are published on all addresses and have no backend.
     ("closed_ports", "type inet_proto . inet_service"),
     // A local task, to the chain that accepts the members of its networks.
     ("tasks", "type ipv4_addr : verdict"),

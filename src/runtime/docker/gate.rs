@@ -30,7 +30,7 @@ use crate::fault::Fault;
 use crate::observed::Observed;
 use crate::sandbox::HolderState;
 use crate::timeout::within;
-use crate::unit::Unit;
+use crate::unit::{Owner, Unit};
 use crate::work::Work;
 
 /// Compiled from `gate/gate.c`. Empty on an unsupported architecture.
@@ -107,8 +107,13 @@ impl Gates {
         lock(&self.arrivals).remove(unit)
     }
 
+    /// Where the markers and the name files are.
+    fn directory(&self) -> Option<PathBuf> {
+        Some(self.file.as_ref()?.with_file_name(marker::DIRECTORY))
+    }
+
     fn marker(&self, unit: &Unit) -> Option<PathBuf> {
-        Some(self.file.as_ref()?.with_file_name(marker::DIRECTORY).join(unit.to_string()))
+        Some(self.directory()?.join(unit.to_string()))
     }
 
     fn name_files(&self, unit: &Unit) -> Option<NameFiles> {
@@ -128,7 +133,11 @@ impl Gates {
         })
     }
 
-    /// Drops the files of a container that has been removed. The engine needs them until then, for `docker cp`.
+    fn lacks_names(&self, unit: &Unit, container: &ContainerInspectResponse) -> bool {
+        names::settings_of(container).is_some() && self.name_files(unit).is_some_and(|files| !files.exist())
+    }
+
+    /// Drops the files of a container that has been removed.
     pub(super) async fn forget_container(&self, unit: &Unit) {
         self.forget_run(unit).await;
         if let Some(files) = self.name_files(unit) {
@@ -224,10 +233,28 @@ impl DockerRuntime {
         if !names::suit(settings, work, &engine) {
             return;
         }
+        // The files of an earlier container are old, so they could be swept before this one exists.
+        files.remove().await;
         match files.write(settings).await {
             Ok(()) => files.apply(body, &engine),
             Err(error) => tracing::warn!(unit = %work.unit, %error, "leaving /etc/hosts to the engine"),
         }
+    }
+
+    /// Removes the name files of containers that someone else has removed, for example with `docker container prune`.
+    pub(super) async fn sweep_names(&self, owner: &Owner) -> Result<(), Fault> {
+        let Some(directory) = self.gates.directory() else { return Ok(()) };
+        let mut unused = names::settled_in(&directory, self.clock.now());
+        if unused.is_empty() {
+            return Ok(());
+        }
+        for unit in self.all(owner).await? {
+            unused.remove(&unit.to_string());
+        }
+        for container in unused {
+            NameFiles::beside(&directory.join(container)).remove().await;
+        }
+        Ok(())
     }
 
     async fn provide_gate(&self) -> Option<&Path> {
@@ -278,21 +305,20 @@ impl DockerRuntime {
         // Only then is nothing lost if the container is replaced.
         let is_unused = inspect::started_at(container).is_none();
         let run = holder::run_of(container);
-        let is_stale = match run {
-            Some(run) if self.clock.now().since(run.since) > MAX_WAIT => {
-                process::stage(run.pid)? == Stage::Waiting
-            }
-            _ => false,
-        };
+        let is_waiting = run.map(|run| process::stage(run.pid)).transpose()? == Some(Stage::Waiting);
+        let is_overdue = run.is_some_and(|run| self.clock.now().since(run.since) > MAX_WAIT);
+        // After `docker start`, the engine has skipped the mount of a missing file without an error.
+        let is_stale = is_waiting && (is_overdue || self.gates.lacks_names(unit, container));
         if is_stale {
             self.kill(unit).await?;
+        }
+        if run.is_none() || is_waiting {
+            self.gates.renew_names(unit, container).await?;
         }
         if run.is_none() || is_stale {
             // If this fails, the file of an earlier agent may still do.
             let _file = self.provide_gate().await;
             let engine = self.engine().await?;
-            // First, because the engine needs the sources of all mounts to copy files into the container.
-            self.gates.renew_names(unit, container).await?;
             self.prepare_run(&engine, work, container).await?;
             self.gates.mark_unopened(work).await;
             match engine.start_container(&unit.to_string(), None).await {

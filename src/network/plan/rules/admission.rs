@@ -1,4 +1,5 @@
-//! Drops forged sources, from tasks and through the tunnel. The later chains can then trust a source address.
+//! Drops forged sources, from tasks and through the tunnel. The later chains can then trust the source of a
+//! packet from a `qr-*` device.
 
 use crate::plan::Topology;
 use crate::plan::ruleset::Ruleset;

@@ -30,7 +30,7 @@ fn input(table: &mut Ruleset, topology: &Topology) {
         // A task with only internal networks reaches nothing else on the host.
         "ip saddr @internal goto refuse",
         r#"iifname "qr-t*" jump reach_input"#,
-        // A published port without a backend.
+        // A port that is published on all addresses and has no backend.
         "meta l4proto . th dport @closed_ports goto refuse",
     ];
     table.chain("filter_input", "filter hook input priority -10", rules.join("\n"));

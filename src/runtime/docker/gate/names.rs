@@ -3,12 +3,15 @@
 //! Before version 28, the engine runs itself again for every start, even in the network `none`. That costs more than the rest of
 //! the start. A container whose networking is disabled avoids it, but the engine then writes neither file (ADR 0043).
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, io};
 
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, HostConfig, Mount};
+use quorate_base::Timestamp;
 
 use crate::docker::create;
 use crate::docker::host::Host;
@@ -16,6 +19,9 @@ use crate::work::Work;
 
 const HOSTS: &str = "/etc/hosts";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
+const HOSTS_EXTENSION: &str = "hosts";
+/// The files are written before their container is created, which takes less time than this.
+const SETTLING_TIME: Duration = Duration::from_secs(600);
 /// Every user of a container can read the files.
 const MODE: u32 = 0o644;
 /// The first engine that sets up the network `none` without running itself again.
@@ -40,7 +46,7 @@ pub(super) struct NameFiles {
 impl NameFiles {
     pub(super) fn beside(marker: &Path) -> Self {
         Self {
-            hosts: marker.with_added_extension("hosts"),
+            hosts: marker.with_added_extension(HOSTS_EXTENSION),
             resolv_conf: marker.with_added_extension("resolv"),
         }
     }
@@ -55,8 +61,13 @@ impl NameFiles {
         tokio::task::spawn_blocking(write_all).await.map_err(io::Error::other)?
     }
 
+    pub(super) fn exist(&self) -> bool {
+        self.hosts.exists() && self.resolv_conf.exists()
+    }
+
     pub(super) async fn remove(&self) {
-        for path in [&self.hosts, &self.resolv_conf] {
+        // The hosts file goes last, because the sweep finds both by it.
+        for path in [&self.resolv_conf, &self.hosts] {
             let _best_effort = tokio::fs::remove_file(path).await;
         }
     }
@@ -77,6 +88,21 @@ impl NameFiles {
             sysctls.insert("net.ipv6.conf.all.disable_ipv6".to_owned(), "1".to_owned());
         }
     }
+}
+
+/// The names of the containers that have files in `directory`, except for those that may not have been created yet.
+pub(super) fn settled_in(directory: &Path, now: Timestamp) -> BTreeSet<String> {
+    let now = UNIX_EPOCH + now.since(Timestamp::default());
+    let container_of = |entry: fs::DirEntry| {
+        let path = entry.path();
+        if path.extension()? != HOSTS_EXTENSION {
+            return None;
+        }
+        let age = now.duration_since(entry.metadata().ok()?.modified().ok()?).ok()?;
+        let container = path.file_stem()?.to_str()?.to_owned();
+        (age > SETTLING_TIME).then_some(container)
+    };
+    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(container_of).collect()
 }
 
 /// Whether the files save time on this engine, and the agent can write what the engine would.

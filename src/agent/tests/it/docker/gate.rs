@@ -235,3 +235,46 @@ async fn a_container_sees_the_same_names_with_a_gate_as_with_a_holder_in_every_r
         assert_eq!(std::fs::read_dir(gated.directory.path().join("gates")).unwrap().count(), 0);
     }
 }
+
+/// The name files in the agent's directory. There are none if the engine writes its own.
+fn name_files(node: &Node) -> Vec<std::path::PathBuf> {
+    let entries = std::fs::read_dir(node.directory.path().join("gates")).unwrap();
+    entries.map(|entry| entry.unwrap().path()).filter(|path| path.extension().is_some()).collect()
+}
+
+#[tokio::test]
+async fn a_run_that_the_operator_starts_has_its_names_even_if_their_files_were_lost_as_root() {
+    let node = Node::new();
+    let runtime = node.agent().await;
+    let work = node.task(1, "hostname -i; echo >/etc/hosts");
+    create(&runtime, &work).await;
+    for loses_files in [false, false, true] {
+        if loses_files {
+            name_files(&node).iter().for_each(|path| std::fs::remove_file(path).unwrap());
+        }
+        docker(&["start", &work.unit.to_string()]);
+        assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Created));
+        open(&runtime, &work, hold(&runtime, &work).await).await;
+        soon("the exit", runtime.wait(&work.unit)).await.unwrap();
+    }
+    assert_eq!(output(&work), ["10.210.0.2"; 3].join("\n"));
+}
+
+#[tokio::test]
+async fn the_name_files_of_a_pruned_container_are_swept_once_they_are_old() {
+    let node = Node::new();
+    let runtime = node.agent().await;
+    let kept = node.task(1, "true");
+    create(&runtime, &kept).await;
+    let directory = node.directory.path().join("gates");
+    std::fs::create_dir_all(&directory).unwrap();
+    let of_kept = directory.join(format!("{}.hosts", kept.unit));
+    let of_pruned = directory.join(format!("{}.hosts", node.task(2, "").unit));
+    let of_future = directory.join(format!("{}.hosts", node.task(3, "").unit));
+    for path in [&of_kept, &of_pruned] {
+        std::fs::File::create(path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    std::fs::File::create(&of_future).unwrap();
+    runtime.remove_unused(&kept.unit.owner).await.unwrap();
+    assert_eq!([of_kept, of_pruned, of_future].map(|path| path.exists()), [true, false, true]);
+}

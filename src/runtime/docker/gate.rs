@@ -307,7 +307,7 @@ impl DockerRuntime {
         let run = holder::run_of(container);
         let is_waiting = run.map(|run| process::stage(run.pid)).transpose()? == Some(Stage::Waiting);
         let is_overdue = run.is_some_and(|run| self.clock.now().since(run.since) > MAX_WAIT);
-        // After `docker start`, the engine has skipped the mount of a missing file without an error.
+        // After `docker restart`, the engine has skipped the mount of a missing file without an error.
         let is_stale = is_waiting && (is_overdue || self.gates.lacks_names(unit, container));
         if is_stale {
             self.kill(unit).await?;

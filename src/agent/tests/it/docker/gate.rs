@@ -252,7 +252,8 @@ async fn a_run_that_the_operator_starts_has_its_names_even_if_their_files_were_l
         if loses_files {
             name_files(&node).iter().for_each(|path| std::fs::remove_file(path).unwrap());
         }
-        docker(&["start", &work.unit.to_string()]);
+        // Unlike `docker start`, this does not check that the sources of mounts exist.
+        docker(&["restart", &work.unit.to_string()]);
         assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Created));
         open(&runtime, &work, hold(&runtime, &work).await).await;
         soon("the exit", runtime.wait(&work.unit)).await.unwrap();

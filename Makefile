@@ -15,7 +15,7 @@ help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 demo: ## start a local cluster, deploy an application and kill the leader; runs until Ctrl-C unless DEMO_ARGS=--exit
-	@exec chaos/demo.sh $(DEMO_ARGS)
+	@exec chaos/scripts/demo.sh $(DEMO_ARGS)
 
 dist: ## build a Debian package and a tarball, with checksums, in target/dist
 	@exec config/package/build.sh
@@ -34,7 +34,7 @@ fix: ## format the sources and apply clippy's automatic fixes
 	@cargo fmt --all
 
 bench: ## run the benchmarks (BENCH_ARGS=--help lists the options)
-	@exec chaos/bench.sh $(BENCH_ARGS)
+	@exec chaos/scripts/bench.sh $(BENCH_ARGS)
 
 chaos: ## run the leader-kill, watch and agent drills with ROUNDS faults each
 	@ROUNDS=$(ROUNDS) exec chaos/kill-leader.sh

@@ -3,8 +3,8 @@
 # It runs no container. Usage: compose-samples.sh [DIRECTORY]. QUORATE names a prebuilt executable.
 set -euo pipefail
 samples=${1:+$(realpath "$1")}
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/scripts/lib.sh"
 
 have python3 || apt_install python3
 need_compose

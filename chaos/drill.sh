@@ -2,8 +2,8 @@
 # Installs what a drill needs and runs it: chaos/drill.sh balance --laps 2, chaos/drill.sh all --minutes 30.
 # `chaos --help` lists them. CHAOS and QUORATE name prebuilt executables.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/scripts/lib.sh"
 
 (($# > 0)) || fail "name a drill, for example: chaos/drill.sh balance"
 trap stop_engine EXIT

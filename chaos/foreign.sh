@@ -2,8 +2,8 @@
 # Tests a real cluster with grpcio, connect-python and curl, across a leader kill.
 # Arguments go to `chaos foreign` (--keep). CHAOS and QUORATE name prebuilt executables.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/scripts/lib.sh"
 
 need_foreign
 need_programs

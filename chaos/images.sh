@@ -3,8 +3,8 @@
 # Each is named quorate-test/NAME:1 and includes busybox, the default. Needs a running engine. An image that was built
 # from the current scripts is kept, unless --force is given.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/scripts/lib.sh"
 
 add_busybox() {
     local applets applet

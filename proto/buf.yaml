@@ -1,4 +1,4 @@
-# Rules for chaos/proto.sh. Only the public packages, api and common, require a comment on every element. No package may
+# Rules for chaos/scripts/proto.sh. Only the public packages, api and common, require a comment on every element. No package may
 # break: two releases run side by side during an upgrade, and the new one reads the data of the old.
 version: v2
 lint:

@@ -3,8 +3,8 @@
 #   chaos/fuzz/run.sh [--seconds N] [TARGET…]
 #   chaos/fuzz/run.sh --replay FILE TARGET
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../scripts/lib.sh"
 
 FUZZ=$ROOT/chaos/fuzz
 WORK=$TARGET/fuzz

@@ -2,8 +2,8 @@
 # Records the golden data of a release in the test bed: chaos/golden/record.sh EXECUTABLE. Needs root. See README.md.
 # CHAOS names a prebuilt harness.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../scripts/lib.sh"
 
 released=$(realpath "${1:?usage: chaos/golden/record.sh EXECUTABLE}")
 out=$ROOT/chaos/golden/$("$released" --version | cut -d ' ' -f 2)

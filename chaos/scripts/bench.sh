@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the selected benchmarks, and installs and builds only what they need. Results are printed, not asserted.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 BESIDE_ETCD=(writes syncs reads watches failover elections restart)
@@ -38,7 +38,7 @@ run_harness() {
         if selected agent compose; then need_docker; fi
         if selected compose; then need_compose; fi
         if selected scale recovery authorized && [[ $* != *--baseline* ]]; then
-            if baseline=$("$ROOT/chaos/released.sh" --optimized); then
+            if baseline=$("$ROOT/chaos/scripts/released.sh" --optimized); then
                 extra=(--baseline "$baseline")
             elif selected recovery authorized; then
                 fail "the recovery and authorized benchmarks need the last release"
@@ -61,7 +61,7 @@ run_part() {
         state) run_example quorate-testkit compactness ;;
         scheduler) run_example quorate-scheduler placements ;;
         orchestrator) run_example quorate-orchestrator passes ;;
-        peers) "$ROOT/chaos/peers/run.sh" "${@:2}" ;;
+        peers) "$ROOT/chaos/e2e/peers/run.sh" "${@:2}" ;;
         network | network-map | gateway) "$ROOT/chaos/drill.sh" "$1-bench" "${@:2}" ;;
         ui) "$ROOT/chaos/ui.sh" bench "${@:2}" ;;
     esac

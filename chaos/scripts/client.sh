@@ -2,7 +2,7 @@
 # Guards the client-only build: it contains none of a node's crates, and compiles without a warning.
 # With --macos it is also compiled and linked for Apple silicon, with a Rust from conda-forge and Zig as the C compiler.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$ROOT"
 
@@ -34,5 +34,5 @@ build_for_macos() {
 case ${1:-} in
     '') check_here ;;
     --macos) build_for_macos ;;
-    *) fail "usage: chaos/client.sh [--macos]" ;;
+    *) fail "usage: chaos/scripts/client.sh [--macos]" ;;
 esac

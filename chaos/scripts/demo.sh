@@ -2,7 +2,7 @@
 # Builds the programs and runs the demo. Arguments go to `chaos demo` (--exit, --runtime docker|process|auto).
 # Without a Docker engine, the demo says so and uses the process runtime.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 trap stop_engine EXIT

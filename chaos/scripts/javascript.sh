@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the web UI: chaos/ui.sh lint|drill|bench [OPTION…]. QUORATE names a prebuilt executable.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 # Debian's ESLint is too old to parse current JavaScript, so these come from conda-forge or npm.

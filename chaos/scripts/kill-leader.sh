@@ -2,7 +2,7 @@
 # Runs the kill-leader, watch and kill-agents drills with ROUNDS faults each.
 # Environment: ROUNDS (20), RUNTIME (auto|docker|process|fake), SEED, WRITERS. Further arguments go to `chaos kill-leader`.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 trap stop_engine EXIT

@@ -1,6 +1,6 @@
 """Checks the layout of the repository: import cycles, unused dependencies and dead links.
 
-Usage: python3 chaos/layout.py
+Usage: python3 chaos/scripts/layout.py
 
 It reads text and compiles nothing, so it covers every feature and target at once and takes seconds.
 """
@@ -283,7 +283,7 @@ def shortest_cycle(graph: dict[str, dict[str, list[str]]], start: str) -> list[s
 def import_cycles(directory: Path) -> Iterator[str]:
     roots = [root for root in (directory / "lib.rs", directory / "main.rs") if root.is_file()]
     if not roots:
-        yield f"{directory}: no lib.rs or main.rs; update LAYERED_CRATES in chaos/layout.py"
+        yield f"{directory}: no lib.rs or main.rs; update LAYERED_CRATES in chaos/scripts/layout.py"
     for root in roots:
         graph = imports(list(modules((), root, directory)))
         cycles = {frozenset(cycle): cycle for start in sorted(graph) if (cycle := shortest_cycle(graph, start))}
@@ -346,7 +346,7 @@ def unused_dependencies(files: list[Path]) -> Iterator[str]:
             if name.replace("-", "_") not in named and name not in USED_BY_GENERATED_CODE.get(str(directory), ()):
                 yield (
                     f"{declaration(directory / 'Cargo.toml', table, name)}: nothing uses {name}; remove it from"
-                    f" [{table}], or add it to USED_BY_GENERATED_CODE in chaos/layout.py"
+                    f" [{table}], or add it to USED_BY_GENERATED_CODE in chaos/scripts/layout.py"
                 )
 
     for name in manifests[Path()]["workspace"]["dependencies"]:
@@ -433,7 +433,7 @@ def dead_links(files: list[Path]) -> Iterator[str]:
     existing = {path for file in files for path in (file, *file.parents)}
     installed = Installed.by(read(PACKAGE_SCRIPT))
     if not installed.copied:
-        yield f"{PACKAGE_SCRIPT}: cannot tell which documents it installs; update Installed.by in chaos/layout.py"
+        yield f"{PACKAGE_SCRIPT}: cannot tell which documents it installs; update Installed.by in chaos/scripts/layout.py"
         return
     for page in (file for file in files if file.suffix == ".md"):
         in_manual = page == Path("README.md") or page.is_relative_to("docs")

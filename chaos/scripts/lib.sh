@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034
 # Functions shared by the scripts in this directory. Expects `set -euo pipefail`.
 
-ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 [[ $TARGET == /* ]] || TARGET=$PWD/$TARGET
 TOOLS=$TARGET/tools

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Lints the protos and checks them for breaking changes since the last release (rules: proto/buf.yaml).
-#   chaos/proto.sh            run the checks
-#   chaos/proto.sh release    record proto/baseline.binpb; run it for each release and commit the file
+#   chaos/scripts/proto.sh            run the checks
+#   chaos/scripts/proto.sh release    record proto/baseline.binpb; run it for each release and commit the file
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$ROOT"
 
@@ -31,5 +31,5 @@ case ${1:-check} in
             fail "a renamed field, a removed RPC and a renumbered field were not all detected: $found"
         say "the protos pass lint and are compatible with the last release"
         ;;
-    *) fail "usage: chaos/proto.sh [check|release]" ;;
+    *) fail "usage: chaos/scripts/proto.sh [check|release]" ;;
 esac

@@ -3,7 +3,7 @@
 # The default is the last release. With --optimized it is a release build, for benchmarks.
 # QUORATE_RELEASED lists prebuilt executables, separated by colons. One of the requested version is used instead.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 declare -A COMMITS=(
@@ -22,7 +22,7 @@ for argument; do
     elif [[ -n $argument && -v COMMITS[$argument] ]]; then
         version=$argument
     else
-        fail "usage: chaos/released.sh [--optimized] [VERSION]; the releases are ${!COMMITS[*]}"
+        fail "usage: chaos/scripts/released.sh [--optimized] [VERSION]; the releases are ${!COMMITS[*]}"
     fi
 done
 commit=${COMMITS[$version]}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs one stage for test.sh. Each stage builds and installs what it needs, so it also works alone.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$ROOT"
 
@@ -49,7 +49,7 @@ lint_python() {
     # The protobuf modules are generated when the drill runs.
     "$VENV/bin/mypy" --strict --ignore-missing-imports --follow-imports=skip --cache-dir "$TARGET/mypy" "${files[@]}"
     "$VENV/bin/python" -B -m doctest chaos/scheduling/soak_rule.py
-    "$VENV/bin/python" -B -m doctest chaos/layout.py
+    "$VENV/bin/python" -B -m doctest chaos/scripts/layout.py
 }
 
 # Sets QUORATE and CHAOS to the release build, unless they name prebuilt executables.
@@ -78,18 +78,18 @@ case ${1:-} in
     python) lint_python ;;
     layout)
         have python3 || apt_install python3
-        within 2m python3 chaos/layout.py
+        within 2m python3 chaos/scripts/layout.py
         ;;
     javascript) within 10m chaos/ui.sh lint ;;
-    proto) within 5m chaos/proto.sh ;;
+    proto) within 5m chaos/scripts/proto.sh ;;
     alerts)
         unpack_tool prometheus promtool
         within 2m promtool check config config/prometheus.yml
         within 2m promtool test rules config/alerts.test.yml
         ;;
     clippy) within 30m cargo clippy "${workspace[@]}" --all-targets -- -D warnings ;;
-    client) within 20m chaos/client.sh ;;
-    client-macos) within 30m chaos/client.sh --macos ;;
+    client) within 20m chaos/scripts/client.sh ;;
+    client-macos) within 30m chaos/scripts/client.sh --macos ;;
     build) build ;;
     tests) run_tests ;;
     smoke)
@@ -135,12 +135,12 @@ case ${1:-} in
     pause) drill pause --rounds 4 ;;
     recover) drill recover --runtime docker ;;
     upgrade)
-        released=$(within 40m chaos/released.sh 0.1.0)
+        released=$(within 40m chaos/scripts/released.sh 0.1.0)
         drill upgrade --from "$released"
         ;;
     upgrade-stack)
         # Built first, so that the drill's time limit does not include it.
-        within 40m chaos/released.sh >/dev/null
+        within 40m chaos/scripts/released.sh >/dev/null
         drill_with_tools upgrade-stack
         ;;
     foreign | balance | scheduling | network | application | gateway | tenants | deploy | engine) drill_with_tools "$1" ;;
@@ -166,14 +166,14 @@ case ${1:-} in
         need_registry
         build
         for engine in docker28:containerd docker28:classic docker26:classic; do
-            within 30m chaos/machines/with_engine.sh "${engine%:*}" "${engine#*:}" \
+            within 30m chaos/e2e/machines/with_engine.sh "${engine%:*}" "${engine#*:}" \
                 cargo nextest run "${workspace[@]}" --offline --tests -E 'kind(test) & test(/docker/)'
         done
         ;;
     machines)
         use_release
         # Built first, so that the drill's time limit does not include it.
-        within 40m chaos/released.sh >/dev/null
+        within 40m chaos/scripts/released.sh >/dev/null
         within 45m chaos/machines/run.sh drill
         ;;
     # One round for each kind of fault.

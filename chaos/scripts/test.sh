@@ -2,7 +2,7 @@
 # Runs test stages, or groups of them, and stops at the first failure: chaos/test.sh [fast|full|check|STAGE]…
 # The stages are defined in stage.sh and described in docs/internals/testing.md.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
+# shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 lints=(format shell python layout javascript proto alerts clippy client)

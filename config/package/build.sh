@@ -2,8 +2,8 @@
 # Builds a Debian package, a tarball and their checksums: config/package/build.sh [DIRECTORY]
 # QUORATE names a prebuilt executable. REVISION and MAINTAINER set those fields of the package.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../../chaos/lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../chaos/scripts/lib.sh"
 umask 022
 
 have dpkg-shlibdeps || apt_install dpkg-dev || fail "packaging needs dpkg-dev: run this on Debian or Ubuntu"
@@ -32,7 +32,7 @@ mkdir -p "$usr"/share/{bash-completion/completions,zsh/site-functions,fish/vendo
 "$quorate" completion zsh >"$usr/share/zsh/site-functions/_quorate"
 "$quorate" completion fish >"$usr/share/fish/vendor_completions.d/quorate.fish"
 
-# The manual, and what it links to. chaos/layout.py reads these commands to check those links.
+# The manual, and what it links to. chaos/scripts/layout.py reads these commands to check those links.
 cp -r "$ROOT"/{README.md,CONTRIBUTING.md,SECURITY.md,LICENSE-APACHE,LICENSE-MIT,docs,config,proto} "$usr/share/doc/quorate"
 rm "$usr/share/doc/quorate/proto/baseline.binpb"
 rm "$usr/share/doc/quorate/config/package/"*.sh

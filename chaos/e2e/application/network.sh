@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the data plane's drill or a benchmark in the test bed: network.sh network|network-bench|network-map-bench [OPTION…]
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 if [[ ${1-} == network-bench ]]; then
     tools=(iperf3) hosts=(--init-arg=--node-prefix=22) script=network_benchmark.py

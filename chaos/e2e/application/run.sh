@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs a script of this directory in the test bed: run.sh application|upgrade-stack|gateway|tenants|gateway-bench [OPTION…]
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 lease=5
 case ${1-} in
@@ -30,7 +30,7 @@ done
 "$ROOT/chaos/images.sh" "${images[@]}"
 need_programs
 # The bed of the upgrade starts with the last release.
-[[ $1 != upgrade-stack ]] || QUORATE=$("$ROOT/chaos/released.sh")
+[[ $1 != upgrade-stack ]] || QUORATE=$("$ROOT/chaos/scripts/released.sh")
 for image in "${images[@]}"; do hosts+=(--image "quorate-test/$image:1"); done
 # For the nodes that a script restarts.
 export QUORATE_MANAGER_NODES__LEASE=${lease}s QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT=100 QUORATE_AGENT_PRESSURE__DISK_FREE=0B

@@ -2,8 +2,8 @@
 # Compares Quorate's behaviour with Docker Compose's: run.sh [--quick] [--backends LIST] [--jobs N] [SCENARIO…]
 # QUORATE and CHAOS name prebuilt executables. The cluster backend needs root.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 suite() { PYTHONPATH=$ROOT/chaos python3 -B -m compose "$@"; }
 needs() { [[ "$needed " == *" $1 "* ]]; }

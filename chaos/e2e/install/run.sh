@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # The install drill: packages, docs/start/install.md, and the dashboard and alerts in a real Prometheus.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 trap stop_engine EXIT
 need_bed

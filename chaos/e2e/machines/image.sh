@@ -5,8 +5,8 @@
 #   docker28  The next Debian release's Docker with the containerd image store, on top of base.
 #   kernel    A kernel for the VM, on top of docker26.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 IMAGE=$1
 shift

@@ -2,8 +2,8 @@
 # Builds what the machine drills install: packages.sh DIRECTORY current|released
 # `current` packages QUORATE, or the release build. `released` packages the last release with that commit's own scripts.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 RELEASE=0.2.0
 COMMIT=b5938aa1dd000affc8f1738b9b3542fcf22a0cf6
@@ -16,7 +16,7 @@ case $2 in
         sources=$ROOT
         ;;
     released)
-        QUORATE=$("$ROOT/chaos/released.sh" $RELEASE)
+        QUORATE=$("$ROOT/chaos/scripts/released.sh" $RELEASE)
         sources=$(mktemp -d)
         trap 'rm -rf "$sources"' EXIT
         git -C "$ROOT" archive $COMMIT | tar -x -C "$sources"

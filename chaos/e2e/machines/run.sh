@@ -2,8 +2,8 @@
 # The machine test bed: run.sh [drill [STEP]… | vm [STEP]… | lab NAME COMMAND…]. Each has a --help.
 # QUORATE_MACHINES names the directory for the cached root image and the machines.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 mode=${1:-drill}
 shift || true

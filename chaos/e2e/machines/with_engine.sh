@@ -3,11 +3,11 @@
 # The engine comes from the machines' root image. It shares private network, mount and PID namespaces with the command, and
 # has the standard socket there. Unlike in an nspawn machine, it gets the host's cgroup controllers.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 IMAGE=${QUORATE_MACHINES:-$TARGET/machines}/image
-SELF=$ROOT/chaos/machines/with_engine.sh
+SELF=$ROOT/chaos/e2e/machines/with_engine.sh
 
 # Runs the engine in its own root, where the directories that tests mount have the same paths as outside.
 engine() {
@@ -59,7 +59,7 @@ case ${1:-}:${2:-} in
     docker2[68]:classic | docker2[68]:containerd)
         ((EUID == 0)) || fail "the engine needs namespaces and mounts: run this as root"
         have mmdebstrap || apt_install mmdebstrap debian-archive-keyring || fail "mmdebstrap could not be installed"
-        "$ROOT/chaos/machines/image.sh" "$IMAGE" base "$1"
+        "$ROOT/chaos/e2e/machines/image.sh" "$IMAGE" base "$1"
         directory=$(mktemp -d /var/tmp/quorate-engine-XXXXXX)
         trap 'remove "$directory"; stop_engine' EXIT
         # The namespaces have no network, so the host's engine builds the test image.
@@ -68,5 +68,5 @@ case ${1:-}:${2:-} in
         mkdir "$directory/data"
         unshare --mount --net --pid --fork --kill-child --mount-proc "$SELF" --session "$directory" "$@"
         ;;
-    *) fail "usage: chaos/machines/with_engine.sh docker26|docker28 classic|containerd COMMAND…" ;;
+    *) fail "usage: chaos/e2e/machines/with_engine.sh docker26|docker28 classic|containerd COMMAND…" ;;
 esac

@@ -42,7 +42,7 @@ def counts(text: str) -> list[int]:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        "chaos/bench.sh --parts peers", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
+        "chaos/scripts/bench.sh --parts peers", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
     )
     parser.add_argument("--rows", type=among(ROWS), default=",".join(ROWS), help="what to measure")
     parser.add_argument("--systems", type=among(NAMES), default=",".join(NAMES), help="what to run, in this order")

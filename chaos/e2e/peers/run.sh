@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Compares Quorate with Nomad and Docker Swarm in the test bed: run.sh [OPTION…]
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 # With another version, check that system_nomad.py still disables every cloud fingerprinter.
 NOMAD_VERSION=1.11.3
@@ -23,7 +23,7 @@ clean_up() {
     stop_engine
 }
 
-compare() { python3 -B "$ROOT/chaos/peers/compare.py" "$@"; }
+compare() { python3 -B "$ROOT/chaos/e2e/peers/compare.py" "$@"; }
 
 have python3 || apt_install python3 || fail "python3 could not be installed"
 case " $* " in *" --help "* | *" -h "* | *" --list "*) compare "$@"; exit ;; esac

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs a drill of this directory: run.sh scheduling [FEATURE…] | soak [OPTION…]. QUORATE names a prebuilt executable.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 case ${1-} in
     scheduling) script=features.py ;;

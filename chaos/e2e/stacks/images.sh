@@ -3,10 +3,10 @@
 # Each is named quorate-stacks/NAME:1, and has the users, volumes and entry point of the public image, as far as the
 # stacks rely on them. Needs root and a running engine. An image that was built from the current files is kept.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
-FILES=$ROOT/chaos/stacks/images
+FILES=$ROOT/chaos/e2e/stacks/images
 CACHE=$TARGET/stacks
 UNPACKED=$CACHE/root
 PACKAGES=(

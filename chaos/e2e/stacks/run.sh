@@ -3,8 +3,8 @@
 #   run.sh [--compose] [wordpress|rabbitmq|etcd|redis|monitoring]…
 # Runs all of them by default, on three hosts of the test bed, or with --compose under Docker Compose on this machine.
 set -euo pipefail
-# shellcheck source=chaos/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
 backend=quorate
 [[ ${1-} != --compose ]] || { backend=compose; shift; }
@@ -22,7 +22,7 @@ mapfile -t images < <(printf '%s\n' "${images[@]}" | sort -u)
 trap stop_engine EXIT
 have python3 || apt_install python3 || fail "python3 could not be installed"
 need_docker
-"$ROOT/chaos/stacks/images.sh" "${images[@]}"
+"$ROOT/chaos/e2e/stacks/images.sh" "${images[@]}"
 driver=(env "PYTHONPATH=$ROOT/chaos" python3 -B -P -m stacks "$backend" "$@")
 
 if [[ $backend == compose ]]; then

@@ -51,5 +51,5 @@ pub(crate) async fn run(args: &[&str]) -> Result<String> {
 /// Docker Compose's executable, as a full path because the test bed's hosts have their own search path.
 pub(crate) fn compose_executable() -> Result<PathBuf> {
     find_on_path("docker-compose")
-        .context("docker-compose is not on the PATH; chaos/drill.sh and chaos/bench.sh install it")
+        .context("docker-compose is not on the PATH; chaos/drill.sh and chaos/scripts/bench.sh install it")
 }

@@ -15,7 +15,7 @@ mod set;
 mod snapshot;
 mod status;
 #[cfg(test)]
-mod test;
+mod tests;
 mod version_gate;
 mod watch;
 

@@ -12,9 +12,9 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+from e2e.harness.paths import ROOT
+
 DONE = "walkthrough-exit-status"
 
 

@@ -10,7 +10,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from testbed import BED, run, spawn, until
+from e2e.harness.bed import BED, run, spawn, until
+from e2e.harness.checks import exit_on_failure
 
 OUT = Path(sys.argv[1])
 ARCHIVE = BED / "archive"
@@ -157,4 +158,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with exit_on_failure():
+        main()

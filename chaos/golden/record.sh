@@ -16,7 +16,7 @@ have zstd || apt_install zstd
 have mkfs.ext4 || apt_install e2fsprogs
 [[ -n ${CHAOS:-} ]] || need_programs
 export QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT=100 QUORATE_AGENT_PRESSURE__DISK_FREE=0B
-QUORATE=$released PYTHONPATH=$ROOT/chaos/application \
+QUORATE=$released PYTHONPATH=$ROOT/chaos \
     run_chaos bed --empty --managers 1 --agents 1 -- python3 -B "$ROOT/chaos/golden/record.py" "$out"
 
 cd "$out"

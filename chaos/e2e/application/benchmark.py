@@ -4,7 +4,9 @@ import argparse
 import re
 from statistics import median
 
-from testbed import BED, address, document, expect, quorate, run, self_signed, spawn, until
+from e2e.harness.bed import BED, address, run, self_signed, spawn, until
+from e2e.harness.checks import exit_on_failure, expect
+from e2e.harness.cli import document, quorate
 
 JOB = """
 apiVersion: quorate/v1
@@ -58,7 +60,7 @@ def compare(scheme: str, connections: int, count: int, seconds: int) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh gateway-bench", description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--connections", type=int, nargs="+", default=[16, 64, 256])
@@ -76,4 +78,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with exit_on_failure():
+        main()

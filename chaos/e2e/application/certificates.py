@@ -6,22 +6,9 @@ import ssl
 import time
 from typing import Any
 
-from testbed import (
-    BED,
-    MANAGERS,
-    address,
-    document,
-    expect,
-    kill,
-    leader,
-    passed,
-    quorate,
-    run,
-    self_signed,
-    spawn,
-    start,
-    until,
-)
+from e2e.harness.bed import BED, MANAGERS, address, kill, run, self_signed, spawn, start, until
+from e2e.harness.checks import exit_on_failure, expect, passed
+from e2e.harness.cli import document, leader, quorate
 
 GATEWAY = address("n1")
 PEBBLE = address("m1")
@@ -149,9 +136,14 @@ def without_control_plane() -> None:
     passed(f"HTTPS works without managers and agent, and none of {len(files)} stored files holds the key")
 
 
-if __name__ == "__main__":
+def main() -> None:
     from_secret()
     by_acme()
     metrics()
     renewal()
     without_control_plane()
+
+
+if __name__ == "__main__":
+    with exit_on_failure():
+        main()

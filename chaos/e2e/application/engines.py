@@ -1,6 +1,7 @@
 """What the hosts' Docker engines run, without asking Quorate."""
 
-from testbed import BED, HOSTS, expect, run
+from e2e.harness.bed import BED, HOSTS, run
+from e2e.harness.checks import expect
 
 
 def containers() -> set[str]:

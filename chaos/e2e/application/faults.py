@@ -6,32 +6,20 @@ The managers have hosts of their own, so that each fault hits one role. The stor
 import argparse
 import json
 import signal
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 
-from engines import containers, expect_untouched
-from load import Load, Result, expect_no_failures, expect_rows_kept, request
-from outages import control_network_cut, hosts_paused, slow_flush_environment, slow_flushes
-from testbed import (
-    HERE,
-    HOSTS,
-    MANAGERS,
-    attempt,
-    document,
-    expect,
-    kill,
-    leader,
-    passed,
-    quorate,
-    run,
-    start,
-    until,
-    until_healthy,
-)
+from e2e.application.engines import containers, expect_untouched
+from e2e.application.outages import control_network_cut, hosts_paused, slow_flush_environment, slow_flushes
+from e2e.harness.bed import HOSTS, MANAGERS, kill, run, start, until
+from e2e.harness.checks import Failure, exit_on_failure, expect, passed
+from e2e.harness.cli import attempt, document, leader, quorate, until_healthy
+from e2e.harness.load import Load, Result, expect_no_failures, expect_rows_kept, request
 
+HERE = Path(__file__).resolve().parent
 NODES = ["n1", "n2", "n3"]
 REPLICAS = 3
 OUTAGE_SECONDS = (10, 60)
@@ -247,7 +235,7 @@ class Drill:
 
 def main() -> None:
     names = list(Drill(lease=0).steps())
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh application", description=__doc__)
     parser.add_argument("lease", type=int, help="the nodes' lease, in seconds")
     parser.add_argument("--steps", nargs="+", choices=names, default=names, help="run only these, in their usual order")
     parser.add_argument("--keep-going", action="store_true", help="run the remaining steps after a failure")
@@ -267,14 +255,15 @@ def main() -> None:
             continue
         try:
             step()
-        except (SystemExit, subprocess.TimeoutExpired) as failure:
+        except Failure as failure:
             if not options.keep_going:
                 raise
-            print(failure, flush=True)
+            print(f"✗ {failure}", flush=True)
             failed.append(name)
         drill.until_serving()
     expect(not failed, f"these steps failed: {', '.join(failed)}")
 
 
 if __name__ == "__main__":
-    main()
+    with exit_on_failure():
+        main()

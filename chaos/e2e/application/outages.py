@@ -7,7 +7,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from testbed import BED, HERE, HOSTS, MANAGERS, address, expect, kill, quorate, run, start, until_healthy
+from e2e.harness.bed import BED, HOSTS, MANAGERS, address, kill, run, start
+from e2e.harness.checks import expect
+from e2e.harness.cli import quorate, until_healthy
+from e2e.harness.paths import ROOT
 
 # The API, the agents' port and Raft. The overlay and the gateway use others.
 CONTROL_PORTS = "7420:7422"
@@ -78,7 +81,7 @@ def slow_flush_environment() -> dict[str, str]:
     """The environment in which a process obeys `slow_flushes`."""
     library = BED / "slow_flush.so"
     if not library.exists():
-        run("cc", "-shared", "-fPIC", "-o", library, HERE.parent / "slow_flush.c")
+        run("cc", "-shared", "-fPIC", "-o", library, ROOT / "chaos/slow_flush.c")
     return {"LD_PRELOAD": str(library), "SLOW_FLUSH_FILE": str(FLUSH_DELAY)}
 
 

@@ -11,7 +11,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from testbed import address, expect, leader, quorate
+from e2e.harness.bed import address
+from e2e.harness.checks import expect
+from e2e.harness.cli import leader, quorate
 
 Json = dict[str, Any]
 Write = tuple[str, Json]

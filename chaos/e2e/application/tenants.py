@@ -8,8 +8,10 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from tenant import Tenant
-from testbed import BED, HOSTS, MANAGERS, address, cli, document, expect, kill, passed, start, until_healthy
+from e2e.application.tenant import Tenant
+from e2e.harness.bed import BED, HOSTS, MANAGERS, address, kill, start
+from e2e.harness.checks import exit_on_failure, expect, passed
+from e2e.harness.cli import cli, document, until_healthy
 
 GATEWAY = address(HOSTS[-1])
 
@@ -95,4 +97,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with exit_on_failure():
+        main()

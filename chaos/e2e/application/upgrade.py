@@ -7,17 +7,19 @@ import argparse
 import json
 import shutil
 import signal
-import subprocess
 import threading
 import time
 from pathlib import Path
 from typing import Any
 
-import upgrade_data
-from engines import containers, expect_untouched
-from load import GATEWAY_PORT, Load, Result, expect_no_failures, expect_rows_kept, request
-from tasks import job
-from testbed import BED, HERE, HOSTS, MANAGERS, expect, kill, passed, quorate, run, start, until, until_healthy
+from e2e.application import upgrade_data
+from e2e.application.engines import containers, expect_untouched
+from e2e.harness.bed import BED, HOSTS, MANAGERS, kill, run, start, until
+from e2e.harness.checks import Failure, exit_on_failure, expect, passed
+from e2e.harness.cli import quorate, until_healthy
+from e2e.harness.load import GATEWAY_PORT, Load, Result, expect_no_failures, expect_rows_kept, request
+from e2e.harness.paths import ROOT
+from e2e.harness.tasks import job
 
 AGENT = "n1"
 PROJECT = BED / "notes"
@@ -63,7 +65,7 @@ class Writer:
             try:
                 self.cli.run("config", "create", name, stdin=name)
                 self.acknowledged.append(name)
-            except (SystemExit, subprocess.TimeoutExpired) as failure:
+            except Failure as failure:
                 self.failures.append(str(failure))
 
     def stop_and_check(self) -> None:
@@ -76,7 +78,7 @@ class Writer:
 
 
 def deploy(cli: Cli) -> None:
-    shutil.copytree(HERE.parents[1] / "config/compose/notes", PROJECT)
+    shutil.copytree(ROOT / "config/compose/notes", PROJECT)
     (PROJECT / ".env").write_text("DB_PASSWORD=only-for-this-drill\n")
     (PROJECT / "override.json").write_text(json.dumps(OVERRIDE))
     cli.compose_up()
@@ -168,7 +170,7 @@ def without_idle_closes(results: list[Result]) -> list[Result]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh upgrade-stack", description=__doc__)
     parser.add_argument("lease", type=int, help="the nodes' lease, in seconds")
     parser.add_argument("executable", type=Path, help="the executable to upgrade to")
     options = parser.parse_args()
@@ -208,4 +210,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with exit_on_failure():
+        main()

@@ -3,7 +3,8 @@
 import json
 from collections.abc import Callable
 
-from testbed import BED, HOSTS, expect, passed, run
+from e2e.harness.bed import BED, HOSTS, run
+from e2e.harness.checks import expect, passed
 
 PROJECT = BED / "kept"
 IMAGE = "quorate-test/with-volume:1"

@@ -17,10 +17,12 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from . import container_settings, data, files, life_cycle, names  # noqa: F401 (they register their scenarios)
-from .backends import PYTHON, Backend, Cluster, Failure, docker_compose, quorate_dev
-from .differences import PAGE, ROOT, Differs, Result, check_marks, compare, listed_ids, show
-from .project import SCENARIOS, Project, Scenario
+from e2e.compose import container_settings, data, files, life_cycle, names  # noqa: F401 (they register their scenarios)
+from e2e.compose.backends import PYTHON, Backend, Cluster, docker_compose, quorate_dev
+from e2e.compose.differences import PAGE, Differs, Result, check_marks, compare, listed_ids, show
+from e2e.compose.project import SCENARIOS, Project, Scenario
+from e2e.harness.checks import Failure
+from e2e.harness.paths import ROOT
 
 BACKENDS = ("compose", "dev", "cluster")
 # What Docker Compose showed in the quick scenarios, for machines that cannot install it.
@@ -85,7 +87,8 @@ class Run:
         chaos = [os.environ["CHAOS"], f"--quorate={os.environ['QUORATE']}", f"--root={ROOT}"]
         with tempfile.NamedTemporaryFile("r", prefix="quorate-compose-") as file:
             bed = [*chaos, "bed", "--managers=1", "--agents=2", *images]
-            command = [sys.executable, "-B", "-m", "compose", f"--record-bed={file.name}", f"--jobs={self.jobs}"]
+            command = [sys.executable, "-B", "-P", "-m", "e2e.compose"]
+            command += [f"--record-bed={file.name}", f"--jobs={self.jobs}"]
             command += ["--verbose"] if self.verbose else []
             command += [scenario.name for scenario in self.scenarios]
             with subprocess.Popen([*bed, "--", *command], stdin=subprocess.DEVNULL) as process:
@@ -166,7 +169,7 @@ def count_faults(run: Run, backends: Sequence[str]) -> int:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="chaos/compose/run.sh", description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh compose-compare", description=__doc__)
     parser.add_argument("selected", nargs="*", metavar="SCENARIO", help="a scenario or topic (default: all)")
     parser.add_argument("--backends", help="comma-separated: compose, dev, cluster; compose always runs (default: all)")
     parser.add_argument("--quick", action="store_true", help="only the quick scenarios, by default without the cluster")
@@ -206,7 +209,7 @@ def main() -> int:
     arguments = parse_arguments()
     run = Run(arguments.scenarios, arguments.jobs, arguments.verbose, secrets.token_hex(3))
     if arguments.needs:
-        # What run.sh must set up.
+        # What chaos/drill.sh must set up.
         if not arguments.list:
             print("needs: compose", *arguments.backends, "web" if run.needs_python_image else "")
         return 0

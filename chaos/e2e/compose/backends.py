@@ -3,94 +3,37 @@
 import json
 import os
 import random
-import shlex
 import signal
 import socket
 import subprocess
 import tempfile
-import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from e2e.harness.checks import Failure
+from e2e.harness.commands import Outcome, run_command
+from e2e.harness.wait import Wait
+
 BUSYBOX = "quorate-test/busybox:1"
 PYTHON = "quorate-test/web:1"
 COMMAND_TIMEOUT = 300
 WAIT_TIMEOUT = 120
-POLL_INTERVAL = 0.2
 # Below the kernel's ephemeral ports and Quorate's dynamic ports.
 PORTS = range(20000, 30000)
 # The user's settings must not select another project or cluster.
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("COMPOSE_", "QUORATE_"))}
 
 
-class Failure(Exception):
-    """A command failed, or a condition did not come true."""
-
-
-@dataclass(frozen=True)
-class Outcome:
-    """A finished command."""
-
-    command: str
-    status: int
-    stdout: str
-    stderr: str
-
-    @property
-    def succeeded(self) -> bool:
-        return self.status == 0
-
-    @property
-    def output(self) -> str:
-        return self.stdout + self.stderr
-
-    def checked(self) -> "Outcome":
-        if not self.succeeded:
-            raise Failure(f"{self.command} exited with {self.status}:\n{self.output.strip()}")
-        return self
-
-    def warns(self, *words: str) -> bool:
-        """Whether the output has a warning, and all these words."""
-        output = self.output.lower()
-        return all(word.lower() in output for word in ("warning", *words))
+WAIT = Wait(WAIT_TIMEOUT)
+until = WAIT.until
 
 
 def execute(words: Sequence[str], stdin: str | None = None) -> Outcome:
-    command = shlex.join(words)
-    try:
-        done = subprocess.run(
-            words,
-            input=stdin,
-            stdin=subprocess.DEVNULL if stdin is None else None,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            env=ENVIRONMENT,
-            timeout=COMMAND_TIMEOUT,
-            check=False,
-        )
-    except subprocess.TimeoutExpired as error:
-        raise Failure(f"{command} did not finish within {COMMAND_TIMEOUT} s") from error
-    return Outcome(command, done.returncode, done.stdout, done.stderr)
-
-
-def poll(condition: Callable[[], object], timeout: float) -> bool:
-    """Whether the condition comes true in time."""
-    deadline = time.monotonic() + timeout
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(POLL_INTERVAL)
-    return True
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    if not poll(condition, WAIT_TIMEOUT):
-        raise Failure(f"timed out waiting for {what}")
+    return run_command(words, COMMAND_TIMEOUT, stdin=stdin, environment=ENVIRONMENT)
 
 
 def free_port() -> int:
@@ -327,6 +270,6 @@ def quorate_dev(run_id: str, executable: str) -> Iterator[Backend]:
             yield Dev(root, [executable, f"--manager={address}"])
         finally:
             process.send_signal(signal.SIGTERM)
-            if not poll(lambda: process.poll() is not None, WAIT_TIMEOUT):
+            if not WAIT.comes_true(lambda: process.poll() is not None, WAIT_TIMEOUT):
                 process.kill()
                 raise Failure(f"quorate dev did not stop:\n{log.read_text()}")

@@ -3,8 +3,8 @@
 import json
 import shutil
 
-from .differences import Differs
-from .project import Project, healthcheck, literal, scenario, service
+from e2e.compose.differences import Differs
+from e2e.compose.project import Project, healthcheck, literal, scenario, service
 
 # A program that records how it was called.
 RECORDER = """RUN printf '#!/bin/sh\\necho "$0" "$@" >/called\\nexec sleep 1d' >/bin/{0} && chmod +x /bin/{0}"""

@@ -1,8 +1,8 @@
 """Volumes and absolute paths."""
 
-from .backends import BUSYBOX
-from .differences import Differs
-from .project import Project, scenario, service
+from e2e.compose.backends import BUSYBOX
+from e2e.compose.differences import Differs
+from e2e.compose.project import Project, scenario, service
 
 
 @scenario(quick=True)

@@ -3,10 +3,10 @@
 import json
 import re
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
+from e2e.harness.paths import ROOT
+
 PAGE = "docs/jobs/compose-differences.md"
 
 

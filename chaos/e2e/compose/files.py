@@ -6,9 +6,9 @@ import sqlite3
 import stat
 from contextlib import closing
 
-from .backends import PYTHON
-from .differences import Differs
-from .project import Project, scenario, service
+from e2e.compose.backends import PYTHON
+from e2e.compose.differences import Differs
+from e2e.compose.project import Project, scenario, service
 
 EARLIER = 1_500_000_000
 LATER = 1_600_000_000

@@ -1,8 +1,8 @@
 """Starting, crashing, scaling, draining and stopping."""
 
-from .backends import BUSYBOX, until
-from .differences import Differs
-from .project import HTTPD, IDLE, Project, container, get, healthcheck, scenario, service
+from e2e.compose.backends import BUSYBOX, until
+from e2e.compose.differences import Differs
+from e2e.compose.project import HTTPD, IDLE, Project, container, get, healthcheck, scenario, service
 
 # Logs each start in /log/$NAME, and fails when /crash appears.
 CRASH_ON_REQUEST = "echo >>/log/$NAME; until rm /crash 2>/dev/null; do sleep 0.2; done; exit 1"

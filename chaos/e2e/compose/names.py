@@ -1,7 +1,7 @@
 """Names, addresses and ports."""
 
-from .differences import Differs
-from .project import HTTPD, Project, container, get, healthcheck, scenario, service
+from e2e.compose.differences import Differs
+from e2e.compose.project import HTTPD, Project, container, get, healthcheck, scenario, service
 
 SERVE_HOST_NAME = f"hostname >/www/index.html; {HTTPD}"
 # /cgi-bin/peer responds with the client's address.

@@ -9,8 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from .backends import BUSYBOX, WAIT_TIMEOUT, Backend, Failure, Outcome, free_port, poll, until
-from .differences import Differs, Result
+from e2e.compose.backends import BUSYBOX, WAIT, WAIT_TIMEOUT, Backend, free_port, until
+from e2e.compose.differences import Differs, Result
+from e2e.harness.checks import Failure
+from e2e.harness.commands import Outcome
 
 Service = dict[str, Any]
 
@@ -89,7 +91,7 @@ class Project:
             seen.append(probe())
             return seen[-1] == awaited
 
-        arrived = poll(has_arrived, PROPAGATION_TIMEOUT)
+        arrived = WAIT.comes_true(has_arrived, PROPAGATION_TIMEOUT)
         if not arrived and self.backend.name == "compose":
             raise Failure(f"{name}: expected {usual!r}, but found {seen[-1]!r}")
         self.observe(name, seen[-1], mark)

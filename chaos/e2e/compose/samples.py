@@ -117,7 +117,8 @@ def projects(directory: Path) -> Iterator[tuple[Path, list[str]]]:
 
 
 def main() -> int:
-    quorate, root = os.path.abspath(sys.argv[1]), Path(sys.argv[2]).resolve()
+    quorate = os.path.abspath(sys.argv[1])
+    root = Path(sys.argv[2]).resolve()
     counts: Counter[str] = Counter()
     found = list(projects(root))
     for directory, flags in found:

@@ -6,11 +6,12 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+
+from e2e.harness.wait import Wait
 
 # Tolerates a busy machine, and leaves its firewall and routes alone.
 SETTINGS = {
@@ -27,17 +28,13 @@ SETTINGS = {
 LISTENERS = ("api", "agents", "raft", "admin")
 
 
-def until(what: str, condition: Callable[[], object], seconds: float = 60) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting for {what}")
-        time.sleep(0.2)
+until = Wait(60).until
 
 
 class Cluster:
     def __init__(self, quorate: Path, home: Path) -> None:
-        self.quorate, self.home = quorate.resolve(), home
+        self.quorate = quorate.resolve()
+        self.home = home
         self.env = {"PATH": os.environ["PATH"], "HOME": str(home), **SETTINGS}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.ports: dict[tuple[str, str], socket.socket] = {}
@@ -53,8 +50,11 @@ class Cluster:
     def address(self, name: str, listener: str = "api") -> str:
         return f"127.0.0.1:{self.port(name, listener)}"
 
+    def words(self, line: str) -> list[str]:
+        return line.split()
+
     def attempt(self, line: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        command = [str(self.quorate), *line.split()]
+        command = [str(self.quorate), *self.words(line)]
         return subprocess.run(
             command, input=stdin, env=self.env, cwd=self.home, text=True, capture_output=True, timeout=320, check=False
         )
@@ -84,7 +84,8 @@ class Cluster:
     def start(self, name: str, line: str) -> Any:
         """Starts a command that stays in the foreground, and returns its report."""
         self.spawn(name, f"{line} -o jsonl")
-        out, process = self.home / f"{name}.out", self.processes[name]
+        out = self.home / f"{name}.out"
+        process = self.processes[name]
         until(name, lambda: out.read_text().endswith("\n") or process.poll() is not None)
         assert process.poll() is None, f"{name} exited"
         return json.loads(out.read_text())

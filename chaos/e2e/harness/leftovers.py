@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from cluster import until
+from e2e.harness.cluster import until
 
 
 def task_processes(home: Path) -> set[int]:

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from typing import Any
 
-from testbed import address, expect
+from e2e.harness.bed import address
+from e2e.harness.checks import expect
 
 GATEWAY_PORT = 80
 TIMEOUT = 15
@@ -32,7 +33,9 @@ def request(
 ) -> Result:
     connection = reused or HTTPConnection(address(gateway), port, timeout=TIMEOUT)
     was_open = connection.sock is not None
-    began, error, content = time.monotonic(), "", None
+    began = time.monotonic()
+    error = ""
+    content = None
     try:
         connection.request("POST" if row else "GET", path, row, {"host": "shop.test"})
         response = connection.getresponse()

@@ -12,10 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import leftovers
-from cluster import Cluster, until
-
-__all__ = ["DOCKER", "LocalCluster", "job_file", "local_cluster", "passed", "until"]
+from e2e.harness import leftovers
+from e2e.harness.cluster import Cluster, until
 
 # The job fields for a container that needs neither a registry nor a network.
 DOCKER: dict[str, Any] = {
@@ -25,10 +23,6 @@ DOCKER: dict[str, Any] = {
     "network": "none",
     "init": True,
 }
-
-
-def passed(what: str) -> None:
-    print(f"✓ {what}", flush=True)
 
 
 def job_file(name: str, **fields: object) -> str:
@@ -52,11 +46,11 @@ class LocalCluster(Cluster):
         self.id = ""
         self.uses_docker = False
 
+    def words(self, line: str) -> list[str]:
+        return shlex.split(line)
+
     def attempt(self, line: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        command = [str(self.quorate), *shlex.split(line)]
-        done = subprocess.run(
-            command, input=stdin, env=self.env, cwd=self.home, text=True, capture_output=True, timeout=320, check=False
-        )
+        done = super().attempt(line, stdin)
         if os.environ.get("VERBOSE") and "-o json" not in line and "token" not in line:
             print(f"$ quorate {line}\n{done.stderr}{done.stdout}[exit {done.returncode}]", flush=True)
         return done

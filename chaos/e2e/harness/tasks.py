@@ -4,7 +4,8 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
-from testbed import BED, document, run
+from e2e.harness.bed import BED, run
+from e2e.harness.cli import document
 
 IMAGE = "quorate-test/busybox:1"
 BORROWED = [path for path in ("/usr", "/lib", "/lib64") if Path(path).exists()]

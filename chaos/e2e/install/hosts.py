@@ -1,46 +1,27 @@
 """The hosts of `chaos bed`, and the nodes that run on them."""
 
 import json
-import os
 import shutil
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[2]
-BED = Path(os.environ["BED"])
+from e2e.harness.bed import BED
+from e2e.harness.checks import Failure, expect
+from e2e.harness.commands import run_command
+from e2e.harness.paths import ROOT
+from e2e.harness.wait import Wait
+
 ADDRESSES = {"m1": "10.0.0.1", "m2": "10.0.0.2", "m3": "10.0.0.3"}
 LIMIT = 120
 
 
-class Failed(Exception):
-    """A check or a command failed."""
-
-
-def require(condition: object, message: str) -> None:
-    if not condition:
-        raise Failed(message)
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline, last = time.monotonic() + LIMIT, ""
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except (Failed, OSError) as error:
-            last = f": {error}"
-        time.sleep(0.25)
-    raise Failed(f"timed out waiting for {what}{last}")
+until = Wait(LIMIT, interval=0.25, tolerated=(Failure, OSError)).until
 
 
 def run(host: str, command: str) -> str:
-    done = subprocess.run(
-        ["on", host, "sh", "-ec", command], capture_output=True, text=True, timeout=LIMIT, check=False
-    )
-    require(done.returncode == 0, f"{host}$ {command}\n{done.stdout}{done.stderr}")
+    done = run_command(["on", host, "sh", "-ec", command], LIMIT)
+    expect(done.succeeded, f"{host}$ {command}\n{done.output}")
     return done.stdout
 
 
@@ -57,7 +38,7 @@ def prepare(host: str) -> None:
     directory = home(host).parent
     (directory / "bin/quorate").unlink(missing_ok=True)
     shutil.copytree("/var/lib/dpkg", directory / "var/lib/dpkg", symlinks=True)
-    require(Path("/lib").resolve() == Path("/usr/lib"), "this drill needs a merged /usr, or it would write to /lib")
+    expect(Path("/lib").resolve() == Path("/usr/lib"), "this drill needs a merged /usr, or it would write to /lib")
     run(
         host,
         f"""mkdir ../usr ../.usr
@@ -85,7 +66,7 @@ class Nodes:
     def stop(self, host: str) -> None:
         node = self.running.pop(host)
         node.terminate()
-        require(node.wait(LIMIT) == 0, f"the node on {host} did not stop cleanly")
+        expect(node.wait(LIMIT) == 0, f"the node on {host} did not stop cleanly")
 
     def close(self) -> None:
         for node in self.running.values():

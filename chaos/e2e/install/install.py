@@ -7,8 +7,11 @@ import subprocess
 import sys
 from contextlib import closing
 
-import monitoring
-from hosts import ADDRESSES, BED, ROOT, Failed, Nodes, home, prepare, quorate, require, run, until
+from e2e.harness.bed import BED
+from e2e.harness.checks import Failure, expect
+from e2e.harness.paths import ROOT
+from e2e.install import monitoring
+from e2e.install.hosts import ADDRESSES, Nodes, home, prepare, quorate, run, until
 
 PAGE = (ROOT / "docs/start/install.md").read_text()
 INSTALLED = [
@@ -28,7 +31,7 @@ def follow(section: str, nodes: Nodes) -> None:
     for file in re.findall(r"(?s)```yaml\n(.*?)```", text):
         (home("m1") / "compose.yaml").write_text(file)
     steps = re.findall(r"(?m)^(m\d)\$ (.*)", text)
-    require(steps, f"the section {section} has no commands")
+    expect(steps, f"the section {section} has no commands")
     for host, command in steps:
         print(f"{host}$ {command}")
         if command.startswith("quorate cluster init"):
@@ -54,7 +57,7 @@ def serving_containers() -> list[str]:
     """Checks every gateway, and returns each container with its start time."""
     for address in ADDRESSES.values():
         page = run("m1", f"curl -fsS -m 5 -H 'Host: hello.example.com' http://{address}")
-        require(page.startswith("Hello from"), f"{address} serves {page!r}")
+        expect(page.startswith("Hello from"), f"{address} serves {page!r}")
     inspect = "docker inspect -f '{{.Id}} {{.State.StartedAt}}' $(docker ps -q)"
     return sorted(line for host in ADDRESSES for line in run(host, inspect).splitlines())
 
@@ -64,13 +67,13 @@ def upgrade(nodes: Nodes) -> str:
     copy_packages(2)
     follow("Debian and Ubuntu", nodes)
     for host in reversed(ADDRESSES):
-        require(run(host, "dpkg-query -W quorate").endswith("-2\n"), f"{host} still has the old package")
+        expect(run(host, "dpkg-query -W quorate").endswith("-2\n"), f"{host} still has the old package")
         until("a healthy cluster", lambda: quorate("cluster upgrade-plan"))
         nodes.stop(host)
         # The monitoring checks need reachable metrics and frequent backups.
         backups = "QUORATE_MANAGER_BACKUP__EVERY=1s QUORATE_MANAGER_BACKUP__KEEP=2" if host == "m1" else ""
         nodes.start(host, f"env QUORATE_MANAGER_ADMIN__LISTEN=0.0.0.0:7480 {backups} quorate node run")
-    require(serving_containers() == before, "the upgrade restarted a container")
+    expect(serving_containers() == before, "the upgrade restarted a container")
     return f"upgrading the package and restarting each node left all {len(before)} containers running"
 
 
@@ -80,7 +83,7 @@ def remove(nodes: Nodes) -> str:
     before = run("m3", checksums)
     follow("Upgrade or remove", nodes)
     run("m3", "dpkg --purge quorate; test ! -e /usr/bin/quorate")
-    require(run("m3", checksums) == before, "removing the package changed the node's data")
+    expect(run("m3", checksums) == before, "removing the package changed the node's data")
     follow("Other distributions", nodes)
     nodes.start("m3")
     until("m3 to rejoin", lambda: quorate("cluster upgrade-plan")["action"] == "done")
@@ -105,5 +108,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except Failed as failure:
+    except Failure as failure:
         sys.exit(f"error: {failure}")

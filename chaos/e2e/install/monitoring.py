@@ -9,7 +9,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from hosts import ADDRESSES, BED, ROOT, home, quorate, require, run, until
+from e2e.harness.bed import BED
+from e2e.harness.checks import expect
+from e2e.harness.paths import ROOT
+from e2e.install.hosts import ADDRESSES, home, quorate, run, until
 
 ADDRESS = "127.0.0.1:9090"
 ALERTS = ROOT / "config/alerts.yml"
@@ -78,16 +81,16 @@ def check_failed_backup() -> str:
     def backups() -> list[str]:
         return run("m1", f"ls {BACKUPS}/*.backup").split()
 
-    require(not firing("QuorateBackupFailed"), "the backup alert fires without a failure")
+    expect(not firing("QuorateBackupFailed"), "the backup alert fires without a failure")
     until("two backups", lambda: len(backups()) == 2)
     run("m1", "mount -o remount,size=1m /var/backups")
     fill = "! cat /dev/zero >>/var/backups/filler"
     until("the backup alert", lambda: not run("m1", fill) and firing("QuorateBackupFailed"))
     kept = backups()
-    require(len(kept) == 2, f"a failed backup left {kept}")
+    expect(len(kept) == 2, f"a failed backup left {kept}")
     for backup in kept:
         quorate(f"snapshot inspect {backup}")
-    require("No space left" in " ".join(run("m1", "quorate cluster status").split()), "the status hides the cause")
+    expect("No space left" in " ".join(run("m1", "quorate cluster status").split()), "the status hides the cause")
     run("m1", "rm /var/backups/filler")
     until("the alert to clear", lambda: not firing("QuorateBackupFailed") and kept[0] not in backups())
     return "a full disk raises QuorateBackupFailed, and both older backups still verify"

@@ -3,10 +3,10 @@
 import time
 from functools import partial
 
-from fleet import STOP_RECORD, Fleet
-from machine import Machine, until
-from steps import expect, passed
-from traffic import Load, probe
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import STOP_RECORD, Fleet
+from e2e.machines.machine import Machine, until
+from e2e.machines.traffic import Load, probe
 
 # systemd's default time limit for a unit or process that ignores the shutdown.
 HANG_SECONDS = 90

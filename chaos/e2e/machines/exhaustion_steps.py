@@ -4,11 +4,11 @@ import re
 import time
 from collections.abc import Callable
 
-from fleet import main_pid
-from machine import until
-from steps import expect, passed
-from vm import THREADS
-from vm_cluster import LEASE_SECONDS, PATIENCE, VmCluster
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import main_pid
+from e2e.machines.machine import until
+from e2e.machines.vm import THREADS
+from e2e.machines.vm_cluster import LEASE_SECONDS, PATIENCE, VmCluster
 
 BUSY_LOOPS = 32
 OOM_KILLS = 3

@@ -5,10 +5,10 @@ import shlex
 from dataclasses import dataclass
 from typing import Any
 
-from lab import Lab
-from machine import Machine, until
-from steps import expect
-from traffic import GATEWAY, INGRESS, probe
+from e2e.harness.checks import expect
+from e2e.machines.lab import Lab
+from e2e.machines.machine import Machine, until
+from e2e.machines.traffic import GATEWAY, INGRESS, probe
 
 REPLICAS = 3
 STOP_RECORD = "/var/lib/stopped-with-grace"

@@ -1,8 +1,8 @@
 """The node among the machine's other software: apt, needrestart and the journal."""
 
-from fleet import Fleet, main_pid
-from machine import Machine, until
-from steps import expect, passed
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import Fleet, main_pid
+from e2e.machines.machine import Machine, until
 
 CONTAINERS = "docker ps --quiet --no-trunc | sort"
 BYSTANDER = "/usr/local/bin/bystander"

@@ -5,12 +5,13 @@ import os
 import sys
 from pathlib import Path
 
-from lab import Lab
-from machine import Failure, Machine
+from e2e.harness.checks import Failure
+from e2e.machines.lab import Lab
+from e2e.machines.machine import Machine
 
 
 def parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="chaos/machines/run.sh lab", description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh lab", description=__doc__)
     parser.add_argument("lab", help="a name; labs are independent of each other")
     commands = parser.add_subparsers(dest="command", required=True)
     up = commands.add_parser("up", help="start a machine of each given kind")

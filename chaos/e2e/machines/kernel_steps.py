@@ -5,10 +5,10 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from fleet import main_pid
-from machine import Machine, until
-from steps import expect, passed
-from vm_cluster import PATIENCE, VmCluster
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import main_pid
+from e2e.machines.machine import Machine, until
+from e2e.machines.vm_cluster import PATIENCE, VmCluster
 
 LIMITS = "resources: {limit: {cpu: 600m, memory: 48MiB, pids: 32}, reserve: {cpu: 100m}}"
 LIMIT_FILES = {"cpu.max": "60000 100000", "memory.max": str(48 << 20), "pids.max": "32"}

@@ -7,10 +7,11 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from machine import HERE, SUBNET, Failure, Machine, host
-from vm import VirtualMachine
+from e2e.harness.checks import Failure
+from e2e.machines.machine import HERE, SUBNET, Machine, host
+from e2e.machines.vm import VirtualMachine
 
-# run.sh sets this.
+# chaos/drill.sh sets this.
 HOME = Path(os.environ["QUORATE_MACHINES"])
 IMAGE = HOME / "image"
 # The layers of each kind of machine, top layer first. image.sh describes them.
@@ -52,7 +53,7 @@ class Lab:
 
     def create(self) -> None:
         if self.directory.exists():
-            raise Failure(f"this lab exists: remove it with `run.sh lab {self.directory.name} down`")
+            raise Failure(f"this lab exists: remove it with `chaos/drill.sh lab {self.directory.name} down`")
         self.directory.mkdir(parents=True)
         host("ip", "netns", "add", self.namespace)
         for command in (

@@ -5,12 +5,13 @@ import os
 import shutil
 import signal
 import subprocess
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeVar
 
-T = TypeVar("T")
+from e2e.harness.checks import Failure
+from e2e.harness.commands import run_command
+from e2e.harness.wait import Wait
+
 HERE = Path(__file__).resolve().parent
 SUBNET = "192.168.77"
 ADAPT_UNIT = """[Unit]
@@ -23,31 +24,12 @@ ExecStart=/usr/local/sbin/adapt-mounts
 """
 
 
-class Failure(Exception):
-    """A command or an expectation failed."""
-
-
-def until(what: str, condition: Callable[[], T | None], seconds: float = 90, interval: float = 0.5) -> T:
-    """Polls until the condition returns a true value. A Failure that it raises counts as false."""
-    deadline = time.monotonic() + seconds
-    while True:
-        reason = ""
-        try:
-            if value := condition():
-                return value
-        except Failure as failure:
-            reason = f": {failure}"
-        if time.monotonic() > deadline:
-            raise Failure(f"timed out after {seconds:.0f} s waiting until {what}{reason}")
-        time.sleep(interval)
+until = Wait(90, interval=0.5, tolerated=(Failure,)).until
 
 
 def host(*command: str | Path) -> str:
     """Runs a command on the host and returns its output."""
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise Failure(f"{' '.join(map(str, command))}: {done.stderr.strip()}")
-    return done.stdout.strip()
+    return run_command(command, seconds=None).checked().stdout.strip()
 
 
 class Machine:

@@ -1,12 +1,7 @@
 """The machine drill: three Debian 13 machines under systemd-nspawn, set up over SSH with the real package."""
 
-import boot_steps
-import host_steps
-import network_steps
-import ssh_steps
-import storage_steps
-import upgrade_step
-from steps import run_steps
+from e2e.machines import boot_steps, host_steps, network_steps, ssh_steps, storage_steps, upgrade_step
+from e2e.machines.steps import run_steps
 
 STEPS = {
     "repeat": ssh_steps.repeat,
@@ -29,4 +24,4 @@ STEPS = {
 }
 
 if __name__ == "__main__":
-    run_steps("drill", ssh_steps.set_up, STEPS)
+    run_steps("machines", "drill", ssh_steps.set_up, STEPS)

@@ -2,10 +2,10 @@
 
 import json
 
-from fleet import Fleet
-from machine import SUBNET, Machine, until
-from steps import expect, passed
-from traffic import Load
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import Fleet
+from e2e.machines.machine import SUBNET, Machine, until
+from e2e.machines.traffic import Load
 
 
 def expect_diagnosis(machine: Machine, word: str) -> None:

@@ -8,11 +8,12 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from fleet import PROCESS_JOB, Fleet, main_pid
-from lab import FIRST_MACHINE_NUMBER, Lab
-from machine import HERE, Machine, until
-from steps import INSTALL_PAGE, expect, packages, passed, test_image
-from watcher import CommandLines
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import PROCESS_JOB, Fleet, main_pid
+from e2e.machines.lab import FIRST_MACHINE_NUMBER, Lab
+from e2e.machines.machine import HERE, Machine, until
+from e2e.machines.steps import INSTALL_PAGE, packages, test_image
+from e2e.machines.watcher import CommandLines
 
 GOAL_SECONDS = 180
 TOKEN = re.compile(r"QRT1-\w+-[0-9a-f]{12}-|qrt_\w{16}")

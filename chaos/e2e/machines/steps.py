@@ -9,20 +9,13 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TypeVar
 
-from lab import HOME, Lab
-from machine import HERE, Failure
+from e2e.harness.checks import Failure, expect
+from e2e.harness.paths import ROOT
+from e2e.machines.lab import HOME, Lab
+from e2e.machines.machine import HERE
 
 T = TypeVar("T")
-INSTALL_PAGE = HERE.parents[1] / "docs/start/install.md"
-
-
-def expect(holds: object, failure: str) -> None:
-    if not holds:
-        raise Failure(failure)
-
-
-def passed(text: str) -> None:
-    print(f"✓ {text}", flush=True)
+INSTALL_PAGE = ROOT / "docs/start/install.md"
 
 
 def packages(which: str) -> Path:
@@ -34,14 +27,14 @@ def packages(which: str) -> Path:
 
 
 def test_image() -> bytes:
-    """quorate-test/busybox:1, which run.sh has saved."""
+    """quorate-test/busybox:1, which chaos/drill.sh has saved."""
     return (HOME / "busybox.tar").read_bytes()
 
 
-def parse(name: str, steps: list[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog=f"chaos/machines/run.sh {name}")
+def parse(name: str, default_lab: str, steps: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog=f"chaos/drill.sh {name}")
     parser.add_argument("steps", nargs="*", metavar="STEP", help=f"by default all of: {', '.join(steps)}")
-    parser.add_argument("--lab", default=name, help="the lab's name, for `run.sh lab NAME`")
+    parser.add_argument("--lab", default=default_lab, help="the lab's name, for `chaos/drill.sh lab NAME`")
     parser.add_argument("--keep", action="store_true", help="leave the machines running, and use them if they are")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failed step")
     arguments = parser.parse_args()
@@ -64,9 +57,11 @@ def save_journals(lab: Lab) -> Path:
     return directory
 
 
-def run_steps(name: str, prepare: Callable[[Lab], T], steps: Mapping[str, Callable[[T], None]]) -> None:
+def run_steps(
+    name: str, default_lab: str, prepare: Callable[[Lab], T], steps: Mapping[str, Callable[[T], None]]
+) -> None:
     """Runs the steps that the command line selects, in the order of `steps`, on what `prepare` returns."""
-    arguments = parse(name, list(steps))
+    arguments = parse(name, default_lab, list(steps))
     lab = Lab(arguments.lab)
     failed = []
     try:

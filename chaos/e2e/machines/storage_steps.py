@@ -1,8 +1,8 @@
 """Volumes through `cluster leave`, and without their file system."""
 
-from fleet import Fleet
-from machine import until
-from steps import expect, passed
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import Fleet
+from e2e.machines.machine import until
 
 MOUNT = "/mnt/shared"
 AGENT_CONFIG = "/var/lib/quorate/node/agent.toml"

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection, HTTPException
 from typing import Self
 
-from machine import Machine
-from steps import expect
+from e2e.harness.checks import expect
+from e2e.machines.machine import Machine
 
 GATEWAY = 80
 INGRESS = 8000

@@ -3,12 +3,13 @@
 import re
 from pathlib import Path
 
-from boot_steps import expect_graceful_stop
-from fleet import PROCESS_JOB, Fleet, main_pid
-from lab import Lab
-from machine import Failure, Machine, until
-from steps import INSTALL_PAGE, expect, packages, passed, save_journals, test_image
-from traffic import GATEWAY, Load
+from e2e.harness.checks import Failure, expect, passed
+from e2e.machines.boot_steps import expect_graceful_stop
+from e2e.machines.fleet import PROCESS_JOB, Fleet, main_pid
+from e2e.machines.lab import Lab
+from e2e.machines.machine import Machine, until
+from e2e.machines.steps import INSTALL_PAGE, packages, save_journals, test_image
+from e2e.machines.traffic import GATEWAY, Load
 
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install -y ./quorate_*.deb"
 

@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from machine import Machine, host, until
+from e2e.machines.machine import Machine, host, until
 
 MEMORY_MIB = 1536
 DISK = "6G"

@@ -4,10 +4,11 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-from fleet import Client
-from lab import FIRST_MACHINE_NUMBER, Lab
-from machine import Machine, until
-from steps import expect, packages, passed, test_image
+from e2e.harness.checks import expect, passed
+from e2e.machines.fleet import Client
+from e2e.machines.lab import FIRST_MACHINE_NUMBER, Lab
+from e2e.machines.machine import Machine, until
+from e2e.machines.steps import packages, test_image
 
 # Emulation makes the VM tens of times slower than a real machine, so the timers are longer than their defaults.
 LEASE_SECONDS = 30

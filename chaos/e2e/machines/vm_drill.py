@@ -1,9 +1,7 @@
 """The VM drill: a manager on an emulated machine with cgroup v2, its own OOM killer and its own disk."""
 
-import exhaustion_steps
-import kernel_steps
-import vm_cluster
-from steps import run_steps
+from e2e.machines import exhaustion_steps, kernel_steps, vm_cluster
+from e2e.machines.steps import run_steps
 
 STEPS = {
     "cpu": exhaustion_steps.cpu,
@@ -17,4 +15,4 @@ STEPS = {
 }
 
 if __name__ == "__main__":
-    run_steps("vm", vm_cluster.set_up, STEPS)
+    run_steps("vm", "vm", vm_cluster.set_up, STEPS)

@@ -5,7 +5,7 @@ import threading
 from pathlib import Path
 from typing import Self
 
-from machine import Machine
+from e2e.machines.machine import Machine
 
 INTERVAL = 0.25
 

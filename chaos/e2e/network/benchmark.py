@@ -12,8 +12,10 @@ import time
 from pathlib import Path
 from typing import Any
 
-from tasks import BORROWED, IMAGE, enter, job, tasks
-from testbed import BED, HOSTS, address, expect, quorate, run, until
+from e2e.harness.bed import BED, HOSTS, address, run, until
+from e2e.harness.checks import exit_on_failure, expect
+from e2e.harness.cli import quorate
+from e2e.harness.tasks import BORROWED, IMAGE, enter, job, tasks
 
 LIBC = ctypes.CDLL(None)
 # A simulated task has no interface, so its own node refuses the datagrams that it draws. Each one draws a backend.
@@ -119,8 +121,8 @@ def propagation(counts: list[int], changes: int) -> None:
             )
 
 
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh network-bench", description=__doc__)
     parser.add_argument("--rounds", type=int, default=7, help="throughput rounds; 0 skips them")
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--services", type=int, nargs="*", default=[100, 1000])
@@ -129,3 +131,8 @@ if __name__ == "__main__":
     if arguments.rounds:
         throughput(arguments.rounds, arguments.seconds)
     propagation(arguments.services, arguments.changes)
+
+
+if __name__ == "__main__":
+    with exit_on_failure():
+        main()

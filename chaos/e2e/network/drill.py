@@ -8,9 +8,12 @@ import socket
 import struct
 import subprocess
 import time
+from pathlib import Path
 
-from tasks import Task, job, tasks
-from testbed import BED, HERE, HOSTS, address, expect, kill, passed, quorate, run, spawn, start, until
+from e2e.harness.bed import BED, HOSTS, address, kill, run, spawn, start, until
+from e2e.harness.checks import exit_on_failure, expect, passed
+from e2e.harness.cli import quorate
+from e2e.harness.tasks import Task, job, tasks
 
 PEER = ["/usr/bin/python3", "-BS", str(BED / "bin/peer.py")]
 UPSTREAM = "10.0.0.254"
@@ -62,7 +65,7 @@ def wire() -> None:
             f"-k -C /dev/null -R -h -z -u root --pid-file= -a {server} --local=/#/ --host-record=outside.test,{answer}"
         )
         subprocess.Popen(["dnsmasq", *options.split()], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    shutil.copy(HERE / "peer.py", BED / "bin")
+    shutil.copy(Path(__file__).with_name("peer.py"), BED / "bin")
     run("musl-gcc", "-static", "-xc", "-", "-o", BED / "bin/musl-resolve", stdin=MUSL)
     shutil.copy(shutil.which("docker") or "docker", BED / "bin/go-client")
 
@@ -331,4 +334,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with exit_on_failure():
+        main()

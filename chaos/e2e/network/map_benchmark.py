@@ -6,8 +6,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from network_benchmark import Api, has_backend
-from testbed import BED, expect, quorate, until
+from e2e.harness.bed import BED, until
+from e2e.harness.checks import exit_on_failure, expect
+from e2e.harness.cli import quorate
+from e2e.network.benchmark import Api, has_backend
 
 NODE = "n1"
 # Changes are this far apart, so that none shares an update with the next.
@@ -76,7 +78,7 @@ def fill(count: int) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh network-map-bench", description=__doc__)
     parser.add_argument("--services", type=int, default=4000)
     parser.add_argument("--changes", type=int, default=100)
     arguments = parser.parse_args()
@@ -103,4 +105,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    with exit_on_failure():
+        main()

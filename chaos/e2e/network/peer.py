@@ -1,6 +1,7 @@
 """Runs in the tasks and on the hosts of the network drill: peer.py serve | tcp|udp|flow HOST PORT | send HOST PORT HEX
 
 A server responds with its own address and its client's, and appends datagrams to /tmp/seen.
+It is copied there alone, so it imports only the standard library.
 """
 
 import socket

@@ -8,7 +8,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from results import BASELINES, NAMES, Row, rows
+from e2e.harness.paths import ROOT
+from e2e.peers.results import BASELINES, NAMES, Row, rows
 
 MARGIN, PANEL, LABELS, BARS, LINE = 20, 440, 135, 215, 24
 INK, MUTED, GREY = "#1f2328", "#59636e", "#b4bcc6"
@@ -68,6 +69,6 @@ def draw(results: Any) -> str:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("results", type=Path)
-    parser.add_argument("svg", type=Path, nargs="?", default=Path(__file__).parents[2] / "docs/images/peers.svg")
+    parser.add_argument("svg", type=Path, nargs="?", default=ROOT / "docs/images/peers.svg")
     options = parser.parse_args()
     options.svg.write_text(draw(json.loads(options.results.read_text())))

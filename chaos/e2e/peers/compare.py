@@ -14,10 +14,8 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from chart import draw
-from results import BASELINES, NAMES, ROWS, Plan, table
-
-HERE = Path(__file__).resolve().parent
+from e2e.peers.chart import draw
+from e2e.peers.results import BASELINES, NAMES, ROWS, Plan, table
 
 
 def among(choices: Collection[str]) -> Callable[[str], list[str]]:
@@ -42,7 +40,7 @@ def counts(text: str) -> list[int]:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        "chaos/scripts/bench.sh --parts peers", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
+        "chaos/drill.sh peers", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
     )
     parser.add_argument("--rows", type=among(ROWS), default=",".join(ROWS), help="what to measure")
     parser.add_argument("--systems", type=among(NAMES), default=",".join(NAMES), help="what to run, in this order")
@@ -74,13 +72,12 @@ def measure(system: str, plan: Plan) -> Any:
     """Runs one system on fresh hosts. Returns None if it fails."""
     # Settings in the caller's environment would change Quorate's defaults.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")} | {
-        "PYTHONPATH": str(HERE.parent / "application"),
         "QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT": "100",
         "QUORATE_AGENT_PRESSURE__DISK_FREE": "0B",
     }
     bed = [os.environ["CHAOS"], "--quorate", os.environ["QUORATE"], "bed", "--empty", "--dedicated", "--agents", "3"]
     with tempfile.NamedTemporaryFile() as file:
-        script = [sys.executable, "-B", str(HERE / "measure.py"), system, json.dumps(asdict(plan)), file.name]
+        script = [sys.executable, "-B", "-P", "-m", "e2e.peers.measure", system, json.dumps(asdict(plan)), file.name]
         done = subprocess.run([*bed, "--", *script], env=environment, check=False)
         return None if done.returncode else json.load(file)
 

@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from testbed import BED, TIMEOUT, run
+from e2e.harness.bed import BED, TIMEOUT, run
 
 CA = BED / "ca.pem"
 FAILURES = (OSError, http.client.HTTPException)

@@ -9,9 +9,10 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 
-from endpoints import FAILURES, exchange
-from systems import Orchestrator
-from testbed import MANAGERS, TIMEOUT, expect, has_exited, run, until
+from e2e.harness.bed import MANAGERS, TIMEOUT, has_exited, run, until
+from e2e.harness.checks import expect
+from e2e.peers.endpoints import FAILURES, exchange
+from e2e.peers.systems import Orchestrator
 
 # Opened to each survivor beforehand, to keep TLS handshakes out of a short failover.
 CONNECTIONS = 24

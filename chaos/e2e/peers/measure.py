@@ -1,4 +1,4 @@
-"""Measures one system in an empty test bed: measure.py SYSTEM PLAN RESULT_FILE. Started by compare.py."""
+"""Measures one system in an empty test bed: SYSTEM PLAN RESULT_FILE. Started by compare.py."""
 
 import json
 import os
@@ -8,16 +8,17 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from endpoints import engine
-from leader_loss import FAULTS, lose_leader
-from results import Plan
-from serving import Observer, fetch
-from system_engine import Engine
-from system_nomad import Nomad
-from system_quorate import Quorate
-from system_swarm import Swarm
-from systems import WORKERS, Orchestrator, System, eventually
-from testbed import MANAGERS, address, expect, run
+from e2e.harness.bed import MANAGERS, address, run
+from e2e.harness.checks import exit_on_failure, expect
+from e2e.peers.endpoints import engine
+from e2e.peers.leader_loss import FAULTS, lose_leader
+from e2e.peers.results import Plan
+from e2e.peers.serving import Observer, fetch
+from e2e.peers.system_engine import Engine
+from e2e.peers.system_nomad import Nomad
+from e2e.peers.system_quorate import Quorate
+from e2e.peers.system_swarm import Swarm
+from e2e.peers.systems import WORKERS, Orchestrator, System, eventually
 
 SYSTEMS: dict[str, Callable[[], System]] = {
     "quorate": lambda: Quorate("overlay"),
@@ -164,4 +165,5 @@ def main(name: str, plan: str, output: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    with exit_on_failure():
+        main(*sys.argv[1:])

@@ -10,9 +10,10 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from endpoints import FAILURES
-from systems import HARNESS, PORT, WORKERS
-from testbed import BED, TIMEOUT, address, expect
+from e2e.harness.bed import BED, TIMEOUT, address
+from e2e.harness.checks import expect
+from e2e.peers.endpoints import FAILURES
+from e2e.peers.systems import HARNESS, PORT, WORKERS
 
 LIBC = ctypes.CDLL(None)
 

@@ -2,9 +2,9 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-from endpoints import engine
-from systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, System
-from testbed import address
+from e2e.harness.bed import address
+from e2e.peers.endpoints import engine
+from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, System
 
 
 class Engine(System):

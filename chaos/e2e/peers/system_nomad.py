@@ -2,9 +2,9 @@
 
 import os
 
-from endpoints import CA, Endpoint, issue
-from systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator
-from testbed import BED, HOSTS, MANAGERS, address, run
+from e2e.harness.bed import BED, HOSTS, MANAGERS, address, run
+from e2e.peers.endpoints import CA, Endpoint, issue
+from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator
 
 COMMON = """
 data_dir = "/var/lib/nomad"

@@ -4,9 +4,10 @@ import re
 import subprocess
 from typing import Any
 
-from endpoints import Endpoint
-from systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator, eventually
-from testbed import BED, HOSTS, MANAGERS, TIMEOUT, address, quorate
+from e2e.harness.bed import BED, HOSTS, MANAGERS, TIMEOUT, address
+from e2e.harness.cli import quorate
+from e2e.peers.endpoints import Endpoint
+from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator, eventually
 
 
 class Quorate(Orchestrator):

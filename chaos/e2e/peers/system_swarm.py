@@ -3,9 +3,9 @@
 import json
 from functools import partial
 
-from endpoints import CA, Endpoint, engine, issue
-from systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator, eventually
-from testbed import BED, HOSTS, MANAGERS, address, spawn
+from e2e.harness.bed import BED, HOSTS, MANAGERS, address, spawn
+from e2e.peers.endpoints import CA, Endpoint, engine, issue
+from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator, eventually
 
 
 class Swarm(Orchestrator):

@@ -1,13 +1,11 @@
 """What the measurements need from a system, and the job that all of them run."""
 
-import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
-from endpoints import FAILURES, Endpoint
-from testbed import HOSTS, MANAGERS, TIMEOUT, spawn
+from e2e.harness.bed import HOSTS, MANAGERS, TIMEOUT, spawn
+from e2e.harness.wait import Wait
+from e2e.peers.endpoints import FAILURES, Endpoint
 
 WORKERS = [host for host in HOSTS if host not in MANAGERS]
 IMAGE = "quorate-test/busybox:1"
@@ -17,20 +15,9 @@ HARNESS = ("10.0.0.254", 9000)
 # httpd detaches once it listens. The container then reports its address, so that nothing has to be polled.
 COMMAND = ["sh", "-c", f"httpd -p {PORT} -h /www && hostname -i | nc {HARNESS[0]} {HARNESS[1]} && exec sleep 3600"]
 
-T = TypeVar("T")
 
-
-def eventually(what: str, attempt: Callable[[], T | None]) -> T:
-    """Returns the first result that is true, ignoring failed requests."""
-    deadline, cause = time.monotonic() + TIMEOUT / 2, ""
-    while time.monotonic() < deadline:
-        try:
-            if result := attempt():
-                return result
-        except FAILURES as error:
-            cause = f"; last error: {error}"
-        time.sleep(0.25)
-    raise SystemExit(f"✗ timed out waiting for {what}{cause}")
+# Failed requests do not end a wait.
+eventually = Wait(TIMEOUT / 2, interval=0.25, tolerated=FAILURES).until
 
 
 class System(ABC):

@@ -4,7 +4,9 @@ import shlex
 import time
 from typing import Any
 
-from local_cluster import DOCKER, LocalCluster, job_file, local_cluster, passed, until
+from e2e.harness.checks import passed
+from e2e.harness.cluster import until
+from e2e.harness.local_cluster import DOCKER, LocalCluster, job_file, local_cluster
 
 EVERY_SECOND = "* * * * * *"
 

@@ -19,7 +19,7 @@ def main() -> None:
     for name in names:
         print(f"── {name}", flush=True)
         start = time.monotonic()
-        importlib.import_module(name).drill()
+        importlib.import_module(f"e2e.scheduling.{name}").drill()
         print(f"{name} passed in {time.monotonic() - start:.0f} s", flush=True)
 
 

@@ -2,7 +2,9 @@
 
 from typing import Any
 
-from local_cluster import LocalCluster, job_file, local_cluster, passed, until
+from e2e.harness.checks import passed
+from e2e.harness.cluster import until
+from e2e.harness.local_cluster import LocalCluster, job_file, local_cluster
 
 
 def cpu(amount: str) -> dict[str, Any]:

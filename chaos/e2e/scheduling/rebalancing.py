@@ -3,7 +3,9 @@
 from collections import Counter
 from typing import Any
 
-from local_cluster import LocalCluster, job_file, local_cluster, passed, until
+from e2e.harness.checks import passed
+from e2e.harness.cluster import until
+from e2e.harness.local_cluster import LocalCluster, job_file, local_cluster
 
 CAPACITY = {"node.capacity.cpu": 2, "node.capacity.memory": "4GiB"}
 

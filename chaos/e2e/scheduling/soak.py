@@ -13,12 +13,14 @@ from functools import partial
 from pathlib import Path
 from typing import TextIO
 
-from local_cluster import LocalCluster, local_cluster, passed
-from soak_faults import inject
-from soak_load import Load
-from soak_rule import judge
-from soak_samples import sample
-from soak_warm_up import SNAPSHOT_EVERY, warm_up
+from e2e.harness.checks import passed
+from e2e.harness.local_cluster import LocalCluster, local_cluster
+from e2e.harness.paths import ROOT
+from e2e.scheduling.soak_faults import inject
+from e2e.scheduling.soak_load import Load
+from e2e.scheduling.soak_rule import judge
+from e2e.scheduling.soak_samples import sample
+from e2e.scheduling.soak_warm_up import SNAPSHOT_EVERY, warm_up
 
 AGENTS = ("n1", "n2", "n3")
 
@@ -108,7 +110,7 @@ def main() -> None:
     args = parser.parse_args()
     if args.minutes < 2:
         parser.error("--minutes must be at least 2")
-    path = args.samples or Path(__file__).parents[2] / "target/soak.jsonl"
+    path = args.samples or ROOT / "target/soak.jsonl"
     try:
         path.parent.mkdir(exist_ok=True)
         output = path.open("w")

@@ -4,7 +4,8 @@ import signal
 import time
 from collections import Counter
 
-from local_cluster import LocalCluster, until
+from e2e.harness.cluster import until
+from e2e.harness.local_cluster import LocalCluster
 
 
 def lead(cluster: LocalCluster, name: str) -> None:

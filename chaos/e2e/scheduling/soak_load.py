@@ -4,7 +4,8 @@ import time
 from collections import Counter, defaultdict
 from datetime import datetime
 
-from local_cluster import DOCKER, LocalCluster, job_file, passed
+from e2e.harness.checks import passed
+from e2e.harness.local_cluster import DOCKER, LocalCluster, job_file
 
 TICK_SECONDS = 5
 REPLICAS = {"web": 4, "box": 1}

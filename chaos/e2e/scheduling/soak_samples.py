@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
-import leftovers
-from local_cluster import LocalCluster
+from e2e.harness import leftovers
+from e2e.harness.local_cluster import LocalCluster
 
 # The manager and the agent that are never restarted, so that their leaks would accumulate.
 SURVIVORS = ("m1", "n1")

@@ -6,7 +6,7 @@ import ssl
 import uuid
 from contextlib import ExitStack, closing
 
-from local_cluster import LocalCluster
+from e2e.harness.local_cluster import LocalCluster
 
 # The capacity of the audit log and of the request records.
 RECORDS = 100_000

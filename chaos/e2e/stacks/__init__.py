@@ -1,1 +1,1 @@
-"""The driver of run.sh: real applications go through the life of a Compose project."""
+"""Real applications go through the life of a Compose project."""

@@ -1,20 +1,20 @@
-"""Runs the selected stacks one after another: python3 -m stacks quorate|compose STACK…"""
+"""Runs the selected stacks one after another: quorate|compose STACK…. Started by `chaos/drill.sh compose-stacks`."""
 
 import sys
 import time
 from collections.abc import Callable
 
-from .checks import Failure
-from .compose import ComposeProject
-from .etcd import Etcd
-from .life import Life
-from .monitoring import Monitoring
-from .project import Project
-from .quorate import QuorateProject
-from .rabbitmq import RabbitMq
-from .redis import Redis
-from .stack import Stack
-from .wordpress import WordPress
+from e2e.harness.checks import Failure
+from e2e.stacks.compose import ComposeProject
+from e2e.stacks.etcd import Etcd
+from e2e.stacks.life import Life
+from e2e.stacks.monitoring import Monitoring
+from e2e.stacks.project import Project
+from e2e.stacks.quorate import QuorateProject
+from e2e.stacks.rabbitmq import RabbitMq
+from e2e.stacks.redis import Redis
+from e2e.stacks.stack import Stack
+from e2e.stacks.wordpress import WordPress
 
 BACKENDS: dict[str, Callable[[str], Project]] = {"quorate": QuorateProject, "compose": ComposeProject}
 STACKS: dict[str, type[Stack]] = {
@@ -55,4 +55,5 @@ def main(backend: str, *names: str) -> None:
         raise SystemExit(f"✗ failed: {', '.join(failed)}")
 
 
-main(*sys.argv[1:])
+if __name__ == "__main__":
+    main(*sys.argv[1:])

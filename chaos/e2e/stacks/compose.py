@@ -6,9 +6,9 @@ import tempfile
 from collections.abc import Collection
 from pathlib import Path
 
-from .checks import run
-from .engine import Container, inspect_running
-from .project import Project
+from e2e.stacks.checks import run
+from e2e.stacks.engine import Container, inspect_running
+from e2e.stacks.project import Project
 
 LABEL = "com.docker.compose"
 # The engine forwards unknown names, such as that of a stopped peer. This keeps them inside the container.

@@ -6,7 +6,7 @@ import signal
 from dataclasses import dataclass
 from typing import Any
 
-from .checks import run
+from e2e.stacks.checks import run
 
 
 @dataclass(frozen=True)

@@ -2,9 +2,9 @@
 
 import json
 
-from .checks import expect_equal
-from .engine import Container
-from .stack import Edit, Service, Stack
+from e2e.harness.checks import expect_equal
+from e2e.stacks.engine import Container
+from e2e.stacks.stack import Edit, Service, Stack
 
 MEMBERS = ("etcd1", "etcd2", "etcd3")
 PREFIX = "records/"

@@ -5,10 +5,11 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
-from .checks import Failure, eventually, expect, expect_equal
-from .engine import Container
-from .project import Project
-from .stack import Stack
+from e2e.harness.checks import Failure, expect, expect_equal
+from e2e.stacks.checks import eventually
+from e2e.stacks.engine import Container
+from e2e.stacks.project import Project
+from e2e.stacks.stack import Stack
 
 
 class Life:

@@ -6,9 +6,10 @@ import time
 from typing import Any
 from urllib.parse import urlencode
 
-from .checks import expect, expect_equal, request
-from .project import Project
-from .stack import Edit, Scaling, Service, Stack
+from e2e.harness.checks import expect, expect_equal
+from e2e.stacks.checks import request
+from e2e.stacks.project import Project
+from e2e.stacks.stack import Edit, Scaling, Service, Stack
 
 HAPROXY_PORT = 18081
 PROMETHEUS_PORT = 19090

@@ -6,8 +6,9 @@ from collections.abc import Collection
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from .checks import Failure, eventually, expect, run
-from .engine import Container
+from e2e.harness.checks import Failure, expect
+from e2e.stacks.checks import eventually, run
+from e2e.stacks.engine import Container
 
 SOURCES = Path(__file__).resolve().parent / "projects"
 

@@ -6,9 +6,10 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from .checks import COMMAND_SECONDS, eventually, expect_equal, run
-from .engine import Container, inspect_running
-from .project import Project
+from e2e.harness.checks import expect_equal
+from e2e.stacks.checks import COMMAND_SECONDS, eventually, run
+from e2e.stacks.engine import Container, inspect_running
+from e2e.stacks.project import Project
 
 HOSTS = {"m1": "10.0.0.1", "n1": "10.0.0.2", "n2": "10.0.0.3"}
 # Each host has its own /var/lib, so only m1 has the project at the path that the CLI sees.

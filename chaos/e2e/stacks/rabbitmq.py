@@ -4,8 +4,9 @@ import json
 from base64 import b64encode
 from typing import Any
 
-from .checks import expect, expect_equal, request
-from .stack import Edit, Service, Stack
+from e2e.harness.checks import expect, expect_equal
+from e2e.stacks.checks import request
+from e2e.stacks.stack import Edit, Service, Stack
 
 # The published ports of the management API.
 BROKERS = {"rabbit1": 18671, "rabbit2": 18672}

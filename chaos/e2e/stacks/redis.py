@@ -5,10 +5,11 @@ import signal
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from .checks import eventually, expect, expect_equal
-from .engine import Container
-from .project import Project
-from .stack import Edit, Scaling, Service, Stack
+from e2e.harness.checks import expect, expect_equal
+from e2e.stacks.checks import eventually
+from e2e.stacks.engine import Container
+from e2e.stacks.project import Project
+from e2e.stacks.stack import Edit, Scaling, Service, Stack
 
 SERVERS = ("primary", "replica")
 SENTINELS = ("sentinel1", "sentinel2", "sentinel3")

@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from .checks import eventually, expect
-from .engine import Container
-from .project import Project
+from e2e.harness.checks import expect
+from e2e.stacks.checks import eventually
+from e2e.stacks.engine import Container
+from e2e.stacks.project import Project
 
 
 @dataclass(frozen=True)

@@ -2,8 +2,9 @@
 
 from urllib.parse import urlencode
 
-from .checks import expect, expect_equal, request
-from .stack import Edit, Scaling, Service, Stack
+from e2e.harness.checks import expect, expect_equal
+from e2e.stacks.checks import request
+from e2e.stacks.stack import Edit, Scaling, Service, Stack
 
 PORT = 18080
 POSTS = "/index.php?rest_route=/wp/v2/posts&per_page=100&_fields=slug"

@@ -5,8 +5,8 @@ import time
 from pathlib import Path
 from statistics import median
 
-from browser import Tab, chromium
-from cluster import LISTENERS, Cluster, temporary, until
+from e2e.harness.cluster import LISTENERS, Cluster, temporary, until
+from e2e.ui.browser import Tab, chromium
 
 TASKS_PER_JOB = 100
 # Resolves to the wall-clock time at which a frame with the text has been painted. Arguments: selector and text.
@@ -46,7 +46,7 @@ def timed(cluster: Cluster, command: str) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh ui-bench", description=__doc__)
     parser.add_argument("--quorate", type=Path, required=True)
     parser.add_argument("--nodes", type=int, default=500)
     parser.add_argument("--jobs", type=int, default=100, help=f"each has {TASKS_PER_JOB} tasks")

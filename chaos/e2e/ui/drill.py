@@ -4,15 +4,15 @@ import argparse
 import time
 from pathlib import Path
 
-import failover
-import pages
-from browser import Tab, chromium, trust
-from cluster import temporary
-from workload import start_managers
+from e2e.harness.checks import passed
+from e2e.harness.cluster import temporary
+from e2e.ui import failover, pages
+from e2e.ui.browser import Tab, chromium, trust
+from e2e.ui.workload import start_managers
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh ui", description=__doc__)
     parser.add_argument("--quorate", type=Path, required=True)
     parser.add_argument("--screenshots", type=Path, metavar="DIR", help="save each page in light, dark and narrow")
     args = parser.parse_args()
@@ -25,7 +25,7 @@ def main() -> None:
                 start = time.monotonic()
                 step(cluster, tab)
                 assert not tab.faults, tab.faults
-                print(f"✓ {step.__name__.replace('_', ' ')} ({time.monotonic() - start:.1f} s)", flush=True)
+                passed(f"{step.__name__.replace('_', ' ')} ({time.monotonic() - start:.1f} s)")
 
 
 if __name__ == "__main__":

@@ -5,9 +5,9 @@ import time
 
 from playwright.sync_api import expect
 
-from browser import Tab
-from cluster import Cluster
-from workload import MANAGERS, MARKUP, deploy_web, write_log
+from e2e.harness.cluster import Cluster
+from e2e.ui.browser import Tab
+from e2e.ui.workload import MANAGERS, MARKUP, deploy_web, write_log
 
 
 def serving_manager(tab: Tab) -> str:

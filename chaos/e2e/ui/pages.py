@@ -2,10 +2,10 @@
 
 from playwright.sync_api import Route, expect
 
-import scheduling_pages
-from browser import Tab
-from cluster import Cluster
-from workload import MARKUP, SECRET, deploy_web, populate, write_log
+from e2e.harness.cluster import Cluster
+from e2e.ui import scheduling_pages
+from e2e.ui.browser import Tab
+from e2e.ui.workload import MARKUP, SECRET, deploy_web, populate, write_log
 
 CACHE = "apiVersion: quorate/v1\nname: cache\nruntime: fake\nimage: cache:${TAG:-1}\nreplicas: 2\n"
 

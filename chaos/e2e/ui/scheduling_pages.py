@@ -1,7 +1,7 @@
 """Quotas, runs, devices and placement explanations."""
 
-from browser import Tab
-from cluster import Cluster
+from e2e.harness.cluster import Cluster
+from e2e.ui.browser import Tab
 
 
 def devices_and_placement(cluster: Cluster, tab: Tab) -> None:

@@ -1,6 +1,6 @@
 """The cluster and jobs that the drill shows."""
 
-from cluster import Cluster, until
+from e2e.harness.cluster import Cluster, until
 
 MANAGERS = ("m1", "m2", "m3")
 MARKUP = "<img src=x onerror=alert(1)><b>bold</b>"

@@ -1,0 +1,1 @@
+"""The end-to-end drills. chaos/drill.sh starts them."""

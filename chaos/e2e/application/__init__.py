@@ -1,0 +1,1 @@
+"""Drills that keep an application serving in the test bed."""

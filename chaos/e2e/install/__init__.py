@@ -1,0 +1,1 @@
+"""The drill of the packages and the installation page."""

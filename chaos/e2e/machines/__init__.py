@@ -1,0 +1,1 @@
+"""Drills on Debian machines with systemd, and on an emulated machine."""

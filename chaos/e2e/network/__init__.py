@@ -1,0 +1,1 @@
+"""The overlay network's drill and benchmarks."""

@@ -1,0 +1,1 @@
+"""Benchmarks of Quorate beside Nomad, Docker Swarm and the bare engine."""

@@ -1,0 +1,1 @@
+"""The scheduling drills and the soak, on loopback."""

@@ -1,0 +1,1 @@
+"""The web UI's drill and benchmark, in Chromium."""

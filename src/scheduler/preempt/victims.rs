@@ -15,7 +15,7 @@ pub(super) struct Victim {
 /// Which victim is taken next. The fields are compared in order, and the least goes first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Preference<'a> {
-    most_useful: Reverse<u128>,
+    largest_coverage: Reverse<u128>,
     lowest_priority: u8,
     smallest: &'a [u64],
     youngest: Reverse<TaskId>,
@@ -24,7 +24,7 @@ struct Preference<'a> {
 impl<'a> Preference<'a> {
     fn of(victim: &'a Victim, deficit: &[u64]) -> Self {
         Self {
-            most_useful: Reverse(coverage(deficit, &victim.frees)),
+            largest_coverage: Reverse(coverage(deficit, &victim.frees)),
             lowest_priority: victim.priority,
             smallest: &victim.frees,
             youngest: Reverse(victim.task),

@@ -44,8 +44,12 @@ impl Cgroup {
     /// Creates the cgroup `name` and records it in `dir`. A task without limits may go without one.
     pub(super) fn create(dir: &Path, name: &str, limits: Limits) -> Result<Self, String> {
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        Self::create_below(Path::new(MOUNT), &own, dir, name, limits)
+    }
+
+    fn create_below(mount: &Path, own: &str, dir: &Path, name: &str, limits: Limits) -> Result<Self, String> {
         let mut cgroup = Self::default();
-        let created = cgroup.build(Path::new(MOUNT), &own, name, limits);
+        let created = cgroup.build(mount, own, name, limits);
         match created.and_then(|()| write(dir, RECORD, &serde_json::json!(cgroup).to_string())) {
             Ok(()) => Ok(cgroup),
             Err(cause) => {
@@ -183,6 +187,29 @@ mod tests {
     use super::*;
 
     const LIMITS: Limits = Limits { cpu_millis: 250, memory_bytes: 1 << 24, pids: 9 };
+
+    #[test]
+    fn without_a_cgroup_only_a_task_with_a_limit_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        // Permissions would not stop root, but nobody can create a directory below a file.
+        write(dir.path(), "mount", "").unwrap();
+        let mount = dir.path().join("mount");
+        let create = |limits| Cgroup::create_below(&mount, "0::/\n", dir.path(), "t1", limits);
+
+        let none = Limits::default();
+        for limits in
+            [Limits { cpu_millis: 1, ..none }, Limits { memory_bytes: 1, ..none }, Limits { pids: 1, ..none }]
+        {
+            let refusal = create(limits).unwrap_err();
+            let cause = format!("cannot enforce resources.limit: {}", mount.display());
+            assert!(refusal.starts_with(&cause), "{refusal}");
+            assert!(refusal.ends_with("run the agent as root or remove the limits"), "{refusal}");
+        }
+
+        write(dir.path(), RECORD, r#"["of an earlier run"]"#).unwrap();
+        assert!(create(none).unwrap().0.is_empty());
+        assert!(Cgroup::of(dir.path()).0.is_empty());
+    }
 
     #[test]
     fn v2_uses_one_directory_outside_the_agents_cgroup() {

@@ -8,7 +8,6 @@ use quorate_client::{Client, ClientError};
 use quorate_wire::api::{Job, ListJobsRequest, ListManagersRequest, ListNodesRequest, ListTasksRequest};
 
 use super::context::{quick_client, stale};
-use super::contexts_file::Contexts;
 use crate::render::task;
 use crate::render::words::job_name;
 
@@ -22,12 +21,6 @@ pub(crate) fn budget() -> Duration {
     let configured = std::env::var("QUORATE_LOOKUP_TIMEOUT").ok();
     // Completion has no place for an error, so a malformed value counts as none.
     configured.and_then(|text| quorate_base::time::parse_duration(&text).ok()).unwrap_or(DEFAULT_BUDGET)
-}
-
-/// Saved contexts.
-pub(crate) fn contexts() -> Vec<CompletionCandidate> {
-    let contexts = Contexts::load().unwrap_or_default();
-    contexts.names().map(CompletionCandidate::new).collect()
 }
 
 /// Jobs.

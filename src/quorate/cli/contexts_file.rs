@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use clap_complete::CompletionCandidate;
 use quorate_daemon_shared::user_files;
 use quorate_jobfile::document::did_you_mean;
 use quorate_model::Name;
@@ -13,6 +14,12 @@ use serde::{Deserialize, Serialize};
 use super::failure::Failure;
 
 pub(super) const MAX_BYTES: u64 = 1 << 20;
+
+/// The names of the saved contexts, for shell completion.
+pub(crate) fn candidates() -> Vec<CompletionCandidate> {
+    let contexts = Contexts::load().unwrap_or_default();
+    contexts.names().map(CompletionCandidate::new).collect()
+}
 
 /// Contents of `contexts.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

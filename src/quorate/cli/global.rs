@@ -8,7 +8,7 @@ use clap::{ArgAction, Args, ValueEnum};
 use clap_complete::ArgValueCandidates;
 use quorate_pki::Mode;
 
-use super::complete;
+use super::contexts_file;
 use super::output::{self, Output};
 use crate::render::Style;
 use crate::render::style::Color;
@@ -23,7 +23,7 @@ pub(crate) struct Global {
         global = true,
         env = "QUORATE_CONTEXT",
         value_name = "NAME",
-        add = ArgValueCandidates::new(complete::contexts)
+        add = ArgValueCandidates::new(contexts_file::candidates)
     )]
     pub(crate) context: Option<String>,
     /// Comma-separated manager addresses; other managers are discovered [default: 127.0.0.1:7420]

@@ -5,12 +5,12 @@ use clap_complete::ArgValueCandidates;
 use quorate_model::Name;
 use serde::Serialize;
 
+use crate::cli::connection;
 use crate::cli::contexts_file::{self, Contexts, Saved};
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{Printer, confirm, print, say};
-use crate::cli::{complete, connection};
 use crate::render::table::{Align, Column, Keep, column};
 
 const LS_EXAMPLES: &str = "\
@@ -66,7 +66,7 @@ pub(crate) enum ContextCommand {
     #[command(after_help = USE_EXAMPLES)]
     Use {
         /// Context name
-        #[arg(add = ArgValueCandidates::new(complete::contexts))]
+        #[arg(add = ArgValueCandidates::new(contexts_file::candidates))]
         name: String,
     },
     /// Create or update a context from --manager, --namespace, --security and the credential options
@@ -82,7 +82,7 @@ pub(crate) enum ContextCommand {
     #[command(after_help = EXPORT_EXAMPLES)]
     Export {
         /// Context name [default: the current context]
-        #[arg(add = ArgValueCandidates::new(complete::contexts))]
+        #[arg(add = ArgValueCandidates::new(contexts_file::candidates))]
         name: Option<String>,
     },
     /// Save the output of context export
@@ -98,7 +98,7 @@ pub(crate) enum ContextCommand {
     #[command(after_help = RM_EXAMPLES)]
     Rm {
         /// Context name
-        #[arg(add = ArgValueCandidates::new(complete::contexts))]
+        #[arg(add = ArgValueCandidates::new(contexts_file::candidates))]
         name: String,
     },
     /// Show a context
@@ -106,7 +106,7 @@ pub(crate) enum ContextCommand {
     #[command(after_help = SHOW_EXAMPLES)]
     Show {
         /// Context name [default: the current context]
-        #[arg(add = ArgValueCandidates::new(complete::contexts))]
+        #[arg(add = ArgValueCandidates::new(contexts_file::candidates))]
         name: Option<String>,
     },
 }

@@ -54,6 +54,20 @@ impl Printer {
         }
     }
 
+    /// The table of `rows`, or the text `empty` if there are none.
+    pub(crate) fn table_or<T>(
+        &self,
+        empty: &str,
+        columns: &[Column<T>],
+        rows: &[T],
+        list: &ListArgs,
+    ) -> Result<String, String> {
+        if rows.is_empty() {
+            return Ok(empty.to_owned());
+        }
+        table::draw(columns, rows, &self.layout(list), self.now())
+    }
+
     /// Prints a list in the selected format.
     pub(crate) fn list<D: Serialize, T: Serialize>(
         &self,

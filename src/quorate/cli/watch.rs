@@ -10,7 +10,7 @@ use quorate_client::WatchEvent;
 use quorate_wire::api::change::Object;
 use quorate_wire::api::{Change, ObjectKind, WatchRequest};
 
-use self::redraw::note;
+use self::redraw::{Refresh, note, redraws};
 use super::context::Context;
 use super::failure::Failure;
 use super::list::ListArgs;
@@ -20,6 +20,19 @@ use crate::render::{self, change};
 
 /// Refresh interval for the ages in a watched list.
 pub(crate) const TICK: Duration = Duration::from_secs(5);
+
+/// Watches a list: redraws it on a terminal, and elsewhere prints the changes of the objects that match `wanted`.
+pub(crate) async fn list(
+    context: &Context,
+    request: WatchRequest,
+    wanted: impl Fn(&Object) -> Result<bool, Failure>,
+    draw: impl AsyncFnMut() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    if redraws(context) {
+        return redraw::redraw(context, Refresh { watch: Some(request), tick: TICK }, draw).await;
+    }
+    follow(context, request, None, |change| change.object.as_ref().map_or(Ok(false), &wanted)).await
+}
 
 /// Prints changes that match `wanted` until revision `end` or Ctrl-C. A snapshot is always printed in full.
 pub(crate) async fn follow(
@@ -90,6 +103,11 @@ fn show(context: &Context, one: &Change, revision: u64, time: Option<Timestamp>)
         });
     }
     print(&change::line(one, revision, time, context.now()))
+}
+
+/// The changes to a list of the objects in the selected namespaces.
+pub(crate) fn namespaced_request(context: &Context, kind: ObjectKind, args: &ListArgs) -> WatchRequest {
+    WatchRequest { namespace: context.listed_namespace(), ..list_request(context, kind, args) }
 }
 
 pub(crate) fn list_request(context: &Context, kind: ObjectKind, args: &ListArgs) -> WatchRequest {

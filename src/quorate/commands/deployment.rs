@@ -14,7 +14,7 @@ use crate::cli::context::{Context, JobKey};
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
-use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::watch::redraw::clear;
 use crate::cli::{complete, pages, watch};
 use crate::render::deployment::{COLUMNS, details, name, table};
 
@@ -199,14 +199,11 @@ async fn list(context: &Context, job: Option<String>, args: ListArgs) -> Result<
     }
     let changes =
         WatchRequest { namespace, job, ..watch::list_request(context, ObjectKind::Deployment, &args) };
-    if !redraws(context) {
-        return watch::follow(context, changes, None, |change| match &change.object {
-            Some(Object::Deployment(one)) => watch::matches_filters(context, COLUMNS, one.clone(), &args),
-            _ => Ok(false),
-        })
-        .await;
-    }
-    redraw(context, Refresh { watch: Some(changes), tick: watch::TICK }, async || {
+    let wanted = |object: &Object| match object {
+        Object::Deployment(one) => watch::matches_filters(context, COLUMNS, one.clone(), &args),
+        _ => Ok(false),
+    };
+    watch::list(context, changes, wanted, async || {
         let response = pages::deployments(context, request.clone()).await?;
         clear()?;
         show(context, response, &args)

@@ -8,10 +8,9 @@ use quorate_wire::api::{self, ObjectKind, change::Object};
 use crate::cli::context::{Context, JobKey, name};
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::watch::redraw::clear;
 use crate::cli::{pages, watch};
 use crate::render::network::{NETWORKS, network_details};
-use crate::render::table::draw;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
@@ -118,21 +117,12 @@ async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if !args.watch {
         return show(context, args).await;
     }
-    let changes = api::WatchRequest {
-        namespace: context.listed_namespace(),
-        ..watch::list_request(context, ObjectKind::Network, args)
-    };
-    if redraws(context) {
-        return redraw(context, Refresh { watch: Some(changes), tick: watch::TICK }, async || {
-            show(context, args).await
-        })
-        .await;
-    }
-    watch::follow(context, changes, None, |change| match &change.object {
-        Some(Object::Network(one)) => watch::matches_filters(context, NETWORKS, one.clone(), args),
+    let changes = watch::namespaced_request(context, ObjectKind::Network, args);
+    let wanted = |object: &Object| match object {
+        Object::Network(one) => watch::matches_filters(context, NETWORKS, one.clone(), args),
         _ => Ok(false),
-    })
-    .await
+    };
+    watch::list(context, changes, wanted, async || show(context, args).await).await
 }
 
 async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
@@ -146,8 +136,7 @@ async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if args.watch {
         clear()?;
     }
-    printer.list(&all, &all.networks, full_name, || match all.networks.as_slice() {
-        [] => Ok("no networks".to_owned()),
-        rows => draw(NETWORKS, rows, &printer.layout(args), printer.now()),
+    printer.list(&all, &all.networks, full_name, || {
+        printer.table_or("no networks", NETWORKS, &all.networks, args)
     })
 }

@@ -17,7 +17,7 @@ use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
-use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::watch::redraw::clear;
 use crate::cli::{complete, pages, watch, with_client};
 use crate::render;
 
@@ -126,16 +126,11 @@ async fn inspect(context: &Context, node: String) -> Result<(), Failure> {
 /// `node ls -w`
 async fn watch_list(context: &Context, args: ListArgs) -> Result<(), Failure> {
     let request = watch::list_request(context, ObjectKind::Node, &args);
-    if !redraws(context) {
-        return watch::follow(context, request, None, |change| match &change.object {
-            Some(Object::Node(node)) => {
-                watch::matches_filters(context, render::node::COLUMNS, node.clone(), &args)
-            }
-            _ => Ok(false),
-        })
-        .await;
-    }
-    redraw(context, Refresh { watch: Some(request), tick: watch::TICK }, async || {
+    let wanted = |object: &Object| match object {
+        Object::Node(node) => watch::matches_filters(context, render::node::COLUMNS, node.clone(), &args),
+        _ => Ok(false),
+    };
+    watch::list(context, request, wanted, async || {
         let mut response = pages::nodes(context, list_request(context, &args)).await?;
         clear()?;
         show(context, &mut response, &args)

@@ -24,7 +24,6 @@ use crate::cli::wait::has_reason;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{pages, watch, with_client};
 use crate::render::secret::{COLUMNS, details};
-use crate::render::table::draw;
 
 pub(super) fn dispatch(global: Global, command: SecretCommand) -> Result<(), Failure> {
     let kind = DataKind::Secret;
@@ -197,10 +196,8 @@ async fn show_list(context: &Context, kind: DataKind, args: &ListArgs) -> Result
     if args.watch {
         clear()?;
     }
-    printer.list(&document, &rows, full_name, || match rows.as_slice() {
-        [] => Ok(format!("no {kind}s")),
-        rows => draw(COLUMNS, rows, &printer.layout(args), printer.now()),
-    })
+    printer
+        .list(&document, &rows, full_name, || printer.table_or(&format!("no {kind}s"), COLUMNS, &rows, args))
 }
 
 async fn inspect_secret(context: &Context, text: String) -> Result<(), Failure> {

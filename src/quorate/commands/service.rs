@@ -7,10 +7,9 @@ use quorate_wire::api::{self, ObjectKind, change::Object};
 use crate::cli::context::{Context, JobKey};
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::watch::redraw::{clear, redraws};
 use crate::cli::{complete, pages, watch};
 use crate::render::network::{SERVICES, service_details};
-use crate::render::table::draw;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceCommand {
@@ -57,22 +56,16 @@ async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if !args.watch {
         return show(context, args).await;
     }
-    let mut changes = api::WatchRequest {
-        namespace: context.listed_namespace(),
-        ..watch::list_request(context, ObjectKind::Service, args)
-    };
+    let mut changes = watch::namespaced_request(context, ObjectKind::Service, args);
     if redraws(context) {
+        // A change of a job can alter the table without an event of its service.
         changes.kinds.push(ObjectKind::Job.into());
-        return redraw(context, Refresh { watch: Some(changes), tick: watch::TICK }, async || {
-            show(context, args).await
-        })
-        .await;
     }
-    watch::follow(context, changes, None, |change| match &change.object {
-        Some(Object::Service(one)) => watch::matches_filters(context, SERVICES, one.clone(), args),
+    let wanted = |object: &Object| match object {
+        Object::Service(one) => watch::matches_filters(context, SERVICES, one.clone(), args),
         _ => Ok(false),
-    })
-    .await
+    };
+    watch::list(context, changes, wanted, async || show(context, args).await).await
 }
 
 async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
@@ -86,8 +79,7 @@ async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if args.watch {
         clear()?;
     }
-    printer.list(&all, &all.services, full_name, || match all.services.as_slice() {
-        [] => Ok("no services".to_owned()),
-        rows => draw(SERVICES, rows, &printer.layout(args), printer.now()),
+    printer.list(&all, &all.services, full_name, || {
+        printer.table_or("no services", SERVICES, &all.services, args)
     })
 }

@@ -12,9 +12,8 @@ use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
-use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::watch::redraw::clear;
 use crate::cli::{pages, watch, with_client};
-use crate::render::table::draw;
 use crate::render::volume::{CLASSES, COLUMNS, details, summary};
 
 const CREATE_EXAMPLES: &str = "\
@@ -187,17 +186,12 @@ async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if !args.watch {
         return show(context, args).await;
     }
-    let namespace = context.listed_namespace();
-    let changes = api::WatchRequest { namespace, ..watch::list_request(context, ObjectKind::Volume, args) };
-    if redraws(context) {
-        let refresh = Refresh { watch: Some(changes), tick: watch::TICK };
-        return redraw(context, refresh, async || show(context, args).await).await;
-    }
-    watch::follow(context, changes, None, |change| match &change.object {
-        Some(Object::Volume(one)) => watch::matches_filters(context, COLUMNS, one.clone(), args),
+    let changes = watch::namespaced_request(context, ObjectKind::Volume, args);
+    let wanted = |object: &Object| match object {
+        Object::Volume(one) => watch::matches_filters(context, COLUMNS, one.clone(), args),
         _ => Ok(false),
-    })
-    .await
+    };
+    watch::list(context, changes, wanted, async || show(context, args).await).await
 }
 
 async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
@@ -210,10 +204,8 @@ async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     if args.watch {
         clear()?;
     }
-    printer.list(&all, &all.volumes, full_name, || match all.volumes.as_slice() {
-        [] => Ok("no volumes".to_owned()),
-        rows => draw(COLUMNS, rows, &printer.layout(args), printer.now()),
-    })
+    printer
+        .list(&all, &all.volumes, full_name, || printer.table_or("no volumes", COLUMNS, &all.volumes, args))
 }
 
 async fn classes(context: &Context) -> Result<(), Failure> {
@@ -221,8 +213,8 @@ async fn classes(context: &Context) -> Result<(), Failure> {
         context.client.list_storage_classes(api::ListStorageClassesRequest { read: context.read() }).await?;
     let printer = &context.printer;
     let name = |class: &StorageClass| format!("{}/{}", class.node, class.name);
-    printer.list(&all, &all.classes, name, || match all.classes.as_slice() {
-        [] => Ok("no node with the docker runtime has reported its storage".to_owned()),
-        rows => draw(CLASSES, rows, &printer.layout(&ListArgs::default()), printer.now()),
+    let empty = "no node with the docker runtime has reported its storage";
+    printer.list(&all, &all.classes, name, || {
+        printer.table_or(empty, CLASSES, &all.classes, &ListArgs::default())
     })
 }

@@ -11,7 +11,7 @@ use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::say;
-use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::watch::redraw::clear;
 use crate::cli::{complete, pages, watch};
 use crate::commands::job::get_request;
 use crate::render;
@@ -183,17 +183,14 @@ async fn watch_list(context: &Context, args: PsArgs) -> Result<(), Failure> {
     let ListTasksRequest { namespace, job, node, .. } = build_request(context, &args)?.0;
     let request =
         WatchRequest { namespace, job, node, ..watch::list_request(context, ObjectKind::Task, &args.list) };
-    if !redraws(context) {
-        return watch::follow(context, request, None, |change| match &change.object {
-            Some(Object::Task(task)) => {
-                let row = render::task::plain_rows(vec![task.clone()]).swap_remove(0);
-                watch::matches_filters(context, render::task::COLUMNS, row, &args.list)
-            }
-            _ => Ok(false),
-        })
-        .await;
-    }
-    redraw(context, Refresh { watch: Some(request), tick: watch::TICK }, async || {
+    let wanted = |object: &Object| match object {
+        Object::Task(task) => {
+            let row = render::task::plain_rows(vec![task.clone()]).swap_remove(0);
+            watch::matches_filters(context, render::task::COLUMNS, row, &args.list)
+        }
+        _ => Ok(false),
+    };
+    watch::list(context, request, wanted, async || {
         let (mut response, show) = read(context, &args).await?;
         clear()?;
         let waiting = jobs_with_unplaced_tasks(&response.tasks);

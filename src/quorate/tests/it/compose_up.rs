@@ -31,6 +31,7 @@ fn a_stack_is_created_updated_and_removed_as_one_unit() {
     // 11 instead of 10, because this cluster has no Docker runtime.
     home.exits(11, &dev.line("plan compose.yaml --exit-code"));
     assert_eq!(ok("compose ls -q"), "");
+    home.fails(6, &dev.line("compose logs"), "there is no stack");
     assert!(ok("run compose.yaml -d").starts_with("stack default/shop: 4 to create"));
     let again = ok("compose up -d");
     assert!(again.contains("no changes") && !again.contains("has started"), "{again}");
@@ -102,6 +103,17 @@ fn a_dry_run_tags_no_image() {
     let with_engine = |line: &str| home.ok(&format!("env -u DOCKER_HOST {line}"));
     assert!(with_engine(&dev.line("compose up --dry-run")).contains("trial-app"));
     assert_eq!(with_engine("docker images --quiet trial-app"), "");
+}
+
+#[test]
+fn convert_prints_jobs_or_the_interpolated_project_without_a_cluster() {
+    let home = project();
+    let jobs = home.ok("env TAG=7 quorate compose convert");
+    assert!(jobs.contains("name: shop-db") && jobs.contains("db:7"), "{jobs}");
+    let resolved = home.ok("quorate compose convert --resolved");
+    assert!(resolved.contains("services:") && resolved.contains("db:1"), "{resolved}");
+    home.write("compose.yaml", "name: shop\nservices: {db: {}}");
+    home.fails(5, "quorate compose convert", "image");
 }
 
 #[test]

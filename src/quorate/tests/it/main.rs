@@ -3,6 +3,7 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod batches;
 mod cli;
 mod completion;
 mod compose_up;
@@ -11,6 +12,8 @@ mod dev;
 mod job_files;
 mod recovery;
 mod released;
+mod resources;
+mod scheduling;
 mod screens;
 mod secrets;
 mod secure;

@@ -2,6 +2,7 @@
 
 mod access;
 mod address;
+mod administration;
 mod harness;
 mod lifecycle;
 mod migration;

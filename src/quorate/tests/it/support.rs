@@ -1,5 +1,6 @@
 //! A scriptable fake manager.
 
+pub(crate) mod cluster;
 pub(crate) mod home;
 mod members;
 pub(crate) mod raft;

@@ -167,6 +167,8 @@ calls! {
     Ask get_replication(GetReplicationRequest) -> GetReplicationResponse, RaftServiceClient;
     /// Previews the effect of applying a stack.
     Read plan_stack(PlanStackRequest) -> PlanStackResponse, StackServiceClient;
+    /// Says what to delete, and in which order, to remove or prune a stack.
+    Read plan_stack_removal(PlanStackRemovalRequest) -> PlanStackRemovalResponse, StackServiceClient;
     /// Validates a stack and writes the objects that differ. An empty `request_id` is filled in.
     Write apply_stack(ApplyStackRequest) -> ApplyStackResponse, StackServiceClient;
     /// Returns one task.

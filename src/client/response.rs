@@ -110,6 +110,7 @@ responses!(
     DeleteJobResponse,
     PlanJobResponse,
     PlanStackResponse,
+    PlanStackRemovalResponse,
     ApplyStackResponse,
     ParseJobFileResponse,
     GetReplicationResponse,

@@ -20,7 +20,7 @@ pub use cluster::{Cluster, Form};
 use files::Files;
 pub use files::{is_placeholder, is_secret_content};
 use load::discover;
-pub use names::{directory_key, job_name};
+pub use names::job_name;
 pub use project::{Build, Data, Network, Project, Service, Upload, Volume};
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;

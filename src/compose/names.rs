@@ -1,10 +1,10 @@
 //! Derives Quorate's names from Compose's. Changing a rule here would orphan deployed jobs and volumes.
 
 use quorate_model::Name;
+use quorate_model::stack::HASH_BYTES;
 use ring::digest::{SHA256, digest};
 
 const MAX_LENGTH: usize = 63;
-const HASH_BYTES: usize = 4;
 
 /// The name of the job for a service: `Web_1` in the stack `shop` is `shop-web-1`.
 #[must_use]
@@ -28,16 +28,6 @@ pub(crate) fn of_path(path: &str) -> Name {
     slug(&format!("{path}-{}", hash(path)))
 }
 
-/// The key under which jobs would mount `volume` if it held the data of a `./directory` of the stack. `None` if its name
-/// rules that out.
-#[must_use]
-pub fn directory_key<'a>(stack: &str, volume: &'a str) -> Option<&'a str> {
-    let key = volume.strip_prefix(stack)?.strip_prefix('_')?;
-    let ending = key.rsplit('-').next()?;
-    let ends_in_hash = ending.len() == 2 * HASH_BYTES && ending.bytes().all(|byte| byte.is_ascii_hexdigit());
-    ends_in_hash.then_some(key)
-}
-
 pub(crate) fn hash(text: &str) -> String {
     hex::encode(&digest(&SHA256, text.as_bytes()).as_ref()[..HASH_BYTES])
 }
@@ -51,6 +41,8 @@ pub(crate) fn project(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_model::stack::directory_key;
+
     use super::*;
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_jobfile::document::did_you_mean;
+use quorate_model::dependency::{Step, walk};
 
 use super::RESOURCES;
 use crate::report::Report;
@@ -27,44 +28,43 @@ pub(super) fn services(
     };
     let enabled: BTreeSet<&str> =
         all.entries().filter(|(_, service)| is_enabled(service)).map(|(name, _)| name).collect();
-    let mut walk =
-        Walk { all, enabled: &enabled, path: Vec::new(), done: BTreeSet::new(), order: Vec::new(), report };
-    for name in enabled.iter().filter(|name| named.is_empty() || named.iter().any(|one| one == **name)) {
-        walk.visit(name);
-    }
-    walk.order
-}
-
-struct Walk<'a> {
-    all: &'a Node,
-    enabled: &'a BTreeSet<&'a str>,
-    path: Vec<&'a str>,
-    done: BTreeSet<&'a str>,
-    order: Vec<String>,
-    report: &'a mut Report,
-}
-
-impl<'a> Walk<'a> {
-    fn visit(&mut self, name: &'a str) {
-        let Some(service) = self.all.entry(name).filter(|_| self.done.insert(name)) else { return };
-        self.path.push(name);
-        for (other, at) in service.at("depends_on").entries() {
-            if let Some(start) = self.path.iter().position(|earlier| *earlier == other) {
-                self.report
-                    .error(at, format!("dependency cycle: {} -> {other}", self.path[start..].join(" -> ")));
-            } else if self.enabled.contains(other) {
-                self.visit(other);
-            } else if self.all.entry(other).is_none() {
-                self.report.error(at, undefined("services", other, self.all));
-            } else if at.at("required").is(true) {
-                self.report.error(
-                    at,
-                    format!("no profile of {other} is enabled: pass --profile, or set required: false"),
-                );
+    let is_named = |name: &&str| named.is_empty() || named.iter().any(|one| one == *name);
+    let roots = enabled.iter().copied().filter(is_named);
+    // A service that is not enabled is not started, so its own dependencies do not matter.
+    let dependencies = |name: &str| {
+        let service = all.entry(name).filter(|_| enabled.contains(name));
+        service.into_iter().flat_map(|service| service.at("depends_on").entries()).map(|(other, _)| other)
+    };
+    let declaration = |name: &str, other: &str| all.entry(name)?.at("depends_on").entry(other);
+    let mut order = Vec::new();
+    for step in walk(roots, dependencies) {
+        match step {
+            Step::Ready(name) if enabled.contains(name) => order.push(name.to_owned()),
+            Step::Dependency { of, on } if !enabled.contains(on) => {
+                if let Some(at) = declaration(of, on) {
+                    report_unavailable(all, on, at, report);
+                }
             }
+            Step::Cycle(cycle) => {
+                if let [.., of, on] = cycle[..]
+                    && let Some(at) = declaration(of, on)
+                {
+                    report.error(at, format!("dependency cycle: {}", cycle.join(" -> ")));
+                }
+            }
+            Step::Ready(_) | Step::Dependency { .. } => {}
         }
-        self.path.pop();
-        self.order.push(name.to_owned());
+    }
+    order
+}
+
+/// Reports the dependency at `at` on a service that is not enabled, unless it is optional.
+fn report_unavailable(all: &Node, service: &str, at: &Node, report: &mut Report) {
+    if all.entry(service).is_none() {
+        report.error(at, undefined("services", service, all));
+    } else if at.at("required").is(true) {
+        report
+            .error(at, format!("no profile of {service} is enabled: pass --profile, or set required: false"));
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_state::{
     access::{Grants, Permission::*, policy},
 };
 use quorate_wire::{
-    api::{self as pb, exec_request},
+    api::{self as pb, exec_request, removal::Scope},
     status::{ApiError, Reason},
 };
 
@@ -129,6 +129,7 @@ rules! { |c, r|
         // The handler checks each object against the rule of its own method.
         No PlanStack(PlanStackRequest) => stack(c, r.spec.unwrap_or_default());
         Once ApplyStack(ApplyStackRequest) => stack(c, r.spec.unwrap_or_default());
+        No PlanStackRemoval(PlanStackRemovalRequest) => stack_removal(c, &r);
     }
     DeploymentService {
         No GetDeployment(GetDeploymentRequest) => c.object(&r.namespace, &r.job).needs(ReadDeployment);
@@ -304,6 +305,21 @@ rules! { |c, r|
 
 fn stack(check: &mut Check<'_>, spec: pb::StackSpec) {
     check.object(&spec.namespace, &spec.name).needs(WriteJob).needs(ReadJob);
+}
+
+/// The plan shows what listings would, so it needs their permissions and no others.
+fn stack_removal(check: &mut Check<'_>, request: &pb::PlanStackRemovalRequest) {
+    let scope = Scope::of(request);
+    check.object(&request.namespace, &request.stack);
+    if scope.has_jobs() {
+        check.needs(ReadJob);
+    }
+    if scope.has_resources() {
+        check.needs(ReadSecret).needs(ReadConfig).needs(ReadNetwork);
+    }
+    if scope.has_volumes() {
+        check.needs(ReadVolume);
+    }
 }
 
 fn plan(check: &mut Check<'_>, spec: Option<&pb::JobSpec>) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{JobId, Selector, network::DEFAULT_NETWORK};
+use quorate_model::{JobId, Name, Selector, network::DEFAULT_NETWORK, stack::is_labelled};
 use quorate_state::{
     Resource as _, State, Stored,
     pb::{NetworkName, NetworkRecord, ServiceRecord, network_operation::Action},
@@ -46,6 +46,12 @@ writes!(CreateNetworkRequest, DeleteNetworkRequest, UpdateNetworkSettingsRequest
 /// The key prefix of a namespace filter.
 fn prefix(filter: &str) -> Result<String, ApiError> {
     Ok(if filter.is_empty() { String::new() } else { format!("{}/", namespace(filter)?) })
+}
+
+/// The networks of a stack, as they are listed.
+pub(super) fn of_stack(view: &State, namespace: &Name, stack: &Name) -> Vec<pb::Network> {
+    let records = view.list::<NetworkRecord>(&format!("{namespace}/"));
+    records.filter(|record| is_labelled(&record.labels, stack)).map(describer(view)).collect()
 }
 
 /// A function that converts networks, with the jobs that use them. It finds those once per namespace.
@@ -147,7 +153,7 @@ impl NetworkApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl NetworkService for NetworkApi {
     async fn create_network(
         &self,

@@ -2,7 +2,7 @@
 
 mod objects;
 
-use quorate_model::secret::DataKind;
+use quorate_model::{secret::DataKind, stack::STACK_LABEL};
 use quorate_state::{pb::secret_operation::Action, secret::DataId};
 use quorate_wire::{
     api::{
@@ -16,10 +16,11 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
+pub(super) use self::objects::of_stack;
 use self::objects::{Write, Written, checked};
 use crate::{
     access::confidential,
-    api::{Context, common::version_gate, stacks::STACK_LABEL},
+    api::{Context, common::version_gate},
     core::{Core, routing::Router},
     request::{MAX_RESPONSE_BYTES, leader::writes},
 };
@@ -75,7 +76,7 @@ macro_rules! service {
         $get:ident($Get:ident) -> $Got:ident;
         $list:ident($List:ident) -> $Listed:ident;
     ) => {
-        #[tonic::async_trait]
+        #[quorate_service_macro::service]
         impl $service for SecretApi {
             async fn $create(&self, request: Request<pb::$Create>) -> Result<Response<pb::$Created>, Status> {
                 self.admit($kind).await?;

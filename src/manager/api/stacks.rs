@@ -2,9 +2,8 @@
 
 mod draft;
 mod input;
+mod removal;
 mod survey;
-
-pub(super) use input::STACK_LABEL;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -270,7 +269,7 @@ fn with_placement(
     Ok(planned)
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl StackService for JobApi {
     async fn plan_stack(
         &self,
@@ -284,6 +283,13 @@ impl StackService for JobApi {
                 .await
         };
         self.router.write(request, |body| self.plan_whole(body).boxed(), forward).await
+    }
+
+    async fn plan_stack_removal(
+        &self,
+        request: Request<pb::PlanStackRemovalRequest>,
+    ) -> Result<Response<pb::PlanStackRemovalResponse>, Status> {
+        Ok(Response::new(removal::plan(&self.core, request.into_inner()).await?))
     }
 
     async fn apply_stack(

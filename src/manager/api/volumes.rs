@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_model::{
-    InvalidList, NodeStatus, Selector, VolumeOptions,
+    InvalidList, Name, NodeStatus, Selector, VolumeOptions,
     volume::{MAX_ID, MAX_NAME, check_name, check_options},
 };
 use quorate_state::{
@@ -85,6 +85,12 @@ fn is_ready(view: &State, node: &str) -> bool {
     volume::node(view, node).is_some_and(|node| node.status == NodeStatus::Ready)
 }
 
+/// The volumes of a stack, as they are listed.
+pub(super) fn of_stack(view: &State, namespace: &Name, stack: &Name) -> Vec<pb::Volume> {
+    let records = view.list::<VolumeRecord>(&format!("{namespace}/"));
+    records.filter(|record| record.spec().stack == stack.as_str()).map(describer(view)).collect()
+}
+
 /// A function that converts records, with their users and the status of their nodes. It finds the users once per
 /// namespace.
 fn describer(view: &State) -> impl FnMut(&VolumeRecord) -> pb::Volume {
@@ -161,7 +167,7 @@ impl VolumeApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl VolumeService for VolumeApi {
     async fn create_volume(
         &self,

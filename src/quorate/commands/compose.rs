@@ -12,6 +12,7 @@ mod platform;
 mod prepare;
 pub(super) mod project;
 mod released;
+mod removal;
 mod started;
 pub(super) mod up;
 

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use quorate_base::Timestamp;
+use quorate_wire::api::outcome::{ended_badly, keeps_failing};
 use quorate_wire::api::{Deployment, DeploymentStatus, Job, JobStatus, Task, TaskState};
 use quorate_wire::common::TaskProgress;
 use serde_json::{Value, json};
 
 use super::deployment;
 use super::job::{completions, others, tasks};
-use super::task::{is_ended, is_ready, is_restarting, last_of_idle_slots, name, state, summary};
+use super::task::{is_ended, is_ready, last_of_idle_slots, name, state, summary};
 use super::usage::describe_progress;
 use super::words::or_none;
 
@@ -92,12 +93,7 @@ impl Observation {
     /// Whether the current version has failed in a slot that is still not running, and placement is not the
     /// cause.
     pub(crate) fn keeps_failing(&self) -> bool {
-        let wanted = |task: &&Task| task.job_version == self.job.version;
-        let up = |task: &&Task| task.state() == TaskState::Running && !is_restarting(task);
-        let slots: Vec<u32> = self.tasks.iter().filter(wanted).filter(up).map(|task| task.slot).collect();
-        let failed = |task: &Task| ended_badly(task) && !slots.contains(&task.slot);
-        let crash_loops = self.job.counts.is_some_and(|counts| counts.crash_looping > 0);
-        (crash_loops || self.tasks.iter().filter(wanted).any(failed)) && self.unplaced().is_empty()
+        keeps_failing(&self.job, &self.tasks) && self.unplaced().is_empty()
     }
 
     /// The most recently failed task, not counting versions before the latest deployment.
@@ -108,10 +104,6 @@ impl Observation {
             .filter(|task| ended_badly(task) && task.job_version >= since)
             .max_by_key(|task| task.revision)
     }
-}
-
-pub(crate) fn ended_badly(task: &Task) -> bool {
-    matches!(task.state(), TaskState::Failed | TaskState::Rejected | TaskState::Orphaned)
 }
 
 /// A line with a progress bar and the elapsed time.

@@ -1,9 +1,10 @@
 //! Dependencies between the jobs of a namespace.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use quorate_model::{
-    Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState, options::Dependency,
+    Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState, dependency::cycle_through,
+    options::Dependency,
 };
 
 use crate::{
@@ -211,8 +212,11 @@ impl State {
         let refuse =
             |path: String, reason: String| Err(Rejection::JobInvalid(Invalid::new(path, reason).into()));
         let root = spec.name.as_str();
-        // Each job that was reached, and the one that depends on it.
-        let mut reached: BTreeMap<&str, &str> = BTreeMap::new();
+        let cycle = cycle_through(root, |job| {
+            // The new spec replaces the stored one.
+            let current = if job == root { Some(spec) } else { spec_of(job).map(|stored| &**stored) };
+            current.into_iter().flat_map(|spec| &spec.job_options.depends_on).map(|one| one.job.as_str())
+        });
         for (i, direct) in spec.job_options.depends_on.iter().enumerate() {
             if direct.condition == "completed" && spec_of(&direct.job).is_some_and(|s| !s.kind.is_batch()) {
                 let reason =
@@ -224,21 +228,11 @@ impl State {
                     format!("{} only starts runs, so it never meets a condition: remove it", direct.job);
                 return refuse(format!("dependsOn[{i}].job"), reason);
             }
-            let mut edges = vec![(root, direct.job.as_str())];
-            while let Some((from, to)) = edges.pop() {
-                if to == root {
-                    let mut path: Vec<&str> =
-                        std::iter::successors(Some(from), |job| reached.get(job).copied()).collect();
-                    path.reverse();
-                    let reason =
-                        format!("dependency cycle: {} -> {root}; remove one of these", path.join(" -> "));
-                    return refuse(format!("dependsOn[{i}].job"), reason);
-                }
-                if !reached.contains_key(to) {
-                    reached.insert(to, from);
-                    let next = spec_of(to).into_iter().flat_map(|spec| &spec.job_options.depends_on);
-                    edges.extend(next.map(|next| (to, next.job.as_str())));
-                }
+            if let Some(cycle) = &cycle
+                && cycle.get(1) == Some(&direct.job.as_str())
+            {
+                let reason = format!("dependency cycle: {}; remove one of these", cycle.join(" -> "));
+                return refuse(format!("dependsOn[{i}].job"), reason);
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use quorate_state::{
     pb::{Deployment, DeploymentStatus},
 };
 
-use super::tally::Tally;
+use super::{outcome::Standing, tally::Tally};
 use crate::generated::api as pb;
 
 /// A job's task counts, convergence and latest deployment at one revision.
@@ -15,6 +15,7 @@ pub struct JobSummary {
     pub(super) counts: pb::TaskCounts,
     pub(super) settled: bool,
     pub(super) converged: bool,
+    pub(super) has_failed: bool,
     pub(super) deployment: Option<Stored>,
 }
 
@@ -40,10 +41,22 @@ impl JobSummary {
         let settled = tally.is_settled(job, desired) && relevant.is_none_or(|one| is_verified(job, one));
         // Clients that do not know deployments take `converged` for the success of their own update.
         let rolled_back = relevant.is_some_and(|one| one.rollback_of > 0 && one.version == job.version.0);
+        let converged = settled && !rolled_back;
+        let counts = tally.counts(state, job, desired);
+        let standing = Standing {
+            status: job.status,
+            is_batch: job.spec().is_some_and(|spec| spec.kind.is_batch()),
+            counts,
+            converged,
+            deployment_failed: latest.is_some_and(|one| one.status() == DeploymentStatus::Failed),
+            has_failed_task: tally.has_failed_task(),
+            exited_cleanly: tally.has_exited_cleanly(),
+        };
         Self {
-            counts: tally.counts(state, job, desired),
+            counts,
             settled,
-            converged: settled && !rolled_back,
+            converged,
+            has_failed: standing.has_failed(),
             deployment: latest.and_then(|one| state.stored(Deployment::KIND, &one.key())).cloned(),
         }
     }

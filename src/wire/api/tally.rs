@@ -27,13 +27,19 @@ enum Sum {
     Filled,
     /// Other slots with tasks alive.
     Unsettled,
+    /// Slots in which an up-to-date task has failed.
+    Crashed,
+    /// Slots whose newest up-to-date task has exited with 0.
+    Exited,
+    /// Other slots with an up-to-date task.
+    NotExited,
 }
 
 /// Sums over the tasks of a job.
 ///
 /// Slots are counted independently, so a tally can be updated from the changed slots alone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally([u32; 12]);
+pub struct Tally([u32; 15]);
 
 impl Tally {
     /// Counts all tasks of a job.
@@ -77,7 +83,13 @@ impl Tally {
         let mut open = false;
         let mut newest = None;
         let mut crash_looping = false;
+        let mut crashed = false;
+        let mut newest_current = None;
         for task in tasks {
+            if job.is_current(task.version) {
+                crashed |= task.status.state.is_failure();
+                newest_current = Some(task.status.state);
+            }
             let fills_slot = task.is_live() && task.tracking.role != SlotRole::Displaced;
             live |= fills_slot;
             crash_looping |= fills_slot && task.tracking.is_crash_looping();
@@ -108,6 +120,14 @@ impl Tally {
         if crash_looping {
             sums.add(Sum::CrashLooping);
         }
+        if crashed {
+            sums.add(Sum::Crashed);
+        }
+        match newest_current {
+            Some(TaskState::Complete) => sums.add(Sum::Exited),
+            Some(_) => sums.add(Sum::NotExited),
+            None => {}
+        }
         match (alive, good) {
             (0, _) => {}
             (1, 1) => sums.add(Sum::Filled),
@@ -122,6 +142,16 @@ impl Tally {
 
     fn get(&self, place: Sum) -> u32 {
         self.0[place as usize]
+    }
+
+    /// Whether an up-to-date task has failed.
+    pub(super) fn has_failed_task(&self) -> bool {
+        self.get(Sum::Crashed) > 0
+    }
+
+    /// Whether there are up-to-date tasks, and the newest of each slot has exited with 0.
+    pub(super) fn has_exited_cleanly(&self) -> bool {
+        self.get(Sum::Exited) > 0 && self.get(Sum::NotExited) == 0
     }
 
     /// The replicas that wait for room without having a task.

@@ -10,6 +10,7 @@ use super::{
     deployment::deployment,
     etag::{etag, task_etag},
     job_summary::JobSummary,
+    outcome::could_not_start,
 };
 use crate::{common::timestamp, generated::api as pb};
 
@@ -48,6 +49,7 @@ pub fn counted_job(job: &Job, summary: &JobSummary) -> pb::Job {
         waiting_for: Vec::new(),
         nodes_waiting_for_quota: None,
         settled: summary.settled,
+        has_failed: summary.has_failed,
         template: None,
         run_of: String::new(),
         failure_reason: String::new(),
@@ -107,7 +109,7 @@ pub fn task(state: &State, task: &Task) -> pb::Task {
 #[must_use]
 pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
     let text = |name: Option<&Name>| name.map_or_else(String::new, |name| name.as_str().to_owned());
-    pb::Task {
+    let mut shown = pb::Task {
         id: task.id.to_string(),
         namespace: text(setting.job.as_ref().map(|(namespace, _)| namespace)),
         job: text(setting.job.as_ref().map(|(_, name)| name)),
@@ -151,7 +153,10 @@ pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
             .map(|one| one.name.clone())
             .collect(),
         containers: task.status.containers.to_vec(),
-    }
+        could_not_start: false,
+    };
+    shown.could_not_start = could_not_start(&shown);
+    shown
 }
 
 /// Whoever may read a task may have no right to know the jobs of other namespaces.

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Selector,
+    Name, Selector,
     secret::{DataKind, check_name, check_object},
+    stack::is_labelled,
 };
 use quorate_state::{
     Receipt, Resource as _, State, Stored,
@@ -153,6 +154,17 @@ pub(super) fn checked(id: DataId<'_>) -> Result<DataId<'_>, ApiError> {
     namespace(id.namespace)?;
     check_name("name", id.name).map_err(invalid)?;
     Ok(if id.namespace.is_empty() { DataId { namespace: "default", ..id } } else { id })
+}
+
+/// The secrets or configs of a stack, as they are listed.
+pub(in crate::api) fn of_stack(
+    view: &State,
+    kind: DataKind,
+    namespace: &Name,
+    stack: &Name,
+) -> Vec<pb::DataObject> {
+    let records = view.list::<SecretRecord>(&format!("{kind}/{namespace}/"));
+    records.filter(|record| is_labelled(&record.labels, stack)).map(describer(view)).collect()
 }
 
 /// A function that converts records of one kind to their API form. It finds their users once per namespace.

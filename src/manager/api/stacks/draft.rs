@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobSpec, JobStatus, Revision, network::DEFAULT_NETWORK, secret::DataKind};
+use quorate_model::{
+    Job, JobSpec, JobStatus, Revision, network::DEFAULT_NETWORK, secret::DataKind, stack::STACK_LABEL,
+};
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Command, Receipt, Resource as _, State,
@@ -26,7 +28,7 @@ use quorate_wire::{
 };
 
 use super::{
-    input::{Errors, STACK_LABEL, Stack},
+    input::{Errors, Stack},
     survey::Survey,
 };
 use crate::{

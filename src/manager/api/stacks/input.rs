@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::{
     Invalid, InvalidList, JobSpec, Name, Revision,
     secret::{DataKind, check_object},
+    stack::STACK_LABEL,
 };
 use quorate_wire::{
     api::{self as pb, namespace, parse_etag},
@@ -15,8 +16,6 @@ use crate::request::{invalid, name};
 
 /// The maximum number of objects in a stack.
 const MAX_OBJECTS: usize = 1000;
-/// The label that names the stack of a network, secret or config.
-pub(in crate::api) const STACK_LABEL: &str = "quorate.stack";
 
 /// A stack whose objects are valid on their own.
 pub(super) struct Stack {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_wire::api::{Job, Task, TaskHealth};
+use quorate_wire::api::outcome::{MAX_FAILURES, broken_replica};
+use quorate_wire::api::{Job, Task};
 use tokio::sync::watch::{Receiver, channel};
 
 use super::deployment::Follower;
@@ -14,14 +15,12 @@ use super::verdict::{Judge, STABLE};
 use super::{FAILED, Goal, INTERRUPTED, Waiting, watch};
 use crate::cli::context::{Context, JobKey};
 use crate::cli::failure::Failure;
-use crate::render::progress::{Observation, ended_badly};
+use crate::render::progress::Observation;
 use crate::render::style::Tint;
 use crate::render::{job, task, words};
 
 /// How often the table is redrawn, and the dependencies are checked.
 const TICK: Duration = Duration::from_millis(200);
-/// A replica that fails this often during the wait ends it.
-const MAX_FAILURES: u32 = 3;
 /// How long a container that is restarted in place may keep exiting. Many programs do so until their database is up.
 const RESTART_PATIENCE: Duration = Duration::from_secs(15);
 
@@ -172,20 +171,7 @@ fn broken(observed: &Observation, revision: u64) -> Option<&Task> {
     let first_deployment = observed.deployment().filter(|one| one.previous_version == 0);
     let min_version = first_deployment.map_or(0, |one| one.version);
     let mut unsettled = observed.unsettled().into_iter().filter(|live| live.job_version >= min_version);
-    unsettled.find_map(|live| match live.health() {
-        TaskHealth::Unhealthy => Some(live),
-        _ => repeated_failure(observed, live, revision),
-    })
-}
-
-/// The latest failure of the replica that `live` belongs to, if it has failed too often since `revision`.
-fn repeated_failure<'o>(observed: &'o Observation, live: &Task, revision: u64) -> Option<&'o Task> {
-    let is_same_replica = |one: &&Task| one.slot == live.slot && one.job_version == live.job_version;
-    let failed_during_wait = |one: &&Task| one.revision > revision && ended_badly(one);
-    let failed = observed.tasks.iter().filter(is_same_replica).filter(failed_during_wait);
-    // Each restart in place was a failure too.
-    let failures: u32 = failed.clone().map(|one| one.restarts + 1).sum();
-    failed.max_by_key(|one| one.revision).filter(|_| failures >= MAX_FAILURES)
+    unsettled.find_map(|live| broken_replica(live, &observed.tasks, revision))
 }
 
 fn is_serving(job: &Job) -> bool {
@@ -231,7 +217,7 @@ fn activity(context: &Context, observed: &Observation) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_wire::api::TaskState;
+    use quorate_wire::api::{TaskHealth, TaskState};
 
     use super::*;
 

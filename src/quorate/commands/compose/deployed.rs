@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use quorate_model::{JobSpec, Name};
+use quorate_wire::api::removal::{self, UnknownService};
 use quorate_wire::api::{Job, ListJobsRequest, ListServicesRequest, ListVolumesRequest, Volume};
 
 use super::project::ProjectArgs;
@@ -62,13 +63,12 @@ impl Stack {
         let mut jobs = pages::jobs(context, request).await?.jobs;
         // An older manager ignores the filter.
         jobs.retain(|job| crate::render::stack::stack_name(job) == self.name);
-        let is = |job: &Job, name: &String| service_name(job) == name || job.name == *name;
-        if let Some(unknown) = services.iter().find(|name| !jobs.iter().any(|job| is(job, name))) {
-            let failure = Failure::new(6, format!("stack {self} has no service {unknown:?}"));
-            return Err(failure.hint(format!("quorate compose -p {} ps    list its services", self.name)));
-        }
-        jobs.retain(|job| services.is_empty() || services.iter().any(|name| is(job, name)));
-        Ok(jobs)
+        removal::select(jobs, services).map_err(|unknown| self.lacks(unknown))
+    }
+
+    pub(super) fn lacks(&self, UnknownService(service): UnknownService) -> Failure {
+        let failure = Failure::new(6, format!("stack {self} has no service {service:?}"));
+        failure.hint(format!("quorate compose -p {} ps    list its services", self.name))
     }
 
     pub(super) async fn volumes(&self, context: &Context) -> Result<Vec<Volume>, Failure> {

@@ -2,16 +2,17 @@
 
 use clap::{ArgAction, Args};
 use quorate_client::ClientError;
-use quorate_wire::api::{self, Job, StackChange, Volume};
-use quorate_wire::common::volume::Source;
+use quorate_wire::api::{
+    self, PlanStackRemovalRequest, PlanStackRemovalResponse, RemovalWave, StackChange, StackPruning, Volume,
+};
 use quorate_wire::status::Reason;
 use serde_json::json;
 
 use super::deployed::Stack;
 use super::project::ProjectArgs;
+use super::removal;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
-use crate::cli::pages;
 use crate::cli::print::print;
 use crate::cli::wait::group::{self, Member};
 use crate::cli::wait::has_reason;
@@ -75,24 +76,22 @@ impl Kind {
 
 pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure> {
     let stack = Stack::select(context, &args.project)?;
-    let jobs = stack.jobs(context, &args.services).await?;
-    let mut objects = Vec::new();
-    let mut kept = Vec::new();
-    if args.services.is_empty() {
-        objects = owned(context, &stack, true).await?;
-        kept = stack.volumes(context).await?;
-    }
-    let names = kept.iter().map(|volume| volume.name.clone());
-    let directories: Vec<String> = names.filter(|name| holds_directory(&stack, &jobs, name)).collect();
-    let is_deleted =
-        |volume: &Volume| if directories.contains(&volume.name) { args.directories } else { args.volumes };
-    let deleted = kept.extract_if(.., |volume| is_deleted(volume));
-    objects.extend(deleted.map(|volume| (Kind::Volume, volume.name)));
-    context.request_id(jobs.len() + objects.len())?;
-    let mut removed: Vec<(&str, String)> = jobs.iter().map(|job| ("job", job.name.clone())).collect();
+    let request = PlanStackRemovalRequest {
+        services: args.services,
+        volumes: args.volumes,
+        directories: args.directories,
+        ..Default::default()
+    };
+    let plan = removal::plan(context, &stack, request).await?;
+    let objects = objects(&plan);
+    let mut removed: Vec<(&str, String)> =
+        plan.waves.iter().flat_map(|wave| &wave.jobs).map(|job| ("job", job.clone())).collect();
+    // Jobs are reported by name, not by wave.
+    removed.sort();
+    context.request_id(removed.len() + objects.len())?;
     let mut failures = Vec::new();
     if !args.dry_run {
-        remove_jobs(context, &stack, jobs).await?;
+        remove_jobs(context, &stack, &plan.waves).await?;
     }
     for (kind, name) in objects {
         match if args.dry_run { Ok(()) } else { delete(context, &stack, kind, &name).await } {
@@ -104,6 +103,7 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
         }
     }
     let listed: Vec<_> = removed.iter().map(|(kind, name)| json!({"kind": kind, "name": name})).collect();
+    let kept: Vec<&Volume> = plan.kept_volumes.iter().filter_map(|kept| kept.volume.as_ref()).collect();
     context.written(&json!({"removed": listed, "keptVolumes": kept}), &stack.to_string(), || {
         let outcome = match () {
             () if !failures.is_empty() => "partly removed",
@@ -113,39 +113,35 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
         };
         let mut lines = vec![format!("stack {stack}: {outcome}")];
         lines.extend(removed.iter().map(|(kind, name)| format!("- {kind:<7}  {name}")));
-        lines.extend(kept.iter().map(|volume| {
-            let flag = if directories.contains(&volume.name) { "--directories" } else { "--volumes" };
-            format!("kept {}; {flag} deletes it", volume_location(volume))
+        lines.extend(plan.kept_volumes.iter().filter_map(|kept| {
+            let flag = if kept.directory { "--directories" } else { "--volumes" };
+            Some(format!("kept {}; {flag} deletes it", volume_location(kept.volume.as_ref()?)))
         }));
         lines.join("\n")
     })?;
     Failure::of_all(failures).map_or(Ok(()), Err)
 }
 
-/// Whether a volume stands in for a `./directory`, which Docker Compose never deletes. In doubt it does.
-fn holds_directory(stack: &Stack, jobs: &[Job], volume: &str) -> bool {
-    let Some(directory_key) = quorate_compose::directory_key(&stack.name, volume) else { return false };
-    let mut declared = jobs.iter().filter_map(|job| job.spec.as_ref()).flat_map(|spec| &spec.volumes);
-    let has_other_key = declared.any(|(key, declared)| {
-        key != directory_key
-            && matches!(&declared.source, Some(Source::Named(named)) if named.source == volume)
-    });
-    !has_other_key
+/// What a plan deletes after its jobs, in order.
+fn objects(plan: &PlanStackRemovalResponse) -> Vec<(Kind, String)> {
+    let by_kind = [
+        (Kind::Secret, &plan.secrets),
+        (Kind::Config, &plan.configs),
+        (Kind::Network, &plan.networks),
+        (Kind::Volume, &plan.volumes),
+    ];
+    by_kind.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.clone()))).collect()
 }
 
-/// Purges the jobs in waves: first those that no remaining job depends on.
-async fn remove_jobs(context: &Context, stack: &Stack, mut jobs: Vec<Job>) -> Result<(), Failure> {
-    while !jobs.is_empty() {
-        let options = jobs.iter().filter_map(|job| job.spec.as_ref()?.job_options.as_ref());
-        let needed: Vec<String> =
-            options.flat_map(|options| &options.depends_on).map(|one| one.job.clone()).collect();
-        // In a cycle no job can go first, so all go together.
-        let is_cycle = jobs.iter().all(|job| needed.contains(&job.name));
+/// Purges each wave of jobs, and waits until it is gone.
+async fn remove_jobs(context: &Context, stack: &Stack, waves: &[RemovalWave]) -> Result<(), Failure> {
+    for RemovalWave { jobs } in waves {
         let mut wave = Vec::new();
         let mut revision = 0;
-        let can_go = |job: &mut Job| is_cycle || !needed.contains(&job.name);
-        for Job { namespace, name, .. } in jobs.extract_if(.., can_go) {
-            wave.push(Member::purged(stack.key(&name)));
+        for job in jobs {
+            wave.push(Member::purged(stack.key(job)));
+            let namespace = stack.namespace.clone();
+            let name = job.clone();
             let request = api::DeleteJobRequest { namespace, name, purge: true, ..Default::default() };
             match context.client.delete_job(request).await {
                 Ok(response) => revision = response.revision,
@@ -161,10 +157,21 @@ async fn remove_jobs(context: &Context, stack: &Stack, mut jobs: Vec<Job>) -> Re
 
 /// Removes the stack's networks, secrets and configs that are neither in `wanted` nor used by any job.
 pub(super) async fn prune(context: &Context, stack: &Stack, wanted: &[StackChange]) -> Result<(), Failure> {
-    for (kind, name) in owned(context, stack, false).await? {
-        if wanted.iter().any(|change| change.kind == kind.as_str() && change.name == name) {
-            continue;
-        }
+    let names = |kind: Kind| -> Vec<String> {
+        wanted
+            .iter()
+            .filter(|change| change.kind == kind.as_str())
+            .map(|change| change.name.clone())
+            .collect()
+    };
+    let pruning = StackPruning {
+        keep_secrets: names(Kind::Secret),
+        keep_configs: names(Kind::Config),
+        keep_networks: names(Kind::Network),
+    };
+    let request = PlanStackRemovalRequest { prune: Some(pruning), ..Default::default() };
+    let plan = removal::plan(context, stack, request).await?;
+    for (kind, name) in objects(&plan) {
         match delete(context, stack, kind, &name).await {
             Ok(()) if context.json() || context.names_only() => {}
             Ok(()) => print(&format!("- {:<7}  {name}", kind.as_str()))?,
@@ -173,30 +180,6 @@ pub(super) async fn prune(context: &Context, stack: &Stack, wanted: &[StackChang
         }
     }
     Ok(())
-}
-
-/// The stack's networks, secrets and configs. With `all`, also those that jobs use.
-async fn owned(context: &Context, stack: &Stack, all: bool) -> Result<Vec<(Kind, String)>, Failure> {
-    macro_rules! list {
-        ($items:ident, $request:ident) => {{
-            let namespace = stack.namespace.clone();
-            let selector = format!("quorate.stack={}", stack.name);
-            pages::$items(context, api::$request { namespace, selector, ..Default::default() }).await?.$items
-        }};
-    }
-    let mut found = Vec::new();
-    let data = [
-        (Kind::Secret, list!(secrets, ListSecretsRequest)),
-        (Kind::Config, list!(configs, ListConfigsRequest)),
-    ];
-    for (kind, mut objects) in data {
-        objects.retain(|object| all || object.versions.iter().all(|version| version.jobs.is_empty()));
-        found.extend(objects.into_iter().map(|object| (kind, object.name)));
-    }
-    let networks =
-        list!(networks, ListNetworksRequest).into_iter().filter(|network| all || network.jobs.is_empty());
-    found.extend(networks.map(|network| (Kind::Network, network.name)));
-    Ok(found)
 }
 
 async fn delete(context: &Context, stack: &Stack, kind: Kind, name: &str) -> Result<(), ClientError> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_compose::{Cluster, Form, Project, SOURCE_LABEL};
 use quorate_model::capability::{VOLUME_FILES, spec_capability};
+use quorate_model::dependency::start_order;
 use quorate_model::{ClusterVersion, JobSpec, Volume};
 use quorate_wire::api::{PlanStackResponse, StackAction, StackChange, StackSpec};
 
@@ -145,20 +146,20 @@ fn one_shots_due(project: &Project, plan: &PlanStackResponse) -> BTreeSet<String
     let gets_new_tasks = |change: &&StackChange| {
         change.action() == StackAction::Create || change.plan.as_ref().is_some_and(|plan| plan.replaces > 0)
     };
-    let mut pending: Vec<&str> = jobs().filter(gets_new_tasks).map(|change| change.name.as_str()).collect();
-    let mut due = BTreeSet::new();
-    while let Some(job) = pending.pop() {
+    let has_run = |job: &&str| {
+        jobs().any(|change| {
+            let is_complete = change.job.as_ref().is_some_and(|job| job.converged);
+            change.name == *job && change.action() == StackAction::Unchanged && is_complete
+        })
+    };
+    let awaited_one_shots = |job: &str| -> Vec<&str> {
         let dependencies =
             plan::service_of(project, job).into_iter().flat_map(|one| &one.spec.job_options.depends_on);
-        for awaited in dependencies.filter(|dependency| dependency.condition == "completed") {
-            let has_run = jobs().any(|change| {
-                let is_complete = change.job.as_ref().is_some_and(|job| job.converged);
-                change.name == awaited.job && change.action() == StackAction::Unchanged && is_complete
-            });
-            if has_run && due.insert(awaited.job.clone()) {
-                pending.push(&awaited.job);
-            }
-        }
-    }
-    due
+        let awaited = dependencies.filter(|dependency| dependency.condition == "completed");
+        awaited.map(|dependency| dependency.job.as_str()).filter(has_run).collect()
+    };
+    let changing = jobs().filter(gets_new_tasks).map(|change| change.name.as_str());
+    // A one-shot service that runs again gets new tasks itself.
+    let starting = start_order(changing, awaited_one_shots);
+    starting.into_iter().flat_map(awaited_one_shots).map(str::to_owned).collect()
 }

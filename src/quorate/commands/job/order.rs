@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_jobfile::Loaded;
+use quorate_model::dependency::{cycles, start_order};
 use quorate_wire::common::JobOptions;
 use quorate_wire::status::Reason;
 
@@ -67,26 +68,12 @@ pub(super) async fn with_stored(context: &Context, mut jobs: Vec<Loaded>) -> Res
 
 /// The position of each job in a depth-first order, which keeps independent jobs as they were given.
 fn ranks(jobs: &[Loaded], graph: &Graph) -> Result<BTreeMap<JobKey, usize>, Failure> {
-    let mut ranks = BTreeMap::new();
-    for root in jobs.iter().map(key) {
-        let mut path = vec![&root];
-        while let Some(&job) = path.last() {
-            match graph.get(job).into_iter().flatten().find(|next| !ranks.contains_key(*next)) {
-                Some(next) if path.contains(&next) => {
-                    let cycle: Vec<&JobKey> =
-                        path.into_iter().skip_while(|job| *job != next).chain([next]).collect();
-                    return Err(cycle_error(jobs, &cycle));
-                }
-                Some(next) => path.push(next),
-                None => {
-                    let rank = ranks.len();
-                    ranks.entry(job.clone()).or_insert(rank);
-                    path.pop();
-                }
-            }
-        }
+    let roots: Vec<JobKey> = jobs.iter().map(key).collect();
+    let dependencies = |job: &JobKey| graph.get(job).into_iter().flatten();
+    if let Some(cycle) = cycles(&roots, dependencies).next() {
+        return Err(cycle_error(jobs, &cycle));
     }
-    Ok(ranks)
+    Ok(start_order(&roots, dependencies).into_iter().cloned().zip(0..).collect())
 }
 
 fn cycle_error(jobs: &[Loaded], cycle: &[&JobKey]) -> Failure {

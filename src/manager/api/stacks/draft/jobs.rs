@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message as _;
-use quorate_model::{Job, JobSpec, JobStatus, secret::Reference};
+use quorate_model::{
+    Job, JobSpec, JobStatus, dependency::start_order, secret::Reference, stack::STACK_LABEL,
+};
 use quorate_state::{
     Command, State,
     pb::{RolloutRestart, rollout_operation, volume_operation},
@@ -19,10 +21,7 @@ use crate::{
     api::{
         common::{admission, apply_to},
         jobs::settle_stop_signals,
-        stacks::{
-            input::{Errors, STACK_LABEL},
-            survey,
-        },
+        stacks::{input::Errors, survey},
     },
     request::invalid,
 };
@@ -138,25 +137,14 @@ impl Draft<'_> {
 /// The indexes of `jobs` in the order in which they are applied: each after those that it depends on. A cycle is cut
 /// where the search meets it, and the state machine refuses its last job.
 fn order(state: &State, jobs: &[JobSpec]) -> Vec<usize> {
-    let mut unvisited: BTreeMap<&str, usize> =
+    let indexes: BTreeMap<&str, usize> =
         jobs.iter().enumerate().map(|(index, job)| (job.name.as_str(), index)).collect();
     // Jobs that shrink go first, so that the others can have the quota that they free.
     let (growing, others): (Vec<&JobSpec>, Vec<&JobSpec>) =
         jobs.iter().partition(|spec| state.raises_quota_usage(spec));
-    let mut order = Vec::with_capacity(jobs.len());
-    for root in others.into_iter().chain(growing) {
-        let Some(root) = unvisited.remove(root.name.as_str()) else { continue };
-        // A depth-first search. Each job on the path waits for the next.
-        let mut path = vec![root];
-        while let Some(&index) = path.last() {
-            let mut dependencies = jobs[index].job_options.depends_on.iter();
-            match dependencies.find_map(|dependency| unvisited.remove(dependency.job.as_str())) {
-                Some(dependency) => path.push(dependency),
-                None => order.extend(path.pop()),
-            }
-        }
-    }
-    order
+    let index_of = |name: &str| indexes.get(name).copied();
+    let roots = others.into_iter().chain(growing).filter_map(|spec| index_of(spec.name.as_str()));
+    start_order(roots, |index| jobs[index].job_options.depends_on.iter().filter_map(|one| index_of(&one.job)))
 }
 
 /// The request that a step is hashed and authorized as. A retry may resolve a tag to another digest, and must still

@@ -20,6 +20,7 @@ fn good(method: &str, field: &str) -> Option<Value> {
         "name" | "job" => json!("web"),
         "id" => json!("0123456789abcdef"),
         "spec" if method.ends_with("Stack") => json!({"name": "web"}),
+        "stack" if method == "PlanStackRemoval" => json!("web"),
         "value" => json!("eA=="),
         "version" | "from_version" | "to_version" => json!(1),
         "action" if method == "ControlDeployment" => json!("DEPLOYMENT_ACTION_PAUSE"),
@@ -72,6 +73,8 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         ("PlanRebalance" | "ControlRebalance" | "ListRebalances", "job") => {
             [malformed, all(&["gone"], NotFound)].concat()
         }
+        ("PlanStackRemoval", "stack") => required,
+        ("PlanStackRemoval", "services") => vec![(json!(["gone"]), NotFound), (json!([long]), NotFound)],
         ("ExplainTask", "task") => [required, all(&["t999", "gone[0]"], NotFound)].concat(),
         ("PlanOutage", "nodes" | "zones") => vec![(json!([]), InvalidArgument), (json!(["gone"]), NotFound)],
         ("DispatchJob", "payload") => all(&[&"A".repeat(100_000)], InvalidArgument),

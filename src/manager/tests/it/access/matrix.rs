@@ -61,6 +61,7 @@ const EXPECTED: &[(Level, &str)] = &[
     (Submitter, "ControlRebalance"),
     (Submitter, "ApplyJob PlanJob ScaleJob RevertJob RestartJob DeleteJob ControlDeployment"),
     (Submitter, "PlanStack ApplyStack"),
+    (Reader, "PlanStackRemoval"),
     (Reader, "ListRuns"),
     (Submitter, "DispatchJob PauseJob"),
     (Submitter, "StopTask RestartTask SignalTask CreateConfig RotateConfig DeleteConfig"),

@@ -119,3 +119,56 @@ async fn one_bad_object_stops_the_whole_stack() {
     assert!(admin.ok("ListJobs", json!({"stack": "shop"})).await["jobs"].is_null());
     assert!(admin.ok("ListSecrets", json!({})).await["secrets"].is_null());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_plan_covers_one_stack_and_only_what_the_caller_may_list() {
+    let cluster = SecureCluster::start(1).await;
+    let admin = Api::admin(&cluster, 0);
+    let mut stack = shop();
+    stack["spec"]["configs"].as_array_mut().unwrap().push(json!({"name": "spare", "value": "eA=="}));
+    stack["spec"]["networks"] = json!([{"name": "back"}]);
+    stack["spec"]["jobs"][2]["volumes"] = json!({"data": {"named": {"source": "shop_data"}}});
+    stack["spec"]["jobs"][2]["containers"]["app"]["mounts"] = json!([{"volume": "data", "target": "/data"}]);
+    admin.ok("ApplyStack", stack).await;
+    let other = json!({"name": "other", "jobs": [spec("default", "mail")], "configs": [{"name": "foreign"}]});
+    admin.ok("ApplyStack", json!({"spec": other})).await;
+    admin.ok("CreateVolume", json!({"name": "foreign"})).await;
+    let plan = async |api: &Api, request: Value| {
+        let mut plan = api.ok("PlanStackRemoval", request).await;
+        plan.as_object_mut().unwrap().remove("meta").unwrap();
+        plan
+    };
+
+    let mut whole = json!({
+        "waves": [{"jobs": ["db", "web"]}, {"jobs": ["setup"]}],
+        "secrets": ["key"],
+        "configs": ["site", "spare"],
+        "networks": ["back"],
+    });
+    let mut keeping = plan(&admin, json!({"stack": "shop"})).await;
+    let kept = keeping.as_object_mut().unwrap().remove("keptVolumes").unwrap();
+    assert_eq!(keeping, whole);
+    assert_eq!(kept.as_array().unwrap().len(), 1);
+    assert_eq!(kept[0]["volume"]["name"], "shop_data");
+    whole["volumes"] = json!(["shop_data"]);
+    assert_eq!(plan(&admin, json!({"stack": "shop", "volumes": true})).await, whole);
+    assert_eq!(plan(&admin, json!({"stack": "shop", "namespace": "elsewhere"})).await, json!({}));
+    let prune = json!({"stack": "shop", "prune": {"keepNetworks": ["back"]}});
+    assert_eq!(plan(&admin, prune.clone()).await, json!({"configs": ["spare"]}));
+    let mixed = json!({"stack": "shop", "services": ["db"], "volumes": true});
+    assert_eq!(admin.call("PlanStackRemoval", mixed).await.unwrap_err().reason, Reason::ArgumentInvalid);
+
+    let kinds = ["job", "secret", "config", "network", "volume"];
+    for hidden in kinds {
+        let name = format!("no-{hidden}");
+        let resources: Vec<&str> = kinds.into_iter().filter(|kind| *kind != hidden).collect();
+        let rules = json!([{"verbs": ["read"], "resources": resources}]);
+        admin.ok("ApplyPolicy", json!({"policy": {"name": name, "rules": rules}})).await;
+        let user = Api::user(&cluster, 0, &name, &[&name]).await;
+        user.denied("PlanStackRemoval", json!({"stack": "shop"}), &format!("read {hidden}")).await;
+        let one_service = user.call("PlanStackRemoval", json!({"stack": "shop", "services": ["db"]})).await;
+        assert_eq!(one_service.is_ok(), hidden != "job", "{hidden}");
+        let pruned = user.call("PlanStackRemoval", prune.clone()).await;
+        assert_eq!(pruned.is_ok(), matches!(hidden, "job" | "volume"), "{hidden}");
+    }
+}

@@ -21,13 +21,13 @@ dist: ## build a Debian package and a tarball, with checksums, in target/dist
 	@exec config/package/build.sh
 
 test: ## the gate for every change: lints, all tests and a short drill (STAGES="clippy tests" selects stages)
-	@exec chaos/test.sh $(STAGES)
+	@exec chaos/scripts/test.sh $(STAGES)
 
 test-full: ## the gate, then fresh seeds, rustdoc, the Raft simulation, the release build and every drill (needs root)
-	@exec chaos/test.sh full
+	@exec chaos/scripts/test.sh full
 
 check: ## formatting, lints, proto checks and rustdoc
-	@exec chaos/test.sh check
+	@exec chaos/scripts/test.sh check
 
 fix: ## format the sources and apply clippy's automatic fixes
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
@@ -37,7 +37,7 @@ bench: ## run the benchmarks (BENCH_ARGS=--help lists the options)
 	@exec chaos/scripts/bench.sh $(BENCH_ARGS)
 
 chaos: ## run the leader-kill, watch and agent drills with ROUNDS faults each
-	@ROUNDS=$(ROUNDS) exec chaos/kill-leader.sh
+	@ROUNDS=$(ROUNDS) exec chaos/scripts/kill-leader.sh
 
 fuzz: ## run the Raft simulation on random seeds until one fails or Ctrl-C
 	@exec raft-tests/sim.sh many $$RANDOM$$RANDOM 1000000000 1000000000 2

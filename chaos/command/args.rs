@@ -220,7 +220,7 @@ pub(crate) struct RecoverArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeArgs {
-    /// The released executable to upgrade from (chaos/upgrade.sh builds it).
+    /// The released executable to upgrade from (`chaos/drill.sh upgrade` builds it).
     #[arg(long, value_name = "FILE")]
     pub(crate) from: PathBuf,
     /// Seed of the workload (default: random; always printed).
@@ -264,7 +264,7 @@ pub(crate) struct SecureArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ForeignArgs {
-    /// Python interpreter with the client packages (chaos/foreign.sh creates one).
+    /// Python interpreter with the client packages (`chaos/drill.sh foreign` creates one).
     #[arg(long, value_name = "FILE")]
     pub(crate) python: PathBuf,
     /// Keep logs, configuration and data afterwards.

@@ -2,6 +2,7 @@
 # Runs fuzz targets one after another, by default all of them for ten minutes each. See docs/internals/testing.md.
 #   chaos/fuzz/run.sh [--seconds N] [TARGET…]
 #   chaos/fuzz/run.sh --replay FILE TARGET
+#   chaos/fuzz/run.sh --build
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../scripts/lib.sh"
@@ -9,7 +10,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/../scripts/lib.sh"
 FUZZ=$ROOT/chaos/fuzz
 WORK=$TARGET/fuzz
 CARGO_FUZZ_VERSION=0.13.2
-USAGE="usage: chaos/fuzz/run.sh [--seconds N | --replay FILE] [TARGET…]"
+USAGE="usage: chaos/fuzz/run.sh [--seconds N | --replay FILE | --build] [TARGET…]"
 
 need_fuzzer() {
     need_toolchain
@@ -73,6 +74,7 @@ fuzz() {
 
 seconds=600
 replay=""
+only_builds=""
 targets=()
 while (($# > 0)); do
     case $1 in
@@ -86,6 +88,7 @@ while (($# > 0)); do
             replay=$2
             shift
             ;;
+        --build) only_builds=yes ;;
         -h | --help) say "$USAGE"; exit 0 ;;
         *) targets+=("$1") ;;
     esac
@@ -104,6 +107,7 @@ programs=$WORK/$host/debug
 limits=(-timeout=20 -rss_limit_mb=1024)
 # Sanitizers need a nightly compiler.
 (cd "$ROOT" && cargo fuzz build --fuzz-dir "$FUZZ" --target "$host" --target-dir "$WORK" --dev --sanitizer none)
+[[ -z $only_builds ]] || exit 0
 
 # Three targets write files for every input, and the journal flushes them.
 scratch=$(mktemp -d -p /dev/shm 2>/dev/null || mktemp -d)

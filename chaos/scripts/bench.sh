@@ -34,7 +34,7 @@ run_harness() {
     local baseline extra=()
     if [[ -z $help ]]; then
         if selected "${BESIDE_ETCD[@]}"; then need_etcd; fi
-        if selected syncs; then need_strace; fi
+        if selected syncs; then need_commands strace; fi
         if selected agent compose; then need_docker; fi
         if selected compose; then need_compose; fi
         if selected scale recovery authorized && [[ $* != *--baseline* ]]; then
@@ -61,9 +61,8 @@ run_part() {
         state) run_example quorate-testkit compactness ;;
         scheduler) run_example quorate-scheduler placements ;;
         orchestrator) run_example quorate-orchestrator passes ;;
-        peers) "$ROOT/chaos/e2e/peers/run.sh" "${@:2}" ;;
-        network | network-map | gateway) "$ROOT/chaos/drill.sh" "$1-bench" "${@:2}" ;;
-        ui) "$ROOT/chaos/ui.sh" bench "${@:2}" ;;
+        peers) "$ROOT/chaos/drill.sh" peers "${@:2}" ;;
+        network | network-map | gateway | ui) "$ROOT/chaos/drill.sh" "$1-bench" "${@:2}" ;;
     esac
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the web UI: chaos/ui.sh lint|drill|bench [OPTION…]. QUORATE names a prebuilt executable.
+# Lints the web UI: javascript.sh [--write]. With --write it formats the files instead of checking their format.
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -22,20 +22,8 @@ need_linters() {
     export CONDA_PREFIX=$prefix PATH=$prefix/bin:$PATH
 }
 
-case ${1:-} in
-    lint)
-        need_linters
-        cd "$ROOT/src/ui"
-        eslint --max-warnings 0 .
-        tsc --project .
-        prettier "${2:---check}" --log-level warn assets types
-        ;;
-    drill | bench)
-        { have chromium && have certutil; } || apt_install chromium libnss3-tools fonts-liberation ||
-            fail "Chromium and certutil could not be installed"
-        need_venv browser playwright==1.66.1
-        need_programs
-        exec "$VENV/bin/python" -B "$ROOT/chaos/ui/$1.py" --quorate "${QUORATE:-$TARGET/release/quorate}" "${@:2}"
-        ;;
-    *) fail "usage: chaos/ui.sh lint [--write] | drill [OPTION…] | bench [OPTION…]" ;;
-esac
+need_linters
+cd "$ROOT/src/ui"
+eslint --max-warnings 0 .
+tsc --project .
+prettier "${1:---check}" --log-level warn assets types

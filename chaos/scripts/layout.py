@@ -463,7 +463,7 @@ def dead_mentions(files: list[Path]) -> Iterator[str]:
 
 
 def main() -> int:
-    os.chdir(Path(__file__).resolve().parent.parent)
+    os.chdir(Path(__file__).resolve().parents[2])
     files = repository_files()
     problems = [problem for crate in LAYERED_CRATES for problem in import_cycles(Path(crate))]
     problems += [*unused_dependencies(files), *dead_links(files), *dead_mentions(files)]

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034
-# Functions shared by the scripts in this directory. Expects `set -euo pipefail`.
+# Functions shared by the scripts of this repository. Expects `set -euo pipefail`.
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
@@ -11,6 +11,9 @@ ENGINE_PID=""
 ENGINE_LOG=""
 APT_UPDATED=""
 VENV=""
+PYTHON=python3
+LEASE=""
+BED_OPTIONS=()
 
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "error: $*"; exit 1; }
@@ -31,6 +34,18 @@ as_root() {
     if ((EUID == 0)); then "$@"; elif have sudo; then sudo -n "$@"; else return 1; fi
 }
 
+# locked NAME COMMAND…: runs it while no other stage runs a command under that name.
+locked() {
+    local lock status=0
+    mkdir -p "$TARGET/locks"
+    exec {lock}>"$TARGET/locks/$1"
+    flock "$lock"
+    # A service that the command starts must not inherit the lock.
+    "${@:2}" {lock}>&- || status=$?
+    exec {lock}>&-
+    return "$status"
+}
+
 # apt_install PACKAGE…: installs Debian packages; quiet unless it fails.
 apt_install() {
     local log
@@ -38,32 +53,15 @@ apt_install() {
     log=$(mktemp)
     say "installing $* (Debian packages) …"
     if [[ -z $APT_UPDATED ]]; then
-        as_root apt-get update >"$log" 2>&1 || { tail -n 5 "$log" >&2; rm -f "$log"; return 1; }
+        locked apt as_root apt-get update >"$log" 2>&1 || { tail -n 5 "$log" >&2; rm -f "$log"; return 1; }
         APT_UPDATED=yes
     fi
-    if ! as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@" >"$log" 2>&1; then
+    if ! locked apt as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@" >"$log" 2>&1; then
         tail -n 5 "$log" >&2
         rm -f "$log"
         return 1
     fi
     rm -f "$log"
-}
-
-# Every build needs Rust, and a C compiler and make for the dependencies with C parts.
-need_toolchain() {
-    have cargo || fail "Rust is missing: install it (version in Cargo.toml, rust-version) and run this again"
-    if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
-        { have rustup && rustup component add rustfmt clippy >/dev/null 2>&1; } ||
-            fail "rustfmt or clippy is missing and could not be added: install these Rust components"
-    fi
-    have cc || apt_install gcc libc6-dev || fail "a C compiler (cc) is missing and could not be installed"
-    have make || apt_install make || fail "make is missing and could not be installed"
-}
-
-need_nextest() {
-    cargo nextest --version >/dev/null 2>&1 && return 0
-    say "installing cargo-nextest, the test runner (once, takes a few minutes) …"
-    cargo install cargo-nextest --locked || fail "cargo-nextest could not be installed"
 }
 
 engine_ready() { have docker && timeout 10 docker version --format '{{.Server.Version}}' >/dev/null 2>&1; }
@@ -103,46 +101,10 @@ stop_engine() {
     ENGINE_PID=""
 }
 
-# The benchmarks compare with etcd. The service that its package starts would distort them, so it is disabled.
-need_etcd() {
-    have etcd && return 0
-    apt_install etcd-server ||
-        fail "etcd is missing and could not be installed: install Debian's etcd-server"
-    disable_services etcd
-    have etcd || fail "etcd-server is installed, but etcd is not on the PATH"
-}
-
-need_strace() {
-    have strace || apt_install strace || fail "strace is missing and could not be installed: install Debian's strace"
-}
-
 # Disables the services that a package installed here has started, which would occupy ports.
 disable_services() {
     [[ -d /run/systemd/system ]] || return 0
     as_root systemctl disable --now "$@" >/dev/null 2>&1 || say "these services could not be stopped: $*"
-}
-
-# With the shipped configuration, the load balancers start as root and then drop privileges.
-need_balancers() {
-    ((EUID == 0)) || fail "HAProxy and nginx start as root: run this drill as root"
-    local missing=()
-    [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
-    [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
-    [[ -e /usr/lib/nginx/modules/ngx_stream_module.so ]] || missing+=(libnginx-mod-stream)
-    ((${#missing[@]} > 0)) || return 0
-    apt_install "${missing[@]}" || fail "HAProxy and nginx could not be installed"
-    [[ ${missing[*]} != *haproxy* ]] || disable_services haproxy
-    [[ ${missing[*]} != *nginx-light* ]] || disable_services nginx
-}
-
-# Tools for network namespaces, packet filters and fake clocks.
-need_fault_tools() {
-    ((EUID == 0)) || fail "these drills create network namespaces and mounts: run them as root"
-    local missing=()
-    have ip || missing+=(iproute2)
-    have iptables || missing+=(iptables)
-    compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
-    ((${#missing[@]} == 0)) || apt_install "${missing[@]}" || fail "these packages could not be installed: ${missing[*]}"
 }
 
 # unpack_tool PACKAGE PROGRAM: puts one program of a Debian package into $TOOLS, so that its service is never started.
@@ -152,98 +114,41 @@ unpack_tool() {
     work=$(mktemp -d)
     say "fetching $2 (Debian package $1) …"
     (cd "$work" && apt-get download "$1" >/dev/null 2>&1) ||
-        { as_root apt-get update >/dev/null 2>&1 && (cd "$work" && apt-get download "$1" >/dev/null); } ||
+        { locked apt as_root apt-get update >/dev/null 2>&1 && (cd "$work" && apt-get download "$1" >/dev/null); } ||
         { rm -rf "$work"; fail "$2 is missing, and the Debian package $1 could not be fetched"; }
     dpkg-deb -x "$work/$1"_*.deb "$work/package"
     install -D "$work/package/usr/bin/$2" "$TOOLS/bin/$2"
     rm -rf "$work"
 }
 
-# The agent's tests pull from a local registry with TLS and a password.
-need_registry() {
-    unpack_tool docker-registry docker-registry
-    { have htpasswd && have openssl; } || apt_install apache2-utils openssl || fail "htpasswd and openssl could not be installed"
-}
-
-# Debian has no grpcurl package.
-need_grpcurl() {
-    have grpcurl && return 0
-    have micromamba || fail "grpcurl is missing: put it on the PATH, or install micromamba so that it can be fetched"
-    say "installing grpcurl (conda-forge) …"
-    rm -rf "$TOOLS/grpcurl"
-    micromamba create --quiet --yes --prefix "$TOOLS/grpcurl" --channel conda-forge grpcurl >&2 || fail "grpcurl could not be installed"
-    install -D "$TOOLS/grpcurl/bin/grpcurl" "$TOOLS/bin/grpcurl"
-}
-
-# Docker Compose, as the reference for Compose files. Debian 12 has only version 1.
-need_compose() {
-    local program
-    PATH=$TOOLS/compose/bin:$PATH
-    for program in /usr/{libexec,lib}/docker/cli-plugins/docker-compose; do
-        [[ ! -x $program ]] || PATH=${program%/*}:$PATH
-    done
-    have docker-compose && [[ $(docker-compose version --short) != 1.* ]] && return 0
-    have micromamba || fail "Docker Compose 2 or later is missing: install it, or install micromamba so that it can be fetched"
-    say "installing docker-compose (conda-forge) …"
-    micromamba create --quiet --yes --no-deps --prefix "$TOOLS/compose" --channel conda-forge docker-compose >&2 ||
-        fail "docker-compose could not be installed"
-}
-
-# The test bed starts its own engines, and copies the test image from the machine's. The caller runs stop_engine on exit.
-need_bed() {
-    need_fault_tools
-    need_docker
-    { have dockerd && have containerd; } || apt_install docker.io || fail "the test bed needs dockerd and containerd"
-    { have nft && have conntrack; } || apt_install nftables conntrack || fail "the test bed needs nftables and conntrack"
-}
-
 # Optimised builds of quorate and chaos, for drills and benchmarks.
 build_release() {
-    (cd "$ROOT" && cargo build --release --locked -p quorate -p quorate-chaos)
-}
-
-# Builds both programs unless QUORATE names a prebuilt one.
-need_programs() {
-    [[ -z ${QUORATE:-} ]] || return 0
     need_toolchain
-    build_release
+    (cd "$ROOT" && cargo build --release --locked -p quorate -p quorate-chaos)
 }
 
 # Runs the harness. CHAOS and QUORATE override the release builds.
 run_chaos() { "${CHAOS:-$TARGET/release/chaos}" --quorate "${QUORATE:-$TARGET/release/quorate}" --root "$ROOT" "$@"; }
 
-# A Docker engine with the test image. The caller runs stop_engine on exit.
-need_docker() {
-    start_engine || fail "a Docker engine is required, and none could be started"
-    "$ROOT/chaos/images.sh"
+# use_programs debug|release: sets QUORATE and CHAOS to that build, unless they name prebuilt executables.
+use_programs() {
+    QUORATE=$(realpath -m "${QUORATE:-$TARGET/$1/quorate}")
+    CHAOS=$(realpath -m "${CHAOS:-$TARGET/$1/chaos}")
+    export QUORATE CHAOS
 }
 
-# need_venv NAME PACKAGE…: a Python environment with exactly these packages at $TARGET/venv/NAME; sets VENV.
-need_venv() {
-    local name=$1 wanted log
-    shift
-    wanted=$(printf '%s\n' "$@")
-    VENV=$TARGET/venv/$name
-    [[ -x $VENV/bin/python && $(cat "$VENV/packages" 2>/dev/null) == "$wanted" ]] && return 0
-    rm -rf "$VENV"
-    log=$(mktemp)
-    say "creating a Python environment with $* …"
-    mkdir -p "$TARGET/venv"
-    if ! python3 -m venv "$VENV" >"$log" 2>&1; then
-        { apt_install python3 python3-venv && python3 -m venv "$VENV" >"$log" 2>&1; } ||
-            { tail -n 5 "$log" >&2; rm -f "$log"; fail "cannot create a Python virtual environment"; }
-    fi
-    "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check "$@" >"$log" 2>&1 ||
-        { tail -n 5 "$log" >&2; rm -f "$log"; fail "the Python packages could not be installed: $*"; }
-    rm -f "$log"
-    # Written last, so that an interrupted installation is redone.
-    printf '%s\n' "$wanted" >"$VENV/packages"
+# e2e MODULE [OPTION…]: runs a module of the Python package.
+e2e() { PYTHONPATH=$ROOT/chaos "$PYTHON" -B -u -P -m "$@"; }
+
+# in_bed [BED OPTION…] -- MODULE [OPTION…]: runs such a module in a test bed, with the images and lease that were set up.
+in_bed() {
+    local options=("${BED_OPTIONS[@]}")
+    while [[ $1 != -- ]]; do
+        options+=("$1")
+        shift
+    done
+    PYTHONPATH=$ROOT/chaos run_chaos bed "${options[@]}" -- "$PYTHON" -B -u -P -m "${@:2}"
 }
 
-# The third-party clients: grpcio and connect-python in $VENV, and curl.
-need_foreign() {
-    local grpc=1.85.1 connect=0.9.0
-    have curl || apt_install curl || fail "curl is missing and could not be installed"
-    need_venv foreign grpcio==$grpc grpcio-tools==$grpc grpcio-health-checking==$grpc grpcio-reflection==$grpc \
-        grpcio-status==$grpc connect-python==$connect protoc-gen-connect-python==$connect
-}
+# shellcheck source=chaos/scripts/needs.sh
+source "$ROOT/chaos/scripts/needs.sh"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Compares Quorate with Nomad and Docker Swarm in the test bed: run.sh [OPTION…]
+# Compares Quorate with Nomad and Docker Swarm in the test bed: chaos/drill.sh peers [OPTION…]
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
-source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 # With another version, check that system_nomad.py still disables every cloud fingerprinter.
 NOMAD_VERSION=1.11.3
@@ -23,18 +23,13 @@ clean_up() {
     stop_engine
 }
 
-compare() { python3 -B "$ROOT/chaos/e2e/peers/compare.py" "$@"; }
+compare() { e2e e2e.peers.compare "$@"; }
 
-have python3 || apt_install python3 || fail "python3 could not be installed"
 case " $* " in *" --help "* | *" -h "* | *" --list "*) compare "$@"; exit ;; esac
 systems=$(compare "$@" --list)
 had_cgroups=$(find /sys/fs/cgroup -maxdepth 2 -name 'nomad*')
 trap clean_up EXIT
 need_bed
-have openssl || apt_install openssl || fail "openssl could not be installed"
+need_commands openssl
 [[ $systems != *nomad* ]] || need_nomad
-need_programs
-QUORATE=$(realpath "${QUORATE:-$TARGET/release/quorate}")
-CHAOS=$(realpath "${CHAOS:-$TARGET/release/chaos}")
-export QUORATE CHAOS
 compare "$@"

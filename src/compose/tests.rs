@@ -1,4 +1,4 @@
-//! Tests of whole projects. `chaos/compose-samples.sh` also compares `projects/` with Docker Compose.
+//! Tests of whole projects. `chaos/drill.sh compose-samples` also compares `projects/` with Docker Compose.
 
 mod cases;
 mod limits;

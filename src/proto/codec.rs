@@ -1,5 +1,7 @@
 //! The gRPC message codec.
 
+pub(crate) mod unary;
+
 use std::marker::PhantomData;
 
 use prost::Message;

@@ -10,10 +10,11 @@ use http_body_util::Full;
 use libfuzzer_sys::fuzz_target;
 use prost::Message as _;
 use quorate_fuzz::{check_job, within_memory};
+use quorate_methods::{METHODS, Method};
 use quorate_wire::Reason;
 use quorate_wire::api::{ApplyJobRequest, accept_spec};
 use quorate_wire::connect::{envelope, gunzip, single_message};
-use quorate_wire::json::{Encoded, Failure, METHODS, Method};
+use quorate_wire::json::{Encoded, Failure};
 use tonic::codec::CompressionEncoding;
 use tonic::{Status, Streaming};
 

@@ -439,7 +439,7 @@ fn keyring(request: &pb::UpdateKeyringRequest) -> String {
 #[cfg(test)]
 mod tests {
     use quorate_base::{Rng, Timestamp};
-    use quorate_wire::json::METHODS;
+    use quorate_methods::METHODS;
 
     use super::*;
     use crate::access::caller::Credential;

@@ -272,7 +272,7 @@ fn managers_of(view: &State) -> Managers {
 
 type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::SessionResponse, Status>> + Send>>;
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl AgentService for Dispatcher {
     type SessionStream = ResponseStream;
     type RelayStream = ReceiverStream<Result<pb::RelayResponse, Status>>;

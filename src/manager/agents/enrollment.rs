@@ -47,7 +47,7 @@ pub(crate) fn add_to(guarded: Routes, core: &Core, gate: &Gate) -> Routes {
     guarded.into_axum_router().route_service(&path, enrollment).into()
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl EnrollmentService for EnrollmentApi {
     async fn get_root(
         &self,

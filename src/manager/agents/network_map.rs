@@ -52,7 +52,7 @@ fn not_leader() -> Status {
     Status::unavailable("this manager is not the leader")
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl NetworkMapService for MapService {
     type SyncNetworkStream = BoxStream<'static, Result<SyncNetworkResponse, Status>>;
 

@@ -144,7 +144,7 @@ fn image_for(view: &State, request: &pb::DescribeImageRequest) -> Result<(Name, 
     Ok((spec.namespace.clone(), view.get::<ImageRecord>(reference).ok_or_else(missing)?.blobs.clone()))
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl NodeStorageService for NodeStorageApi {
     async fn sync_volumes(
         &self,

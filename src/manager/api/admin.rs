@@ -99,7 +99,7 @@ async fn forward(
         .await
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl AdminService for AdminApi {
     async fn call_admin_route(
         &self,

@@ -112,7 +112,7 @@ fn matches(filter: &pb::ListAuditEventsRequest, event: &pb::AuditEvent) -> bool 
         && filter.until.as_ref().is_none_or(|until| time <= Some(moment(until)))
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl AuditService for AuditApi {
     async fn list_audit_events(
         &self,

@@ -150,7 +150,7 @@ impl AuthApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl AuthService for AuthApi {
     async fn who_am_i(&self, _: Request<pb::WhoAmIRequest>) -> Result<Response<pb::WhoAmIResponse>, Status> {
         let view = self.core.node.view();

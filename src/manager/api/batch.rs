@@ -145,7 +145,7 @@ fn started(view: &State, ns: &Name, receipt: Receipt) -> Option<pb::Run> {
     stored.or_else(|| Some(pb::Run { namespace: ns.to_string(), name, number, ..pb::Run::default() }))
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl BatchService for BatchApi {
     async fn dispatch_job(
         &self,

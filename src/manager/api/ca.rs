@@ -45,7 +45,7 @@ macro_rules! on_leader {
     }};
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl CaService for CaApi {
     async fn get_ca(
         &self,

@@ -141,7 +141,7 @@ pub(super) fn raft_status(core: &Core, status: &RaftStatus) -> pb::RaftStatus {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl ClusterService for ClusterApi {
     async fn get_cluster_status(
         &self,

@@ -141,7 +141,7 @@ impl DeploymentApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl DeploymentService for DeploymentApi {
     async fn get_deployment(
         &self,

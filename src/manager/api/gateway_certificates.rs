@@ -131,7 +131,7 @@ impl GatewayApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl GatewayService for GatewayApi {
     async fn get_gateway(
         &self,

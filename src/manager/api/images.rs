@@ -192,7 +192,7 @@ impl ImageApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl ImageService for ImageApi {
     async fn check_image(
         &self,

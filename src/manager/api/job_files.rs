@@ -34,7 +34,7 @@ pub(super) fn server(context: &Context<'_>) -> JobFileServiceServer<JobFileApi> 
     JobFileServiceServer::new(api).accept_compressed(Gzip)
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl JobFileService for JobFileApi {
     async fn parse_job_file(
         &self,

@@ -361,7 +361,7 @@ fn stored(view: &State, (ns, name): (&Name, &Name)) -> pb::Job {
     view.job_named(ns, name).map_or_else(gone, |job| pb::job(view, job))
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl JobService for JobApi {
     async fn plan_job(
         &self,

@@ -69,7 +69,7 @@ impl KeyringApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl KeyringService for KeyringApi {
     async fn get_keyring(
         &self,

@@ -137,7 +137,7 @@ pub(super) fn not_found(node: &Name) -> ApiError {
     ApiError::new(Reason::NodeNotFound, format!("there is no node {node}")).with("node", node.as_str())
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl NodeService for NodeApi {
     async fn list_usage(
         &self,

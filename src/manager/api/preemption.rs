@@ -49,7 +49,7 @@ impl PreemptionApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl PreemptionService for PreemptionApi {
     async fn get_preemption(
         &self,

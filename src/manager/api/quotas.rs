@@ -68,7 +68,7 @@ impl QuotaApi {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl QuotaService for QuotaApi {
     async fn set_quota(
         &self,

@@ -162,7 +162,7 @@ fn entry(entry: LogEntry) -> pb::LogEntry {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl RaftService for RaftApi {
     async fn get_raft_status(
         &self,

@@ -45,7 +45,7 @@ fn task_move(view: &State, task: &Task, to: Option<NodeId>, detail: String) -> O
     })
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl SchedulingService for JobApi {
     async fn explain_task(
         &self,

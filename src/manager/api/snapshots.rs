@@ -51,7 +51,7 @@ pub(super) fn server(context: &Context<'_>) -> SnapshotServiceServer<SnapshotApi
     SnapshotServiceServer::new(api).accept_compressed(Gzip)
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl SnapshotService for SnapshotApi {
     type SaveSnapshotStream = ResponseStream<pb::SaveSnapshotResponse>;
 

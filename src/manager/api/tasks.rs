@@ -265,7 +265,7 @@ impl Filter {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl TaskService for TaskApi {
     type ReadLogsStream = ResponseStream<pb::ReadLogsResponse>;
     type ExecStream = ResponseStream<pb::ExecResponse>;

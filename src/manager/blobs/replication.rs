@@ -56,7 +56,7 @@ fn images(view: &State) -> Vec<ImageRecord> {
     view.list::<ImageRecord>("").cloned().collect()
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl BlobService for Replicator {
     async fn has_blobs(
         &self,

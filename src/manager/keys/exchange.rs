@@ -26,7 +26,7 @@ pub(crate) fn server(core: &Core) -> KeyExchangeServiceServer<KeyExchange> {
     KeyExchangeServiceServer::new(KeyExchange(core.clone()))
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl KeyExchangeService for KeyExchange {
     async fn fetch_key(
         &self,

@@ -14,10 +14,7 @@ use axum::{
 use bytes::Bytes;
 use futures::FutureExt as _;
 use quorate_state::{State as View, pb::AuditContext};
-use quorate_wire::{
-    json,
-    status::{ApiError, Reason},
-};
+use quorate_wire::status::{ApiError, Reason};
 use tonic::{Code, Status, service::Routes};
 
 use self::body::Half;
@@ -69,7 +66,7 @@ impl Guard {
             return Ok(next.run(intake::bound_request(Request::from_parts(parts, body), account)).await);
         };
         let path = parts.uri.path();
-        let Some((method, rule)) = json::method(path).zip(rules::rule(path)) else {
+        let Some((method, rule)) = quorate_methods::method(path).zip(rules::rule(path)) else {
             return Err(ApiError::new(Reason::Unsupported, format!("unknown method {path}")));
         };
         let mut messages = Messages::of_grpc(path, &parts.headers, body, account.clone());

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_base::tasks::{TaskGroup, TaskKind};
+use quorate_methods::services;
 use quorate_raft::{Leadership, Node};
-use quorate_wire::json::services;
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::core::Core;

@@ -22,10 +22,7 @@ use quorate_telemetry::{
     metrics,
     trace::{self, Kind, Span, TRACEPARENT},
 };
-use quorate_wire::{
-    json,
-    status::{ApiError, Reason},
-};
+use quorate_wire::status::{ApiError, Reason};
 use tonic::{Code, Status, service::Routes};
 use tracing::Instrument as _;
 
@@ -207,7 +204,7 @@ impl HttpBody for MeasuredBody {
 
 /// The `SERVICE/METHOD` metric label. Unknown paths share one label to bound cardinality.
 fn method(path: &str) -> &'static str {
-    let known = json::method(path).map(|method| method.path);
+    let known = quorate_methods::method(path).map(|method| method.path);
     let known = known.or_else(|| OTHERS.into_iter().find(|other| *other == path));
     let Some(known) = known else { return "other" };
     // Without the package.

@@ -2,6 +2,7 @@
 
 mod fields;
 mod shapes;
+mod unary;
 
 use std::{
     env,
@@ -83,6 +84,10 @@ fn main() -> Result<()> {
     let mut packages: Vec<String> = bare.file.iter().map(|f| f.package().to_owned()).collect();
     packages.sort();
     packages.dedup();
+    for package in packages.iter().filter(|package| package.starts_with("quorate.")) {
+        let file = out.join(format!("{package}.rs"));
+        fs::write(&file, unary::rewrite(&fs::read_to_string(&file)?)?)?;
+    }
     fs::write(out.join("modules.rs"), modules(&packages)?)?;
 
     bare.file.retain(|f| PUBLIC.contains(&f.package()) || f.package().starts_with("google."));

@@ -129,7 +129,7 @@ impl Service {
 
 type AppendStream = std::pin::Pin<Box<dyn Stream<Item = Result<pb::AppendResponse, Status>> + Send>>;
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl RaftService for Service {
     type StreamAppendStream = AppendStream;
 

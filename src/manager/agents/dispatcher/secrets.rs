@@ -23,7 +23,7 @@ impl Dispatcher {
     }
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl SecretDeliveryService for Dispatcher {
     async fn fetch_secrets(
         &self,

@@ -1,8 +1,9 @@
 //! Bad input by call. A listed call needs every kind of row; `access::bad_fields` covers all other calls.
 
+use quorate_methods::{METHODS, Method};
 use quorate_wire::{
     api as pb,
-    json::{Encoded, METHODS, Method},
+    json::Encoded,
     status::{ApiError, Reason, Reason as R},
 };
 use tonic::{Request, client::Grpc};

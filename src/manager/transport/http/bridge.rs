@@ -3,7 +3,8 @@
 use axum::http::{HeaderName, header, request::Parts, uri::PathAndQuery};
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
-use quorate_wire::json::{Encoded, Method};
+use quorate_methods::Method;
+use quorate_wire::json::Encoded;
 use tonic::{Request, Response, Status, Streaming, client::Grpc, metadata::MetadataMap, service::Routes};
 
 /// Headers that describe the HTTP connection or body rather than the call.

@@ -10,10 +10,8 @@ use axum::{
     http::{HeaderMap, HeaderName, Method as Verb, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
-use quorate_wire::{
-    json::{METHODS, Method, method},
-    status::{ApiError, Reason},
-};
+use quorate_methods::{METHODS, Method, method};
+use quorate_wire::status::{ApiError, Reason};
 use tonic::service::Routes;
 
 use super::{

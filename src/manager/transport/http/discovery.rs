@@ -8,10 +8,8 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use prost::Message as _;
-use quorate_wire::{
-    api::{ListServicesRequest, ListServicesResponse, Service},
-    json::method,
-};
+use quorate_methods::method;
+use quorate_wire::api::{ListServicesRequest, ListServicesResponse, Service};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Status;

@@ -2,10 +2,10 @@
 
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use bytes::Bytes;
+use quorate_methods::Method;
 pub(super) use quorate_wire::connect::{END_STREAM, envelope};
 use quorate_wire::{
     connect::{self, FramingError},
-    json::Method,
     status::{ApiError, Reason},
 };
 

@@ -14,9 +14,10 @@ use axum::{
 use bytes::Bytes;
 use futures::StreamExt as _;
 use prost::Message;
+use quorate_methods::method;
 use quorate_wire::{
     api::{ObjectKind, WatchRequest, WatchResponse},
-    json::{Failure, method},
+    json::Failure,
 };
 use serde::Deserialize;
 use tonic::Status;

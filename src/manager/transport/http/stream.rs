@@ -12,10 +12,8 @@ use futures::{
     Stream, StreamExt as _,
     stream::{self, BoxStream},
 };
-use quorate_wire::{
-    json::{Failure, Method},
-    status::ApiError,
-};
+use quorate_methods::Method;
+use quorate_wire::{json::Failure, status::ApiError};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -29,7 +29,7 @@ struct FakeWatch {
     asked: Arc<Mutex<Vec<Asked>>>,
 }
 
-#[tonic::async_trait]
+#[quorate_service_macro::service]
 impl WatchService for FakeWatch {
     type WatchStream = futures::stream::BoxStream<'static, Result<WatchResponse, Status>>;
 

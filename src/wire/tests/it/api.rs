@@ -335,6 +335,33 @@ fn a_task_that_waits_for_a_restart_in_place_is_starting() {
 }
 
 #[test]
+fn a_service_has_failed_while_no_replica_of_its_version_runs_after_a_crash() {
+    let mut world = World::with_nodes(1);
+    let mut spec = two_replicas();
+    let id = world.apply_job(spec.clone());
+    world.create(id, 1, 0, 2);
+    world.assign(&[(0, 0), (1, 0)]);
+    world.report(0, 0, TaskState::Running);
+    world.report(0, 1, TaskState::Rejected);
+    let mut rejected = (**world.state.task(TaskId(1)).unwrap()).clone();
+    rejected.status.running_since = None;
+    assert!(api::task(&world.state, &rejected).could_not_start);
+    assert!(!world.job(id).has_failed, "one replica runs");
+    world.report(0, 0, TaskState::Complete);
+    assert!(world.job(id).has_failed);
+
+    let mut exited = world.clone();
+    exited.create(id, 1, 1, 1);
+    exited.assign(&[(2, 0)]);
+    exited.report(0, 2, TaskState::Complete);
+    assert!(!exited.job(id).has_failed, "the newest task of each slot has exited with 0");
+
+    spec.containers.get_mut("app").unwrap().image = Some("web:2".into());
+    world.apply_job(spec);
+    assert!(!world.job(id).has_failed, "a new version is tried");
+}
+
+#[test]
 fn a_replica_whose_replacements_are_used_up_is_given_up_until_the_job_is_changed() {
     let mut world = World::with_nodes(1);
     let mut spec = two_replicas();

@@ -1,6 +1,7 @@
 //! Bad values for the fields that methods share, generated from the descriptors.
 
-use quorate_wire::{json::METHODS, status::Reason};
+use quorate_methods::METHODS;
+use quorate_wire::status::Reason;
 use serde_json::{Value, json};
 use tonic::Code::{self, InvalidArgument, NotFound};
 

@@ -5,8 +5,9 @@ use std::{fs, path::Path};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use prost_types::FileDescriptorSet;
+use quorate_methods::{METHODS, Method};
 use quorate_wire::{
-    json::{Encoded, METHODS, Method},
+    json::Encoded,
     status::{ApiError, Reason},
 };
 use serde_json::{Value, json};

@@ -5,11 +5,9 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use prost_types::FileDescriptorSet;
+use quorate_methods::{METHODS, Method};
 use quorate_pki::{DEFAULT_LIFETIME, Security, Tls};
-use quorate_wire::{
-    json::{METHODS, Method},
-    status::{ApiError, Reason},
-};
+use quorate_wire::status::{ApiError, Reason};
 use serde_json::{Value, json};
 use tonic::{Status, body::Body};
 use tower::ServiceExt as _;

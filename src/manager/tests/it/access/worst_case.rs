@@ -9,9 +9,9 @@ use prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorSet,
     field_descriptor_proto::{Label, Type},
 };
+use quorate_methods::{METHODS, Method};
 use quorate_wire::{
     footprint::{self, MAX_REQUEST_BYTES},
-    json::{METHODS, Method},
     status::Reason,
 };
 use serde_json::json;
@@ -224,7 +224,7 @@ fn the_limit_leaves_room_for_a_stack_of_a_thousand_jobs() {
     job["containers"]["app"]["options"] =
         json!({"containerLabels": {"a": "b"}, "configs": [{"name": "site"}]});
     let request = json!({"spec": {"name": "shop", "jobs": vec![job; 1000]}}).to_string();
-    let method = quorate_wire::json::method("/quorate.api.v1.StackService/ApplyStack").unwrap();
+    let method = quorate_methods::method("/quorate.api.v1.StackService/ApplyStack").unwrap();
     let encoded = method.request(request.as_bytes()).unwrap();
     let bytes = footprint::method(method.path).unwrap().request().of_protobuf(&encoded);
     assert!(bytes <= MAX_REQUEST_BYTES, "{bytes}");

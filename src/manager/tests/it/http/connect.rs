@@ -4,10 +4,8 @@ use std::io::Write as _;
 
 use flate2::{Compression, write::GzEncoder};
 use prost::Message;
-use quorate_wire::{
-    agent::{relay_request, relay_response},
-    json::METHODS,
-};
+use quorate_methods::METHODS;
+use quorate_wire::agent::{relay_request, relay_response};
 
 use super::*;
 use crate::relays::Stage;

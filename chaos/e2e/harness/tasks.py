@@ -44,7 +44,8 @@ def enter(host: str, container_filter: str) -> tuple[str, ...]:
 
 
 def tasks(name: str) -> list[Task]:
-    """The running tasks of a job that has at most one per host, by slot."""
+    """The running tasks of a job that has at most one per host, by slot. `name` may be NAMESPACE/NAME."""
     running = [task for task in document("ps", name)["tasks"] if task["state"].endswith("RUNNING")]
     running.sort(key=lambda task: task.get("slot", 0))
-    return [Task(one["node"], one["address"], enter(one["node"], f"label=quorate.job={name}")) for one in running]
+    label = f"label=quorate.job={name.rpartition('/')[2]}"
+    return [Task(one["node"], one["address"], enter(one["node"], label)) for one in running]

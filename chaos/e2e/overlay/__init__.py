@@ -1,0 +1,1 @@
+"""The short drill of the default network, which is part of every `make test`."""

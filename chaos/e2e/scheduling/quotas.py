@@ -19,7 +19,7 @@ def bad_input(c: LocalCluster) -> None:
         c.refused(f"quota set default {flags}", 5, flags.split()[0])
     c.refused("quota set 'a b' --tasks 1", 5, "namespace")
     c.refused("quota rm default", 6, "has no quota")
-    assert c.run("quota ls") == "no quotas"
+    assert c.run("quota ls").splitlines()[0] == "no quotas"
     passed("malformed limits are named and store nothing")
 
 

@@ -111,7 +111,7 @@ fn convert_prints_jobs_or_the_interpolated_project_without_a_cluster() {
     let jobs = home.ok("env TAG=7 quorate compose convert");
     assert!(jobs.contains("name: shop-db") && jobs.contains("db:7"), "{jobs}");
     let resolved = home.ok("quorate compose convert --resolved");
-    assert!(resolved.contains("services:") && resolved.contains("db:1"), "{resolved}");
+    assert!(resolved.contains(r#""image": "db:1""#), "{resolved}");
     home.write("compose.yaml", "name: shop\nservices: {db: {}}");
     home.fails(5, "quorate compose convert", "image");
 }

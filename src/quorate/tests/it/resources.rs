@@ -49,7 +49,7 @@ fn networks_and_services(cluster: &Cluster) {
 }
 
 fn volumes(cluster: &Cluster) {
-    cluster.expect(0, "volume classes", &["no node with the docker runtime"]);
+    cluster.until("volume classes -q", "dev/local");
     cluster.expect(5, "volume create data --size much", &["--size"]);
     cluster.expect(0, "volume create data", &["its first task decides its node"]);
     cluster.expect(0, "volume inspect data", &["volume default/data"]);

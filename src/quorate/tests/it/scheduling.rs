@@ -16,7 +16,7 @@ fn tasks_kept_off_a_node_are_explained_and_move_there_only_on_request() {
     cluster.run(0, &[&web(2), slow], &[]);
     assert_eq!(cluster.column("web", "node"), "n1 n1");
 
-    cluster.expect(0, "task explain 'web[0]' --node n2", &["web[0]", "excluded", "cordoned"]);
+    cluster.expect(0, "task explain 'web[0]' --node n2", &["web[0]", "excluded", "ineligible"]);
     cluster.expect(6, "task explain 'web[0]' --node n9", &["n9"]);
     cluster.expect(6, "task explain t999", &["t999"]);
     cluster.expect(0, "rebalance plan --exit-code", &["Nothing to move."]);

@@ -60,7 +60,7 @@ fn unlock_key(machine: &Machine) {
     machine.write("old.key", &machine.ok("quorate cluster unlock-key"));
     machine.write("new.key", &machine.ok("quorate cluster unlock-key --rotate"));
     assert!(machine.ok("quorate cluster unlock < new.key").contains("the key is correct"));
-    assert!(!machine.succeeds("quorate cluster unlock < old.key"));
+    machine.fails(5, "quorate cluster unlock < old.key", "wrong unlock key");
 }
 
 fn upgrade_plan(machine: &Machine) {

@@ -127,8 +127,8 @@ async fn a_removal_plan_covers_one_stack_and_only_what_the_caller_may_list() {
     let mut stack = shop();
     stack["spec"]["configs"].as_array_mut().unwrap().push(json!({"name": "spare", "value": "eA=="}));
     stack["spec"]["networks"] = json!([{"name": "back"}]);
-    stack["spec"]["jobs"][2]["volumes"] = json!({"data": {"named": {"source": "shop_data"}}});
-    stack["spec"]["jobs"][2]["containers"]["app"]["mounts"] = json!([{"volume": "data", "target": "/data"}]);
+    admin.ok("UpdateNetworkSettings", json!({"settings": {"mode": "bridge"}})).await;
+    admin.ok("CreateVolume", json!({"name": "shop_data", "labels": {"quorate.stack": "shop"}})).await;
     admin.ok("ApplyStack", stack).await;
     let other = json!({"name": "other", "jobs": [spec("default", "mail")], "configs": [{"name": "foreign"}]});
     admin.ok("ApplyStack", json!({"spec": other})).await;

@@ -35,6 +35,12 @@ is_requested_version() {
 }
 
 build() {
+    local crate
+    local unoptimized=()
+    # The releases optimise these for their own simulations, which takes a third of the build. A drill does not need it.
+    for crate in base model state scheduler orchestrator; do
+        unoptimized+=(--config "profile.dev.package.quorate-$crate.opt-level=0")
+    done
     have git || apt_install git || fail "git is missing and could not be installed"
     git -C "$ROOT" cat-file -e "$commit^{commit}" 2>/dev/null ||
         fail "release $version (commit ${commit:0:7}) is not in this checkout's history." \
@@ -46,7 +52,7 @@ build() {
     (
         cd "$cache/source"
         CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
-            cargo build --locked --profile "$profile" -p quorate --target-dir target >&2
+            cargo build --locked --profile "$profile" "${unoptimized[@]}" -p quorate --target-dir target >&2
     )
     mv "$cache/source/target/$output/quorate" "$cache/quorate"
     rm -rf "$cache/source"

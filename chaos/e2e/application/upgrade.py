@@ -87,6 +87,31 @@ def deploy(cli: Cli) -> None:
     passed(f"Release {cli.version} runs the stack on {len(HOSTS)} hosts")
 
 
+def remove_stack_with_new_cli(old: Cli, new: Cli) -> None:
+    """The old managers cannot plan a removal, so the new CLI must do it."""
+    service = {
+        "image": "quorate-test/busybox:1",
+        "pull_policy": "never",
+        "command": "sleep 1d",
+        "stop_signal": "SIGKILL",
+    }
+    services = {"db": {**service, "volumes": ["data:/data"]}, "app": {**service, "depends_on": ["db"]}}
+    file = BED / "brief.json"
+    file.write_text(json.dumps({"name": "brief", "services": services, "volumes": {"data": {}}}))
+
+    def stack_has(kind: str) -> bool:
+        return "brief" in old.run(kind, "ls")
+
+    old.run("compose", "-f", file, "up")
+    expect(stack_has("job") and stack_has("volume"), "the stack to remove is not listed")
+    new.run("compose", "-f", file, "down")
+    expect(not stack_has("job") and not stack_has("network"), "compose down left a job or a network")
+    expect(stack_has("volume"), "compose down deleted a volume")
+    new.run("compose", "-f", file, "down", "--volumes")
+    until("the volume to be deleted", lambda: not stack_has("volume"))
+    passed(f"The {new.version} CLI removes a stack from managers of release {old.version}")
+
+
 def network_daemon(host: str) -> Path:
     """The executable of a host's network daemon."""
     pid = (BED / "hosts" / host / "var/lib/quorate/node/agent/network/lock").read_text().strip()
@@ -180,6 +205,7 @@ def main() -> None:
 
     deploy(old)
     upgrade_data.deploy(old.run)
+    remove_stack_with_new_cli(old, new)
     before = containers()
     versions = old.job_versions()
     gateway_load = Load(["m1", "m2"])

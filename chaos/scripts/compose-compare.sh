@@ -22,7 +22,7 @@ install_packaged_compose() {
 }
 
 needed=$(suite --needs "$@")
-# --help and --list need no set-up.
+# --help and --list need nothing more.
 if [[ $needed != needs:* ]]; then
     suite "$@"
     exit

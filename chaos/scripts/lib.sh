@@ -34,7 +34,8 @@ as_root() {
     if ((EUID == 0)); then "$@"; elif have sudo; then sudo -n "$@"; else return 1; fi
 }
 
-# locked NAME COMMAND…: runs it while no other stage runs a command under that name.
+# locked NAME COMMAND…: runs it while no other stage runs a command under that name. A function that it
+# runs must check its own steps, because `set -e` does not apply.
 locked() {
     local lock status=0
     mkdir -p "$TARGET/locks"

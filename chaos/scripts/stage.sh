@@ -102,6 +102,8 @@ compare_compose_samples() { e2e e2e.compose.samples "$QUORATE" "$(realpath "${1:
 
 volumes_drill() { run_chaos bed "${BED_OPTIONS[@]}" "$@" -- "$ROOT/chaos/drills/volumes.sh"; }
 
+install_drill() { in_bed --empty "$@" -- e2e.install.install; }
+
 # The bed starts with the last release.
 upgrade_stack_drill() {
     local current=$QUORATE
@@ -113,6 +115,8 @@ programs=$1
 set_up=$2
 command=$3
 shift 3
+# The gate tests this tree, whatever the environment names.
+[[ $programs != debug ]] || unset QUORATE CHAOS
 [[ $programs == none ]] || use_programs "$programs"
 trap stop_engine EXIT
 eval "$set_up"

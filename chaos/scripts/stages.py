@@ -6,6 +6,7 @@ stages.py drill NAME [OPTION…]      runs what it requires, and then becomes it
 """
 
 import contextlib
+import dataclasses
 import os
 import shlex
 import signal
@@ -72,27 +73,36 @@ class Running:
         if status is not None:
             return "passed" if status == 0 else f"failed with exit status {status}"
         if self.seconds() > self.stage.minutes * 60:
-            self.stop()
             return f"failed to end within {self.stage.minutes} minutes"
         return None
 
-    def stop(self) -> None:
-        """Interrupts it as Ctrl-C would, and kills what is left after the grace period."""
-        deadline = time.monotonic() + GRACE_SECONDS
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.process.pid, signal.SIGINT)
-            while time.monotonic() < deadline:
-                self.process.poll()
-                # This raises once the group is empty.
-                os.killpg(self.process.pid, 0)
-                time.sleep(0.1)
-            os.killpg(self.process.pid, signal.SIGKILL)
-        self.process.wait()
+    def send(self, number: int) -> bool:
+        """Signals its processes, and returns whether there are any."""
+        # A leader that nobody has waited for would still count.
+        self.process.poll()
+        try:
+            os.killpg(self.process.pid, number)
+        except (ProcessLookupError, PermissionError):
+            return False
+        return True
 
     def show_log(self) -> None:
         if self.log:
             lines = self.log.read_text(errors="replace").splitlines()
             say("\n".join([f"── the end of {self.log}:", *lines[-SHOWN_LOG_LINES:]]))
+
+
+def stop(stages: Sequence[Running]) -> None:
+    """Interrupts them as Ctrl-C would. What is left after the grace period, or after another Ctrl-C, is killed."""
+    deadline = time.monotonic() + GRACE_SECONDS
+    try:
+        for running in stages:
+            running.send(signal.SIGINT)
+        while time.monotonic() < deadline and any(running.send(0) for running in stages):
+            time.sleep(0.1)
+    finally:
+        for running in stages:
+            running.send(signal.SIGKILL)
 
 
 class Run:
@@ -114,8 +124,7 @@ class Run:
                 time.sleep(0.1)
                 self.collect_stages()
         finally:
-            for running in self.running:
-                running.stop()
+            stop(self.running)
 
     def start_stages(self) -> None:
         while not (self.is_serial and self.running):
@@ -136,10 +145,12 @@ class Run:
             outcome = running.outcome()
             if outcome is None:
                 continue
-            self.running.remove(running)
+            seconds = running.seconds()
             if outcome != "passed":
+                stop([running])
                 running.show_log()
-            self.record(running.stage, running.seconds(), outcome)
+            self.running.remove(running)
+            self.record(running.stage, seconds, outcome)
 
     def record(self, stage: Stage, seconds: int, outcome: str) -> None:
         say(f"── {stage.name}: {outcome} ({seconds} s)")
@@ -171,20 +182,30 @@ def drill(name: str, options: Sequence[str]) -> NoReturn:
     table = load()
     if name not in table:
         raise UsageError(f"unknown drill '{name}'; use any of: {' '.join(table)}")
-    for required in select(table, table[name].requirements()):
+    stage = table[name]
+    # Only a release build can be replaced, but by hand a drill of the gate may try any executable.
+    if stage.programs == "debug" and os.environ.get("QUORATE"):
+        stage = dataclasses.replace(stage, programs="release")
+    only_asks = not {"-h", "--help", "--list"}.isdisjoint(options)
+    needs_harness_to_answer = "run_chaos" in stage.run or "in_bed" in stage.run
+    requirements = stage.requirements() if needs_harness_to_answer or not only_asks else []
+    for required in select(table, requirements):
         status = subprocess.run(command_of(required, []), cwd=ROOT, stdout=sys.stderr, check=False).returncode
         if status != 0:
             sys.exit(status)
     # Python ignores these two, and the drill would inherit that.
     for number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_DFL)
-    os.execvp("env", command_of(table[name], options))
+    os.execvp("env", command_of(stage, options))
 
 
 def main(arguments: Sequence[str]) -> int:
     # The stages are in other process groups, so each way of ending must reach them through this process.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
+        is_ignored = signal.getsignal(number) == signal.SIG_IGN
+        # `nohup` must keep working. A shell ignores SIGINT in its background jobs, but `stop` relies on it.
+        if not (is_ignored and number == signal.SIGHUP):
+            signal.signal(number, signal.default_int_handler)
     match arguments:
         case ["test", *names]:
             return test(names)

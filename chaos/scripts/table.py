@@ -37,7 +37,7 @@ class Stage:
     def requirements(self) -> list[str]:
         """The stages without which it cannot run."""
         build = BUILDS[self.programs]
-        has_prebuilt_programs = bool(os.environ.get("QUORATE"))
+        has_prebuilt_programs = self.programs == "release" and bool(os.environ.get("QUORATE"))
         if build is None or has_prebuilt_programs:
             return list(self.requires)
         return [build, *self.requires]

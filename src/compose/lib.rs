@@ -25,14 +25,13 @@ pub use project::{Build, Data, Network, Project, Service, Upload, Volume};
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;
 pub use quorate_model::job::SERVICE_LABEL;
+pub use quorate_model::stack::SOURCE_LABEL;
 use report::Report;
 pub use report::{Diagnostic, Level};
 pub use tree::Origin;
 
 /// A job label that the jobs of release 0.2.0 lack.
 pub const FORM_LABEL: &str = "quorate.form";
-/// The label of a volume that says which of the project's paths it holds.
-pub const SOURCE_LABEL: &str = "quorate.source";
 const MAX_TEXT_BYTES: usize = 1 << 20;
 
 /// What the command line contributes to a project.

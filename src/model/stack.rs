@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::Name;
 
-/// The label that names the stack of a network, secret or config.
+/// The label that names the stack of a network, secret, config or volume.
 pub const STACK_LABEL: &str = "quorate.stack";
+/// The label of a volume that says which of the project's paths it holds. Release 0.2.0 did not set it.
+pub const SOURCE_LABEL: &str = "quorate.source";
 /// The length of the hash that ends a derived name, before hexadecimal encoding.
 pub const HASH_BYTES: usize = 4;
 

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use quorate_model::{
     ClusterVersion, JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
-    volume::DEFAULT_CLASS,
+    stack::STACK_LABEL, volume::DEFAULT_CLASS,
 };
 use quorate_proto::agent::NodeVolume;
 
@@ -14,9 +14,6 @@ use crate::{
     apply::{Edit, Transaction},
     pb::{NodeStorage, VolumeRecord},
 };
-
-/// The label that names a volume's stack.
-const STACK_LABEL: &str = "quorate.stack";
 
 /// Volumes that must be available on one node.
 #[derive(Debug, Default)]

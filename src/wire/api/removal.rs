@@ -5,7 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use quorate_model::{dependency::removal_waves, job::SERVICE_LABEL, stack::directory_key};
+use quorate_model::{
+    dependency::removal_waves,
+    job::SERVICE_LABEL,
+    stack::{SOURCE_LABEL, directory_key},
+};
 
 use super::size::ByteBudget;
 use crate::{
@@ -98,8 +102,15 @@ pub fn plan(
     plan.configs = inventory.configs.into_iter().map(|config| config.name).collect();
     plan.networks = inventory.networks.into_iter().map(|network| network.name).collect();
     for volume in inventory.volumes {
-        let directory = holds_directory(&request.stack, &jobs, &volume.name);
-        let is_deleted = if directory { request.directories } else { request.volumes };
+        let directory = may_hold_directory(&request.stack, &jobs, &volume.name);
+        let is_deleted = if !directory {
+            request.volumes
+        } else if is_known_directory(&volume) {
+            request.directories
+        } else {
+            // A named volume such as `backup-20241231` looks the same, so neither flag is enough.
+            request.volumes && request.directories
+        };
         if is_deleted {
             plan.volumes.push(volume.name);
         } else {
@@ -156,8 +167,14 @@ fn waves(jobs: &[Job]) -> Vec<RemovalWave> {
         .collect()
 }
 
-/// Whether a volume stands in for a `./directory`, which Docker Compose never deletes. In doubt it does.
-fn holds_directory(stack: &str, jobs: &[Job], volume: &str) -> bool {
+/// Whether a volume says that it holds a `./directory`.
+#[must_use]
+pub fn is_known_directory(volume: &Volume) -> bool {
+    volume.labels.contains_key(SOURCE_LABEL)
+}
+
+/// Whether a volume may stand in for a `./directory`, which Docker Compose never deletes.
+fn may_hold_directory(stack: &str, jobs: &[Job], volume: &str) -> bool {
     let Some(directory_key) = directory_key(stack, volume) else { return false };
     let mut declared = jobs.iter().filter_map(|job| job.spec.as_ref()).flat_map(|spec| &spec.volumes);
     let has_other_key = declared.any(|(key, declared)| {

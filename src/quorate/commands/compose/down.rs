@@ -2,6 +2,7 @@
 
 use clap::{ArgAction, Args};
 use quorate_client::ClientError;
+use quorate_wire::api::removal::is_known_directory;
 use quorate_wire::api::{
     self, PlanStackRemovalRequest, PlanStackRemovalResponse, RemovalWave, StackChange, StackPruning, Volume,
 };
@@ -114,8 +115,13 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
         let mut lines = vec![format!("stack {stack}: {outcome}")];
         lines.extend(removed.iter().map(|(kind, name)| format!("- {kind:<7}  {name}")));
         lines.extend(plan.kept_volumes.iter().filter_map(|kept| {
-            let flag = if kept.directory { "--directories" } else { "--volumes" };
-            Some(format!("kept {}; {flag} deletes it", volume_location(kept.volume.as_ref()?)))
+            let volume = kept.volume.as_ref()?;
+            let flags = match kept.directory {
+                true if is_known_directory(volume) => "--directories",
+                true => "--volumes with --directories",
+                false => "--volumes",
+            };
+            Some(format!("kept {}; {flags} deletes it", volume_location(volume)))
         }));
         lines.join("\n")
     })?;

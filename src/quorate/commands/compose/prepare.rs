@@ -77,7 +77,15 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
 fn warn_of_dropped_volumes(context: &Context, project: &Project, deployed: &Deployed) {
     for service in &project.services {
         let stored = deployed.spec(service.spec.name.as_str());
-        let is_mounted = |name: &str| service.spec.volume_requests().any(|request| request.source == name);
+        // An external volume becomes a cluster volume only in the stored spec.
+        let mounts_external = |name: &str| {
+            let is_external = project.volumes.iter().any(|volume| volume.external && volume.name == name);
+            let is_it = |volume: &Volume| matches!(volume, Volume::Named { source, .. } if source == name);
+            is_external && service.spec.volumes.values().any(is_it)
+        };
+        let is_mounted = |name: &str| {
+            service.spec.volume_requests().any(|request| request.source == name) || mounts_external(name)
+        };
         for request in
             stored.iter().flat_map(|spec| spec.volume_requests()).filter(|old| !is_mounted(old.source))
         {

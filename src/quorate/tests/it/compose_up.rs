@@ -56,6 +56,28 @@ fn a_stack_is_created_updated_and_removed_as_one_unit() {
 }
 
 #[test]
+fn an_external_volume_and_one_named_like_a_directory_keep_their_data() {
+    let home = Home::new();
+    let services = "services: {db: {image: 'db:1', volumes: ['backup-20241231:/backup', 'shared:/shared']}}";
+    let volumes = "volumes: {backup-20241231: {}, shared: {external: true}}";
+    home.write("compose.yaml", &format!("name: shop\n{services}\n{volumes}\n"));
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(args));
+    ok("volume create shared");
+    ok("compose up -d");
+    let again = home.command(&dev.line("compose up -d")).output().unwrap();
+    let warnings = String::from_utf8_lossy(&again.stderr);
+    assert!(again.status.success() && !warnings.contains("no longer mounts"), "{warnings}");
+
+    for flag in ["--directories", "--volumes"] {
+        let report = ok(&format!("compose down {flag}"));
+        assert!(report.contains("--volumes with --directories deletes it"), "{report}");
+    }
+    assert!(ok("compose down --volumes --directories").contains("- volume   shop_backup-20241231"));
+    ok("volume inspect shared");
+}
+
+#[test]
 fn what_the_cluster_refuses_is_shown_at_its_line_and_nothing_is_deployed() {
     let home = project();
     let dev = Dev::start(&home, home.command(DEV));

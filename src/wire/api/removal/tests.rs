@@ -8,10 +8,15 @@ const DIRECTORY: &str = "shop_backups-0a1b2c3d";
 /// Named like a directory, but `db` mounts it as a named volume.
 const LOOKALIKE: &str = "shop_cache-deadbeef";
 /// Named like a directory, and no job says what it is.
-const DOUBTFUL: &str = "shop_old-00000000";
+const DOUBTFUL: &str = "shop_old-20241231";
 
 fn parse<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
+}
+
+fn volume(name: &str) -> Value {
+    let labels = if name == DIRECTORY { json!({"quorate.source": "./backups"}) } else { json!({}) };
+    json!({"name": name, "labels": labels})
 }
 
 fn shop() -> Inventory {
@@ -32,9 +37,7 @@ fn shop() -> Inventory {
         secrets: parse(data.clone()),
         configs: parse(data),
         networks: parse(json!([{"name": "spare"}, {"name": "used", "jobs": ["shop-web"]}])),
-        volumes: [DIRECTORY, LOOKALIKE, "shop_data", DOUBTFUL]
-            .map(|name| parse(json!({"name": name})))
-            .to_vec(),
+        volumes: [DIRECTORY, LOOKALIKE, "shop_data", DOUBTFUL].map(|name| parse(volume(name))).to_vec(),
     }
 }
 
@@ -45,7 +48,7 @@ fn planned(mut request: Value) -> PlanStackRemovalResponse {
 
 #[test]
 fn a_whole_stack_loses_everything_but_its_volumes() {
-    let kept = |name: &str, directory: bool| json!({"volume": {"name": name}, "directory": directory});
+    let kept = |name: &str, directory: bool| json!({"volume": volume(name), "directory": directory});
     let expected = json!({
         "waves": [{"jobs": ["shop-web"]}, {"jobs": ["shop-db"]}],
         "secrets": ["spare", "used"],
@@ -57,9 +60,9 @@ fn a_whole_stack_loses_everything_but_its_volumes() {
 }
 
 #[test]
-fn each_flag_deletes_only_its_own_volumes_and_in_doubt_a_volume_is_a_directory() {
+fn each_flag_deletes_only_its_own_volumes_and_in_doubt_a_volume_needs_both() {
     assert_eq!(planned(json!({"volumes": true})).volumes, [LOOKALIKE, "shop_data"]);
-    assert_eq!(planned(json!({"directories": true})).volumes, [DIRECTORY, DOUBTFUL]);
+    assert_eq!(planned(json!({"directories": true})).volumes, [DIRECTORY]);
     assert_eq!(planned(json!({"volumes": true, "directories": true})).kept_volumes, []);
 }
 

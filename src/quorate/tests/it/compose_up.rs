@@ -64,6 +64,8 @@ fn an_external_volume_and_one_named_like_a_directory_keep_their_data() {
     let dev = Dev::start(&home, home.command(DEV));
     let ok = |args: &str| home.ok(&dev.line(args));
     ok("volume create shared");
+    // No task runs here, so none creates it.
+    ok("volume create shop_backup-20241231 --label quorate.stack=shop");
     ok("compose up -d");
     let again = home.command(&dev.line("compose up -d")).output().unwrap();
     let warnings = String::from_utf8_lossy(&again.stderr);

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs fuzz targets one after another, by default all of them for ten minutes each. See docs/internals/testing.md.
+# Runs fuzz targets one after another, by default all of them for ten minutes each. See README.md.
 #   chaos/fuzz/run.sh [--seconds N] [TARGET…]
 #   chaos/fuzz/run.sh --replay FILE TARGET
 #   chaos/fuzz/run.sh --build

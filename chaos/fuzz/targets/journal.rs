@@ -9,6 +9,9 @@ mod journal;
 #[expect(dead_code, reason = "the target only decodes")]
 #[path = "../../../src/storage/record.rs"]
 mod record;
+#[expect(dead_code, reason = "the target's journal has no reserve")]
+#[path = "../../../src/storage/reserve.rs"]
+mod reserve;
 
 /// What `journal` imports from its crate.
 mod backend {

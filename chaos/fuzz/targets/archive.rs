@@ -3,6 +3,7 @@
 #![no_main]
 
 // Included by path, because the executable's crate is too large to instrument.
+#[expect(dead_code, reason = "the target only opens whole archives")]
 #[path = "../../../src/quorate/images/archive.rs"]
 mod archive;
 

@@ -95,8 +95,7 @@ async fn forward_input(inbound: &mut Streaming<RelayResponse>, sender: mpsc::Sen
             },
             Some(relay_response::Body::Order(_)) | None => continue,
         };
-        if sender.send(input).await.is_err() {
-            return;
-        }
+        // The runtime stops reading when the command exits. The caller still waits for the output and the exit code.
+        let _exited = sender.send(input).await;
     }
 }

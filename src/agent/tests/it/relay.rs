@@ -361,6 +361,21 @@ async fn exec_inherits_the_task_context_and_ends_on_disconnect() {
 }
 
 #[tokio::test]
+async fn input_that_arrives_after_the_exit_does_not_cost_the_exit_code() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::process(dir.path(), "exec sleep 600").await;
+    // The detached writer leaves unread output, which keeps the relay open after the exit.
+    let script = "echo $$; setsid sh -c 'touch detached; exec yes >&2' & \
+                  until [ -e detached ]; do sleep 0.01; done; exit 3";
+    let mut command = fixture.exec(&["sh", "-c", script], true).await;
+    let pid = command.pid().await;
+    until("the command's end", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(())).await;
+    command.say(relay_response::Body::Stdin("unread".into())).await;
+    command.say(relay_response::Body::StdinClosed(true)).await;
+    assert_eq!(command.outcome().await.2, 3);
+}
+
+#[tokio::test]
 async fn a_process_and_its_execs_see_expanded_variables() {
     let dir = tempfile::tempdir().unwrap();
     let task = process_task(1, "echo ${task.id} ${VALUE}; exec sleep 600");

@@ -84,12 +84,14 @@ run_seeded_tests() {
 
 test_on_other_engines() {
     local engine
+    local status=0
     # The engine's namespaces have no network, so everything is fetched first.
     need_registry
     for engine in docker28:containerd docker28:classic docker26:classic; do
         CARGO_NET_OFFLINE=true chaos/e2e/machines/with_engine.sh "${engine%:*}" "${engine#*:}" \
-            cargo nextest run --binaries-metadata "$TEST_BINARIES" -E 'kind(test) & test(/docker/)'
+            cargo nextest run --binaries-metadata "$TEST_BINARIES" -E 'kind(test) & test(/docker/)' || status=$?
     done
+    return "$status"
 }
 
 demo_on_each_runtime() {

@@ -238,7 +238,11 @@ async fn a_container_sees_the_same_names_with_a_gate_as_with_a_holder_in_every_r
 
 /// The name files in the agent's directory. There are none if the engine writes its own.
 fn name_files(node: &Node) -> Vec<std::path::PathBuf> {
-    let entries = std::fs::read_dir(node.directory.path().join("gates")).unwrap();
+    let directory = node.directory.path().join("gates");
+    if !directory.exists() {
+        return Vec::new();
+    }
+    let entries = std::fs::read_dir(directory).unwrap();
     entries.map(|entry| entry.unwrap().path()).filter(|path| path.extension().is_some()).collect()
 }
 

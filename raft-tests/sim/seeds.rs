@@ -22,8 +22,8 @@ const FAILED: &str = "SIM_FAILED";
 /// Seeds between progress reports.
 const REPORT_EVERY: u64 = 500;
 
-/// A seed takes some seconds.
-const HANGS: Duration = Duration::from_secs(300);
+/// A seed takes some seconds of processor time, but `make test-full` runs it at the lowest priority.
+const HANGS: Duration = Duration::from_secs(1800);
 
 /// Each mutant must be detected within this many seeds.
 const TRIES: u64 = 200;

@@ -21,8 +21,8 @@ unpack_packages() {
     say "fetching ${PACKAGES[*]} (Debian packages) …"
     rm -rf "$CACHE"
     mkdir -p "$CACHE/debs/partial" "$UNPACKED"
-    apt-get update >/dev/null || fail "the package lists could not be fetched"
-    apt-get install --yes --no-install-recommends --download-only -o Dir::State::status=/dev/null \
+    locked apt apt-get update >/dev/null || fail "the package lists could not be fetched"
+    locked apt apt-get install --yes --no-install-recommends --download-only -o Dir::State::status=/dev/null \
         -o Dir::Cache::archives="$CACHE/debs" -o Dir::Cache::pkgcache= "${PACKAGES[@]}" >/dev/null ||
         fail "the packages could not be fetched"
     for package in "$CACHE"/debs/*.deb; do

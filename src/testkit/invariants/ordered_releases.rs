@@ -87,21 +87,20 @@ fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Or
 }
 
 fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order) -> bool {
-    if wanted != order.release {
-        return order.earlier.contains(wanted);
-    }
-    // A halted deployment that changes only rules or values holds back no release.
     let from =
         state.deployment(job).and_then(|one| job.specs.get(&quorate_model::JobVersion(one.from_version)));
-    let Some(fallback) = from.map(|from| release_of(from)).filter(|fallback| *fallback != wanted) else {
-        return true;
-    };
+    let fallback = from.map(|from| release_of(from)).filter(|fallback| *fallback != wanted);
     let works = |name: &str| {
         let mut tasks = state.tasks_of(job.id).filter(|task| release(job, task) == name);
         tasks.any(|task| state.is_ready(task) && task.tracking.crash_streak().is_none())
     };
-    // An order to scale up asks for replicas that serve, and only this release has any.
-    order.reach == Reach::Everywhere || (works(wanted) && !works(fallback))
+    // An order to scale up asks for replicas that serve, even if only a superseded canary has any.
+    let outdoes_fallback = || works(wanted) && fallback.is_some_and(|fallback| !works(fallback));
+    if wanted != order.release {
+        return order.earlier.contains(wanted) || (order.reach != Reach::Everywhere && outdoes_fallback());
+    }
+    // A halted deployment that changes only rules or values holds back no release.
+    fallback.is_none() || order.reach == Reach::Everywhere || outdoes_fallback()
 }
 
 /// Counts the canaries in `state`, except on the nodes that are down in `known`.

@@ -171,6 +171,9 @@ impl<'a> Stop<'a> {
         if relabelled.is_some_and(|at| *at > self.task.created) {
             return Ok(());
         }
+        if self.began_to_serve_after_first_order() {
+            return Ok(());
+        }
         let matches_a_node = self.state.nodes().any(|node| self.spec.placement.violated_by(node).is_none());
         ensure(matches_a_node, || "by an update that matches no node".to_owned())?;
         let order = self.step.journal.orders.at(self.state, self.job.id);
@@ -181,6 +184,12 @@ impl<'a> Stop<'a> {
         let budget = self.state.update_policy(self.job, self.spec).budget(nodes) as usize;
         let count = self.stopped_together().count();
         ensure(count <= budget, || format!("as one of {count}, beyond the update's parallelism"))
+    }
+
+    /// An update of a job that has not served yet takes the place of its first version, and has nothing to protect.
+    fn began_to_serve_after_first_order(&self) -> bool {
+        let first = self.state.deployment(self.job).filter(|deployment| deployment.initial);
+        first.is_some_and(|first| self.task.tracking.running_changed.as_millis() >= first.started_ms)
     }
 
     /// The ready tasks of the job that the same entry stops, except those that a drain's deadline evicts.

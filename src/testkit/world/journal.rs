@@ -134,7 +134,10 @@ impl Journal {
     /// Records what only a comparison of the states shows.
     pub(crate) fn record_states(&mut self, now: u64, before: &State, after: &State, command: &Command) {
         self.orders.record(before, after, command);
-        self.started.retain(|job| after.job(*job).is_some_and(|job| job.status.wants_tasks()));
+        // A job that a user stops and starts again has no history.
+        let is_wanted = |job: JobId| after.job(job).is_some_and(|job| job.status.wants_tasks());
+        self.started.retain(|job| is_wanted(*job));
+        self.preemptors.retain(|(job, _), _| is_wanted(*job));
         for node in after.nodes().filter(|node| node.changed == after.applied().index) {
             if before.node(node.id).is_some_and(|old| old.labels != node.labels) {
                 self.relabelled.insert(node.id, node.changed);

@@ -54,6 +54,18 @@ fn seeds_that_combine_features_keep_every_invariant() {
 }
 
 #[test]
+fn rare_histories_keep_every_invariant() {
+    let histories = [
+        (37_768_346_715_931, "a global job is updated before its first task is known to run"),
+        (1_106_507_957_193_260, "a service that preempted in vain is stopped and started again"),
+        (2_242_471_725_647_165, "a service is scaled up while only a superseded canary serves"),
+    ];
+    for (seed, history) in histories {
+        world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));
+    }
+}
+
+#[test]
 fn a_seed_gives_the_same_history_each_time() {
     let workloads = [Workload::Basic, Workload::Tenants, Workload::Combined];
     for seed in workloads.into_iter().flat_map(|workload| (workload.first_seed()..).take(4)) {

@@ -1,17 +1,19 @@
 //! Random histories. Convergence is checked here at cluster version 1, and with deployments by `quorate-testkit`.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use proptest::prelude::*;
 use quorate_model::{
-    JobKind, JobSpec, JobStatus, Name, NodeStatus, RestartCondition, Settings, TaskId, TaskState,
+    JobId, JobKind, JobSpec, JobStatus, Name, NodeStatus, RestartCondition, Settings, TaskId, TaskState,
 };
 use quorate_orchestrator::{Passes, Takeover, Tick, reconcile, registry};
-use quorate_state::{Command, Receipt, lab};
+use quorate_state::{Command, Receipt, State, lab};
 
 use crate::cluster::Cluster;
 
 const NODES: u32 = 4;
+/// How soon a lost task that waits for room notices some.
+const ROOM_RECHECK: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone)]
 enum Op {
@@ -102,6 +104,21 @@ fn end(cluster: &mut Cluster, pick: u8, state: u8) {
     }
 }
 
+/// The jobs with a task that is still wanted on a down node.
+fn jobs_with_lost_tasks(state: &State) -> BTreeSet<JobId> {
+    state.tasks().filter(|task| task.is_live() && state.is_lost(task)).map(|task| task.job).collect()
+}
+
+/// Whether `commands` are those of a full pass that leaves out some of the `waiting` jobs.
+fn only_leaves_out(waiting: &BTreeSet<JobId>, state: &State, tick: &Tick<'_>, commands: &[Command]) -> bool {
+    let mut selections: Vec<BTreeSet<JobId>> = vec![state.jobs().map(|job| job.id).collect()];
+    for job in waiting {
+        let without_it: Vec<_> = selections.iter().map(|jobs| jobs - &BTreeSet::from([*job])).collect();
+        selections.extend(without_it);
+    }
+    selections.iter().any(|jobs| reconcile(state, &Tick { jobs: Some(jobs), ..*tick }).commands == commands)
+}
+
 /// What holds for a cluster at rest in which all nodes are back and every back-off has passed.
 fn at_rest(cluster: &Cluster) -> Result<(), TestCaseError> {
     let state = &cluster.lab.state;
@@ -115,8 +132,7 @@ fn at_rest(cluster: &Cluster) -> Result<(), TestCaseError> {
         }
         match (job.status, spec.kind) {
             (JobStatus::Active, JobKind::Service { replicas }) => {
-                let open: std::collections::BTreeSet<u32> =
-                    state.tasks_of(job.id).map(|t| t.slot.0).collect();
+                let open: BTreeSet<u32> = state.tasks_of(job.id).map(|t| t.slot.0).collect();
                 prop_assert_eq!(open.len(), replicas as usize, "{}", job.key());
                 let endless =
                     spec.reschedule.attempts.is_none() && spec.restart.condition == RestartCondition::Any;
@@ -133,7 +149,7 @@ fn at_rest(cluster: &Cluster) -> Result<(), TestCaseError> {
             }
         }
         let history = state.settings().task_history as usize;
-        let slots: std::collections::BTreeSet<_> = state.tasks_of(job.id).map(|t| t.slot).collect();
+        let slots: BTreeSet<_> = state.tasks_of(job.id).map(|t| t.slot).collect();
         for slot in slots {
             let ended = state.tasks_of_slot(job.id, slot).filter(|t| t.status.state.is_terminal()).count();
             prop_assert!(ended <= history.max(1), "{} keeps {ended} ended tasks", job.key());
@@ -185,10 +201,19 @@ proptest! {
         let takeover = Takeover { at: cluster.lab.now, revision: cluster.lab.at.index };
         passes.pass(&cluster.lab.state, cluster.lab.now, &[]);
         for op in &ops {
+            let waiting = jobs_with_lost_tasks(&cluster.lab.state);
             act(&mut cluster, op);
-            let all = reconcile(&cluster.lab.state, &Tick { takeover, ..Tick::full(cluster.lab.now) });
+            let tick = Tick { takeover, ..Tick::full(cluster.lab.now) };
+            let all = reconcile(&cluster.lab.state, &tick);
             let some = passes.pass(&cluster.lab.state, cluster.lab.now, &cluster.overdue);
-            prop_assert_eq!(&some.commands, &all.commands, "after {:?}", op);
+            // Room can appear without a change to the job that waits for it, so that job looks again on a timer.
+            let looks_again = some.wake_at.is_some_and(|at| at <= tick.now.saturating_add(ROOM_RECHECK));
+            let is_only_late = some.commands != all.commands
+                && looks_again
+                && only_leaves_out(&waiting, &cluster.lab.state, &tick, &some.commands);
+            if !is_only_late {
+                prop_assert_eq!(&some.commands, &all.commands, "after {:?}", op);
+            }
             prop_assert!(all.wake_at.is_none_or(|at| some.wake_at.is_some_and(|early| early <= at)), "{op:?}");
             let whole = some.commands.into_iter().map(|command| {
                 let outcome = cluster.lab.apply(command).outcome;

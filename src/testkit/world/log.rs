@@ -1,8 +1,8 @@
 //! The simulated log. A proposal can be delayed, lost or committed in another term.
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Name, Term};
-use quorate_state::{Actor, Applied, Command, Envelope, Position, apply};
+use quorate_model::{Name, Task, Term};
+use quorate_state::{Actor, Applied, Command, Envelope, Object, Position, apply};
 
 use super::{
     Workload, World,
@@ -59,6 +59,11 @@ impl World {
         let applied = apply(&mut self.state, at, envelope);
         self.entries += 1;
         self.line(|| format!("{at:?} {:?} => {:?}", envelope.command, applied.outcome));
+        for event in &applied.events {
+            if let Object::Task(task) = &event.object {
+                self.line(|| format!("  {:?} {}", event.change, describe(task)));
+            }
+        }
         self.trace.word(at.index.0 << 1 | u64::from(applied.outcome.is_ok()));
         self.observe(&before, envelope, &applied);
         match self.workload {
@@ -109,4 +114,15 @@ impl World {
             ReplyTo::Client { request } => self.client_answered(request, applied),
         }
     }
+}
+
+/// A task's line in the transcript. Commands do not name the tasks that they create.
+fn describe(task: &Task) -> String {
+    let Task { id, job, slot, version, attempt, node, desired, status, tracking, .. } = task;
+    format!(
+        "{id} {job:?} slot {slot} version {version} attempt {attempt} on {node:?}: {:?}, desired {desired:?}, ready {}, \
+         {tracking:?}",
+        status.state,
+        status.is_ready()
+    )
 }

@@ -67,6 +67,7 @@ impl<'a> Budget<'a> {
         let is_ready = |task: &Task| state.is_available(task, self.policy.checks);
         let primary_is_ready = is_ready(heads.primary);
         let surge_is_ready = heads.surge.is_some_and(is_ready);
+        let displaced_is_ready = heads.displaced.is_some_and(is_ready);
         let is_global = self.spec.kind.is_global();
         let missed_drain_deadline =
             !is_global && state.node_of(heads.primary).is_some_and(|node| node.drain_expired());
@@ -79,9 +80,7 @@ impl<'a> Budget<'a> {
             SlotAction::Refill => Ruling::free_if(!primary_is_ready),
             SlotAction::Promote => Ruling::free_if(surge_is_ready || !primary_is_ready),
             SlotAction::Surge | SlotAction::Cancel => Ruling::free_if(primary_is_ready || !surge_is_ready),
-            SlotAction::Release => {
-                Ruling::free_if(primary_is_ready || !heads.displaced.is_some_and(is_ready))
-            }
+            SlotAction::Release => Ruling::free_if(primary_is_ready || !displaced_is_ready),
 
             // These need their cause to hold still.
             SlotAction::Displace => Ruling::free_if(heads.primary.is_live() && state.is_lost(heads.primary)),
@@ -91,8 +90,9 @@ impl<'a> Budget<'a> {
             }
             SlotAction::ConfirmStable => Ruling::free_if(primary_is_ready),
 
-            // These stop the whole slot.
-            SlotAction::Close | SlotAction::Replace if !primary_is_ready && !surge_is_ready => Ruling::Free,
+            // These stop the whole slot, except that `Replace` keeps a displaced task.
+            SlotAction::Replace if !primary_is_ready && !surge_is_ready => Ruling::Free,
+            SlotAction::Close if !primary_is_ready && !surge_is_ready && !displaced_is_ready => Ruling::Free,
             SlotAction::Close if is_global => {
                 let node = state.node(NodeId(heads.primary.slot.0));
                 Ruling::free_if(node.is_none_or(|node| !state.hosts(self.job, node)))

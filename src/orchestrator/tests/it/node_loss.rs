@@ -152,3 +152,16 @@ fn preemption_is_no_reason_to_give_up_a_batch_task_that_no_other_node_would_take
     set(&mut s, N0, NodeStatus::Ready, 1);
     assert_eq!(s.ids(), before);
 }
+
+#[test]
+fn a_stale_scale_down_keeps_a_displaced_task_whose_node_has_returned() {
+    let mut s = Scenario::new(2, reserving(service(2), 600));
+    let last = s.ready()[1].clone();
+    s.cluster.judge(N0, NodeStatus::Down);
+    set(&mut s, NodeId(1), NodeStatus::Down, 1);
+    s.cluster.scale(1);
+    let plan = s.cluster.commands("service").remove(0);
+    s.cluster.judge(last.node.unwrap(), NodeStatus::Ready);
+    s.run(plan, 1);
+    assert_eq!((s.ids(), live_count(&s)), (vec![last.id], 1));
+}

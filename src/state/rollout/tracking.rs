@@ -98,8 +98,12 @@ pub(crate) fn inherit(
         failed_on.drain(..failed_on.len().saturating_sub(MAX_FAILED_NODES));
     }
     let same = previous.version == version || job.is_some_and(|job| previous.version >= job.same_since);
+    // After a revert, tasks of an earlier version are current too.
+    let same_release =
+        same || job.is_some_and(|job| job.is_current(previous.version) && job.is_current(version));
     // A move is another attempt too, even if it begins before the failure of its predecessor is known.
-    let follows_failure = same && (attempt > 0 || role == SlotRole::Surge) && !previous.status.is_ready();
+    let is_retry = attempt > 0 || role == SlotRole::Surge || is_interrupted_retry(previous);
+    let follows_failure = same_release && is_retry && !previous.status.is_ready();
     let hints = PlacementHints {
         volume_node: primary.node.filter(|_| mounted).or(primary.tracking.volume_node()),
         claim: primary.node.or(primary.tracking.claim()).filter(|_| claims),
@@ -108,7 +112,7 @@ pub(crate) fn inherit(
         crash_streak: previous
             .tracking
             .crash_streak()
-            .filter(|_| same && previous.desired < TaskState::Remove),
+            .filter(|_| same_release && previous.desired < TaskState::Remove),
         ..PlacementHints::default()
     };
     Tracking {
@@ -117,4 +121,11 @@ pub(crate) fn inherit(
         hints: (hints != PlacementHints::default()).then(|| Arc::new(hints)),
         ..Tracking::default()
     }
+}
+
+/// Whether a task of a failing slot loses its node before it has failed itself. Its attempt number is 0 if it came from a move.
+fn is_interrupted_retry(task: &Task) -> bool {
+    let leaves_node = task.is_live() && task.node.is_some();
+    let was_orphaned = task.status.state == TaskState::Orphaned && task.desired <= TaskState::Running;
+    task.tracking.crash_streak().is_some() && (leaves_node || was_orphaned)
 }

@@ -6,6 +6,7 @@ use quorate_state::preemption::configure;
 use crate::{
     cluster::{Cluster, service},
     devices::{offer, with_gpus},
+    scenario::drain,
 };
 
 fn job(priority: u8, replicas: u32, cpu_millis: u64) -> JobSpec {
@@ -183,4 +184,27 @@ fn a_slot_that_fails_after_preempting_does_not_preempt_again() {
     cluster.submit(quorate_state::lab::with_image(job(90, 1, 800), "app:2"));
     cluster.converge();
     assert_eq!(victims(&cluster).len(), 2);
+}
+
+#[test]
+fn a_failing_slot_that_is_moved_and_then_lost_does_not_preempt_again() {
+    let mut cluster = running(1, &[job(10, 1, 800)]);
+    let urgent = contend(&mut cluster, job(90, 1, 800));
+    cluster.converge();
+    cluster.end(cluster.live(urgent)[&0].id, TaskState::Failed);
+    cluster.converge();
+    cluster.wait_out();
+    cluster.join();
+    cluster.settle();
+    let retry = cluster.live(urgent)[&0].id;
+    cluster.join();
+    cluster.run(drain("n1", None).into());
+    cluster.settle();
+    cluster.end(retry, TaskState::Rejected);
+    cluster.settle();
+    let moved = cluster.live(urgent)[&0].clone();
+    assert_eq!(moved.attempt, 0);
+    cluster.judge(moved.node.unwrap(), NodeStatus::Down);
+    cluster.settle();
+    assert_eq!(victims(&cluster).len(), 1);
 }

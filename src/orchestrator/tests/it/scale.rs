@@ -1,6 +1,7 @@
 //! Services: filling slots, scaling, losing nodes.
 
 use quorate_model::{NodeStatus, TaskState};
+use quorate_state::lab::with_image;
 
 use crate::cluster::{Cluster, service};
 
@@ -118,4 +119,22 @@ fn a_replacement_that_was_lost_with_its_leader_is_made_by_the_next_one() {
     assert!(cluster.live(job).is_empty(), "the old leader got no further");
     cluster.converge();
     assert_eq!(cluster.live(job)[&0].status.state, TaskState::Running);
+}
+
+#[test]
+fn scaling_down_remembers_a_crash_of_a_version_that_was_restored() {
+    let (mut cluster, job) = Cluster::with(1, service(2));
+    cluster.submit(with_image(service(2), "app:2"));
+    cluster.submit(service(2));
+    cluster.wait_out();
+    cluster.end(cluster.live(job)[&0].id, TaskState::Failed);
+    cluster.settle();
+    let backoff = cluster.live(job)[&0].not_before.since(cluster.lab.now);
+    cluster.lab.pass(backoff);
+    cluster.settle();
+    cluster.end(cluster.live(job)[&0].id, TaskState::Running);
+    assert_eq!(cluster.count(job, TaskState::Running), 2);
+    cluster.scale(1);
+    cluster.settle();
+    assert_eq!(cluster.slots(job), [1]);
 }

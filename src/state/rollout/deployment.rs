@@ -149,7 +149,13 @@ pub(crate) fn adopt_rollouts(tx: &mut Transaction<'_>) {
     let view = tx.state.clone();
     let services = view.jobs().filter(|job| job.spec().is_some_and(|spec| !spec.kind.is_batch()));
     for job in services.filter(|job| job.status.wants_tasks()) {
-        let outdated = view.tasks_of(job.id).filter(|task| task.is_live() && !job.is_current(task.version));
+        // A slot that is between two tasks is refilled at its old version, so it needs the deployment too.
+        let awaits_refill = |task: &Task| {
+            let newest = view.tasks_of_slot(job.id, task.slot).next_back();
+            task.desired < TaskState::Remove && newest.is_some_and(|newest| newest.id == task.id)
+        };
+        let counts = |task: &Task| task.is_live() || (view.has_safeguards() && awaits_refill(task));
+        let outdated = view.tasks_of(job.id).filter(|task| counts(task) && !job.is_current(task.version));
         if let from @ Some(_) = outdated.map(|task| task.version).min() {
             let start = Start { from, initial: false, ..Start::INITIAL };
             tx.put(Deployment { version: job.same_since.0, ..new(tx, job, start) });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{JobId, JobSpec, Resources, Task, TaskState, TaskStatus};
+use quorate_model::{ClusterVersion, JobId, JobSpec, Resources, Task, TaskState, TaskStatus};
 use quorate_state::{Command, lab::with_image};
 
 use crate::cluster::{Cluster, service};
@@ -189,9 +189,22 @@ fn labels_priority_and_scale_replace_nothing() {
 #[test]
 fn a_rollout_continues_as_a_deployment_when_the_cluster_version_rises() {
     let (mut cluster, job, new) = half_way();
-    cluster.lab.done(Command::RaiseVersion { version: quorate_model::ClusterVersion::V2 }).unwrap();
+    cluster.lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
     cluster.converge();
     assert_eq!((running(&cluster, job, 2), cluster.live(job)[&0].id), (2, new.id));
     let deployment = cluster.lab.state.deployment(&cluster.lab.job_record(job).unwrap()).unwrap();
     assert_eq!((deployment.from_version, deployment.status().as_str()), (1, "successful"));
+}
+
+#[test]
+fn an_upgrade_adopts_a_rollout_whose_outdated_slots_are_between_tasks() {
+    // Cluster version 2 is released, so it cannot change.
+    for (version, is_adopted) in [(ClusterVersion::V2, false), (ClusterVersion::V3, true)] {
+        let (mut cluster, job) = Cluster::v1_with(1, service(1));
+        cluster.submit(with_image(service(1), "app:2"));
+        cluster.end(cluster.live(job)[&0].id, TaskState::Failed);
+        cluster.run(Command::RaiseVersion { version });
+        let state = &cluster.lab.state;
+        assert_eq!(state.deployment(state.job(job).unwrap()).is_some(), is_adopted);
+    }
 }

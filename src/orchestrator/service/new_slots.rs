@@ -81,7 +81,7 @@ fn proven_version(
     let runs_stable =
         |task: &Task| context.view.spec_of(task).is_some_and(|spec| spec.runs_like(stable_spec));
 
-    let stable_works = primaries().any(|task| runs_stable(task) && is_steady(context, task));
+    let stable_works = primaries().any(|task| runs_stable(task) && works(context, task));
     let stable_fails = primaries().any(|task| runs_stable(task) && is_failing(task));
     // After a failure, a stable version that runs nowhere has only its past to show. A pause is an order not to spread.
     let stable_is_gone = context.has_status(DeploymentStatus::Failed) && !primaries().any(runs_stable);
@@ -90,13 +90,21 @@ fn proven_version(
         return Some(stable);
     }
 
+    // The version that is held back is the last resort.
+    let older_works = primaries().any(|task| !context.is_current(task) && works(context, task));
+    let is_eligible = |task: &Task| !older_works || !context.is_current(task);
     let mut steady_replicas: BTreeMap<JobVersion, usize> = BTreeMap::new();
-    for task in primaries().filter(|task| is_steady(context, task)) {
+    for task in primaries().filter(|task| is_eligible(task) && is_steady(context, task)) {
         *steady_replicas.entry(context.same_version(task)).or_default() += 1;
     }
-    // A tie goes to the newer version.
-    let steadiest = steady_replicas.into_iter().max_by_key(|(_, count)| *count);
+    // A tie goes to the older version, which has served for longer.
+    let steadiest = steady_replicas.into_iter().rev().max_by_key(|(_, count)| *count);
     Some(steadiest.map_or(stable, |(version, _)| version))
+}
+
+/// Enough to keep a hold in force. Overriding one takes a steady task.
+fn works(context: &Context<'_>, task: &Task) -> bool {
+    context.is_ready(task) && task.tracking.crash_streak().is_none()
 }
 
 fn is_steady(context: &Context<'_>, task: &Task) -> bool {

@@ -121,6 +121,32 @@ fn scaling_after_a_failure_prefers_what_serves() {
     assert_eq!(s.serving("app:1"), 3);
 }
 
+#[test]
+fn scaling_up_prefers_a_superseded_version_to_the_one_that_failed() {
+    let mut s = Scenario::new(2, service(3));
+    s.run(apply(release(service(3), "app:2", |update| update.parallelism = "all".into())), 1);
+    s.run(apply(with_image(service(3), "app:3")), 15);
+    s.cluster.end(s.ids()[1], TaskState::Failed);
+    s.wait(10);
+    assert_eq!((s.status(3), s.serving("app:2"), s.serving("app:3")), ("failed", 1, 2));
+    s.cluster.scale(4);
+    s.wait(1);
+    assert_eq!(s.serving("app:2"), 2);
+}
+
+#[test]
+fn one_crash_of_the_stable_version_does_not_spread_a_paused_one() {
+    let mut s = Scenario::new(2, service(2));
+    s.run(apply(with_image(service(2), "app:2")), 1);
+    s.run(control(RolloutVerb::Pause), 20);
+    s.cluster.scale(3);
+    s.wait(1);
+    s.cluster.end(s.ids()[1], TaskState::Failed);
+    s.cluster.scale(4);
+    s.wait(5);
+    assert_eq!((s.serving("app:1"), s.serving("app:2")), (3, 1));
+}
+
 /// Lets the only task run for two seconds, exit, and be restarted in place two seconds later.
 fn crash_once(s: &mut Scenario) {
     s.wait(2);

@@ -1,5 +1,8 @@
 //! Chooses the slots that move next, off a draining node or one that breaks a placement rule.
 
+use std::collections::BTreeMap;
+
+use quorate_model::JobVersion;
 use quorate_scheduler::Relocation;
 use quorate_state::pb::SlotAction;
 
@@ -11,7 +14,8 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
     let context = turns.context;
     let parallelism = context.migrate.parallelism.of(context.desired).max(1) as usize;
     let moving = replicas.iter().filter(|replica| is_moving(context, replica)).count();
-    let mut openings = parallelism.saturating_sub(moving);
+    let stuck = StuckMoves::of(context, replicas);
+    let mut openings = parallelism.saturating_sub(moving - stuck.total());
     let mut relocation = Relocation::avoiding(context.view, context.tick.suspected);
 
     for replica in replicas {
@@ -28,6 +32,9 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
         if openings == 0 || !replica.must_move(context) || context.view.is_lost(task) {
             continue;
         }
+        if openings <= stuck.ahead_of(context, replica) {
+            continue;
+        }
 
         let version = context.same_version(task);
         if !is_single_instance(context, replica) {
@@ -42,6 +49,39 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
             replica.change = Some(Box::new(change));
             openings -= 1;
         }
+    }
+}
+
+/// The number of moves whose new task has found no node, by its version.
+struct StuckMoves(BTreeMap<JobVersion, usize>);
+
+impl StuckMoves {
+    fn of(context: &Context<'_>, replicas: &[Replica<'_>]) -> Self {
+        let mut counts = BTreeMap::new();
+        for replica in replicas {
+            let Some(surge) = replica.surge else { continue };
+            let found_no_node = surge.is_unplaced() && surge.explanation.is_some();
+            let is_preempting = surge.tracking.nominated().is_some();
+            if found_no_node && !is_preempting && is_moving(context, replica) {
+                *counts.entry(surge.version).or_default() += 1;
+            }
+        }
+        Self(counts)
+    }
+
+    fn total(&self) -> usize {
+        self.0.values().sum()
+    }
+
+    /// How many of them the slot must wait for. A drain waits only for those with the same spec: another may fit, and the
+    /// deadline would stop it without a replacement.
+    fn ahead_of(&self, context: &Context<'_>, replica: &Replica<'_>) -> usize {
+        if !replica.draining {
+            return self.total();
+        }
+        let rules = |version| context.view.rules_of_version(context.job, version);
+        let own_rules = rules(context.same_version(replica.primary));
+        self.0.iter().filter(|(version, _)| rules(**version) == own_rules).map(|(_, count)| count).sum()
     }
 }
 

@@ -183,3 +183,15 @@ fn a_resumed_deployment_that_is_still_stuck_fails_again() {
     s.run(control(RolloutVerb::Resume), 700);
     assert_eq!(s.status(2), "failed");
 }
+
+#[test]
+fn a_move_that_fits_nowhere_does_not_hold_up_the_drain_of_another_version() {
+    let mut s = Scenario::new(1, service(3));
+    s.run(apply(constrained(with_image(service(3), "app:2"), "node.name == n0")), 1);
+    s.run(control(RolloutVerb::Pause), 20);
+    s.cluster.join();
+    s.run(drain("n0", None), 1);
+    assert_eq!(s.nodes(), [0, 0, 1, 0], "one at a time");
+    s.wait(30);
+    assert_eq!(s.nodes(), [0, 1, 1]);
+}

@@ -190,7 +190,13 @@ fn start(state: &State, old: &Job, new: &Job, spec: &JobSpec, cause: Cause<'_>) 
     let tasks = || state.tasks_of(old.id);
     let serving = || tasks().filter(|t| state.is_available(t, false)).map(|t| t.version).min();
     let from = is_stable(state, old).then_some(old.version).or(earlier).or_else(serving);
-    let idle = old.status == JobStatus::Stopped || tasks().all(|t| t.desired == TaskState::Remove);
+    // A stopped job that was started again still has only its stopped tasks while it waits for a dependency.
+    let has_yet_to_start = state.has_safeguards()
+        && state.deployment(old).is_some_and(|latest| latest.initial && latest.is_open())
+        && tasks().all(|t| t.desired >= TaskState::Shutdown);
+    let idle = old.status == JobStatus::Stopped
+        || has_yet_to_start
+        || tasks().all(|t| t.desired == TaskState::Remove);
     let initial = from.is_none() || (idle && serving().is_none());
     let outdated = tasks().any(|t| t.is_live() && !new.is_current(t.version));
     Start { from, initial, canaries: !initial && outdated && has_canaries(old, spec, cause), rollback_of: 0 }

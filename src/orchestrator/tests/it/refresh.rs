@@ -176,3 +176,16 @@ fn a_dependency_with_a_paused_deployment_is_healthy() {
     s.wait(1);
     assert_eq!(s.cluster.count(client, TaskState::Running), 1);
 }
+
+#[test]
+fn updating_a_job_that_waits_to_start_again_revives_no_stopped_version() {
+    let mut s = running(web());
+    s.cluster.delete("web", false);
+    s.wait(1);
+    for image in ["app:2", "app:3"] {
+        s.run(apply(after(with_image(web(), image), "db", "running")), 1);
+        assert_eq!(s.ids(), [], "{image}");
+    }
+    s.run(apply(JobSpec { name: "db".parse().unwrap(), ..service(1) }), 10);
+    assert_eq!(s.serving("app:3"), 4);
+}

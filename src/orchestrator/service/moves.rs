@@ -101,7 +101,9 @@ fn is_moving(context: &Context<'_>, replica: &Replica<'_>) -> bool {
     if let Some(surge) = replica.surge {
         let is_move = replica.must_move(context) || context.rebalances_to(surge);
         let is_under_way = surge.is_live() || replica.change.is_some();
-        return is_move && is_under_way;
+        // The successor of a held deployment may wait for ever, and a drain must go on.
+        let is_held = replica.incoming(context).is_some() && !context.advances() && !replica.draining;
+        return is_move && is_under_way && !is_held;
     }
     // A single instance leaves no trace of its move but a task that has not settled yet.
     let may_have_moved = is_single_instance(context, replica) && !replica.must_move(context);

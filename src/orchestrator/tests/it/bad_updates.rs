@@ -4,7 +4,7 @@ use quorate_model::{Constraint, JobKind, JobSpec, NodeId, NodeStatus, TaskState,
 use quorate_orchestrator::dry_run;
 use quorate_state::{
     lab::{self, with_image},
-    pb::RolloutVerb,
+    pb::{NodeLabel, RolloutVerb, rollout_operation::Kind},
 };
 
 use crate::{
@@ -194,4 +194,17 @@ fn a_move_that_fits_nowhere_does_not_hold_up_the_drain_of_another_version() {
     assert_eq!(s.nodes(), [0, 0, 1, 0], "one at a time");
     s.wait(30);
     assert_eq!(s.nodes(), [0, 1, 1]);
+}
+
+#[test]
+fn a_waiting_canary_of_a_misplaced_replica_does_not_hold_up_a_drain() {
+    let spec = constrained(service(2), "node.labels.role != edge");
+    let mut s = Scenario::new(2, spec.clone());
+    s.cluster.join();
+    s.run(apply(release(spec, "app:2", |update| update.canary = "1".into())), 20);
+    assert_eq!(s.nodes(), [0, 2, 1]);
+    let set = [("role".to_owned(), "edge".to_owned())].into();
+    s.run(Kind::Label(NodeLabel { node: "n0".into(), set, ..Default::default() }), 1);
+    s.run(drain("n1", None), 30);
+    assert_eq!(s.nodes(), [0, 2, 2]);
 }

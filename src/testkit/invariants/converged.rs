@@ -42,9 +42,16 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
     });
     // A global job's held update removes no task.
     let keeps_slots = is_held && job.spec().is_some_and(|spec| spec.kind.is_global());
-    ensure(slots.len() == replicas as usize || (keeps_slots && slots.len() > replicas as usize), || {
-        format!("{} wants {replicas} slots and has {slots:?}", job.key())
-    })?;
+    // A running one removes them last. What holds it up is checked below.
+    let leaving =
+        open.and_then(|deployment| deployment.progress.as_ref()).map_or(0, |progress| progress.leaving);
+    let awaits_removals = slots.len() == (replicas + leaving) as usize;
+    ensure(
+        slots.len() == replicas as usize
+            || awaits_removals
+            || (keeps_slots && slots.len() > replicas as usize),
+        || format!("{} wants {replicas} slots and has {slots:?}", job.key()),
+    )?;
     let heads = |slot: &Slot| {
         SlotHeads::of(&state.tasks_of_slot(job.id, *slot).map(AsRef::as_ref).collect::<Vec<_>>())
     };

@@ -25,7 +25,11 @@ fn check(step: &Step<'_>) -> Verdict {
         let healthy_for = step.now_ms.saturating_sub(agent.healthy_since);
         // An agent with a wiped disk must wait for its old identity to expire.
         let came_back = step.journal.came_back.get(&node.id).copied().unwrap_or(0);
-        let crossed = came_back > 0 && came_back + CROSSING_MS >= step.now_ms;
+        // A judgement that is in flight when a pause begins is applied after it.
+        let pause = &step.journal.last_pause;
+        let spans_pause = came_back <= pause.start && pause.end <= step.now_ms;
+        let paused_ms = if spans_pause { pause.end - pause.start } else { 0 };
+        let crossed = came_back > 0 && came_back + CROSSING_MS + paused_ms >= step.now_ms;
         let wronged = was_ready
             && !crossed
             && agent.healthy()

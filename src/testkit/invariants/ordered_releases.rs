@@ -97,7 +97,11 @@ fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order)
     // An order to scale up asks for replicas that serve, even if only a superseded canary has any.
     let outdoes_fallback = || works(wanted) && fallback.is_some_and(|fallback| !works(fallback));
     if wanted != order.release {
-        return order.earlier.contains(wanted) || (order.reach != Reach::Everywhere && outdoes_fallback());
+        // A canary counts only once it has taken over its slot.
+        let mut primaries = state.tasks_of(job.id).filter(|task| task.tracking.role == SlotRole::Primary);
+        let has_replica = primaries.any(|task| release(job, task) == wanted && state.is_ready(task));
+        let is_held = order.reach != Reach::Everywhere;
+        return order.earlier.contains(wanted) || (is_held && has_replica && outdoes_fallback());
     }
     // A halted deployment that changes only rules or values holds back no release.
     fallback.is_none() || order.reach == Reach::Everywhere || outdoes_fallback()

@@ -114,7 +114,7 @@ fn all_replicas_serve(scene: &Scene<'_>, job: &Job) -> bool {
 /// A job that has started has a task for each replica, and a global job on each node that it may use.
 fn missing_replicas(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait> {
     let state = scene.state;
-    if !scene.journal.started.contains(&job.id) {
+    if !scene.journal.started.contains(&job.id) || awaits_dependency_without_fallback(state, job) {
         return None;
     }
     let live: Vec<&Arc<Task>> = state.tasks_of(job.id).filter(|task| task.is_live()).collect();
@@ -134,6 +134,14 @@ fn missing_replicas(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait
     slots.dedup();
     let what = format!("{} has had tasks for only the slots {slots:?} of {replicas}", job.key());
     (slots.len() < replicas as usize).then(|| Wait::new(what))
+}
+
+/// An update waits for its dependencies. If no version was stable or running before it, new slots have nothing else to run.
+fn awaits_dependency_without_fallback(state: &State, job: &Job) -> bool {
+    let Some(update) = state.deployment(job).filter(|one| one.version > 1) else { return false };
+    let is_blocked = update.progress.as_ref().is_some_and(|progress| progress.blocked);
+    let has_begun = state.tasks_of(job.id).any(|task| task.version.0 >= update.version);
+    update.from_version == 0 && is_blocked && !has_begun
 }
 
 /// A drain moves a serving replica that fits elsewhere, even while another replica's move is stuck.

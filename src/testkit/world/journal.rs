@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -30,6 +31,8 @@ pub struct Journal {
     pub down_since: BTreeMap<NodeId, u64>,
     /// When the current stable leadership began, in milliseconds.
     pub stable_since: Option<u64>,
+    /// The latest pause of a leader or of the whole cluster, in milliseconds.
+    pub last_pause: Range<u64>,
     /// When a plan of a leader was applied last, in milliseconds.
     pub last_plan: u64,
     /// Slots whose newest task failed by itself: its version and when, in milliseconds.
@@ -111,7 +114,9 @@ impl Journal {
             match &event.object {
                 Object::Node(node) if node.status == NodeStatus::Down => {
                     self.last_down.insert(node.id, u64::MAX);
-                    self.down_since.entry(node.id).or_insert(now);
+                    // An entry that waited for the end of a pause was proposed and dated before it.
+                    let judged_at = if now == self.last_pause.end { self.last_pause.start } else { now };
+                    self.down_since.entry(node.id).or_insert(judged_at);
                 }
                 Object::Node(node) => {
                     self.down_since.remove(&node.id);
@@ -137,7 +142,10 @@ impl Journal {
         // A job that a user stops and starts again has no history.
         let is_wanted = |job: JobId| after.job(job).is_some_and(|job| job.status.wants_tasks());
         self.started.retain(|job| is_wanted(*job));
-        self.preemptors.retain(|(job, _), _| is_wanted(*job));
+        // Updating or restarting a job, or resuming its failed deployment, orders another attempt.
+        let attempt = |state: &State, job| Some(state.deployment(state.job(job)?)?.attempt_revision);
+        let is_retried = |job: JobId| attempt(before, job) != attempt(after, job);
+        self.preemptors.retain(|(job, _), _| is_wanted(*job) && !is_retried(*job));
         for node in after.nodes().filter(|node| node.changed == after.applied().index) {
             if before.node(node.id).is_some_and(|old| old.labels != node.labels) {
                 self.relabelled.insert(node.id, node.changed);
@@ -189,6 +197,8 @@ impl Journal {
         } else if let Some(preemptor) = self.preemptors.get_mut(&slot) {
             let same = state.spec_of(new).is_some_and(|spec| spec.runs_like(&preemptor.spec));
             preemptor.failed |= same && matches!(new.status.state, TaskState::Failed | TaskState::Rejected);
+            // The count starts again with the victims on the new node.
+            preemptor.failed &= !is_nominated_off_unusable_node(state, old, new);
         }
     }
 
@@ -270,6 +280,12 @@ impl Journal {
             self.killed_in_error = Some(format!("{agent} killed {task}, which is wanted there"));
         }
     }
+}
+
+/// Whether a task's nomination has moved, from a node that takes no tasks any more.
+fn is_nominated_off_unusable_node(state: &State, old: &Task, new: &Task) -> bool {
+    let Some((from, to)) = old.tracking.nominated().zip(new.tracking.nominated()) else { return false };
+    from != to && state.node(from).is_none_or(|node| !node.takes_tasks())
 }
 
 /// Whether a controller proposes such a command, and not the dispatcher.

@@ -57,6 +57,7 @@ impl World {
         self.meet_every_job(Operation::Pause);
         self.counters.record(if leader.is_some() { Sometimes::LeaderPaused } else { Sometimes::AllPaused });
         self.journal.stable_since = None;
+        self.journal.last_pause = self.now..self.now + length;
         self.pause = Some(Pause { leader, until: self.now + length });
         self.at(length, Event::Wake);
     }

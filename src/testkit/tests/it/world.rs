@@ -59,6 +59,30 @@ fn rare_histories_keep_every_invariant() {
         (37_768_346_715_931, "a global job is updated before its first task is known to run"),
         (1_106_507_957_193_260, "a service that preempted in vain is stopped and started again"),
         (2_242_471_725_647_165, "a service is scaled up while only a superseded canary serves"),
+        (7_000_101, "a global job's update waits for room before it leaves the nodes that it excludes"),
+        (7_000_338, "a displaced task's node returns while a scale-down is in flight"),
+        (1_000_000_000_100_017, "a deployment that preempted in vain is resumed"),
+        (1_000_000_007_000_215, "a service is scaled down after a replica of a restored version crashed"),
+        (2_000_000_007_000_067, "a replica that preempted in vain is moved, and then loses its node"),
+        (2_000_000_007_000_512, "a move preempts, its predecessor fails, and the victims' node goes down"),
+        (7_001_619, "the cluster version rises while a rollout's outdated slots have no live task"),
+        (1_000_000_007_000_398, "a global job's pending task holds up the removals of its update"),
+        (1_000_000_007_000_634, "a failed update is scaled up while a stable replica has only just started"),
+        (
+            2_000_000_007_000_651,
+            "a failed update is scaled up after a rotation has replaced the stable version",
+        ),
+        (
+            2_000_000_007_000_980,
+            "the cluster is paused while a node's return crosses the judgement that it is down",
+        ),
+        (2_000_000_007_001_271, "an unpromoted update is scaled up after one stable replica crashed"),
+        (2_000_000_007_001_324, "a drain meets two versions, of which one fits nowhere else"),
+        (2_000_000_007_001_382, "a node flaps while a scale-down closes the slot of its displaced task"),
+        (2_000_000_007_001_659, "a failed update is scaled up while a superseded version serves"),
+        (2_000_000_008_000_866, "a drain meets a paused successor of a misplaced replica"),
+        (2_000_000_008_001_115, "a stopped job is updated twice while it waits for a dependency"),
+        (2_000_000_008_001_356, "a job that was never stable is updated while its dependency is stopped"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -49,7 +49,7 @@ pub const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 const SAFETY_MS: u64 = 60_000;
 /// Time allowed for convergence, in milliseconds. It covers leases, an 8 s backoff and several rollouts.
 const LIVENESS_MS: u64 = 200_000;
-/// A run ends early once nothing was planned for this long, in milliseconds. It outlasts every simulated wait.
+/// A run ends early once nothing was planned for this long, in milliseconds. It outlasts every fixed wait.
 const SETTLED_MS: u64 = 30_000;
 /// How often the combined workload lists what waits, in milliseconds.
 const AUDIT_MS: u64 = 1_000;
@@ -224,7 +224,8 @@ impl World {
 
     fn next_event(&mut self) -> Option<Event> {
         let (at, event) = self.queue.pop()?;
-        if at > (SAFETY_MS + LIVENESS_MS).min(self.journal.last_plan.max(operators::RESUME_MS) + SETTLED_MS) {
+        let is_quiet = at > self.journal.last_plan.max(operators::RESUME_MS) + SETTLED_MS;
+        if at > SAFETY_MS + LIVENESS_MS || (is_quiet && !self.awaits_stable_task()) {
             return None;
         }
         self.now = at;
@@ -232,6 +233,16 @@ impl World {
         self.trace.word(at);
         self.trace.word(event.number());
         Some(event)
+    }
+
+    /// Whether a new job's deployment waits for a task to stay ready for twice the run that crashed.
+    fn awaits_stable_task(&self) -> bool {
+        let state = &self.state;
+        let mut starting = state
+            .jobs()
+            .filter(|job| state.deployment(job).is_some_and(|one| one.initial && one.in_progress()));
+        let is_recovering = |task: &Task| state.is_ready(task) && task.tracking.crash_streak().is_some();
+        starting.any(|job| state.tasks_of(job.id).any(|task| is_recovering(task)))
     }
 
     /// Puts an event `delay` milliseconds ahead.

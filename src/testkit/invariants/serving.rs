@@ -152,7 +152,10 @@ impl<'a> Stop<'a> {
                 self.step.journal.ready_since(self.state, task).is_some_and(|at| at <= long_ago);
             // A stale choice is refused, and the next pass chooses again.
             let is_as_planned = self.step.planned_on.task(task.id).is_some_and(|t| t.changed == task.changed);
+            // Two replicas in the crash loop of one version rank alike.
+            let is_no_worse = task.version == self.task.version && self.task.tracking.is_crash_looping();
             known
+                && !is_no_worse
                 && is_as_planned
                 && !has_surge
                 && !looks_stable

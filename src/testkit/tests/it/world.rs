@@ -83,6 +83,8 @@ fn rare_histories_keep_every_invariant() {
         (2_000_000_008_000_866, "a drain meets a paused successor of a misplaced replica"),
         (2_000_000_008_001_115, "a stopped job is updated twice while it waits for a dependency"),
         (2_000_000_008_001_356, "a job that was never stable is updated while its dependency is stopped"),
+        (9_000_543, "a new job's task crashes after a long run, and must last twice that"),
+        (2_000_000_009_000_408, "a scale-down chooses between two replicas in a crash loop"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -1,0 +1,24 @@
+//! Packs and unpacks tar streams inside a directory that an untrusted process may be changing.
+//!
+//! All calls block, and callers buffer the stream. The README lists the guarantees and the limits.
+
+mod entry;
+mod error;
+mod format;
+mod node;
+mod pack;
+mod root;
+mod summary;
+mod unpack;
+
+pub use error::{Error, ErrorKind};
+pub use pack::pack;
+pub use root::Root;
+pub use summary::Summary;
+pub use unpack::{restore, unpack};
+
+/// The most components in a name. Each level holds a descriptor open.
+const MAX_DEPTH: usize = 256;
+
+/// How much of a file is copied at a time.
+const BUFFER_SIZE: usize = 128 << 10;

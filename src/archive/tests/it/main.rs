@@ -1,0 +1,10 @@
+//! Integration tests.
+
+#![cfg(test)]
+
+mod invalid;
+mod mounts;
+mod pack;
+mod round_trip;
+mod support;
+mod unpack;

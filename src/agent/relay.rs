@@ -1,4 +1,4 @@
-//! Relays serve the leader's requests for logs, exec, signals and image digests.
+//! Relays serve the leader's requests for logs, exec, signals, file transfers and image digests.
 //!
 //! The leader requests a relay over the session and the agent dials back on a separate connection, so a slow
 //! reader blocks nothing else. Each relay serves one request through bounded queues. It ends when either side
@@ -8,6 +8,7 @@ mod admin;
 mod dedup;
 mod exec;
 mod logs;
+mod transfer;
 
 use std::convert::Infallible;
 use std::str::FromStr as _;
@@ -39,6 +40,8 @@ use dedup::Dedup;
 const CAPACITY: usize = 64;
 /// Maximum concurrent log relays, which leaves room for exec and signals.
 const MAX_LOGS: usize = 48;
+/// Maximum concurrent file transfers, each of which has a thread.
+const MAX_TRANSFERS: usize = 8;
 /// Maximum additional relays opened only to report overload.
 const MAX_REFUSED: usize = 64;
 /// Capacity of a relay's outbound queue.
@@ -63,6 +66,7 @@ pub(crate) struct Relays {
     tasks: TaskGroup,
     permits: Arc<Semaphore>,
     log_permits: Semaphore,
+    transfer_permits: Semaphore,
     refusals: Arc<Semaphore>,
     /// Deduplicates signal requests.
     dedup: Arc<Dedup>,
@@ -119,7 +123,19 @@ impl Relays {
         let permits = Arc::new(Semaphore::new(CAPACITY));
         let refusals = Arc::new(Semaphore::new(MAX_REFUSED));
         let log_permits = Semaphore::new(MAX_LOGS);
-        Self { core, worker, security, node, tasks, permits, log_permits, refusals, dedup: Arc::default() }
+        let transfer_permits = Semaphore::new(MAX_TRANSFERS);
+        Self {
+            core,
+            worker,
+            security,
+            node,
+            tasks,
+            permits,
+            log_permits,
+            transfer_permits,
+            refusals,
+            dedup: Arc::default(),
+        }
     }
 
     /// Opens the requested relay to the manager at `address` in the background.
@@ -164,6 +180,9 @@ impl Relays {
             };
             match order {
                 Order::Exec(order) => self.exec(order, &outbound, &mut inbound, superseded).await,
+                Order::Transfer(order) => {
+                    Box::pin(self.transfer(order, &outbound, &mut inbound, superseded)).await
+                }
                 other => tokio::select! {
                     served = self.serve(other, &outbound, &mut log_permit) => served,
                     () = ended(&mut inbound) => Err(Ended::Gone),
@@ -270,8 +289,8 @@ impl Relays {
                 }
                 Ok(outbound.send(relay_request::Body::ExitCode(status.into())).await?)
             }
-            // Handled by the caller, because exec also reads the inbound stream.
-            Order::Exec(_) => Ok(()),
+            // Handled by the caller, because they also read the inbound stream.
+            Order::Exec(_) | Order::Transfer(_) => Ok(()),
         }
     }
 

@@ -7,12 +7,14 @@ mod class_dir;
 mod classes;
 mod disk;
 mod image;
+pub(crate) mod import;
 mod inventory;
 mod kept;
 mod locate;
 mod mounts;
 mod offers;
 mod sync;
+mod transfers;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,6 +39,7 @@ pub use self::kept::{Kept, kept, leave_shared, release};
 pub use self::mounts::require_mounted;
 use self::offers::Offers;
 pub use self::offers::check_classes;
+pub(crate) use self::transfers::Opened;
 use crate::config::{AgentConfig, Storage};
 
 /// How long one attempt to start a task waits for the leader's order.
@@ -54,6 +57,8 @@ pub(crate) struct Volumes {
     engine: DockerRuntime,
     held: watch::Sender<BTreeMap<String, Held>>,
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// Shared by copies of files, and exclusive for an import. Unlike a turn, a claim may last for hours.
+    claims: Mutex<BTreeMap<String, Arc<tokio::sync::RwLock<()>>>>,
     /// Counts the requests to report the volumes that the engine has created for images.
     reports_asked: watch::Sender<u64>,
     /// The last of those requests that the leader has responded to, with its orders carried out.
@@ -112,6 +117,7 @@ impl Volumes {
             engine: DockerRuntime::new(docker.clone(), clock.clone()),
             held: watch::Sender::new(held.collect()),
             turns: Mutex::default(),
+            claims: Mutex::default(),
             reports_asked: watch::Sender::new(0),
             reports_done: watch::Sender::new(0),
             root,
@@ -156,21 +162,25 @@ impl Volumes {
 
     /// The directory with the data of a volume that [`Self::prepare`] has provided. A volume of the engine is created first.
     pub(crate) async fn data_dir(&self, name: &str) -> Result<PathBuf, Fault> {
-        let path = match self.get(name) {
-            Some(held) if held.disk().is_some() || (held.driver == "local" && held.options.is_empty()) => {
-                held.path
-            }
-            Some(_) => return Err(Fault::permanent("a volume with a driver cannot hold project files")),
-            None => self.engine.create_volume(name, ("local", &BTreeMap::new()), BTreeMap::new()).await?,
+        let Some(held) = self.get(name) else {
+            let path = self.engine.create_volume(name, ("local", &BTreeMap::new()), BTreeMap::new()).await?;
+            return Ok(PathBuf::from(path));
         };
-        Ok(PathBuf::from(path))
+        held.data_dir().ok_or_else(|| Fault::permanent("a volume with a driver cannot hold project files"))
+    }
+
+    /// Waits briefly until the leader's order for a volume has been carried out.
+    async fn wait_for_order(&self, name: &str) {
+        let mut changes = self.held.subscribe();
+        let ordered = async { changes.wait_for(|held| held.contains_key(name)).await.is_ok() };
+        let _checked_by_the_caller = tokio::time::timeout(ORDER_WAIT, ordered).await;
     }
 
     async fn attach(&self, name: &str, unit: &Unit, size: u64, exclusive: bool) -> Result<(), Fault> {
-        let mut changes = self.held.subscribe();
-        let ordered = async { changes.wait_for(|held| held.contains_key(name)).await.is_ok() };
-        let _checked_below = tokio::time::timeout(ORDER_WAIT, ordered).await;
+        self.wait_for_order(name).await;
         let turn = self.turn(name).await;
+        let importing = |_| Fault::unavailable("waiting for its import to finish");
+        let _no_import = self.claims(name).try_read_owned().map_err(importing)?;
         let held = self.get(name).filter(|held| held.volume.namespace == unit.namespace.as_str());
         let mut held = held.ok_or_else(|| Fault::unavailable("waiting for it to be created"))?;
         let size = size.max(held.volume.size_bytes);
@@ -240,19 +250,31 @@ impl Volumes {
             held.path = mount_point;
         }
         held.created = true;
+        if let Some(data) = held.data_dir().filter(|_| !self.is_importing(&name))
+            && blocking(turn, move || Ok(import::is_unfinished(&data))).await?
+        {
+            return Err(Fault::unavailable(import::UNFINISHED));
+        }
         held.error = String::new();
         if self.get(&name).as_ref() != Some(&*held) {
-            let held = held.clone();
-            let root = self.root.clone();
-            blocking(turn, move || held.save(&root)).await?;
+            self.save(turn, held.clone()).await?;
         }
         Ok(())
+    }
+
+    async fn save(&self, turn: &Turn, held: Held) -> Result<(), Fault> {
+        let root = self.root.clone();
+        blocking(turn, move || held.save(&root)).await
     }
 
     async fn delete(&self, volume: &NodeVolume) -> Result<(), Fault> {
         let name = volume.engine_name();
         let root = self.root.clone();
         let turn = self.turn(&name).await;
+        // An export would miss the erased files, and still look complete.
+        if self.has_transfer(&name) {
+            return Err(Fault::unavailable("waiting for a file transfer to end"));
+        }
         self.engine.remove_volume(&name).await?;
         if let Some(held) = self.get(&name).or_else(|| self.classes.plan(volume).ok()) {
             let dirs = self.classes.dirs_of(&held);

@@ -7,6 +7,7 @@ pub mod backoff;
 pub mod coalesce;
 pub mod durable;
 pub mod id;
+pub mod pipe;
 pub mod rand;
 pub mod sync;
 pub mod tasks;

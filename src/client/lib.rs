@@ -10,12 +10,14 @@ mod client;
 mod error;
 mod exec;
 mod logs;
+mod open;
 mod response;
 mod set;
 mod snapshot;
 mod status;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod version_gate;
 mod watch;
 
@@ -26,4 +28,5 @@ pub use logs::{LogEvent, Logs};
 pub use quorate_pki::access_token::TokenError;
 pub use snapshot::Saving;
 pub use status::{ManagerAnswer, ManagerResponse, Told};
+pub use transfer::{Download, Downloaded, Upload};
 pub use watch::{Watch, WatchEvent};

@@ -26,6 +26,7 @@ mod secrets;
 mod snapshots;
 mod stacks;
 mod tasks;
+mod transfers;
 mod volumes;
 mod watch;
 
@@ -90,6 +91,7 @@ pub(crate) fn routes(context: &Context<'_>) -> Routes {
         .add_service(snapshots::server(context))
         .add_service(stacks::server(context))
         .add_service(tasks::server(context))
+        .add_service(transfers::server(context))
         .add_service(volumes::server(context))
         .add_service(watch::server(context))
 }

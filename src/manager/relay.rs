@@ -1,4 +1,4 @@
-//! Requests that are relayed to agents: logs, exec and signals.
+//! Requests that are relayed to agents: logs, exec, signals and file transfers.
 //!
 //! Only the leader has agent sessions, so followers forward these to it. Each relay has its own stream (see
 //! `agents::dispatcher::relay`). All buffers are bounded, and slow readers are disconnected.
@@ -12,6 +12,7 @@ mod logs;
 mod merge;
 mod pin;
 mod select;
+mod transfer;
 
 pub(crate) use pin::{Unpinned, as_planned, drop_stale, image_fingerprints};
 
@@ -42,6 +43,8 @@ const MAX_OPEN: usize = 512;
 const MAX_NODE_LOGS: usize = admission::MAX_PER_NODE;
 /// Maximum concurrent commands of one credential on one node. An agent serves 64 logs and commands.
 const MAX_NODE_COMMANDS: usize = 16;
+/// Maximum concurrent file transfers of one credential on one node. An agent serves 8.
+const MAX_NODE_TRANSFERS: usize = 4;
 /// Time limit for an agent to respond to a short request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a new leader may take to begin its duties.
@@ -59,6 +62,7 @@ pub(crate) struct Relays {
     open: Slots,
     node_logs: Slots,
     node_commands: Slots,
+    node_transfers: Slots,
 }
 
 /// A task with the node that it runs on.
@@ -79,6 +83,7 @@ impl Relays {
             open: Slots::new(MAX_OPEN),
             node_logs: Slots::per_holder(MAX_NODE_LOGS),
             node_commands: Slots::per_holder(MAX_NODE_COMMANDS),
+            node_transfers: Slots::per_holder(MAX_NODE_TRANSFERS),
         }
     }
 

@@ -9,6 +9,7 @@ mod cluster;
 mod completion;
 mod compose;
 mod context;
+mod cp;
 mod debug;
 mod deployment;
 #[cfg(feature = "server")]
@@ -96,6 +97,8 @@ pub(crate) enum Command {
     Logs(task::logs::LogsArgs),
     /// Run a command in a task's container
     Exec(task::exec::ExecArgs),
+    /// Copy files to and from tasks and volumes
+    Cp(cp::CopyArgs),
     /// Show the resource usage of nodes or tasks
     Top(top::TopArgs),
     /// Serve the web UI on a local port, logged in as you
@@ -197,6 +200,7 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Ps(args) => task::dispatch(global, TaskCommand::Ls(args)),
         Command::Logs(args) => task::dispatch(global, TaskCommand::Logs(args)),
         Command::Exec(args) => task::dispatch(global, TaskCommand::Exec(args)),
+        Command::Cp(args) => with_client(global, args, cp::run),
         Command::Ui(args) => with_client(global, args, ui::run),
         Command::Top(args) => with_client(global, args, top::run),
         Command::Stop(args) => job::dispatch(global, JobCommand::Stop(args)),

@@ -12,6 +12,7 @@ mod commands;
 mod images;
 mod project_files;
 mod render;
+mod transfer;
 
 use std::process::ExitCode;
 

@@ -25,6 +25,7 @@ mod oom;
 mod options;
 mod platform;
 pub(crate) mod reference;
+mod root;
 mod seed;
 mod seed_owner;
 mod seed_record;
@@ -69,7 +70,7 @@ use host::Host;
 pub use seed::{SQLITE_SUFFIXES, copy_time};
 pub use seed_record::copied_paths;
 pub use uploaded::{ImageRequest, ImageSource};
-pub use volumes::{VOLUME_RECORD_EXTENSION, volume_record};
+pub use volumes::{EngineVolume, VOLUME_RECORD_EXTENSION, volume_record};
 
 /// How long a container may survive SIGKILL before the stop fails.
 const KILL_DEADLINE: Duration = Duration::from_secs(30);
@@ -610,6 +611,10 @@ impl Runtime for DockerRuntime {
 
     fn signal<'a>(&'a self, unit: &'a Unit, signal: Signal) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(self.signal_main(unit, signal))
+    }
+
+    fn root_directory<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<PathBuf, ApiError>> {
+        Box::pin(self.container_root(unit))
     }
 
     fn resolve<'a>(&'a self, image: &'a str, fresh: bool) -> BoxFuture<'a, Result<String, ApiError>> {

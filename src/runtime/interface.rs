@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_model::{ClusterVersion, ContainerSpec, RuntimeKind, StopPolicy, TaskId};
-use quorate_wire::status::ApiError;
+use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::OUTAGE_GRACE;
@@ -142,6 +142,14 @@ pub trait Runtime: Send + Sync + fmt::Debug {
 
     /// Signals the main process of a container.
     fn signal<'a>(&'a self, unit: &'a Unit, signal: Signal) -> BoxFuture<'a, Result<(), ApiError>>;
+
+    /// The directory on this machine that holds the files of a running container. If a restart invalidates an open
+    /// directory, it changes the path.
+    fn root_directory<'a>(&'a self, _unit: &'a Unit) -> BoxFuture<'a, Result<PathBuf, ApiError>> {
+        Box::pin(async {
+            Err(ApiError::new(Reason::FileNotFound, "the tasks of this runtime have no files"))
+        })
+    }
 
     /// Resolves an image reference to its digest, which is empty for a local-only image. `fresh` always queries
     /// the registry.

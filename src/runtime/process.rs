@@ -37,7 +37,7 @@ use crate::proc::group_usage;
 use crate::shim::cgroup::{Cgroup, Limits};
 use crate::shim::reaper::{KILL_ATTEMPTS, KILL_INTERVAL};
 use crate::shim::{ALIVE, Process, Run, State};
-use crate::streams::{Exec, LogItem, LogRead};
+use crate::streams::{Exec, LogItem, LogRead, failed, not_running};
 use crate::systemd::{self, Scope};
 use crate::timeout::within;
 use crate::unit::{Owner, Unit};
@@ -363,6 +363,17 @@ impl Runtime for ProcessRuntime {
 
     fn signal<'a>(&'a self, unit: &'a Unit, signal: Signal) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(async move { self.signal_main(unit, signal) })
+    }
+
+    /// Only the task's own directory. Beyond it, a link that the task has made would lead the agent to any file of the node.
+    fn root_directory<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<PathBuf, ApiError>> {
+        Box::pin(async move {
+            let dir = self.dirs.of(unit);
+            match observe(&dir).map_err(|fault| failed(&fault))? {
+                Observed::Running { .. } => Ok(dir.home()),
+                _ => Err(not_running(unit)),
+            }
+        })
     }
 
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {

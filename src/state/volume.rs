@@ -126,7 +126,7 @@ impl From<Action> for Command {
 /// The cluster version from which the operation may be proposed.
 pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
     match &operation.action {
-        Some(Action::Locate(_)) => ClusterVersion::V3,
+        Some(Action::Locate(_) | Action::Bind(_)) => ClusterVersion::V3,
         Some(Action::CreateImage(image)) if image.files => ClusterVersion::V3,
         Some(Action::Report(report)) if !report.found.is_empty() || report.inventory.is_some() => {
             ClusterVersion::V3
@@ -139,6 +139,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
     match &operation.action {
         Some(Action::Create(create)) => commands::create(tx, create)?,
         Some(Action::Delete(delete)) => commands::delete(tx, delete)?,
+        Some(Action::Bind(bind)) => commands::bind(tx, bind)?,
         Some(Action::Report(report)) => reports::apply(tx, report),
         Some(Action::CreateImage(image)) => images::create(tx, image)?,
         Some(Action::DeleteImage(reference)) => images::delete(tx, reference)?,
@@ -153,6 +154,7 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
     match &operation.action {
         Some(Action::Create(create)) => format!("create volume {}/{}", create.namespace, create.name),
         Some(Action::Delete(delete)) => format!("delete volume {}/{}", delete.namespace, delete.name),
+        Some(Action::Bind(bind)) => format!("give volume {}/{} a node", bind.namespace, bind.name),
         Some(Action::Report(report)) => format!("record the storage of {}", report.node),
         Some(Action::CreateImage(image)) => format!("create image {}", image.reference),
         Some(Action::DeleteImage(reference)) => format!("delete image {reference}"),

@@ -46,6 +46,12 @@ impl Held {
         (!self.dir.is_empty()).then(|| Disk(PathBuf::from(&self.dir)))
     }
 
+    /// The directory with its data, unless a driver keeps that.
+    pub(super) fn data_dir(&self) -> Option<PathBuf> {
+        let is_plain = self.driver == "local" && self.options.is_empty();
+        (is_plain || self.disk().is_some()).then(|| PathBuf::from(&self.path))
+    }
+
     pub(super) fn into_status(self) -> VolumeStatus {
         VolumeStatus { volume: Some(self.volume), created: self.created, path: self.path, error: self.error }
     }

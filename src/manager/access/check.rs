@@ -143,6 +143,20 @@ impl<'a> Check<'a> {
         self.require(result)
     }
 
+    /// Requires the root-equivalent permissions of the jobs that mount a volume, which can hold a script.
+    pub(super) fn writes_volume(&mut self, name: &str) -> &mut Self {
+        let caller = self.caller;
+        let Ok(space) = self.verdict.context.namespace.parse::<Name>() else { return self };
+        let allows = |permission: Permission, space: Option<&str>| caller.grants.allows(permission, space);
+        let Some((permission, job)) = change::missing_for_upload(self.view, &space, name, allows) else {
+            return self;
+        };
+        let why = format!(
+            ", which job {job} needs: that job mounts the volume, and could run what is copied there"
+        );
+        self.require(Err(denied(caller, permission, Some(space.as_str()), &why)))
+    }
+
     /// Requires a permission in the namespace of a task. Unless it only reads, the task's spec is checked too.
     pub(super) fn task(&mut self, reference: &str, permission: Permission) -> &mut Self {
         let view = self.view;

@@ -8,7 +8,7 @@ use quorate_state::{
     access::{Grants, Permission::*, policy},
 };
 use quorate_wire::{
-    api::{self as pb, exec_request, removal::Scope},
+    api::{self as pb, exec_request, removal::Scope, upload_files_request},
     status::{ApiError, Reason},
 };
 
@@ -205,6 +205,10 @@ rules! { |c, r|
             .detail(flag("force", r.force));
         No ListStorageClasses(ListStorageClassesRequest) => c.needs(ReadNode);
     }
+    TransferService {
+        Around DownloadFiles(DownloadFilesRequest) => download(c, &r.source.unwrap_or_default());
+        Around UploadFiles(UploadFilesRequest) => upload(c, r);
+    }
     QuotaService {
         // No permission within a namespace is enough to change its quota.
         Once SetQuota(SetQuotaRequest) => c.object(&r.namespace, "quota").needs(WriteCluster)
@@ -370,6 +374,34 @@ fn create_volume(check: &mut Check<'_>, request: &pb::CreateVolumeRequest) {
     check.object(&request.namespace, &request.name).needs(WriteVolume);
     if !matches!(request.driver.as_str(), "" | "local") || !request.driver_options.is_empty() {
         check.needs(UseHostDriver);
+    }
+}
+
+/// Copying reaches whatever a command in the task could. The handler refuses a request that names several places.
+fn download(check: &mut Check<'_>, source: &pb::FileLocation) {
+    if !source.task.is_empty() {
+        check.task(&source.task, ExecTask).detail(&source.path);
+    } else if !source.docker_volume.is_empty() {
+        // It may belong to any namespace, or stand for any path on the node.
+        check.object(&source.namespace, &source.docker_volume).needs(ExportVolume).needs(UseHostMount);
+        check.detail(format!("Docker volume {}", source.path).trim_end());
+    } else {
+        check.object(&source.namespace, &source.volume).needs(ExportVolume);
+        check.detail(format!("volume {}", source.path).trim_end());
+    }
+}
+
+fn upload(check: &mut Check<'_>, request: pb::UploadFilesRequest) {
+    let Some(upload_files_request::Body::Start(start)) = request.body else {
+        check.needs(ImportVolume);
+        return;
+    };
+    let pb::FileLocation { task, namespace, volume, path, .. } = start.destination.unwrap_or_default();
+    if task.is_empty() {
+        check.object(&namespace, &volume).needs(ImportVolume).writes_volume(&volume);
+        check.detail(format!("volume {}{path}", flag("import", start.whole_volume)).trim_end());
+    } else {
+        check.task(&task, ExecTask).detail(path);
     }
 }
 

@@ -10,13 +10,11 @@ use quorate_wire::{
     api::{self as pb, exec_request, exec_response, task_service_client::TaskServiceClient},
     status::{ApiError, Reason},
 };
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     Relays, STALL_TIMEOUT,
-    forward::{StreamKind, may_have_run},
+    forward::{StreamKind, first_message, may_have_run},
     node_permit, running, signal_name,
 };
 use crate::{
@@ -28,14 +26,10 @@ use crate::{
     },
 };
 
-/// Time limit for receiving the start message.
-const START_DEADLINE: std::time::Duration = std::time::Duration::from_secs(5);
 /// Maximum combined size of the command and its environment.
 const MAX_BYTES: usize = 64 << 10;
 /// Maximum terminal rows or columns.
 const MAX_CELLS: u32 = 1000;
-/// Capacity of the queue that forwards input to the leader.
-const QUEUE_CAPACITY: usize = 16;
 
 impl Relays {
     /// Runs a command in a task's container, through the leader.
@@ -45,41 +39,19 @@ impl Relays {
     ) -> Result<Response<ResponseStream<pb::ExecResponse>>, Status> {
         let leader = self.router.leader(&request).await?;
         let mut inbound = request.into_inner();
-        let first = tokio::time::timeout(START_DEADLINE, inbound.message()).await;
-        let first = first.map_err(|_| wrong("body", "no start message received within 5s"))??;
-        let Some(exec_request::Body::Start(start)) = first.and_then(|m| m.body) else {
+        let Some(exec_request::Body::Start(start)) = first_message(&mut inbound).await?.body else {
             return Err(wrong("body", "the first message must be a start message").into());
         };
         check(&start)?;
         match leader {
             Some(leader) => {
-                let request = self.router.forwarded(self.forward(start, inbound));
+                let first = pb::ExecRequest { body: Some(exec_request::Body::Start(start)) };
+                let request = self.router.forwarded(self.forward_input(first, inbound));
                 let call = async |channel| TaskServiceClient::new(channel).exec(request).await;
                 leader.stream(StreamKind::Command, call).await
             }
             None => Ok(Response::new(self.run(start, inbound).await?)),
         }
-    }
-
-    /// Forwards the start message and then the client's input, until the client disconnects.
-    fn forward(
-        &self,
-        start: pb::ExecStart,
-        mut inbound: Streaming<pb::ExecRequest>,
-    ) -> ReceiverStream<pb::ExecRequest> {
-        let (send, messages) = mpsc::channel(QUEUE_CAPACITY);
-        let start = pb::ExecRequest { body: Some(exec_request::Body::Start(start)) };
-        // A fresh channel has room.
-        let _full = send.try_send(start);
-        self.group.spawn(TaskKind::best_effort("exec input"), async move {
-            while let Some(Ok(message)) = inbound.next().await {
-                if send.send(message).await.is_err() {
-                    break;
-                }
-            }
-            Ok::<(), Infallible>(())
-        });
-        ReceiverStream::new(messages)
     }
 
     async fn run(

@@ -1,13 +1,25 @@
 //! Streams that a follower forwards to the leader.
 
+use std::{convert::Infallible, time::Duration};
+
 use futures::{Stream, StreamExt as _, stream};
+use quorate_base::tasks::TaskKind;
+use quorate_model::Invalid;
 use quorate_wire::status::{ApiError, Reason};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming, transport::Channel};
 
+use super::Relays;
 use crate::{
     core::routing::LeaderConnection,
-    request::{RETRY_AFTER, output::ResponseStream},
+    request::{RETRY_AFTER, invalid, output::ResponseStream},
 };
+
+/// Time limit for receiving the start message.
+const START_DEADLINE: Duration = Duration::from_secs(5);
+/// Capacity of the queue that forwards input to the leader.
+const QUEUE_CAPACITY: usize = 16;
 
 /// Determines when the leader counts as lost and which error the client gets.
 #[derive(Debug, Clone, Copy)]
@@ -16,6 +28,8 @@ pub(super) enum StreamKind {
     Log,
     /// Cannot be restarted and dies with its stream, so it tolerates a period without a known leader.
     Command,
+    /// Like a command, but safe to repeat.
+    Transfer,
 }
 
 impl StreamKind {
@@ -28,6 +42,7 @@ impl StreamKind {
         match self {
             Self::Log => ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER).into(),
             Self::Command => may_have_run(&text).into(),
+            Self::Transfer => interrupted(&text).into(),
         }
     }
 }
@@ -35,6 +50,39 @@ impl StreamKind {
 /// The error for a command whose outcome is unknown.
 pub(super) fn may_have_run(why: &str) -> ApiError {
     ApiError::new(Reason::CommitTimeout, format!("{why}: the command may have run and will not be retried"))
+}
+
+/// The error for a file transfer that has ended early.
+pub(super) fn interrupted(why: &str) -> ApiError {
+    ApiError::new(Reason::TransferInterrupted, format!("the transfer was interrupted: {why}"))
+}
+
+/// The message that starts a client's stream, or an empty one if it has none.
+pub(super) async fn first_message<T: Default>(inbound: &mut Streaming<T>) -> Result<T, Status> {
+    let late = |_| invalid(Invalid::new("body", "no start message received within 5s"));
+    Ok(tokio::time::timeout(START_DEADLINE, inbound.message()).await.map_err(late)??.unwrap_or_default())
+}
+
+impl Relays {
+    /// Forwards the first message and then the client's input, until the client disconnects.
+    pub(super) fn forward_input<T: Send + 'static>(
+        &self,
+        first: T,
+        mut inbound: Streaming<T>,
+    ) -> ReceiverStream<T> {
+        let (send, messages) = mpsc::channel(QUEUE_CAPACITY);
+        // A fresh channel has room.
+        let _full = send.try_send(first);
+        self.group.spawn(TaskKind::best_effort("forwarded input"), async move {
+            while let Some(Ok(message)) = inbound.next().await {
+                if send.send(message).await.is_err() {
+                    break;
+                }
+            }
+            Ok::<(), Infallible>(())
+        });
+        ReceiverStream::new(messages)
+    }
 }
 
 impl LeaderConnection {
@@ -63,7 +111,7 @@ impl LeaderConnection {
     ) -> Result<T, Status> {
         match what {
             StreamKind::Log => self.while_it_leads(call).await,
-            StreamKind::Command => self.until_another_leads(call).await,
+            StreamKind::Command | StreamKind::Transfer => self.until_another_leads(call).await,
         }
     }
 

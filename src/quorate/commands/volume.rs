@@ -1,5 +1,8 @@
 //! `volume`
 
+mod export;
+mod import;
+
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
@@ -44,6 +47,10 @@ pub(crate) enum VolumeCommand {
         /// NAME or NAMESPACE/NAME
         name: String,
     },
+    /// Write a volume's data as a tar archive
+    Export(export::ExportArgs),
+    /// Fill a volume from a tar archive or a Docker volume
+    Import(import::ImportArgs),
     /// Delete volumes and their data
     #[command(
         alias = "remove",
@@ -101,13 +108,15 @@ async fn run(context: &Context, command: VolumeCommand) -> Result<(), Failure> {
         VolumeCommand::Create(args) => Box::pin(create(context, args)).await,
         VolumeCommand::Ls(args) => Box::pin(list(context, &args)).await,
         VolumeCommand::Inspect { name } => Box::pin(inspect(context, &name)).await,
+        VolumeCommand::Export(args) => Box::pin(export::run(context, args)).await,
+        VolumeCommand::Import(args) => Box::pin(import::run(context, args)).await,
         VolumeCommand::Rm(args) => Box::pin(remove(context, &args)).await,
         VolumeCommand::Classes => Box::pin(classes(context)).await,
     }
 }
 
 /// Splits `NAME` or `NAMESPACE/NAME`.
-fn qualify(context: &Context, text: &str) -> (String, String) {
+pub(super) fn qualify(context: &Context, text: &str) -> (String, String) {
     let default = context.namespace.as_ref().map_or("default", |namespace| namespace.as_str());
     let (namespace, name) =
         text.split_once('/').filter(|_| !text.starts_with('/')).unwrap_or((default, text));
@@ -123,13 +132,18 @@ fn pairs(texts: &[String]) -> BTreeMap<String, String> {
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
+/// The value of `--size`, where 0 means unlimited.
+fn size_bytes(flag: Option<&str>) -> Result<u64, Failure> {
+    flag.map_or(Ok(0), |text| parse_memory("--size", text))
+        .map_err(|invalid| Failure::new(5, invalid.to_string()))
+}
+
 async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     let (namespace, name) = qualify(context, &args.name);
-    let size = args.size.map(|text| parse_memory("--size", &text)).transpose();
     let request = api::CreateVolumeRequest {
         namespace,
         name,
-        size_bytes: size.map_err(|invalid| Failure::new(5, invalid.to_string()))?.unwrap_or(0),
+        size_bytes: size_bytes(args.size.as_deref())?,
         storage_class: args.class.unwrap_or_default(),
         node: args.node.unwrap_or_default(),
         labels: pairs(&args.labels),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::models::{ContainerSummary, VolumeCreateRequest};
+use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{
     ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
@@ -28,6 +28,30 @@ pub fn volume_record(volumes_dir: &Path, engine_name: &str) -> PathBuf {
     volumes_dir.join(format!("{engine_name}.{VOLUME_RECORD_EXTENSION}"))
 }
 
+/// A volume as the engine describes it.
+#[derive(Debug)]
+pub struct EngineVolume {
+    mount_point: String,
+    /// The directory that has its data even while no container runs. `None` if a driver has to mount it first.
+    pub data: Option<PathBuf>,
+    /// The Compose project that created it, or nothing.
+    pub compose_project: String,
+}
+
+impl From<Volume> for EngineVolume {
+    fn from(volume: Volume) -> Self {
+        let mut mount_flags = volume.options.get("o").into_iter().flat_map(|flags| flags.split(','));
+        let is_bind = mount_flags.any(|flag| matches!(flag.trim(), "bind" | "rbind"));
+        let data = match volume.options.get("device") {
+            _ if volume.driver != "local" => None,
+            Some(device) => is_bind.then(|| PathBuf::from(device)),
+            None => Some(PathBuf::from(&volume.mountpoint)),
+        };
+        let compose_project = volume.labels.get("com.docker.compose.project").cloned().unwrap_or_default();
+        Self { mount_point: volume.mountpoint, data, compose_project }
+    }
+}
+
 fn fault(error: &Error) -> Fault {
     match error {
         Error::DockerResponseServerError { message, .. } => Fault::transient(message.clone()),
@@ -38,8 +62,13 @@ fn fault(error: &Error) -> Fault {
 impl DockerRuntime {
     /// The mount point of a volume, if it exists.
     pub async fn find_volume(&self, name: &str) -> Result<Option<String>, Fault> {
+        Ok(self.describe_volume(name).await?.map(|volume| volume.mount_point))
+    }
+
+    /// A volume, if it exists.
+    pub async fn describe_volume(&self, name: &str) -> Result<Option<EngineVolume>, Fault> {
         match self.engine().await?.inspect_volume(name).await {
-            Ok(volume) => Ok(Some(volume.mountpoint)),
+            Ok(volume) => Ok(Some(volume.into())),
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(fault(&error)),
         }

@@ -14,7 +14,7 @@ use super::{
     Permission, ranges,
     spec::{self, Requirement},
 };
-use crate::State;
+use crate::{State, volume::image_volumes};
 
 /// The leader matches each against every node whenever it schedules the job.
 const MAX_PATTERNS: usize = 16;
@@ -145,6 +145,29 @@ pub fn missing_for_volumes<'a>(
         }
     }
     None
+}
+
+/// The same rule for a caller who copies files into a cluster volume: the first missing permission, and the job that has it.
+#[must_use]
+pub fn missing_for_upload<'a>(
+    state: &'a State,
+    namespace: &'a Name,
+    volume: &str,
+    allows: impl Fn(Permission, Option<&str>) -> bool,
+) -> Option<(Permission, &'a Name)> {
+    let allows_root = |permission: Permission, space: Option<&str>| {
+        !permission.is_root_equivalent() || allows(permission, space)
+    };
+    let written = VolumeName { text: volume.to_owned(), is_stem: false, is_managed: true };
+    state.jobs_by_name(Some(namespace), None).find_map(|job| {
+        let mut of_image = job.spec().into_iter().flat_map(|spec| image_volumes::of_job(state, spec));
+        let is_image_volume = of_image.any(|record| record.spec().name == volume);
+        let mounts =
+            |spec: &JobSpec| is_image_volume || named_volumes(spec).any(|(_, name)| name.overlaps(&written));
+        let mut mounting = state.runnable_specs(job).filter(|(_, spec)| mounts(spec));
+        let needed = mounting.find_map(|(_, spec)| spec::missing(state, spec, allows_root))?;
+        Some((needed.permission, &job.name))
+    })
 }
 
 /// The name of a volume, or the start of the names of one volume per slot.

@@ -66,6 +66,8 @@ permissions! {
     WriteVolume: "write" "volume" true,
     DeleteVolume: "delete" "volume" true,
     UseVolume: "use" "volume" true,
+    ExportVolume: "export" "volume" true,
+    ImportVolume: "import" "volume" true,
     UseHostProcess: "use" "host-process" true,
     UseHostMount: "use" "host-mount" true,
     UseHostDriver: "use" "host-driver" true,
@@ -177,7 +179,16 @@ impl Grants {
             self.allow_in(namespace, other.within(confined_to));
         } else {
             self.everywhere |= other.everywhere;
+            self.keep_admin();
             other.namespaces.iter().for_each(|(namespace, allowed)| self.allow_in(namespace, *allowed));
+        }
+    }
+
+    /// Policies that spell out every permission of 0.2.0 made an admin there, and still must.
+    fn keep_admin(&mut self) {
+        let added_since = Permission::ExportVolume.bit() | Permission::ImportVolume.bit();
+        if self.everywhere | added_since == Self::ADMIN.everywhere {
+            self.everywhere = Self::ADMIN.everywhere;
         }
     }
 

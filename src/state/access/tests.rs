@@ -242,3 +242,20 @@ fn a_cluster_volume_needs_its_namespace_and_the_permission_for_its_driver() {
         assert_eq!(missing.map(|one| one.permission), expected, "{source}");
     }
 }
+
+#[test]
+fn the_data_of_volumes_needs_its_own_verbs_unless_everything_else_is_allowed() {
+    let state = State::new();
+    let of_policy = |verbs, resources| {
+        let mut grants = Grants::default();
+        grants.add(&Grants::of(&custom(verbs, resources, "").rules), None);
+        grants
+    };
+    let earlier_verbs = "read write delete exec use";
+    for permission in [ExportVolume, ImportVolume] {
+        assert!(state.grants(&words("operator")).allows(permission, None));
+        assert!(!state.grants(&words("reader submitter")).allows(permission, None));
+        assert!(!of_policy(earlier_verbs, "*").allows(permission, None));
+    }
+    assert!(of_policy(earlier_verbs, "* host-*").is_admin());
+}

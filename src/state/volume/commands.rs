@@ -1,16 +1,16 @@
-//! Creates and deletes volumes at a user's request.
+//! Creates, binds and deletes volumes at a user's request.
 
 use quorate_model::{
-    InvalidList, Name, Node, TaskState,
+    ClusterVersion, InvalidList, Name, Node, NodeStatus, TaskState, VolumeOptions,
     caps::{Cap, Usage},
     volume::{MAX_NAME, check_name, check_options},
 };
 
 use super::{Demand, not_found, storage_of, submit::is_shared_class, users};
 use crate::{
-    ErrorKind, Rejection, Resource as _,
+    ErrorKind, Rejection, Resource as _, State,
     apply::Transaction,
-    pb::{VolumeCreate, VolumeDelete, VolumeRecord},
+    pb::{NodeStorage, VolumeBind, VolumeCreate, VolumeDelete, VolumeRecord},
 };
 
 pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<(), Rejection> {
@@ -33,27 +33,58 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<
         ));
     }
     tx.check_room(namespace, Usage::of(Cap::Volumes, 1))?;
-    let candidates: Vec<&Node> = if node.is_empty() {
-        state.nodes().map(AsRef::as_ref).filter(|node: &&Node| node.takes_tasks()).collect()
-    } else {
-        let missing = || Rejection::new(ErrorKind::NodeNotFound, format!("there is no node {node}"));
-        vec![super::node(state, node).ok_or_else(missing)?]
-    };
+    let candidates = candidates(state, node)?;
     let mut demand = Demand::default();
     demand.add(state, (namespace, name), &options, "");
     // Without a size there is nothing to reserve, so the first task may choose the node.
     let binds = options.is_local() && (options.size > 0 || !node.is_empty());
     let mut chosen = None;
     if binds || !options.class.is_empty() || (options.shared && !options.has_driver()) {
-        let best = demand.best(state, &candidates).map_err(|why| {
-            let message =
-                format!("volume {namespace}/{name} fits on no node ({why}): see quorate volume classes");
-            Rejection::new(ErrorKind::WrongState, message)
-        })?;
+        let best = demand.best(state, &candidates).map_err(|why| no_node(namespace, name, &why))?;
         chosen = binds.then(|| best.name.to_string());
     }
     demand.commit(tx, chosen.as_deref());
     Ok(())
+}
+
+/// Gives a volume the node through which files are copied to it. A local volume that has a node keeps it.
+pub(super) fn bind(tx: &mut Transaction<'_>, bind: &VolumeBind) -> Result<(), Rejection> {
+    let VolumeBind { namespace, name, node } = bind;
+    let state = &*tx.state;
+    let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?;
+    if record.home().is_some() {
+        return Ok(());
+    }
+    let mut candidates = candidates(state, node)?;
+    candidates.retain(|node| {
+        let has_storage = state.get::<NodeStorage>(node.name.as_str()).is_some();
+        has_storage && node.status == NodeStatus::Ready && node.facts.supports(ClusterVersion::V3)
+    });
+    if candidates.is_empty() {
+        return Err(no_node(namespace, name, "it needs a ready node with Docker and a current agent"));
+    }
+    let as_stored =
+        VolumeOptions { external: true, shared: record.spec().shared, ..VolumeOptions::default() };
+    let mut demand = Demand::default();
+    demand.add(state, (namespace, name), &as_stored, "");
+    let best = demand.best(state, &candidates).map_err(|why| no_node(namespace, name, &why))?;
+    let chosen = best.name.to_string();
+    demand.commit(tx, Some(&chosen));
+    Ok(())
+}
+
+/// The node that a user names, or else all that take tasks.
+fn candidates<'a>(state: &'a State, named: &str) -> Result<Vec<&'a Node>, Rejection> {
+    if named.is_empty() {
+        return Ok(state.nodes().map(AsRef::as_ref).filter(|node: &&Node| node.takes_tasks()).collect());
+    }
+    let missing = || Rejection::new(ErrorKind::NodeNotFound, format!("there is no node {named}"));
+    Ok(vec![super::node(state, named).ok_or_else(missing)?])
+}
+
+fn no_node(namespace: &str, name: &str, why: &str) -> Rejection {
+    let message = format!("volume {namespace}/{name} fits on no node ({why}): see quorate volume classes");
+    Rejection::new(ErrorKind::WrongState, message)
 }
 
 pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<(), Rejection> {

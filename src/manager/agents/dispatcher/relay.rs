@@ -1,7 +1,7 @@
 //! Relays: dedicated streams to an agent, separate from its session.
 //!
 //! Agents accept no RPCs, so the leader sends [`pb::OpenRelay`] over the session and the agent dials back with the
-//! relay's id. A relay carries one operation: logs, exec, a signal or an image digest lookup.
+//! relay's id. A relay carries one operation, such as logs, exec or a file transfer.
 
 use std::{
     collections::BTreeMap,

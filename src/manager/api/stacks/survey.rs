@@ -163,7 +163,7 @@ impl Survey {
             let holders = self.holders(volume);
             if !holders.is_empty() {
                 warnings.push(format!(
-                    "volume {volume} starts empty, although Docker on {} has one of that name; to keep that data, declare it with `external: true` and `name: {volume}`",
+                    "volume {volume} starts empty, although Docker on {} has one of that name; to keep that data, declare it with `external: true` and `name: {volume}`, or copy it before the first deployment with `quorate volume import --from-docker {volume}`",
                     names(holders)
                 ));
             }

@@ -124,6 +124,18 @@ const TASKS: &[Row] = &[
 
 #[rustfmt::skip]
 const OTHERS: &[Row] = &[
+    ("TransferService/DownloadFiles", Missing, "{}", R::ArgumentInvalid, "source"),
+    ("TransferService/DownloadFiles", Wrong, r#"{"source": {"dockerVolume": "/etc"}}"#, R::ArgumentInvalid, "source.docker_volume"),
+    ("TransferService/DownloadFiles", Oversized, r#"{"source": {"task": "t0", "path": "LONG"}}"#, R::ArgumentInvalid, "source.path"),
+    ("TransferService/DownloadFiles", Unknown, r#"{"source": {"volume": "gone"}}"#, R::ResourceNotFound, ""),
+    ("TransferService/DownloadFiles", Unknown, r#"{"source": {"dockerVolume": "a", "node": "gone"}}"#, R::NodeNotFound, ""),
+    ("TransferService/DownloadFiles", Conflicting, r#"{"source": {"task": "t0", "volume": "a"}}"#, R::ArgumentInvalid, "source"),
+    ("TransferService/DownloadFiles", Conflicting, r#"{"source": {"task": "t0"}}"#, R::TaskNotRunning, ""),
+    ("TransferService/UploadFiles", Missing, "{}", R::ArgumentInvalid, "body"),
+    ("TransferService/UploadFiles", Wrong, r#"{"start": {"destination": {"dockerVolume": "a"}}}"#, R::ArgumentInvalid, "start.destination.docker_volume"),
+    ("TransferService/UploadFiles", Oversized, r#"{"start": {"destination": {"volume": "LONG"}}}"#, R::ArgumentInvalid, "start.destination.volume"),
+    ("TransferService/UploadFiles", Unknown, r#"{"start": {"destination": {"task": "t999"}}}"#, R::TaskNotFound, ""),
+    ("TransferService/UploadFiles", Conflicting, r#"{"start": {"destination": {"task": "t0"}, "wholeVolume": true}}"#, R::ArgumentInvalid, "start.whole_volume"),
     ("NodeService/GetNode", Missing, "{}", R::ArgumentInvalid, "name"),
     ("NodeService/GetNode", Wrong, r#"{"name": "A B"}"#, R::ArgumentInvalid, "name"),
     ("NodeService/GetNode", Oversized, r#"{"name": "LONG"}"#, R::ArgumentInvalid, "name"),

@@ -29,6 +29,7 @@ mod slow_watch;
 mod stop;
 mod store;
 mod traces;
+mod transfers;
 mod versions;
 mod watch;
 mod writes;

@@ -297,3 +297,22 @@ fn a_path_keeps_its_node_when_its_job_is_gone_and_no_node_hears_of_it() {
     }
     assert!(orders(&s.cluster.lab.state, "n2").keep.is_empty());
 }
+
+#[test]
+fn a_volume_is_bound_without_a_task_once_and_only_to_a_node_with_storage() {
+    let bind = |name: &str, node: &str| {
+        Action::Bind(pb::VolumeBind { namespace: "default".into(), name: name.into(), node: node.into() })
+    };
+    let mut s = Scenario::new(3, service(0));
+    s.run(Action::Report(storage(1, 1)), 0);
+    s.run(Action::Report(storage(2, 1)), 0);
+    s.run(create("data", 0, ""), 0);
+    has(&s.refused(bind("gone", "")), "there is no volume");
+    has(&s.refused(bind("data", "n0")), "fits on no node");
+
+    s.run(bind("data", ""), 0);
+    assert_eq!(homes(&s), "data@n1");
+    s.run(bind("data", "n2"), 0);
+    assert_eq!(orders(&s.cluster.lab.state, "n1").keep.len(), 1);
+    assert_eq!(orders(&s.cluster.lab.state, "n2").keep, []);
+}

@@ -116,6 +116,18 @@ async fn the_inputs_of_a_privileged_job_need_its_permissions() {
     admin.ok("ApplyJob", mounting(with_options("tool", json!({"security": privileged()})), true)).await;
     eve.denied("ApplyJob", mounting(spec("eve", "writer"), false), "mounted by job tool").await;
     eve.ok("ApplyJob", mounting(spec("eve", "viewer"), true)).await;
+
+    let operator = Api::user(&cluster, 0, "operator", &["operator:eve"]).await;
+    let upload = |destination: Value| json!({"start": {"destination": destination}});
+    let volume = |name: &str| json!({"namespace": "eve", "volume": name});
+    operator.denied("UploadFiles", upload(volume("eve_scripts")), "job tool needs").await;
+    let unrelated = operator.call("UploadFiles", upload(volume("other"))).await;
+    assert_eq!(unrelated.unwrap_err().reason, Reason::ResourceNotFound);
+    let of_engine = json!({"source": {"namespace": "eve", "dockerVolume": "any"}});
+    operator.denied("DownloadFiles", of_engine, "use host-mount").await;
+    let task = json!({"task": "eve/viewer[0]"});
+    eve.denied("DownloadFiles", json!({"source": task}), "exec task").await;
+    eve.denied("UploadFiles", upload(task), "exec task").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,159 @@
+//! Opens volumes for file transfers, and keeps tasks, deletions and other transfers out of their way.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_base::sync::lock;
+use quorate_runtime::Fault;
+use quorate_runtime::docker::EngineVolume;
+use quorate_runtime::streams::failed;
+use quorate_wire::status::{ApiError, Reason};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+
+use super::inventory::Held;
+use super::mounts::has_entries;
+use super::{Turn, Volumes, blocking, import};
+
+/// How long a transfer waits for an earlier one that may only be cleaning up.
+const CLAIM_WAIT: Duration = Duration::from_secs(3);
+const CLAIM_POLL: Duration = Duration::from_millis(50);
+
+/// A volume that is not deleted until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Opened {
+    pub(crate) data: PathBuf,
+    /// Whether it has no file system of its own, so that filling it would harm others.
+    pub(crate) shares_disk: bool,
+    _claim: Claim,
+}
+
+#[derive(Debug)]
+enum Claim {
+    Copy { _shared: OwnedRwLockReadGuard<()> },
+    Import { _exclusive: OwnedRwLockWriteGuard<()> },
+}
+
+impl Opened {
+    fn new(held: &Held, claim: Claim) -> Result<Self, ApiError> {
+        let data = held.data_dir().ok_or_else(|| {
+            let text = "a driver keeps its data: mount it in a task, and use quorate cp on that task";
+            refusal(Reason::WrongState, held, text)
+        })?;
+        Ok(Self { data, shares_disk: held.image_bytes == 0, _claim: claim })
+    }
+}
+
+fn refusal(reason: Reason, held: &Held, why: &str) -> ApiError {
+    ApiError::new(reason, format!("volume {}/{}: {why}", held.volume.namespace, held.volume.name))
+}
+
+fn unusable(held: &Held, fault: &Fault) -> ApiError {
+    refusal(Reason::WrongState, held, &fault.message)
+}
+
+fn busy(what: &str) -> ApiError {
+    ApiError::new(Reason::WrongState, format!("{what} of the volume is in progress: wait until it has ended"))
+}
+
+/// Polls, because a writer that queues would count as an import that has begun.
+async fn exclusive(claims: Arc<RwLock<()>>) -> OwnedRwLockWriteGuard<()> {
+    loop {
+        match Arc::clone(&claims).try_write_owned() {
+            Ok(guard) => return guard,
+            Err(_) => tokio::time::sleep(CLAIM_POLL).await,
+        }
+    }
+}
+
+impl Volumes {
+    pub(super) fn claims(&self, name: &str) -> Arc<RwLock<()>> {
+        let mut all = lock(&self.claims);
+        all.retain(|_, claims| Arc::strong_count(claims) > 1);
+        Arc::clone(all.entry(name.to_owned()).or_default())
+    }
+
+    pub(super) fn is_importing(&self, name: &str) -> bool {
+        self.claims(name).try_read().is_err()
+    }
+
+    pub(super) fn has_transfer(&self, name: &str) -> bool {
+        self.claims(name).try_write().is_err()
+    }
+
+    /// Opens a volume for a copy, which may run beside tasks and other copies.
+    pub(crate) async fn open_for_copy(&self, name: &str) -> Result<Opened, ApiError> {
+        let shared = tokio::time::timeout(CLAIM_WAIT, self.claims(name).read_owned()).await;
+        let claim = Claim::Copy { _shared: shared.map_err(|_| busy("an import"))? };
+        let (_turn, held) = self.provided(name).await?;
+        Opened::new(&held, claim)
+    }
+
+    /// Opens an empty volume that no container uses. Tasks wait until the result is dropped.
+    pub(crate) async fn open_for_import(&self, name: &str) -> Result<Opened, ApiError> {
+        let exclusive = tokio::time::timeout(CLAIM_WAIT, exclusive(self.claims(name))).await;
+        let claim = Claim::Import { _exclusive: exclusive.map_err(|_| busy("another transfer"))? };
+        let (turn, held) = self.provided(name).await?;
+        let opened = Opened::new(&held, claim)?;
+        if self.is_mounted(name).await? {
+            return Err(refusal(
+                Reason::ResourceInUse,
+                &held,
+                "a running container uses it: stop that first",
+            ));
+        }
+        let data = opened.data.clone();
+        let has_data = blocking(&turn, move || Ok(has_entries(&data))).await;
+        if has_data.map_err(|fault| unusable(&held, &fault))? {
+            let text =
+                "it is not empty: import under another name, or delete it first with quorate volume rm";
+            return Err(refusal(Reason::WrongState, &held, text));
+        }
+        // A restarted agent examines only the volumes whose record has an error.
+        let suspect = Held { error: import::UNFINISHED.to_owned(), ..held.clone() };
+        self.save(&turn, suspect).await.map_err(|fault| unusable(&held, &fault))?;
+        Ok(opened)
+    }
+
+    /// Records and reports the state in which an attempt to import has left a volume.
+    pub(crate) async fn after_import(&self, name: &str) {
+        let turn = self.turn(name).await;
+        let Some(held) = self.get(name).filter(|_| !self.is_importing(name)) else { return };
+        if self.settle(&turn, held).await.is_ok()
+            && let Some(held) = self.get(name)
+        {
+            let _corrected_at_the_next_start = self.save(&turn, held).await;
+        }
+    }
+
+    /// Describes a volume of the engine that no running container uses.
+    pub(crate) async fn idle_engine_volume(&self, name: &str) -> Result<EngineVolume, ApiError> {
+        let found = self.engine.describe_volume(name).await.map_err(|fault| failed(&fault))?;
+        let missing = || ApiError::new(Reason::ResourceNotFound, format!("Docker has no volume {name}"));
+        let found = found.ok_or_else(missing)?;
+        if self.is_mounted(name).await? {
+            let text = format!(
+                "a running container uses the Docker volume {name}, so a copy could be inconsistent: stop it first, \
+                 for example with docker compose stop"
+            );
+            return Err(ApiError::new(Reason::ResourceInUse, text));
+        }
+        Ok(found)
+    }
+
+    async fn is_mounted(&self, name: &str) -> Result<bool, ApiError> {
+        let users = self.engine.volume_users(name).await.map_err(|fault| failed(&fault))?;
+        Ok(!users.is_empty())
+    }
+
+    /// Mounts a volume as for a task, so that a missing disk is not taken for an empty volume.
+    async fn provided(&self, name: &str) -> Result<(Turn, Held), ApiError> {
+        let absent =
+            || ApiError::new(Reason::WrongState, "the node has not created the volume yet: try again");
+        self.wait_for_order(name).await;
+        let turn = self.turn(name).await;
+        let held = self.get(name).ok_or_else(absent)?;
+        self.settle(&turn, held.clone()).await.map_err(|fault| unusable(&held, &fault))?;
+        Ok((turn, self.get(name).ok_or_else(absent)?))
+    }
+}

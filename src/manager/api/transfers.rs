@@ -1,0 +1,47 @@
+//! `TransferService`
+
+use quorate_wire::api::{
+    self as pb,
+    transfer_service_server::{TransferService, TransferServiceServer},
+};
+use tonic::{Request, Response, Status, Streaming, codec::CompressionEncoding::Gzip};
+
+use crate::{
+    api::{Context, common::version_gate},
+    core::Core,
+    relay::Relays,
+    request::output::ResponseStream,
+};
+
+/// Implements `TransferService`.
+pub(super) struct TransferApi {
+    core: Core,
+    relays: Relays,
+}
+
+pub(super) fn server(context: &Context<'_>) -> TransferServiceServer<TransferApi> {
+    let api = TransferApi { core: context.core.clone(), relays: context.relays.clone() };
+    TransferServiceServer::new(api).accept_compressed(Gzip)
+}
+
+#[quorate_service_macro::service]
+impl TransferService for TransferApi {
+    type DownloadFilesStream = ResponseStream<pb::DownloadFilesResponse>;
+    type UploadFilesStream = ResponseStream<pb::UploadFilesResponse>;
+
+    async fn download_files(
+        &self,
+        request: Request<pb::DownloadFilesRequest>,
+    ) -> Result<Response<Self::DownloadFilesStream>, Status> {
+        version_gate::reach(&self.core, quorate_model::ClusterVersion::V3).await?;
+        self.relays.download(request).await
+    }
+
+    async fn upload_files(
+        &self,
+        request: Request<Streaming<pb::UploadFilesRequest>>,
+    ) -> Result<Response<Self::UploadFilesStream>, Status> {
+        version_gate::reach(&self.core, quorate_model::ClusterVersion::V3).await?;
+        self.relays.upload(request).await
+    }
+}

@@ -1,4 +1,4 @@
-"""Names, isolation, the gateway, a sized volume and a built image on two hosts with the default settings.
+"""Names, isolation, the gateway, a sized volume, file transfers and a built image on two hosts with the default settings.
 
 Whatever must work is awaited. Whatever must not work is tried once, after its positive control.
 """
@@ -14,6 +14,7 @@ from e2e.harness.tasks import Task, tasks
 from e2e.overlay import workload
 from e2e.overlay.probes import ask_gateway, connects, fetch, resolve, shell
 from e2e.overlay.workload import AGENT, MANAGER, ROUTE, VOLUME_MIB
+from e2e.transfers.round_trip import check_round_trip
 
 MIB = 1 << 20
 
@@ -115,6 +116,7 @@ def main() -> None:
             pool.submit(check_isolation, workload.OTHER_NAMESPACE, "another namespace", client, web),
             pool.submit(check_gateway),
             pool.submit(check_volume),
+            pool.submit(check_round_trip, AGENT),
             built_image,
         ]
         for check in checks:

@@ -1,0 +1,1 @@
+"""Copies of files into and out of volumes and tasks."""

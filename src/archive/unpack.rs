@@ -4,6 +4,7 @@ mod attributes;
 mod create;
 mod cursor;
 mod durability;
+mod mount_points;
 mod names;
 mod session;
 mod staged;

@@ -1,6 +1,7 @@
 //! The options and the results of one extraction.
 
 use super::durability::Durability;
+use super::mount_points::MountPoints;
 use crate::BUFFER_SIZE;
 use crate::error::{ErrorKind, Result};
 use crate::summary::Report;
@@ -20,6 +21,7 @@ pub(super) struct Session {
     /// Whether a device or a FIFO was skipped, so that a hard link may lack its target.
     pub(super) skipped_special: bool,
     pub(super) report: Report,
+    pub(super) mount_points: MountPoints,
     pub(super) durability: Durability,
     pub(super) buffer: Vec<u8>,
 }
@@ -32,6 +34,7 @@ impl Session {
             owner,
             skipped_special: false,
             report: Report::default(),
+            mount_points: MountPoints::default(),
             durability: Durability::new(operation),
             buffer: vec![0; BUFFER_SIZE],
         }

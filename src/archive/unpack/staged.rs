@@ -39,6 +39,7 @@ impl<'a> Staged<'a> {
             {
                 refuse("device")
             }
+            Some(_) if !session.is_restore && target.is_mount_point(session)? => Err(mounted(target.path)),
             None if session.is_restore => Ok(Self { target, temporary: None }),
             _ => {
                 let random = RandomState::new().hash_one(target.name);
@@ -66,10 +67,7 @@ impl<'a> Staged<'a> {
             return Ok(());
         };
         match fs::renameat(parent, temporary, parent, name) {
-            Err(Errno::BUSY) => {
-                let problem = "is a mount point and cannot be replaced; change its source, or choose another destination";
-                Err(Error::about(ErrorKind::Conflict, path, problem))
-            }
+            Err(Errno::BUSY) => Err(mounted(path)),
             Err(Errno::NOENT) => Err(disturbed(path)),
             result => result.context("create", path),
         }
@@ -91,9 +89,19 @@ impl Target<'_> {
         Ok(!session.is_restore && self.existing()?.is_some())
     }
 
+    fn is_mount_point(&self, session: &Session) -> Result<bool> {
+        let directory = self.parent.status().context("inspect", self.path)?;
+        Ok(session.mount_points.contains(directory.id, self.name))
+    }
+
     fn existing(&self) -> Result<Option<Status>> {
         Status::find(self.parent, self.name).context("inspect", self.path)
     }
+}
+
+fn mounted(path: &[u8]) -> Error {
+    let problem = "is a mount point and cannot be replaced; change its source, or choose another destination";
+    Error::about(ErrorKind::Conflict, path, problem)
 }
 
 fn disturbed(path: &[u8]) -> Error {

@@ -1,6 +1,7 @@
 //! Mounts inside the tree. Each test runs in its own mount namespace.
 
-use std::process::Command;
+use std::io::Read;
+use std::process::{Command, Stdio};
 
 use quorate_archive::ErrorKind;
 
@@ -38,4 +39,23 @@ fn full_read_only_and_mounted_destinations_stay_intact_as_root() {
     tree.run("mount -o remount,ro d");
     assert_fails(tree.unpack("d", &bytes), ErrorKind::Conflict, "writable");
     assert_eq!(tree.query("umount f; cat d/f; find . | sort; umount d"), "old . ./d ./d/f ./f");
+}
+
+#[test]
+fn a_mount_point_of_another_namespace_is_not_replaced_as_root() {
+    let tree = Tree::new("mkdir d; touch source 'a b' 'd/a b'");
+    let mut container = Command::new("unshare")
+        .args(["--mount", "sh", "-ec", "mount --bind source 'a b'; echo; exec cat"])
+        .current_dir(tree.query("pwd"))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    container.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    let bytes = archive(&[file("a b", "new")]);
+    assert_fails(tree.unpack("", &bytes), ErrorKind::Conflict, "mount point");
+    tree.unpack("d", &bytes).unwrap();
+
+    container.wait().unwrap();
+    tree.unpack("", &bytes).unwrap();
 }

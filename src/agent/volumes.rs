@@ -29,6 +29,7 @@ pub use quorate_runtime::config::StorageClass;
 use quorate_runtime::docker::DockerRuntime;
 use quorate_runtime::{Fault, Unit, Work};
 use quorate_wire::agent::NodeVolume;
+use quorate_wire::api::IMPORTING;
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use self::class_dir::ClassDir;
@@ -217,7 +218,9 @@ impl Volumes {
     async fn settle(&self, turn: &Turn, mut held: Held) -> Result<(), Fault> {
         let name = held.volume.engine_name();
         let result = Box::pin(self.provide(turn, &mut held)).await;
-        held.error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        if let Err(fault) = &result {
+            held.error = fault.to_string();
+        }
         self.held.send_if_modified(|all| all.insert(name, held.clone()) != Some(held));
         result
     }
@@ -250,21 +253,20 @@ impl Volumes {
             held.path = mount_point;
         }
         held.created = true;
-        if let Some(data) = held.data_dir().filter(|_| !self.is_importing(&name))
+        let is_importing = self.is_importing(&name);
+        if let Some(data) = held.data_dir().filter(|_| !is_importing)
             && blocking(turn, move || Ok(import::is_unfinished(&data))).await?
         {
             return Err(Fault::unavailable(import::UNFINISHED));
         }
-        held.error = String::new();
+        // This is saved too, because a restarted agent examines only the volumes whose record has an error.
+        held.error = if is_importing { IMPORTING.to_owned() } else { String::new() };
         if self.get(&name).as_ref() != Some(&*held) {
-            self.save(turn, held.clone()).await?;
+            let held = held.clone();
+            let root = self.root.clone();
+            blocking(turn, move || held.save(&root)).await?;
         }
         Ok(())
-    }
-
-    async fn save(&self, turn: &Turn, held: Held) -> Result<(), Fault> {
-        let root = self.root.clone();
-        blocking(turn, move || held.save(&root)).await
     }
 
     async fn delete(&self, volume: &NodeVolume) -> Result<(), Fault> {

@@ -52,7 +52,7 @@ pub(crate) async fn run(
     drop(meter);
     if let Err(failure) = copied {
         sink.abandon().await;
-        return Err(failure);
+        return Err(failure.without_hint("narrow the query"));
     }
     // Only now is the source known to be complete, so only now may the sink keep what it has.
     let written = tokio::select! {

@@ -146,7 +146,7 @@ catalogue! {
     /// The command could not be started in the container. Metadata: task.
     ExecFailed "EXEC_FAILED" FailedPrecondition Never 1 ["check the program's path inside the container"];
     /// The path does not exist in the task or the volume.
-    FileNotFound "FILE_NOT_FOUND" NotFound Never 6 ["check the path, which starts at the root of the container or volume"];
+    FileNotFound "FILE_NOT_FOUND" NotFound Never 6 ["a path starts at the root of the container or volume"];
     /// The upload is not a tar archive, is incomplete, or has an entry outside its destination.
     ArchiveInvalid "ARCHIVE_INVALID" InvalidArgument Never 5 ["tar -tvf FILE    check the archive"];
     /// The node could not read or write the files, for example for lack of space. Metadata: node.

@@ -18,6 +18,7 @@ AGENT = "n1"
 CONTENT = os.urandom(32 * MIB)
 POSTGRES = "quorate-test/postgres:1"
 PGDATA = "/var/lib/postgresql/data"
+CONFLICT = 7
 INTERRUPTED = 9
 
 
@@ -55,6 +56,9 @@ def until_marked(volume: str) -> None:
 def check_bad_input(whole: Path) -> str:
     (BED / "dump.sql").write_text("SELECT 1;\n" * 100)
     refused("expected a tar archive", "volume", "import", "bad", "--file", BED / "dump.sql")
+    token = quorate("auth", "token", "create", "submitter", "--policy", "submitter").strip()
+    error = run("on", "m1", f"QUORATE_TOKEN={token}", "quorate", "volume", "import", "bad", "--file", whole, fails=True)
+    expect('"import volume"' in error, f"a submitter got another error:\n{error}")
     refused("there is no volume", "volume", "inspect", "bad")
 
     cut = archive("cut.tar", {"first": b"1", "second": b"2"})
@@ -101,6 +105,7 @@ def check_task_waits_for_import(whole: Path) -> str:
     process = begin("volume", "import", "slow", "--file", whole, "--node", AGENT)
     quorate("run", "--detach", sleeper("early", "slow"))
     until("the task to wait", lambda: "waiting for its import" in str(document("ps", "early")))
+    expect_equal("its state", document("volume", "inspect", "slow")["volume"]["state"], "VOLUME_STATE_CREATING")
     expect_exit(process, 0)
     until("the task to run", lambda: attempt("exec", "early[0]", "--", "ls", "/data"))
     expect_content("early[0]:/data/content")
@@ -119,6 +124,20 @@ def check_interrupted_export(whole: Path) -> str:
     until_healthy()
     expect_content("volume:source:/content")
     return "an interrupted export fails, and spares the previous one"
+
+
+def check_deletion_during_export(whole: Path) -> str:
+    (BED / "nfs").mkdir()
+    with (BED / "hosts" / AGENT / "var/lib/quorate/node/agent.toml").open("a") as settings:
+        settings.write(f'\n[storage.nfs]\npath = "{BED}/nfs"\nshared = true\n')
+    kill(AGENT)
+    start(AGENT)
+    until("the shared class", lambda: "nfs" in quorate("volume", "classes"))
+    quorate("volume", "import", "shared", "--file", whole, "--class", "nfs")
+    process = begin("volume", "export", "shared")
+    quorate("volume", "rm", "shared", "--yes")
+    expect_exit(process, CONFLICT)
+    return "the export of a shared volume fails if the volume is deleted meanwhile"
 
 
 def check_adoption() -> str:
@@ -155,6 +174,7 @@ def main() -> None:
     for victim in ("client", "agent", "leader"):
         passed(check_interrupted_import(whole, victim))
     passed(check_interrupted_export(whole))
+    passed(check_deletion_during_export(whole))
 
 
 if __name__ == "__main__":

@@ -34,6 +34,7 @@ def check_round_trip(host: str) -> str:
     quorate("run", sleeper("holder", "tree"))
     refused("in use by task", "volume", "import", "tree", "--file", archive)
     refused("FILE_NOT_FOUND", "cp", "holder[0]:/missing", work)
+    refused("mount point", "cp", archive, "holder[0]:/etc/hosts")
     quorate("cp", "holder[0]:/data", work / "from-task")
     tree.expect_same(work / "from-task", original)
 

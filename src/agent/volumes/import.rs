@@ -17,7 +17,7 @@ use super::mounts::has_entries;
 
 /// The status of a volume whose import has failed.
 pub(super) const UNFINISHED: &str =
-    "its import has not finished: run quorate volume import again, or delete it with quorate volume rm";
+    "its import has not finished: unless that is still running, import again or delete the volume";
 
 fn staging_area(data: &Path) -> PathBuf {
     data.with_file_name("quorate-import")

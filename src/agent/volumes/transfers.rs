@@ -13,7 +13,7 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::inventory::Held;
 use super::mounts::has_entries;
-use super::{Turn, Volumes, blocking, import};
+use super::{Turn, Volumes, blocking};
 
 /// How long a transfer waits for an earlier one that may only be cleaning up.
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
@@ -109,20 +109,14 @@ impl Volumes {
                 "it is not empty: import under another name, or delete it first with quorate volume rm";
             return Err(refusal(Reason::WrongState, &held, text));
         }
-        // A restarted agent examines only the volumes whose record has an error.
-        let suspect = Held { error: import::UNFINISHED.to_owned(), ..held.clone() };
-        self.save(&turn, suspect).await.map_err(|fault| unusable(&held, &fault))?;
         Ok(opened)
     }
 
     /// Records and reports the state in which an attempt to import has left a volume.
     pub(crate) async fn after_import(&self, name: &str) {
         let turn = self.turn(name).await;
-        let Some(held) = self.get(name).filter(|_| !self.is_importing(name)) else { return };
-        if self.settle(&turn, held).await.is_ok()
-            && let Some(held) = self.get(name)
-        {
-            let _corrected_at_the_next_start = self.save(&turn, held).await;
+        if let Some(held) = self.get(name) {
+            let _reported = self.settle(&turn, held).await;
         }
     }
 

@@ -160,6 +160,11 @@ impl Session {
                 received = self.listener.hear() => received?,
                 () = output.closed() => return Err(client_left()),
             };
+            // This node erases a deleted volume only afterwards, but another that shares it does so at once. The check comes
+            // before each part, so that the client never gets the end of an archive that lacks files.
+            if let Some(volume) = self.volume.as_ref().filter(|volume| volume.shared) {
+                target::require_kept(&self.core.node.view(), volume)?;
+            }
             match received {
                 Some(relay_request::Body::Stdout(data)) => {
                     send(output, message(download::Body::Data(data))).await?
@@ -197,7 +202,7 @@ impl Session {
     fn finish(self, outcome: Result<TransferSummary, ApiError>) -> Option<ApiError> {
         if let Some(call) = &self.call {
             call.finish(
-                outcome.as_ref().map(|done| format!("{} entries, {} bytes", done.entries, done.size_bytes)),
+                outcome.as_ref().map(|done| format!("entries: {}, bytes: {}", done.entries, done.size_bytes)),
             );
         }
         outcome.err()

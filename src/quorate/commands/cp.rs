@@ -12,8 +12,8 @@ use crate::cli::failure::Failure;
 use crate::transfer::{self, Sink, Source, TransferArgs};
 
 const EXAMPLES: &str = "\
-An existing directory receives the source under its own name. End the source with /. to copy only its content. Owners,
-modes, times, links, holes and extended attributes are kept. Start a local path that has a colon with ./
+An existing directory receives the source under its own name. End the source with /. to copy only its content.
+Owners, modes, times, links, holes and extended attributes are kept. Start a local path that has a colon with ./
 
 Examples:
   # Copy a directory out of a task

@@ -108,8 +108,8 @@ fn uncompressed_tar(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
         input
     };
     let (start, plain) = peek(plain)?;
-    if start.is_empty() {
-        return Err(io::Error::other("it is empty: expected a tar archive"));
+    if start.iter().all(|byte| *byte == 0) {
+        return Err(io::Error::other("it is empty: expected a tar archive with at least one entry"));
     }
     if !is_tar_block(&start) {
         return Err(io::Error::other("expected a tar archive, either plain or compressed with gzip or zstd"));

@@ -8,13 +8,19 @@ use crate::{
     generated::api::{Volume, VolumeState},
 };
 
+/// What a node reports in place of an error while it imports a volume. Agents send this text, so it cannot be reworded.
+pub const IMPORTING: &str = "an import is in progress";
+
 /// The API form of a record, without what depends on nodes and tasks. Driver options may hold passwords and stay out.
 #[must_use]
 pub fn volume(record: &VolumeRecord) -> Volume {
     let spec = record.spec();
     let home = record.home().and_then(|node| record.nodes.get(node));
-    let error = record.nodes.iter().find(|(_, copy)| !copy.error.is_empty());
+    // To the other nodes of a shared volume, a running import looks like one that has failed.
+    let importing = record.nodes.iter().find(|(_, copy)| copy.error == IMPORTING);
+    let error = importing.or_else(|| record.nodes.iter().find(|(_, copy)| !copy.error.is_empty()));
     let state = match home {
+        _ if importing.is_some() => VolumeState::Creating,
         _ if error.is_some() => VolumeState::Failed,
         None if !spec.shared => VolumeState::Unbound,
         Some(copy) if !copy.created => VolumeState::Creating,

@@ -172,7 +172,7 @@ pub(super) fn require_unused(view: &State, volume: &NodeVolume) -> Result<(), Ap
     Err(ApiError::new(Reason::ResourceInUse, why.message))
 }
 
-/// Fails if the volume was deleted. Its node erases it only after a transfer, which therefore notices nothing.
+/// Fails if the volume was deleted, which the node of a transfer may not notice.
 pub(super) fn require_kept(view: &State, volume: &NodeVolume) -> Result<(), ApiError> {
     let is_kept =
         view.volume(&volume.namespace, &volume.name).is_some_and(|record| record.spec().id == volume.id);

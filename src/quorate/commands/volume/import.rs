@@ -7,7 +7,7 @@ use quorate_client::ClientError;
 use quorate_model::Name;
 use quorate_model::stack::STACK_LABEL;
 use quorate_wire::api::{self, FileLocation, TransferStarted, UploadStart};
-use quorate_wire::status::Reason;
+use quorate_wire::status::{ApiError, Reason};
 
 use super::{pairs, qualify, size_bytes};
 use crate::cli::context::Context;
@@ -92,7 +92,10 @@ pub(super) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failu
     let summary = imported.map_err(|failure| {
         failure.hint(format!("import again, or give the volume up with: quorate volume rm {full}"))
     })?;
-    context.written(&summary, &full, || {
+    let mut document = serde_json::json!(summary);
+    document["volume"] = full.clone().into();
+    document["node"] = node.clone().into();
+    context.written(&document, &full, || {
         format!("volume {full}: imported {} on {node}", transfer::describe(&summary))
     })
 }
@@ -143,6 +146,7 @@ async fn find_or_create(
         Err(error) if is_not_found(&error) => {}
         Err(error) => return Err(error.into()),
     }
+    require_permission(context, &wanted.namespace).await?;
     // Another class may be shared, or be missing on that node.
     if wanted.node.is_empty() && wanted.storage_class.is_empty() {
         wanted.node.clone_from(&origin.node);
@@ -152,6 +156,28 @@ async fn find_or_create(
         wanted.labels.entry(STACK_LABEL.to_owned()).or_insert_with(|| project.clone());
     }
     Ok((context.client.create_volume(wanted).await?.volume.unwrap_or_default(), true))
+}
+
+/// Whoever may create a volume but not fill it would leave an empty one, on which a job would start.
+async fn require_permission(context: &Context, namespace: &str) -> Result<(), Failure> {
+    let request = api::CheckAccessRequest {
+        verb: "import".to_owned(),
+        resource: "volume".to_owned(),
+        namespace: namespace.to_owned(),
+    };
+    let error = match context.client.check_access(request).await {
+        Ok(response) if response.allowed => return Ok(()),
+        Ok(_) => ApiError::new(
+            Reason::PermissionDenied,
+            format!("you lack the permission \"import volume\" in namespace {namespace}"),
+        ),
+        // The namespace has been accepted, so it is the verb that the manager does not know.
+        Err(ClientError::Api { error, .. }) if error.reason == Reason::ArgumentInvalid => {
+            ApiError::new(Reason::ClusterTooOld, "the managers cannot import volumes")
+        }
+        Err(error) => return Err(error.into()),
+    };
+    Err(Failure::of_api(&error))
 }
 
 /// Refuses flags that an existing volume would ignore. The same command can be repeated after a failure.

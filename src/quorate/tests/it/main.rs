@@ -7,6 +7,7 @@ mod batches;
 mod cli;
 mod completion;
 mod compose_up;
+mod cp;
 mod deployments;
 mod dev;
 mod job_files;

@@ -39,7 +39,7 @@ impl Generator<'_> {
         let name = self.text(&["data", "logs"]);
         let image = self.text(&["app:1", "app:9"]);
         let node = self.node_name();
-        match self.rng.below(6) {
+        match self.rng.below(7) {
             0 => Volume::Create(pb::VolumeCreate {
                 namespace,
                 name,
@@ -67,6 +67,7 @@ impl Generator<'_> {
             }
             3 => Volume::CreateImage(pb::ImageRecord { reference: image, ..Default::default() }),
             4 => Volume::Locate(pb::VolumeLocate { namespace, location: format!("/srv/{name}"), node }),
+            5 => Volume::Bind(pb::VolumeBind { namespace, name, node: self.text(&["", &node]) }),
             _ => Volume::DeleteImage(image),
         }
     }

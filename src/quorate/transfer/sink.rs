@@ -6,8 +6,8 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_base::durable;
 use quorate_base::pipe::{self, CHUNK_BYTES, Piece};
+use quorate_base::{Rng, durable};
 use quorate_client::Upload;
 use quorate_wire::common::{FileOwner, TransferSummary};
 use tokio::sync::mpsc;
@@ -114,11 +114,8 @@ fn save(path: &Path, input: &mut dyn Read) -> io::Result<()> {
         return pour(input, &File::options().write(true).open(path)?);
     }
     let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
-    let directory = path.parent().unwrap_or(&path);
-    let temporary = tempfile::Builder::new().prefix(".quorate-").tempfile_in(directory)?;
-    pour(input, temporary.as_file())?;
-    temporary.persist(&path)?;
-    durable::sync_directory(directory)
+    let temporary = path.with_file_name(format!(".quorate-{:x}", Rng::from_entropy().next_u64()));
+    durable::replace_private_via(&path, &temporary, |file| pour(input, file))
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_client::ClientError;
 use quorate_model::Name;
 use quorate_model::stack::STACK_LABEL;
 use quorate_wire::api::{self, FileLocation, TransferStarted, UploadStart};
@@ -12,6 +11,7 @@ use quorate_wire::status::{ApiError, Reason};
 use super::{pairs, qualify, size_bytes};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::wait::has_reason;
 use crate::transfer::{self, Sink, Source, TransferArgs};
 
 const EXAMPLES: &str = "\
@@ -100,10 +100,6 @@ pub(super) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failu
     })
 }
 
-fn is_not_found(error: &ClientError) -> bool {
-    matches!(error, ClientError::Api { error, .. } if error.reason == Reason::ResourceNotFound)
-}
-
 /// The archive, and what is known of the Docker volume if it comes from one.
 async fn open_source(
     context: &Context,
@@ -118,7 +114,7 @@ async fn open_source(
     let location =
         FileLocation { namespace: namespace.to_owned(), docker_volume, node, ..Default::default() };
     let download = match context.client.download_files(location).await {
-        Err(error) if is_not_found(&error) => {
+        Err(error) if has_reason(&error, Reason::ResourceNotFound) => {
             return Err(Failure::from(error)
                 .first_hint("if its machine is not a node, pack it there with tar, and import the archive")
                 .first_hint("docker volume ls    on its node, show the name with its project's prefix"));
@@ -143,7 +139,7 @@ async fn find_or_create(
             check_matches(&volume, &wanted)?;
             return Ok((volume, false));
         }
-        Err(error) if is_not_found(&error) => {}
+        Err(error) if has_reason(&error, Reason::ResourceNotFound) => {}
         Err(error) => return Err(error.into()),
     }
     require_permission(context, &wanted.namespace).await?;
@@ -172,7 +168,7 @@ async fn require_permission(context: &Context, namespace: &str) -> Result<(), Fa
             format!("you lack the permission \"import volume\" in namespace {namespace}"),
         ),
         // The namespace has been accepted, so it is the verb that the manager does not know.
-        Err(ClientError::Api { error, .. }) if error.reason == Reason::ArgumentInvalid => {
+        Err(error) if has_reason(&error, Reason::ArgumentInvalid) => {
             ApiError::new(Reason::ClusterTooOld, "the managers cannot import volumes")
         }
         Err(error) => return Err(error.into()),

@@ -15,12 +15,17 @@ use crate::cluster::{Acknowledged, Cluster, config, eventually, put, written};
 /// Concurrent writers of a load.
 const WRITERS: u64 = 8;
 
+/// How often a load may find that its leader has been deposed. Members that start together can both win a pre-vote, and the
+/// later candidate then ends the first one's term a moment after its election.
+const MAX_LEADERS: usize = 5;
+
 /// Writers at one member, each with one write after the other until one fails;
-/// notes which were acknowledged.
+/// notes which were acknowledged, and skips those that already are.
 async fn load(cluster: &Cluster, member: usize, ids: Range<u64>, acknowledged: &Acknowledged) {
     let node = cluster.node(member);
+    let done = acknowledged.all();
     let writer = async |mine: u64| {
-        for id in ids.clone().filter(|id| id % WRITERS == mine) {
+        for id in ids.clone().filter(|id| id % WRITERS == mine && !done.contains(id)) {
             if node.propose(vec![put(id)]).await.is_err() {
                 return;
             }
@@ -30,25 +35,40 @@ async fn load(cluster: &Cluster, member: usize, ids: Range<u64>, acknowledged: &
     join_all((0..WRITERS).map(writer)).await;
 }
 
-/// Cuts the power of some members while one of them leads a load: after some
+/// A load that follows the leader until every write is acknowledged.
+async fn complete_load(cluster: &Cluster, ids: Range<u64>, acknowledged: &Acknowledged) {
+    for _ in 0..MAX_LEADERS {
+        load(cluster, cluster.leader().await, ids.clone(), acknowledged).await;
+        let done = acknowledged.all();
+        if ids.clone().all(|id| done.contains(&id)) {
+            return;
+        }
+    }
+    panic!("{MAX_LEADERS} leaders did not acknowledge the writes {ids:?}");
+}
+
+/// Cuts the power of some members, by default the leader, while one of them leads a load: after some
 /// writes were acknowledged, in the middle of what follows.
 async fn cut_under_load(cluster: &mut Cluster, round: u64, victims: &[usize], acknowledged: &Acknowledged) {
     let slow = Duration::from_millis(cluster.rng.below(10));
     (0..3).for_each(|n| cluster.memory(n).slow_flushes(slow));
-    let leader = cluster.leader().await;
-    let victims = if victims.is_empty() { &[leader] } else { victims };
-    let disks: Vec<_> = victims.iter().map(|n| (cluster.memory(*n), cluster.rng.next_u64())).collect();
+    let cuts: Vec<u64> = (0..victims.len().max(1)).map(|_| cluster.rng.next_u64()).collect();
     let before = cluster.rng.between(1, 30) as usize;
-    let mut writers = Box::pin(load(cluster, leader, round * 1000..round * 1000 + 400, acknowledged));
-    tokio::select! {
-        biased;
-        () = acknowledged.more(before) => {}
-        () = &mut writers => panic!("round {round}: the load ended before {before} writes were acknowledged"),
+    for _ in 0..MAX_LEADERS {
+        let leader = cluster.leader().await;
+        let mut writers = Box::pin(load(cluster, leader, round * 1000..round * 1000 + 400, acknowledged));
+        tokio::select! {
+            biased;
+            () = acknowledged.more(before) => {}
+            () = &mut writers => continue,
+        }
+        let victims = if victims.is_empty() { &[leader] } else { victims };
+        victims.iter().zip(&cuts).for_each(|(n, cut)| cluster.memory(*n).power_cut(*cut));
+        writers.await;
+        victims.iter().for_each(|n| cluster.kill(*n));
+        return heal(cluster).await;
     }
-    disks.iter().for_each(|(disk, cut)| disk.power_cut(*cut));
-    writers.await;
-    victims.iter().for_each(|n| cluster.kill(*n));
-    heal(cluster).await;
+    panic!("round {round}: {MAX_LEADERS} leaders did not acknowledge {before} writes");
 }
 
 async fn heal(cluster: &mut Cluster) {
@@ -99,17 +119,15 @@ async fn acknowledged_writes_survive_kills_on_sled() {
     let mut cluster = Cluster::started(Cluster::new(3, false, 7, quick())).await;
     let acknowledged = Acknowledged::new();
     for round in 0..3 {
-        load(&cluster, cluster.leader().await, round * 1000..round * 1000 + 60, &acknowledged).await;
+        complete_load(&cluster, round * 1000..round * 1000 + 60, &acknowledged).await;
         let victim = if round == 1 { cluster.follower().await } else { cluster.leader().await };
         cluster.kill(victim);
-        load(&cluster, cluster.leader().await, round * 1000 + 60..round * 1000 + 80, &acknowledged).await;
+        complete_load(&cluster, round * 1000 + 60..round * 1000 + 80, &acknowledged).await;
         heal(&mut cluster).await;
     }
     (0..3).for_each(|n| cluster.kill(n));
     heal(&mut cluster).await;
-    let all = acknowledged.all();
-    assert!(all.len() >= 180, "only {} writes were acknowledged", all.len());
-    check(&cluster, &all, 7, 1 << 40).await;
+    check(&cluster, &acknowledged.all(), 7, 1 << 40).await;
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     Change, ErrorKind, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction, job},
-    pb::{DeploymentStatus, Refresh, RolloutReopen, RolloutRestart, RolloutRevert},
+    pb::{Deployment, DeploymentStatus, Refresh, RolloutReopen, RolloutRestart, RolloutRevert},
     tables::event,
 };
 
@@ -186,7 +186,11 @@ fn start(state: &State, old: &Job, new: &Job, spec: &JobSpec, cause: Cause<'_>) 
     if let Cause::Rollback { of, to } = cause {
         return Start { from: Some(to), initial: false, canaries: false, rollback_of: of.0 };
     }
-    let earlier = state.deployment(old).map(|d| JobVersion(d.from_version)).filter(|version| version.0 != 0);
+    // A refresh has replaced the stable version with a copy, even if it has not reached every slot yet.
+    let stable_of = |latest: &Deployment| {
+        latest.unfinished_refresh().map_or(latest.from_version, |refresh| refresh.from_version)
+    };
+    let earlier = state.deployment(old).map(stable_of).filter(|version| *version != 0).map(JobVersion);
     let tasks = || state.tasks_of(old.id);
     let serving = || tasks().filter(|t| state.is_available(t, false)).map(|t| t.version).min();
     let from = is_stable(state, old).then_some(old.version).or(earlier).or_else(serving);

@@ -83,6 +83,7 @@ fn rare_histories_keep_every_invariant() {
         (2_000_000_008_000_866, "a drain meets a paused successor of a misplaced replica"),
         (2_000_000_008_001_115, "a stopped job is updated twice while it waits for a dependency"),
         (2_000_000_008_001_356, "a job that was never stable is updated while its dependency is stopped"),
+        (2_116_819_311_462_112, "a paused update is superseded during a rotation, and then scaled up"),
         (9_000_543, "a new job's task crashes after a long run, and must last twice that"),
         (2_000_000_009_000_408, "a scale-down chooses between two replicas in a crash loop"),
     ];

@@ -174,3 +174,23 @@ tests:
           - { labels: '{alertname="QuorateGatewayCertificateExpiring", host="late"}', value: 1 }
           - { labels: '{alertname="QuorateGatewayCertificateExpiring", host="uploaded"}', value: 1 }
           - { labels: '{alertname="QuorateGatewayOrdersFailing", host="never-issued"}', value: 1 }
+
+  - name: volumes alert on lasting failures, on hung backups and on stale standby copies
+    interval: 1m
+    input_series:
+      - { series: 'quorate_volume_backup_failing{instance="m1", volume="failing"}', values: 1x20 stale }
+      - { series: 'quorate_volume_backup_failing{instance="m2", volume="failing"}', values: _x21 1x20 }
+      - { series: 'quorate_volume_backup_failing{instance="m1", volume="retried"}', values: 0x20 1x15 0x5 }
+      - { series: 'quorate_volume_backup_overdue_seconds{instance="m1", volume="hung"}', values: 7200+60x40 }
+      - { series: 'quorate_volume_backup_overdue_seconds{instance="m1", volume="running"}', values: 0+60x40 }
+      - { series: 'quorate_volume_standby_age_seconds{instance="m1", volume="stale"}', values: 0+60x40 }
+      - { series: 'quorate_volume_standby_age_seconds{instance="m1", volume="fresh"}', values: 70x40 }
+      - { series: 'quorate_volume_standby_interval_seconds{instance="m1", volume="stale"}', values: 60x40 }
+      - { series: 'quorate_volume_standby_interval_seconds{instance="m1", volume="fresh"}', values: 60x40 }
+    promql_expr_test:
+      - expr: count by (alertname, volume) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="QuorateVolumeBackupFailing", volume="failing"}', value: 1 }
+          - { labels: '{alertname="QuorateVolumeBackupOverdue", volume="hung"}', value: 1 }
+          - { labels: '{alertname="QuorateVolumeStandbyStale", volume="stale"}', value: 1 }

@@ -156,3 +156,26 @@ groups:
         annotations:
           summary: "Backups are overdue"
           description: "The newest backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old. Check that it has a quorum and that its backup directory responds."
+      - alert: QuorateVolumeBackupFailing
+        # Long enough for a retry.
+        expr: max without (instance) (quorate_volume_backup_failing) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backups of a volume are failing"
+          description: "Older backups of {{ $labels.namespace }}/{{ $labels.volume }} are kept. Run 'quorate volume inspect' for the cause, or 'quorate volume policy ls' for the cluster state."
+      - alert: QuorateVolumeBackupOverdue
+        # Raise the threshold if a backup takes longer.
+        expr: max without (instance) (quorate_volume_backup_overdue_seconds) > 2 * 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup of a volume is overdue"
+          description: "A backup of {{ $labels.namespace }}/{{ $labels.volume }} has been due for {{ $value | humanizeDuration }}. Run 'quorate volume transfers', and check that its node is up."
+      - alert: QuorateVolumeStandbyStale
+        expr: max without (instance) (quorate_volume_standby_age_seconds > 3 * quorate_volume_standby_interval_seconds + 60)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A standby copy is falling behind"
+          description: "Promoting the copy of {{ $labels.namespace }}/{{ $labels.volume }} would lose {{ $value | humanizeDuration }} of writes. Run 'quorate volume inspect' for the cause."

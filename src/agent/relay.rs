@@ -1,13 +1,17 @@
-//! Relays serve the leader's requests for logs, exec, signals, file transfers and image digests.
+//! Relays serve the leader's requests for logs, exec, signals, file transfers, copies of volumes and images.
 //!
 //! The leader requests a relay over the session and the agent dials back on a separate connection, so a slow
 //! reader blocks nothing else. Each relay serves one request through bounded queues. It ends when either side
 //! closes, a newer leader is accepted or the agent stops.
 
 mod admin;
+mod backup;
 mod dedup;
 mod exec;
+mod link;
 mod logs;
+mod mirror;
+mod pull;
 mod transfer;
 
 use std::convert::Infallible;
@@ -24,8 +28,8 @@ use quorate_runtime::{Runtime, Work};
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
-    Fence, LocatedData, RelayDone, RelayFault, RelayHello, RelayRequest, RelayResponse, ResolvedImage,
-    SignalOrder, relay_request, relay_response,
+    CopyResult, Fence, LocatedData, RelayDone, RelayFault, RelayHello, RelayRequest, RelayResponse,
+    ResolvedImage, SignalOrder, relay_request, relay_response,
 };
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc, oneshot};
@@ -34,7 +38,9 @@ use tonic::{Status, Streaming};
 
 use crate::task::core::Core;
 use crate::task::worker::Worker;
+use crate::volumes::Volumes;
 use dedup::Dedup;
+use link::Link;
 
 /// Maximum concurrent relays.
 const CAPACITY: usize = 64;
@@ -180,8 +186,10 @@ impl Relays {
             };
             match order {
                 Order::Exec(order) => self.exec(order, &outbound, &mut inbound, superseded).await,
-                Order::Transfer(order) => {
-                    Box::pin(self.transfer(order, &outbound, &mut inbound, superseded)).await
+                order @ (Order::Transfer(_) | Order::Mirror(_) | Order::Backup(_)) => {
+                    let superseded = std::pin::pin!(superseded);
+                    self.copy_files(order, Link { outbound: &outbound, inbound: &mut inbound, superseded })
+                        .await
                 }
                 other => tokio::select! {
                     served = self.serve(other, &outbound, &mut log_permit) => served,
@@ -242,6 +250,15 @@ impl Relays {
         }
     }
 
+    async fn copy_files(&self, order: Order, link: Link<'_>) -> Result<(), Ended> {
+        match order {
+            Order::Transfer(order) => Box::pin(self.transfer(order, link)).await,
+            Order::Mirror(order) => Box::pin(self.mirror(order, link)).await,
+            Order::Backup(order) => Box::pin(self.backup(order, link)).await,
+            _ => Ok(()),
+        }
+    }
+
     async fn serve<'a>(
         &'a self,
         order: Order,
@@ -289,9 +306,18 @@ impl Relays {
                 }
                 Ok(outbound.send(relay_request::Body::ExitCode(status.into())).await?)
             }
+            Order::Pull(order) => {
+                Box::pin(self.pull(order)).await?;
+                Ok(outbound.send(relay_request::Body::Copied(CopyResult::default())).await?)
+            }
             // Handled by the caller, because they also read the inbound stream.
-            Order::Exec(_) | Order::Transfer(_) => Ok(()),
+            Order::Exec(_) | Order::Transfer(_) | Order::Mirror(_) | Order::Backup(_) => Ok(()),
         }
+    }
+
+    fn volumes(&self) -> Result<&Volumes, ApiError> {
+        let text = || format!("node {} has no volumes, because it does not run Docker", self.node);
+        self.core.volumes.as_ref().ok_or_else(|| ApiError::new(Reason::WrongState, text()))
     }
 
     /// Looks up a local task and its runtime.

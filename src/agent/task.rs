@@ -4,7 +4,7 @@
 //! [`step`] what to do, does it in a runtime, and hands each new status to the [`reporter`].
 
 pub(crate) mod core;
-mod health;
+pub(crate) mod health;
 pub(crate) mod lease;
 pub(crate) mod ledger;
 pub(crate) mod orphans;

@@ -6,19 +6,25 @@
 mod class_dir;
 mod classes;
 mod disk;
+pub(crate) mod headroom;
 mod image;
 pub(crate) mod import;
 mod inventory;
+mod journal;
 mod kept;
 mod locate;
+pub(crate) mod mirror;
 mod mounts;
 mod offers;
+mod pause;
+pub(crate) mod restore;
+pub(crate) mod staging;
 mod sync;
 mod transfers;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,14 +43,20 @@ use self::classes::Classes;
 use self::disk::Disk;
 use self::inventory::Held;
 pub use self::kept::{Kept, kept, leave_shared, release};
+use self::mirror::Manifests;
 pub use self::mounts::require_mounted;
 use self::offers::Offers;
 pub use self::offers::check_classes;
+pub(crate) use self::pause::Pauses;
 pub(crate) use self::transfers::Opened;
 use crate::config::{AgentConfig, Storage};
 
 /// How long one attempt to start a task waits for the leader's order.
 const ORDER_WAIT: Duration = Duration::from_secs(10);
+
+/// The status of a volume whose role in the state is older than what the node was told.
+const OUTDATED_ROLE: &str = "another copy has replaced this one, or this one the volume, after the backup that the \
+    cluster was restored from: choose the right copy with quorate volume promote NAME --copy COPY --force";
 
 /// The exclusive right to work on one volume. Blocking work shares it, and so keeps it if its task is cancelled.
 pub(crate) type Turn = Arc<OwnedMutexGuard<()>>;
@@ -64,6 +76,19 @@ pub(crate) struct Volumes {
     reports_asked: watch::Sender<u64>,
     /// The last of those requests that the leader has responded to, with its orders carried out.
     reports_done: watch::Sender<u64>,
+    manifests: Manifests,
+    pub(crate) pauses: Pauses,
+    clock: Clock,
+}
+
+/// The directory that records which project files were delivered into `data`. No container sees it, and it goes with the volume.
+pub(crate) fn delivery_records(data: &Path) -> PathBuf {
+    data.with_file_name("quorate-files")
+}
+
+/// What must follow a volume to another node. Journals number these, so the order is fixed.
+fn mirrored_trees(data: &Path) -> [PathBuf; 2] {
+    [data.to_owned(), delivery_records(data)]
 }
 
 pub(crate) async fn blocking<T: Send + 'static>(
@@ -112,7 +137,7 @@ impl Volumes {
         let docker = docker.in_data_dir(data_dir);
         let root = docker.volumes_dir.clone()?;
         let held = inventory::load(&root).into_iter().map(|held| (held.volume.engine_name(), held));
-        Some(Self {
+        let volumes = Self {
             classes: Classes::new(root.clone(), data_dir, docker.storage.clone()),
             offers: watch::Sender::default(),
             engine: DockerRuntime::new(docker.clone(), clock.clone()),
@@ -121,8 +146,29 @@ impl Volumes {
             claims: Mutex::default(),
             reports_asked: watch::Sender::new(0),
             reports_done: watch::Sender::new(0),
+            manifests: Manifests::default(),
+            pauses: Pauses::default(),
+            clock: clock.clone(),
             root,
-        })
+        };
+        pause::thaw_leftovers(&volumes.paused_record());
+        if let Err(error) = journal::discard_uncommitted(&volumes.journals()) {
+            tracing::warn!(%error, "cannot remove an unfinished update of standby copies");
+        }
+        Some(volumes)
+    }
+
+    fn paused_record(&self) -> PathBuf {
+        self.root.join("paused")
+    }
+
+    fn journals(&self) -> PathBuf {
+        self.root.join("journals")
+    }
+
+    /// Where restic keeps what it would otherwise download for each backup.
+    pub(crate) fn restic_cache(&self) -> PathBuf {
+        self.root.join("restic-cache")
     }
 
     fn get(&self, name: &str) -> Option<Held> {
@@ -170,20 +216,25 @@ impl Volumes {
         held.data_dir().ok_or_else(|| Fault::permanent("a volume with a driver cannot hold project files"))
     }
 
-    /// Waits briefly until the leader's order for a volume has been carried out.
-    async fn wait_for_order(&self, name: &str) {
+    /// Waits briefly until the leader's order for a volume has been carried out, and has made it what `is_ready` expects.
+    async fn wait_for_order(&self, name: &str, is_ready: fn(&NodeVolume) -> bool) {
         let mut changes = self.held.subscribe();
-        let ordered = async { changes.wait_for(|held| held.contains_key(name)).await.is_ok() };
+        let has_order =
+            |all: &BTreeMap<String, Held>| all.get(name).is_some_and(|held| is_ready(&held.volume));
+        let ordered = async { changes.wait_for(has_order).await.is_ok() };
         let _checked_by_the_caller = tokio::time::timeout(ORDER_WAIT, ordered).await;
     }
 
     async fn attach(&self, name: &str, unit: &Unit, size: u64, exclusive: bool) -> Result<(), Fault> {
-        self.wait_for_order(name).await;
+        self.wait_for_order(name, NodeVolume::is_writable).await;
         let turn = self.turn(name).await;
         let importing = |_| Fault::unavailable("waiting for its import to finish");
         let _no_import = self.claims(name).try_read_owned().map_err(importing)?;
         let held = self.get(name).filter(|held| held.volume.namespace == unit.namespace.as_str());
         let mut held = held.ok_or_else(|| Fault::unavailable("waiting for it to be created"))?;
+        if !held.volume.is_writable() {
+            return Err(Fault::unavailable("waiting for this copy to become the volume"));
+        }
         let size = size.max(held.volume.size_bytes);
         let outgrown = held.disk().filter(|_| held.created && (1..size).contains(&held.image_bytes));
         let users =
@@ -210,7 +261,17 @@ impl Volumes {
     async fn accept(&self, volume: &NodeVolume, created: bool) {
         let turn = self.turn(&volume.engine_name()).await;
         let held = self.get(&volume.engine_name()).unwrap_or_default();
-        let held = Held { volume: volume.clone(), created: created || held.created, dormant: false, ..held };
+        // Following it could start a task on stale data, or overwrite the newest with that.
+        let is_outdated =
+            volume.role_changed_ms < held.volume.role_changed_ms && volume.role() != held.volume.role();
+        let volume = if is_outdated { held.volume.clone() } else { volume.clone() };
+        let held = Held {
+            volume,
+            created: created || held.created,
+            dormant: false,
+            is_disputed: is_outdated,
+            ..held
+        };
         let _reported = self.settle(&turn, held).await;
     }
 
@@ -226,6 +287,9 @@ impl Volumes {
     }
 
     async fn provide(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        if held.is_disputed {
+            return Err(Fault::unavailable(OUTDATED_ROLE));
+        }
         if held.driver.is_empty() {
             *held =
                 Held { created: held.created, ..self.classes.plan(&held.volume).map_err(Fault::permanent)? };
@@ -254,11 +318,17 @@ impl Volumes {
         }
         held.created = true;
         let is_importing = self.is_importing(&name);
-        if let Some(data) = held.data_dir().filter(|_| !is_importing)
-            && blocking(turn, move || Ok(import::is_unfinished(&data))).await?
-        {
-            return Err(Fault::unavailable(import::UNFINISHED));
+        if let Some(data) = held.data_dir().filter(|_| !is_importing) {
+            let journals = self.journals();
+            let name = name.clone();
+            let examine =
+                move || journal::complete(&journals, &name, &data).map(|()| import::is_unfinished(&data));
+            if blocking(turn, examine).await? {
+                return Err(Fault::unavailable(import::UNFINISHED));
+            }
         }
+        // The leader knows when it fills a copy.
+        let is_importing = is_importing && held.volume.is_writable();
         // This is saved too, because a restarted agent examines only the volumes whose record has an error.
         held.error = if is_importing { IMPORTING.to_owned() } else { String::new() };
         if self.get(&name).as_ref() != Some(&*held) {
@@ -278,6 +348,10 @@ impl Volumes {
             return Err(Fault::unavailable("waiting for a file transfer to end"));
         }
         self.engine.remove_volume(&name).await?;
+        self.manifests.forget(&name);
+        let journals = self.journals();
+        let journaled = name.clone();
+        blocking(&turn, move || journal::discard(&journals, &journaled)).await?;
         if let Some(held) = self.get(&name).or_else(|| self.classes.plan(volume).ok()) {
             let dirs = self.classes.dirs_of(&held);
             let erase = move || {

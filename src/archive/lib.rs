@@ -1,10 +1,12 @@
-//! Packs and unpacks tar streams inside a directory that an untrusted process may be changing.
+//! Packs, unpacks and mirrors a directory that an untrusted process may be changing.
 //!
 //! All calls block, and callers buffer the stream. The README lists the guarantees and the limits.
 
 mod entry;
 mod error;
 mod format;
+#[cfg(target_os = "linux")]
+pub mod mirror;
 mod node;
 mod pack;
 mod root;

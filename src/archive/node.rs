@@ -29,7 +29,7 @@ pub(crate) struct Status {
     pub(crate) device: fs::Dev,
     pub(crate) size: u64,
     pub(crate) mtime: Timespec,
-    ctime: Timespec,
+    pub(crate) ctime: Timespec,
 }
 
 /// Differs after any change to an inode.

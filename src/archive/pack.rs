@@ -1,8 +1,8 @@
 //! Walks a tree and writes its entries.
 
 mod holes;
-mod links;
-mod xattrs;
+pub(crate) mod links;
+pub(crate) mod xattrs;
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -9,6 +9,7 @@ pub mod durable;
 pub mod id;
 pub mod pipe;
 pub mod rand;
+pub mod rate;
 pub mod sync;
 pub mod tasks;
 #[cfg(feature = "test-util")]

@@ -113,6 +113,24 @@ macro_rules! calls {
             }
         }
     };
+    (@request Write RestoreVolumeRequest) => {
+        impl ApiRequest for api::RestoreVolumeRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn reads_backups(&self) -> bool {
+                true
+            }
+        }
+    };
+    (@request Ask ListVolumeBackupsRequest) => {
+        impl ApiRequest for api::ListVolumeBackupsRequest {
+            fn reads_backups(&self) -> bool {
+                true
+            }
+        }
+    };
     (@request Write $request:ident) => {
         impl ApiRequest for api::$request {
             fn request_id(&self) -> Option<&str> {
@@ -137,6 +155,11 @@ pub(crate) trait ApiRequest: Clone {
 
     /// Whether the managers may have to query an image registry before responding.
     fn asks_registry(&self) -> bool {
+        false
+    }
+
+    /// Whether a node has to read a backup target before the managers respond.
+    fn reads_backups(&self) -> bool {
         false
     }
 }
@@ -333,6 +356,26 @@ calls! {
     Write delete_volume(DeleteVolumeRequest) -> DeleteVolumeResponse, VolumeServiceClient;
     /// Lists the storage classes of every node.
     Read list_storage_classes(ListStorageClassesRequest) -> ListStorageClassesResponse, VolumeServiceClient;
+    /// Starts to move a volume and its tasks to another node.
+    Write move_volume(MoveVolumeRequest) -> MoveVolumeResponse, VolumeServiceClient;
+    /// Puts a copy in a volume's place.
+    Write promote_volume(PromoteVolumeRequest) -> PromoteVolumeResponse, VolumeServiceClient;
+    /// Starts to back up a volume.
+    Write backup_volume(BackupVolumeRequest) -> BackupVolumeResponse, VolumeServiceClient;
+    /// Lists the backups of a volume in its target.
+    Ask list_volume_backups(ListVolumeBackupsRequest) -> ListVolumeBackupsResponse, VolumeServiceClient;
+    /// Starts to restore a backup.
+    Write restore_volume(RestoreVolumeRequest) -> RestoreVolumeResponse, VolumeServiceClient;
+    /// Lists moves, backups and restores.
+    Read list_volume_transfers(ListVolumeTransfersRequest) -> ListVolumeTransfersResponse, VolumeServiceClient;
+    /// Cancels the move, backup or restore of a volume.
+    Write cancel_volume_transfer(CancelVolumeTransferRequest) -> CancelVolumeTransferResponse, VolumeServiceClient;
+    /// Creates or replaces a policy for backups and standby copies.
+    Write set_volume_policy(SetVolumePolicyRequest) -> SetVolumePolicyResponse, VolumeServiceClient;
+    /// Lists the policies for backups and standby copies.
+    Read list_volume_policies(ListVolumePoliciesRequest) -> ListVolumePoliciesResponse, VolumeServiceClient;
+    /// Deletes a policy for backups and standby copies.
+    Write delete_volume_policy(DeleteVolumePolicyRequest) -> DeleteVolumePolicyResponse, VolumeServiceClient;
     /// Reports whether the cluster has an uploaded image.
     Ask check_image(CheckImageRequest) -> CheckImageResponse, ImageServiceClient;
     /// Appends to a blob of an image. Safe to repeat.

@@ -66,6 +66,19 @@ impl Default for Options {
 
 /// Extra time for an attempt that resolves image tags. Managers wait up to 5 s for a registry.
 const REGISTRY: Duration = Duration::from_secs(5);
+/// Extra time for an attempt that lists backups. Managers wait up to 10 s for the target.
+const BACKUP_TARGET: Duration = Duration::from_secs(10);
+
+/// How much longer than usual a manager may take, because it waits for a server outside the cluster.
+fn extra_time(request: &impl ApiRequest) -> Duration {
+    if request.asks_registry() {
+        REGISTRY
+    } else if request.reads_backups() {
+        BACKUP_TARGET
+    } else {
+        Duration::ZERO
+    }
+}
 /// A client older than this tracks membership changes.
 const LONG_LIVED: Duration = Duration::from_secs(1);
 /// Timeout for health probes and membership lookups.
@@ -257,7 +270,7 @@ impl Client {
             let budget = attempts.budget(&address, began);
             let message = self.message(request.clone());
             let left = deadline.since(began).saturating_sub(budget);
-            let more = if request.asks_registry() { REGISTRY.min(left) } else { Duration::ZERO };
+            let more = extra_time(&request).min(left);
             let channel = next.candidate.channel;
             let failure = match once(self, &send, channel.clone(), message, (budget, more), kind).await {
                 Ok(reply) => {

@@ -12,6 +12,7 @@ mod mounts;
 mod neighbors;
 mod networks;
 mod ports;
+mod protection;
 mod swarm;
 mod traefik;
 

@@ -21,6 +21,6 @@ pub(crate) mod rules;
 
 pub(crate) use self::call::{
     allows, already_audited, as_current_call, audit_context, author, authorize_step, caller_key,
-    can_see_task, check_spec, check_users_of, current, forward_caller, grants, is_confined, mark_started,
-    principal, unrecorded_start,
+    can_see_task, can_see_volumes, check_spec, check_users_of, current, forward_caller, grants, is_confined,
+    mark_started, principal, unrecorded_start,
 };

@@ -1,6 +1,6 @@
 //! The data key and what it seals: secrets, the CA's key, and the keys of the gateway's certificates.
 //!
-//! The leader seals a secret before proposing it, and opens it only for the node that runs a task with it. The data key
+//! The leader seals a secret before proposing it, and opens it only for a node that runs a task or a backup with it. The data key
 //! travels between managers outside the log.
 
 pub(crate) mod ca;
@@ -30,7 +30,18 @@ pub(crate) fn value(
     receiver: Option<&Identity>,
 ) -> Result<Bytes, ApiError> {
     let id = DataId { kind: reference.kind, namespace: namespace.as_str(), name: reference.name() };
-    let version = id.version(view, container.pinned_version(reference))?;
+    open(core, view, id, container.pinned_version(reference), receiver)
+}
+
+/// A version of a secret or config, by default the latest, to be sent to `receiver`.
+pub(crate) fn open(
+    core: &Core,
+    view: &State,
+    id: DataId<'_>,
+    version: Option<u32>,
+    receiver: Option<&Identity>,
+) -> Result<Bytes, ApiError> {
+    let version = id.version(view, version)?;
     let stored = version.content.clone().unwrap_or_default().data;
     if id.kind == DataKind::Config {
         return Ok(stored);

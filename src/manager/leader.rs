@@ -12,6 +12,7 @@ mod peer_health;
 #[cfg(test)]
 mod tests;
 mod version;
+mod volumes;
 
 use std::{sync::Arc, time::Duration};
 
@@ -151,6 +152,7 @@ impl Duties {
         acme::start(&self.core, term, group);
         consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
+        volumes::start(&self.core, &self.dispatcher, term, group);
         self.dispatcher.start_term(term, group);
         self.leading.send_replace(Some(leading));
         info!(term = term.0, revision = view.applied().index.0, "leader duties started");

@@ -1,9 +1,10 @@
-//! Requests that are relayed to agents: logs, exec, signals and file transfers.
+//! Requests that are relayed to agents: logs, exec, signals, file transfers and copies of volumes.
 //!
 //! Only the leader has agent sessions, so followers forward these to it. Each relay has its own stream (see
 //! `agents::dispatcher::relay`). All buffers are bounded, and slow readers are disconnected.
 
 mod admission;
+pub(crate) mod copies;
 mod exec;
 mod follow;
 mod forward;

@@ -32,6 +32,7 @@ pub mod policy;
 pub mod pool;
 pub mod port;
 pub mod preemption;
+pub mod protection;
 pub mod proto;
 pub mod quantity;
 pub mod quota;

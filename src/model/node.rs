@@ -249,6 +249,20 @@ pub struct Drain {
     pub evacuated: bool,
     /// When the last task had stopped.
     pub completed_at: Option<Timestamp>,
+    /// Whether the node's volumes move too.
+    pub move_volumes: bool,
+    /// The most bytes per second of each of those moves. 0 means no limit.
+    pub move_limit_rate: u64,
+    /// Whether tasks may start again beside their volumes until the deadline, so that a failed move causes no outage.
+    pub readmits_pinned: bool,
+}
+
+impl Drain {
+    /// Whether a task that can run nowhere else may be placed on the node.
+    #[must_use]
+    pub fn admits_pinned_task(&self) -> bool {
+        self.readmits_pinned && !self.expired && self.completed_at.is_none()
+    }
 }
 
 /// A worker machine in the replicated state.
@@ -298,7 +312,12 @@ impl Node {
     /// Whether a task that can run nowhere else may be placed there. A cordon does not prevent that.
     #[must_use]
     pub fn takes_pinned_task(&self, global: bool) -> bool {
-        self.is_healthy() && if global { !self.evicts_global_tasks() } else { self.drain.is_none() }
+        let is_spared_by_drain = if global {
+            !self.evicts_global_tasks()
+        } else {
+            self.drain.as_ref().is_none_or(Drain::admits_pinned_task)
+        };
+        self.is_healthy() && is_spared_by_drain
     }
 
     /// Whether a drain has reached the tasks of global jobs.

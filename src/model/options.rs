@@ -3,7 +3,7 @@
 //! The generated messages are the model's own types. This module walks their JSON form with the field definitions, so it
 //! has no code for individual fields, apart from the rules in `check` that relate several of them.
 
-mod check;
+pub(crate) mod check;
 mod engine;
 pub mod format;
 #[cfg(test)]
@@ -11,12 +11,12 @@ mod tests;
 
 pub use quorate_proto::{
     common::{
-        ContainerOptions, DataReference, Dependency, DeviceClaim, DnsOptions, EngineOptions, FilesOptions,
-        GrpcProbe, HealthOptions, Hook, HttpProbe, ImagePullOptions, JobAffinity, JobOptions, LogOptions,
-        MigrateOptions, MountOptions, NetworkOptions, NetworkReference, NodeAffinity, NodeLossOptions,
-        PlacementOptions, PortOptions, Probe, PublishOptions, RollbackOptions, Route, RouteTls,
-        SecurityOptions, ServiceOptions, Spread, StopOptions, TaskOptions, TcpProbe, UpdateOptions,
-        VolumeOptions,
+        BackupOptions, ContainerOptions, DataReference, Dependency, DeviceClaim, DnsOptions, EngineOptions,
+        FilesOptions, GrpcProbe, HealthOptions, Hook, HttpProbe, ImagePullOptions, JobAffinity, JobOptions,
+        LogOptions, MigrateOptions, MountOptions, NetworkOptions, NetworkReference, NodeAffinity,
+        NodeLossOptions, PlacementOptions, PortOptions, Probe, PublishOptions, RetentionOptions,
+        RollbackOptions, Route, RouteTls, SecurityOptions, ServiceOptions, Spread, StandbyOptions,
+        StopOptions, TaskOptions, TcpProbe, UpdateOptions, VolumeOptions,
     },
     fields::{Field, Format, Kind, Options},
 };
@@ -100,7 +100,7 @@ pub(crate) fn edit_strings<T: Options>(options: &mut T, mut edit: impl FnMut(&Fi
     }
 }
 
-fn normalize<T: Options>(options: &mut T) {
+pub(crate) fn normalize<T: Options>(options: &mut T) {
     edit_strings(options, |field, text| {
         if let Ok(canonical) = format::canonical(field.format, text) {
             *text = canonical;

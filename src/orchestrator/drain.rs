@@ -66,7 +66,7 @@ pub fn drain_report(view: &State, node: NodeId, ignore_global: bool) -> Vec<Drai
     tasks.filter_map(report).collect()
 }
 
-const PINNED: &str = "its volume is on this node; placement.allowFreshVolume lets it move without the data";
+const PINNED: &str = "its volume is on this node; --move-volumes moves cluster volumes, and placement.allowFreshVolume leaves others behind";
 const STOPS_FIRST: &str = "it stops before its replacement starts, because the job allows a single instance";
 
 fn replacing(view: &State, new: &Task) -> (DrainStep, String) {

@@ -37,6 +37,7 @@ mod successors;
 mod track;
 mod vacated;
 mod victims;
+pub mod volumes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,7 +2,11 @@
 
 use std::sync::LazyLock;
 
-use crate::{agent::NodeVolume, common::VolumeOptions, state::VolumeRecord};
+use crate::{
+    agent::NodeVolume,
+    common::{CopyOf, CopyRole, VolumeOptions, VolumeTransfer, VolumeTransferPhase},
+    state::VolumeRecord,
+};
 
 impl VolumeOptions {
     /// Whether they describe a cluster volume, as opposed to one that only the engine knows.
@@ -38,6 +42,18 @@ impl NodeVolume {
             None => format!("{}_{}", self.namespace, self.id),
         }
     }
+
+    /// What it is for, if it is a copy of another volume.
+    #[must_use]
+    pub fn role(&self) -> Option<CopyRole> {
+        self.copy.as_ref().map(CopyOf::role)
+    }
+
+    /// Whether tasks and users may write it. Quorate overwrites or deletes the other copies.
+    #[must_use]
+    pub fn is_writable(&self) -> bool {
+        matches!(self.role(), None | Some(CopyRole::Kept))
+    }
 }
 
 impl VolumeRecord {
@@ -52,5 +68,18 @@ impl VolumeRecord {
     #[must_use]
     pub fn home(&self) -> Option<&str> {
         self.nodes.keys().next().filter(|_| !self.spec().shared).map(String::as_str)
+    }
+}
+
+impl VolumeTransfer {
+    /// Whether it has neither succeeded nor failed.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        !matches!(self.phase(), VolumeTransferPhase::Succeeded | VolumeTransferPhase::Failed)
+    }
+
+    /// The names of its volumes.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.volumes.iter().map(|volume| volume.name.as_str())
     }
 }

@@ -30,6 +30,8 @@ pub(crate) mod task_screen;
 pub(crate) mod terminal;
 pub(crate) mod usage;
 pub(crate) mod volume;
+pub(crate) mod volume_policy;
+pub(crate) mod volume_transfer;
 pub(crate) mod words;
 mod zones;
 

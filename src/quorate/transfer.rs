@@ -6,6 +6,7 @@ mod source;
 mod worker;
 
 use clap::Args;
+use quorate_model::protection::MIN_RATE;
 use quorate_model::quantity::{memory, parse_memory};
 use quorate_wire::common::TransferSummary;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,18 +20,15 @@ use crate::cli::print::say;
 use crate::render::style::Tint;
 use crate::render::words::printable;
 
-/// Below this rate, the buffers along the way would drain too slowly for the managers' time limits.
-const MIN_RATE: u64 = 16 << 10;
-
 /// The flags of every command that transfers files.
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
     /// Maximum bytes per second, such as 10MiB [default: unlimited]
     #[arg(long, value_name = "SIZE", value_parser = rate)]
-    limit_rate: Option<u64>,
+    pub(crate) limit_rate: Option<u64>,
 }
 
-fn rate(text: &str) -> Result<u64, String> {
+pub(crate) fn rate(text: &str) -> Result<u64, String> {
     let parsed = parse_memory("rate", text.strip_suffix("/s").unwrap_or(text)).ok();
     let expected = || format!("expected a size of at least {}, such as 10MiB", memory(MIN_RATE));
     parsed.filter(|rate| *rate >= MIN_RATE).ok_or_else(expected)

@@ -36,6 +36,7 @@ mod tuning;
 mod unused;
 mod uploaded;
 mod volumes;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -71,6 +72,7 @@ pub use seed::{SQLITE_SUFFIXES, copy_time};
 pub use seed_record::copied_paths;
 pub use uploaded::{ImageRequest, ImageSource};
 pub use volumes::{EngineVolume, VOLUME_RECORD_EXTENSION, volume_record};
+pub use writers::{Writer, Written};
 
 /// How long a container may survive SIGKILL before the stop fails.
 const KILL_DEADLINE: Duration = Duration::from_secs(30);

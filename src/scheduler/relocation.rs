@@ -35,9 +35,21 @@ impl<'a> Relocation<'a> {
     /// # Errors
     /// Why no other node fits.
     pub fn reserve(&mut self, task: &Task) -> Result<(), Explanation> {
+        self.reserve_in(task, task.node.map_or(Scope::Any, Scope::Except))
+    }
+
+    /// Reserves room for a copy of `task` on this node.
+    ///
+    /// # Errors
+    /// Why it does not fit.
+    pub fn reserve_on(&mut self, task: &Task, node: NodeId) -> Result<(), Explanation> {
+        self.reserve_in(task, Scope::Only { node, global: false })
+    }
+
+    fn reserve_in(&mut self, task: &Task, scope: Scope) -> Result<(), Explanation> {
         let spec = self.view.placement_spec(task).ok_or_else(Explanation::default)?;
         let affinity = Affinity {
-            scope: task.node.map_or(Scope::Any, Scope::Except),
+            scope,
             volume_slot: crate::volumes::slot(self.view, spec, task.slot),
             replacing: crate::rules::replacing(self.view, spec, task),
             ..Affinity::default()

@@ -67,6 +67,7 @@ pub(crate) fn since(operation: &RolloutOperation) -> ClusterVersion {
         Some(Kind::Assessment(assessment)) => {
             assessment.progress.as_ref().is_some_and(|progress| progress.unplaceable || progress.leaving > 0)
         }
+        Some(Kind::Drain(drain)) => drain.move_volumes,
         _ => false,
     };
     if uses_safeguards { ClusterVersion::V3 } else { ClusterVersion::V2 }

@@ -1,17 +1,29 @@
 //! Cluster volumes, the storage that nodes offer, and the records of uploaded images.
 
+pub mod backups;
 mod commands;
+pub mod copies;
+pub mod groups;
 pub mod image_volumes;
 pub mod images;
 pub mod inventory;
 pub mod locations;
+pub mod moves;
 mod placement;
+pub mod policies;
 mod reports;
+pub mod standby;
 mod submit;
+pub mod transfers;
 
 use quorate_model::{
-    ClusterVersion, Name, Node, Task,
+    ClusterVersion, Name, Node, NodeStatus, Task,
     caps::{Cap, Usage},
+    protection::scope,
+};
+pub use quorate_proto::agent::NodeVolume;
+pub use quorate_proto::common::{
+    BackupStatus, CopyRole, VolumePolicy, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase,
 };
 
 pub(crate) use self::placement::{bind, fits, home};
@@ -28,8 +40,13 @@ use crate::{
 };
 
 /// The stored kinds of this module.
-pub(crate) const KINDS: &[Kind] =
-    &[Kind::of::<VolumeRecord>(), Kind::of::<NodeStorage>(), Kind::of::<ImageRecord>()];
+pub(crate) const KINDS: &[Kind] = &[
+    Kind::of::<VolumeRecord>(),
+    Kind::of::<NodeStorage>(),
+    Kind::of::<ImageRecord>(),
+    Kind::of::<VolumeTransfer>(),
+    Kind::of::<VolumePolicy>(),
+];
 
 impl Resource for VolumeRecord {
     const KIND: u32 = 50;
@@ -92,6 +109,43 @@ pub fn node<'a>(state: &'a State, name: &str) -> Option<&'a Node> {
     state.node_named(&name.parse().ok()?).map(AsRef::as_ref)
 }
 
+/// Whether the node that a record names is ready.
+#[must_use]
+pub fn is_ready(state: &State, name: &str) -> bool {
+    node(state, name).is_some_and(|node| node.status == NodeStatus::Ready)
+}
+
+/// Why the data of a local volume cannot be read at present.
+#[must_use]
+pub fn unavailable(state: &State, record: &VolumeRecord) -> Option<String> {
+    let name = &record.spec().name;
+    let Some((home, copy)) = record.nodes.first_key_value() else {
+        return Some(format!("volume {name} has no data yet, because nothing has used it"));
+    };
+    if !is_ready(state, home) {
+        Some(format!("volume {name} is on node {home}, which is down or was removed"))
+    } else if !copy.error.is_empty() {
+        Some(format!("volume {name} on node {home}: {}", copy.error))
+    } else if !copy.created {
+        Some(format!("node {home} has not created volume {name} yet"))
+    } else {
+        None
+    }
+}
+
+fn wrong_state(message: impl Into<String>) -> Rejection {
+    Rejection::new(ErrorKind::WrongState, message)
+}
+
+/// The names of the cluster volumes that a task mounts or waits for.
+fn mounted_by<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = String> + 'a {
+    let requested = state
+        .spec_of(task)
+        .into_iter()
+        .flat_map(|spec| spec.volume_requests().map(|request| request.name(spec, task.slot)));
+    requested.chain(image_volumes::of_task(state, task).map(|record| record.spec().name.clone()))
+}
+
 /// The unfinished tasks of a namespace, each with the name of a volume that it mounts or waits for.
 #[must_use]
 pub fn users<'a>(state: &'a State, namespace: &str) -> Vec<(String, &'a Task)> {
@@ -102,10 +156,7 @@ pub fn users<'a>(state: &'a State, namespace: &str) -> Vec<(String, &'a Task)> {
     });
     let mut users = Vec::new();
     for task in jobs.flat_map(|job| state.tasks_of(job.id)).filter(|task| !task.status.state.is_terminal()) {
-        let Some(spec) = state.spec_of(task) else { continue };
-        users.extend(spec.volume_requests().map(|request| (request.name(spec, task.slot), task.as_ref())));
-        let inherited = image_volumes::of_task(state, task);
-        users.extend(inherited.map(|record| (record.spec().name.clone(), task.as_ref())));
+        users.extend(mounted_by(state, task).map(|name| (name, task.as_ref())));
     }
     users
 }
@@ -126,12 +177,19 @@ impl From<Action> for Command {
 /// The cluster version from which the operation may be proposed.
 pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
     match &operation.action {
-        Some(Action::Locate(_) | Action::Bind(_)) => ClusterVersion::V3,
         Some(Action::CreateImage(image)) if image.files => ClusterVersion::V3,
         Some(Action::Report(report)) if !report.found.is_empty() || report.inventory.is_some() => {
             ClusterVersion::V3
         }
-        _ => ClusterVersion::V2,
+        None
+        | Some(
+            Action::Create(_)
+            | Action::Delete(_)
+            | Action::Report(_)
+            | Action::CreateImage(_)
+            | Action::DeleteImage(_),
+        ) => ClusterVersion::V2,
+        Some(_) => ClusterVersion::V3,
     }
 }
 
@@ -144,6 +202,18 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::CreateImage(image)) => images::create(tx, image)?,
         Some(Action::DeleteImage(reference)) => images::delete(tx, reference)?,
         Some(Action::Locate(locate)) => locations::create(tx, locate)?,
+        Some(Action::StartMove(start)) => return moves::start(tx, start),
+        Some(Action::StartBackup(start)) => return backups::start(tx, start),
+        Some(Action::StartRestore(start)) => return backups::start_restore(tx, start),
+        Some(Action::Step(step)) => transfers::step(tx, step)?,
+        Some(Action::Cancel(cancel)) => return transfers::cancel(tx, cancel),
+        Some(Action::BackupReport(report)) => backups::report(tx, report),
+        Some(Action::CreateStandby(create)) => standby::create(tx, create)?,
+        Some(Action::StandbyReport(report)) => standby::report(tx, report)?,
+        Some(Action::ReleaseStandby(release)) => standby::release(tx, release)?,
+        Some(Action::Promote(promote)) => standby::promote(tx, promote)?,
+        Some(Action::SetPolicy(policy)) => policies::set(tx, policy)?,
+        Some(Action::DeletePolicy(scope)) => policies::delete(tx, scope)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
     Ok(Receipt::Done)
@@ -159,6 +229,20 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
         Some(Action::CreateImage(image)) => format!("create image {}", image.reference),
         Some(Action::DeleteImage(reference)) => format!("delete image {reference}"),
         Some(Action::Locate(locate)) => format!("record the node of {:?}", locate.location),
+        Some(Action::StartMove(one)) => format!("move volume {}/{} to {}", one.namespace, one.name, one.node),
+        Some(Action::StartBackup(one)) => format!("back up volume {}/{}", one.namespace, one.name),
+        Some(Action::StartRestore(one)) => format!("restore backup {} in {}", one.backup_id, one.namespace),
+        Some(Action::Step(step)) => format!("advance transfer {}/{}", step.namespace, step.id),
+        Some(Action::Cancel(one)) => format!("cancel the transfer of volume {}/{}", one.namespace, one.name),
+        Some(Action::BackupReport(report)) => format!("record backups in {}", report.namespace),
+        Some(Action::CreateStandby(one)) => {
+            format!("create a standby copy of volume {}/{} on {}", one.namespace, one.name, one.node)
+        }
+        Some(Action::StandbyReport(report)) => format!("record standby copies in {}", report.namespace),
+        Some(Action::ReleaseStandby(release)) => format!("release standby copies in {}", release.namespace),
+        Some(Action::Promote(one)) => format!("promote a copy of volume {}/{}", one.namespace, one.name),
+        Some(Action::SetPolicy(policy)) => format!("set the policy of {}", scope(policy)),
+        Some(Action::DeletePolicy(policy)) => format!("delete the policy of {}", scope(policy)),
         None => String::new(),
     }
 }

@@ -14,3 +14,4 @@ pub mod process;
 #[cfg(feature = "prometheus")]
 pub mod recorder;
 pub mod trace;
+pub mod volume_metrics;

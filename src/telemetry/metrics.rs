@@ -262,6 +262,21 @@ metrics! {
     BACKUP_INTERVAL = "quorate_backup_interval_seconds" gauge in Seconds: backup_interval(; every: Duration);
     /// 1 if the latest scheduled backup failed, else 0.
     BACKUP_FAILING = "quorate_backup_failing" gauge in Count: backup_failing(; failing: bool);
+    /// Age of a volume's newest backup, or of the volume if it has none. The cluster state counts as the volume `(cluster state)`.
+    VOLUME_BACKUP_AGE = "quorate_volume_backup_age_seconds" gauge in Seconds:
+        volume_backup_age(namespace, volume,; age: Duration);
+    /// Time since a scheduled backup of a volume should have begun, while none has succeeded. Else 0.
+    VOLUME_BACKUP_OVERDUE = "quorate_volume_backup_overdue_seconds" gauge in Seconds:
+        volume_backup_overdue(namespace, volume,; late: Duration);
+    /// 1 if a volume's latest backup or the removal of old ones failed, else 0.
+    VOLUME_BACKUP_FAILING = "quorate_volume_backup_failing" gauge in Count:
+        volume_backup_failing(namespace, volume,; failing: bool);
+    /// Age of a volume's standby copy, or of the volume while it has no complete one.
+    VOLUME_STANDBY_AGE = "quorate_volume_standby_age_seconds" gauge in Seconds:
+        volume_standby_age(namespace, volume,; age: Duration);
+    /// Configured interval between the updates of a volume's standby copy.
+    VOLUME_STANDBY_INTERVAL = "quorate_volume_standby_interval_seconds" gauge in Seconds:
+        volume_standby_interval(namespace, volume,; every: Duration);
     /// Reads served, by requested consistency and result.
     READS = "quorate_reads_total" counter in Count: reads(consistency, result,; count: u64);
     /// Duration of a scheduler pass.
@@ -425,6 +440,11 @@ pub const LEADER_ONLY: &[Metric] = &[
     GATEWAY_CERTIFICATE_EXPIRY,
     GATEWAY_CERTIFICATE_LIFETIME,
     GATEWAY_CERTIFICATE_FAILED_ORDERS,
+    VOLUME_BACKUP_AGE,
+    VOLUME_BACKUP_OVERDUE,
+    VOLUME_BACKUP_FAILING,
+    VOLUME_STANDBY_AGE,
+    VOLUME_STANDBY_INTERVAL,
 ];
 
 /// Converts a value for the recorder: a count, seconds, or 1 for true.

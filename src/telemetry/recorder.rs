@@ -36,7 +36,10 @@ pub struct Handle(PrometheusHandle);
 impl Handle {
     /// All metrics in Prometheus' text format, version 0.0.4.
     pub fn render(&self) -> String {
-        self.0.render() + &crate::job_metrics::render() + &crate::certificate_metrics::render()
+        self.0.render()
+            + &crate::job_metrics::render()
+            + &crate::certificate_metrics::render()
+            + &crate::volume_metrics::render()
     }
 
     /// Renders all metrics except `hidden`, which must not include histograms.

@@ -40,4 +40,4 @@ pub use view::{
     TaskSetting, counted_job, failure, job, job_status, manager, node, node_status, node_with, raft_id, task,
     task_in, task_state,
 };
-pub use volume::{IMPORTING, volume};
+pub use volume::{IMPORTING, copy_time, volume};

@@ -19,9 +19,8 @@ use super::record::{Delivery, Record};
 use super::store::require_room;
 use super::tree::{Handle, Tree, ancestors};
 use super::upload::Upload;
+use crate::volumes::delivery_records;
 
-/// The directory beside the data, where no container sees it. It goes when the volume does.
-const STATE_DIR: &str = "quorate-files";
 /// In the state directory: an empty file for each inode that a container has mounted on its own.
 const MOUNTED_DIR: &str = "mounted";
 
@@ -40,7 +39,7 @@ pub(super) type Conflicts = BTreeMap<Vec<u8>, Conflict>;
 
 /// Notes that a container mounts this file of `data` on its own. It would not see a file that takes the name.
 pub(super) fn keep_inode(data: &Path, file: &Handle) -> io::Result<()> {
-    let mounted = data.with_file_name(STATE_DIR).join(MOUNTED_DIR);
+    let mounted = delivery_records(data).join(MOUNTED_DIR);
     fs::create_dir_all(&mounted)?;
     fs::write(mounted.join(file.inode()?.to_string()), "")
 }
@@ -54,7 +53,7 @@ pub(super) fn once(
     copied: &[PathBuf],
     open: impl FnOnce() -> io::Result<Upload>,
 ) -> io::Result<Conflicts> {
-    let state = data.with_file_name(STATE_DIR);
+    let state = delivery_records(data);
     let mut record = Record::load(&state.join("record"))?;
     if record.as_ref().is_some_and(|record| !record.is_due(job, &delivery)) {
         return Ok(Conflicts::new());
@@ -99,7 +98,7 @@ pub(super) fn once(
 
 /// Deletes the record of a directory.
 pub(super) fn forget(data: &Path) -> io::Result<()> {
-    let state = data.with_file_name(STATE_DIR);
+    let state = delivery_records(data);
     if state.exists() { fs::remove_dir_all(state) } else { Ok(()) }
 }
 

@@ -2,83 +2,31 @@
 //!
 //! A thread works on the files and owns their [`Tree`]. It ends by itself once its pipe is closed.
 
-mod headroom;
 mod tree;
 
 use std::io::Write as _;
 use std::path::Path;
-use std::pin::Pin;
 
 use quorate_archive::{ErrorKind, Summary};
 use quorate_base::pipe::{self, Piece};
 use quorate_wire::agent::transfer_order::Place;
-use quorate_wire::agent::{
-    RelayResponse, TransferKind, TransferOpened, TransferOrder, relay_request, relay_response,
-};
+use quorate_wire::agent::{TransferKind, TransferOpened, TransferOrder, relay_request};
 use quorate_wire::common::TransferSummary;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::task::{JoinHandle, spawn_blocking};
-use tonic::Streaming;
 
-use self::headroom::WithHeadroom;
 use self::tree::Tree;
-use super::{Ended, MAX_TRANSFERS, Outbound, Relays, ended};
+use super::link::Link;
+use super::{Ended, MAX_TRANSFERS, Relays};
+use crate::volumes::headroom::WithHeadroom;
 use crate::volumes::import;
 
-/// The connection to the leader.
-struct Link<'a> {
-    outbound: &'a Outbound,
-    inbound: &'a mut Streaming<RelayResponse>,
-    /// Must not be polled again after it has completed.
-    superseded: Pin<&'a mut (dyn Future<Output = ()> + Send)>,
-}
-
-impl Link<'_> {
-    /// The next piece of an upload.
-    async fn receive(&mut self) -> Result<Piece, Ended> {
-        let message = tokio::select! {
-            message = self.inbound.message() => message,
-            () = &mut self.superseded => return Err(Ended::Superseded),
-        };
-        match message.ok().flatten().and_then(|message| message.body) {
-            Some(relay_response::Body::Stdin(bytes)) => Ok(Piece::Data(bytes.into())),
-            Some(relay_response::Body::StdinClosed(true)) => Ok(Piece::End),
-            _ => Err(Ended::Gone),
-        }
-    }
-
-    /// Waits until the leader has disconnected or is superseded.
-    async fn closed(&mut self) -> Ended {
-        tokio::select! {
-            () = ended(self.inbound) => Ended::Gone,
-            () = &mut self.superseded => Ended::Superseded,
-        }
-    }
-
-    /// Discards what arrives meanwhile, so it is not for use during an upload.
-    async fn send(&mut self, body: relay_request::Body) -> Result<(), Ended> {
-        let outbound = self.outbound;
-        tokio::select! {
-            sent = outbound.send(body) => Ok(sent?),
-            end = self.closed() => Err(end),
-        }
-    }
-}
-
 impl Relays {
-    pub(super) async fn transfer(
-        &self,
-        order: TransferOrder,
-        outbound: &Outbound,
-        inbound: &mut Streaming<RelayResponse>,
-        superseded: impl Future<Output = ()> + Send,
-    ) -> Result<(), Ended> {
+    pub(super) async fn transfer(&self, order: TransferOrder, mut link: Link<'_>) -> Result<(), Ended> {
         let _permit = self.transfer_permits.try_acquire().map_err(|_| {
             let text = format!("this agent is at its limit of {MAX_TRANSFERS} concurrent file transfers");
             ApiError::new(Reason::Overloaded, text)
         })?;
-        let superseded = std::pin::pin!(superseded);
-        let mut link = Link { outbound, inbound, superseded };
         let copied = match (order.kind(), &order.place) {
             (TransferKind::Import, Some(place @ Place::Volume(name))) => {
                 let copied = self.copy(&order, place, &mut link).await;

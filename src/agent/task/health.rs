@@ -20,6 +20,7 @@ use quorate_model::options::Probe;
 use quorate_runtime::{Details, Runtime, Work, within};
 
 use crate::task::step::Verdict;
+use crate::volumes::Pauses;
 use tracker::{Role, Tracker};
 
 /// The most output that is read from a probe or hook.
@@ -38,10 +39,20 @@ pub(crate) struct Target {
     pub(crate) work: Box<Work>,
     pub(crate) address: Option<IpAddr>,
     pub(crate) clock: Clock,
+    pub(crate) pauses: Option<Pauses>,
 }
 
 impl Target {
+    /// A failure does not count if the container was paused for a copy of its volumes.
     async fn attempt(&self, probe: &Probe, timeout: Duration) -> Attempt {
+        let began = self.clock.monotonic();
+        let result = self.probe(probe, timeout).await?;
+        let was_paused =
+            || self.pauses.as_ref().is_some_and(|pauses| pauses.overlaps(self.work.unit.task, began));
+        (result.is_ok() || !was_paused()).then_some(result)
+    }
+
+    async fn probe(&self, probe: &Probe, timeout: Duration) -> Attempt {
         if let Some(result) = self.runtime.simulated_probe(&self.work.unit) {
             return Some(result);
         }

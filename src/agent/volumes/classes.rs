@@ -103,7 +103,7 @@ fn unenforced(class: &StorageClass) -> Option<String> {
 }
 
 /// The free space above the headroom, in whole GiB or MiB.
-fn spare(path: &Path) -> u64 {
+pub(super) fn spare(path: &Path) -> u64 {
     let Some(stat) = path.ancestors().find_map(|dir| nix::sys::statvfs::statvfs(dir).ok()) else { return 0 };
     let usable = stat.blocks().saturating_sub(stat.blocks_free()) + stat.blocks_available();
     let bytes =

@@ -39,6 +39,9 @@ pub(super) struct Held {
     /// Whether it belongs to a cluster that this node has left. It is then not reported until a leader names it.
     #[prost(bool, tag = "9")]
     pub(super) dormant: bool,
+    /// Whether the leader has ordered an earlier role than `volume` has. Nothing may use it then.
+    #[prost(bool, tag = "10")]
+    pub(super) is_disputed: bool,
 }
 
 impl Held {

@@ -8,7 +8,9 @@ use quorate_base::sync::lock;
 use quorate_runtime::Fault;
 use quorate_runtime::docker::EngineVolume;
 use quorate_runtime::streams::failed;
+use quorate_wire::common::CopyRole;
 use quorate_wire::status::{ApiError, Reason};
+use tempfile::TempDir;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::inventory::Held;
@@ -25,6 +27,8 @@ pub(crate) struct Opened {
     pub(crate) data: PathBuf,
     /// Whether it has no file system of its own, so that filling it would harm others.
     pub(crate) shares_disk: bool,
+    /// A directory that is deleted with the volume, and lies outside its file system if it has one.
+    pub(super) outer_dir: PathBuf,
     _claim: Claim,
 }
 
@@ -40,7 +44,8 @@ impl Opened {
             let text = "a driver keeps its data: mount it in a task, and use quorate cp on that task";
             refusal(Reason::WrongState, held, text)
         })?;
-        Ok(Self { data, shares_disk: held.image_bytes == 0, _claim: claim })
+        let outer_dir = held.disk().map_or_else(|| data.with_file_name(""), |disk| disk.0);
+        Ok(Self { data, outer_dir, shares_disk: held.image_bytes == 0, _claim: claim })
     }
 }
 
@@ -84,9 +89,37 @@ impl Volumes {
     /// Opens a volume for a copy, which may run beside tasks and other copies.
     pub(crate) async fn open_for_copy(&self, name: &str) -> Result<Opened, ApiError> {
         let shared = tokio::time::timeout(CLAIM_WAIT, self.claims(name).read_owned()).await;
-        let claim = Claim::Copy { _shared: shared.map_err(|_| busy("an import"))? };
+        let claim = Claim::Copy { _shared: shared.map_err(|_| busy("an import or an update"))? };
         let (_turn, held) = self.provided(name).await?;
         Opened::new(&held, claim)
+    }
+
+    /// Opens a volume that is mirrored or backed up.
+    pub(super) async fn open_as_source(&self, name: &str) -> Result<Opened, ApiError> {
+        self.wait_for_order(name, |volume| volume.copy.is_none()).await;
+        let opened = self.open_for_copy(name).await?;
+        match self.get(name) {
+            Some(held) if held.volume.copy.is_some() => {
+                Err(refusal(Reason::WrongState, &held, "it was replaced"))
+            }
+            _ => Ok(opened),
+        }
+    }
+
+    /// Opens a copy that is to be overwritten. Tasks wait until the result is dropped, even if it is promoted meanwhile.
+    pub(super) async fn open_as_copy(&self, name: &str) -> Result<Opened, ApiError> {
+        let exclusive = tokio::time::timeout(CLAIM_WAIT, exclusive(self.claims(name))).await;
+        let claim = Claim::Import { _exclusive: exclusive.map_err(|_| busy("another transfer"))? };
+        let (_turn, held) = self.provided(name).await?;
+        if !matches!(held.volume.role(), Some(CopyRole::Incoming | CopyRole::Standby)) {
+            return Err(refusal(Reason::WrongState, &held, "it is no longer a copy that may be overwritten"));
+        }
+        Opened::new(&held, claim)
+    }
+
+    /// An empty directory that is removed when the result is dropped.
+    pub(super) fn scratch_dir(&self) -> Result<TempDir, ApiError> {
+        TempDir::with_prefix_in("empty-", &self.root).map_err(super::mirror::failure)
     }
 
     /// Opens an empty volume that no container uses. Tasks wait until the result is dropped.
@@ -144,7 +177,7 @@ impl Volumes {
     async fn provided(&self, name: &str) -> Result<(Turn, Held), ApiError> {
         let absent =
             || ApiError::new(Reason::WrongState, "the node has not created the volume yet: try again");
-        self.wait_for_order(name).await;
+        self.wait_for_order(name, |_| true).await;
         let turn = self.turn(name).await;
         let held = self.get(name).ok_or_else(absent)?;
         self.settle(&turn, held.clone()).await.map_err(|fault| unusable(&held, &fault))?;

@@ -3,8 +3,10 @@
 //! Calls that do not accept such a descriptor go through this process's own `/proc/self/fd`. That leads to the pinned
 //! inode and no further, even if it is a symlink, so replacing a name cannot redirect a call.
 
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Timespec, Uid, XattrFlags};
@@ -77,6 +79,26 @@ impl Node {
     /// The caller has checked that this is a regular file or a directory.
     pub(crate) fn open_for_reading(&self) -> Result<OwnedFd> {
         retry_on_intr(|| fs::open(self.path(), OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()))
+    }
+
+    /// The caller has checked that this is a regular file.
+    pub(crate) fn open_for_writing(&self) -> Result<OwnedFd> {
+        retry_on_intr(|| fs::open(self.path(), OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()))
+    }
+
+    /// Removes an entry of this directory with all that it contains. `name` is one component. Follows no symlink.
+    pub(crate) fn remove(&self, name: &[u8]) -> io::Result<()> {
+        match fs::unlinkat(self, name, AtFlags::empty()) {
+            Ok(()) | Err(Errno::NOENT) => Ok(()),
+            Err(Errno::ISDIR) => {
+                std::fs::remove_dir_all(Path::new(&self.path()).join(OsStr::from_bytes(name)))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) fn remove_xattr(&self, name: &[u8]) -> Result<()> {
+        fs::removexattr(self.path(), name)
     }
 
     pub(crate) fn read_link(&self) -> Result<Vec<u8>> {

@@ -6,7 +6,7 @@ use crate::node::{InodeId, Status, Version};
 use crate::summary::Report;
 
 #[derive(Default)]
-pub(super) struct Links(BTreeMap<InodeId, Packed>);
+pub(crate) struct Links(BTreeMap<InodeId, Packed>);
 
 struct Packed {
     name: Vec<u8>,
@@ -16,7 +16,7 @@ struct Packed {
 
 impl Links {
     /// Returns the earlier name to link to, if there is one.
-    pub(super) fn visit(&mut self, name: &[u8], status: &Status, report: &mut Report) -> Option<Vec<u8>> {
+    pub(crate) fn visit(&mut self, name: &[u8], status: &Status, report: &mut Report) -> Option<Vec<u8>> {
         if status.file_type.is_dir() || status.links < 2 {
             return None;
         }

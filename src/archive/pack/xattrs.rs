@@ -8,7 +8,7 @@ use crate::format::MAX_METADATA_SIZE;
 use crate::node::Node;
 use crate::summary::Report;
 
-pub(super) fn read(node: &Node, name: &[u8], buffer: &mut [u8], report: &mut Report) -> Result<Xattrs> {
+pub(crate) fn read(node: &Node, name: &[u8], buffer: &mut [u8], report: &mut Report) -> Result<Xattrs> {
     const ACTION: &str = "read the extended attributes of";
     let length = match node.list_xattrs(buffer) {
         Err(Errno::NOTSUP) => 0,

@@ -8,7 +8,7 @@ use quorate_model::{Name, RestartCondition};
 
 use super::{
     Context, Document, Draft, HTTPS_ROUTES, SHARED_PATHS, container, copy, data, deploy, mounts, neighbors,
-    networks, ports, traefik,
+    networks, ports, protection, traefik,
 };
 use crate::keys::{KEYS, Support};
 use crate::load::merge;
@@ -135,7 +135,9 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
     if job.at("type").text().ends_with("batch") {
         job.retain(&|key, _| !matches!(key, "update" | "migrate"));
     }
+    protection::lift(cx, &mut job);
     extend(cx, &mut job, service);
+    protection::name_secrets(cx, &mut job);
     for (key, expected) in [("stack", &cx.project.name), ("name", &job_name)] {
         if job.at(key).text() != expected.as_str() {
             return cx

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Context, Draft, SHARED_PATHS, as_configs, copy, deploy, job, literal, local, swarm};
+use super::{Context, Draft, SHARED_PATHS, as_configs, copy, deploy, job, literal, local, protection, swarm};
 use crate::load::scalar;
 use crate::tree::Node;
 use crate::{Form, Volume, names};
@@ -179,7 +179,9 @@ fn named(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, key: &str) {
         None => {}
     }
     let replicated = deploy::replicas(draft.service).and_then(Node::int) > Some(1);
-    if managed && replicated && declared.get("x-quorate").or(declared.get("driver_opts")).is_none() {
+    let has_own_options =
+        declared.at("x-quorate").entries().any(|(key, _)| !protection::FIELDS.contains(&key));
+    if managed && replicated && !has_own_options && declared.get("driver_opts").is_none() {
         let advice = "give each its own with `x-quorate: {perSlot: true}` on the volume";
         cx.report.warn(mount, format!("all replicas share {source}, so they run on one node: {advice}"));
     }

@@ -223,6 +223,11 @@ pub(crate) fn can_see_task(view: &State, task: TaskId) -> bool {
     allowed.unwrap_or(true)
 }
 
+/// Whether the caller may read the volumes of a namespace, for responses that span namespaces.
+pub(crate) fn can_see_volumes(namespace: &str) -> bool {
+    allows(Permission::ReadVolume, Some(namespace))
+}
+
 /// Notes that a log entry, an earlier attempt or another manager records the current call.
 pub(crate) fn already_audited() {
     let _no_call = CALL.try_with(|call| {

@@ -5,7 +5,8 @@ use prost::{DecodeError, Message as _};
 use quorate_model::secret::DataKind::{Config, Secret};
 use quorate_state::{
     State,
-    access::{Grants, Permission::*, policy},
+    access::{Grants, Permission::*, policy, spec},
+    volume::{VolumePolicy, groups::Group, policies},
 };
 use quorate_wire::{
     api::{self as pb, exec_request, removal::Scope, upload_files_request},
@@ -204,6 +205,20 @@ rules! { |c, r|
         Once DeleteVolume(DeleteVolumeRequest) => c.object(&r.namespace, &r.name).needs(DeleteVolume)
             .detail(flag("force", r.force));
         No ListStorageClasses(ListStorageClassesRequest) => c.needs(ReadNode);
+        Once MoveVolume(MoveVolumeRequest) => c.object(&r.namespace, &r.name).needs(WriteVolume).needs(WriteTask)
+            .detail(format!("to {}", r.node));
+        Once PromoteVolume(PromoteVolumeRequest) => promote_volume(c, &r);
+        Once BackupVolume(BackupVolumeRequest) => c.object(&r.namespace, &r.name).needs(ExportVolume)
+            .detail(flag("init", r.init));
+        No ListVolumeBackups(ListVolumeBackupsRequest) => c.object(&r.namespace, &r.name).needs(ReadVolume);
+        Once RestoreVolume(RestoreVolumeRequest) => restore_volume(c, &r);
+        No ListVolumeTransfers(ListVolumeTransfersRequest) => c.listing(&r.namespace, "").needs(ReadVolume);
+        Once CancelVolumeTransfer(CancelVolumeTransferRequest) => c.object(&r.namespace, &r.name).needs(WriteVolume)
+            .needs(WriteTask);
+        Once SetVolumePolicy(SetVolumePolicyRequest) => volume_policy(c, &r.policy.unwrap_or_default());
+        No ListVolumePolicies(ListVolumePoliciesRequest) => c.listing(&r.namespace, "").needs(ReadVolume);
+        Once DeleteVolumePolicy(DeleteVolumePolicyRequest) => volume_policy(c,
+            &VolumePolicy { namespace: r.namespace, stack: r.stack, volume: r.volume, ..Default::default() });
     }
     TransferService {
         Around DownloadFiles(DownloadFilesRequest) => download(c, &r.source.unwrap_or_default());
@@ -231,7 +246,7 @@ rules! { |c, r|
         Once CordonNode(CordonNodeRequest) => c.target(&r.name).needs(WriteNode)
             .detail(flag("uncordon", r.cancel)).dry_run(r.validate_only);
         Once DrainNode(DrainNodeRequest) => c.target(&r.name).needs(WriteNode)
-            .detail(flag("undrain", r.cancel)).dry_run(r.validate_only);
+            .detail([flag("undrain", r.cancel), flag("move volumes", r.move_volumes)].concat()).dry_run(r.validate_only);
         Once LabelNode(LabelNodeRequest) => c.target(&r.name).needs(WriteNode).detail(labels(&r)).dry_run(r.validate_only);
         Once RemoveNode(RemoveNodeRequest) => c.target(&r.name).needs(DeleteNode)
             .detail(flag("force", r.force)).dry_run(r.validate_only);
@@ -375,6 +390,57 @@ fn create_volume(check: &mut Check<'_>, request: &pb::CreateVolumeRequest) {
     if !matches!(request.driver.as_str(), "" | "local") || !request.driver_options.is_empty() {
         check.needs(UseHostDriver);
     }
+}
+
+/// Replacing the data of a volume restarts its tasks on what the caller has chosen.
+fn replaces_data(check: &mut Check<'_>, name: &str) {
+    check.needs(WriteVolume).needs(WriteTask).needs(ImportVolume);
+    if check.verdict.error.is_none() {
+        let group = Group::containing(check.view, &check.verdict.context.namespace, name);
+        group.names().for_each(|member| _ = check.writes_volume(member));
+    }
+}
+
+fn promote_volume(check: &mut Check<'_>, request: &pb::PromoteVolumeRequest) {
+    check
+        .object(&request.namespace, &request.name)
+        .needs(WriteVolume)
+        .needs(WriteTask)
+        .dry_run(request.validate_only);
+    if !request.copy.is_empty() {
+        // The copy loses its own name.
+        check.needs(DeleteVolume);
+        replaces_data(check, &request.name);
+    }
+    check.detail(format!("{} {}", request.copy, flag("force", request.force)).trim());
+}
+
+fn restore_volume(check: &mut Check<'_>, request: &pb::RestoreVolumeRequest) {
+    check.object(&request.namespace, &request.name).needs(ExportVolume);
+    let backup = if request.backup_id.is_empty() { "newest" } else { &request.backup_id };
+    let (name, place) = match request.new_name.as_str() {
+        "" => (request.name.as_str(), "in place".to_owned()),
+        name => (name, format!("to {name}")),
+    };
+    replaces_data(check, name);
+    check.detail(format!("backup {backup} {place}"));
+}
+
+/// A policy decides where the data of volumes goes, and whether it is protected at all.
+fn volume_policy(check: &mut Check<'_>, policy: &VolumePolicy) {
+    let VolumePolicy { namespace, stack, volume, backup, cluster_state, .. } = policy;
+    check.object(namespace, &[stack.as_str(), volume].concat()).needs(WriteVolume).needs(ExportVolume);
+    for (permission, _) in backup.iter().flat_map(spec::of_backup) {
+        check.needs(permission);
+    }
+    let replaced = policies::of_namespace(check.view, &check.verdict.context.namespace)
+        .filter(|_| stack.is_empty() && volume.is_empty());
+    if *cluster_state || replaced.is_some_and(|old| old.cluster_state) {
+        check.admin();
+    }
+    // A target that is refused for containing credentials must not be audited with them.
+    let target = backup.as_ref().map(|backup| backup.target.as_str()).filter(|target| !target.contains('@'));
+    check.detail(format!("{} {}", target.unwrap_or_default(), flag("cluster state", *cluster_state)).trim());
 }
 
 /// Copying reaches whatever a command in the task could. The handler refuses a request that names several places.

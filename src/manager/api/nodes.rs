@@ -1,10 +1,11 @@
 //! `NodeService`.
 
 mod maintenance;
+mod volumes;
 
 use std::sync::Arc;
 
-use quorate_model::{Name, Node, NodeId, Selector, TaskId};
+use quorate_model::{ClusterVersion, Name, Node, NodeId, Selector, TaskId};
 use quorate_state::State;
 use quorate_wire::{
     api::{
@@ -20,7 +21,10 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 use crate::{
     access::can_see_task,
     agents::dispatcher::Dispatcher,
-    api::{Context, common::written::on_leader},
+    api::{
+        Context,
+        common::{version_gate, written::on_leader},
+    },
     core::{Core, pages::choices, routing::Router},
     request::{
         MAX_RESPONSE_BYTES, invalid,
@@ -164,6 +168,9 @@ impl NodeService for NodeApi {
         &self,
         request: Request<pb::DrainNodeRequest>,
     ) -> Result<Response<pb::DrainNodeResponse>, Status> {
+        if request.get_ref().move_volumes {
+            version_gate::reach(&self.core, ClusterVersion::V3).await?;
+        }
         on_leader!(self.drain(request), NodeServiceClient::drain_node)
     }
 

@@ -1,15 +1,20 @@
 //! `VolumeService`
 
-use std::{collections::BTreeMap, time::Duration};
+mod backups;
+mod describe;
+mod policies;
+mod transfers;
+
+use std::time::Duration;
 
 use quorate_model::{
-    InvalidList, Name, NodeStatus, Selector, VolumeOptions,
+    ClusterVersion, InvalidList, Name, Selector, VolumeOptions,
     volume::{MAX_ID, MAX_NAME, check_name, check_options},
 };
 use quorate_state::{
     Command, Resource as _, State, Stored,
     pb::{NodeStorage, VolumeCreate, VolumeDelete, VolumeRecord, volume_operation::Action},
-    volume::{self, not_found},
+    volume::{self, is_ready, not_found},
 };
 use quorate_wire::{
     api::{
@@ -21,13 +26,19 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
+use self::describe::describer;
 use crate::{
     api::{
         Context,
         common::{version_gate, written},
     },
     core::{Core, routing::Router},
-    request::{MAX_RESPONSE_BYTES, invalid, leader::writes, name},
+    relay::copies::Copies,
+    request::{
+        MAX_RESPONSE_BYTES, invalid,
+        leader::{LeaderRequest, writes},
+        name,
+    },
 };
 
 /// How long a write waits for the node, so that its response usually shows the result.
@@ -37,14 +48,53 @@ const NODE_WAIT: Duration = Duration::from_secs(2);
 pub(super) struct VolumeApi {
     core: Core,
     router: Router,
+    copies: Copies,
 }
 
 pub(super) fn server(context: &Context<'_>) -> VolumeServiceServer<VolumeApi> {
-    let api = VolumeApi { core: context.core.clone(), router: context.router.clone() };
+    let copies = Copies { core: context.core.clone(), dispatcher: context.dispatcher.clone() };
+    let api = VolumeApi { core: context.core.clone(), router: context.router.clone(), copies };
     VolumeServiceServer::new(api).accept_compressed(Gzip)
 }
 
-writes!(CreateVolumeRequest, DeleteVolumeRequest);
+writes!(
+    CreateVolumeRequest,
+    DeleteVolumeRequest,
+    MoveVolumeRequest,
+    PromoteVolumeRequest,
+    BackupVolumeRequest,
+    RestoreVolumeRequest,
+    CancelVolumeTransferRequest,
+    SetVolumePolicyRequest,
+    DeleteVolumePolicyRequest,
+);
+
+impl LeaderRequest for pb::ListVolumeBackupsRequest {
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+}
+
+/// Serves a request that needs cluster version 3 on the leader.
+macro_rules! on_current_leader {
+    ($api:ident.$local:ident($request:ident), $call:ident) => {{
+        version_gate::reach(&$api.core, ClusterVersion::V3).await?;
+        let forward = async |channel, request| VolumeServiceClient::new(channel).$call(request).await;
+        $api.router.write($request, |body| $api.$local(body), forward).await
+    }};
+}
+
+/// The namespace and the name of a request.
+fn volume_key(space: &str, name: &str) -> Result<(String, String), ApiError> {
+    let space = namespace(space)?.to_string();
+    check_name("name", name, MAX_ID).map_err(invalid)?;
+    Ok((space, name.to_owned()))
+}
+
+/// The start of the keys that a listing covers.
+fn key_prefix(space: &str) -> Result<String, ApiError> {
+    if space.is_empty() { Ok(String::new()) } else { Ok(format!("{}/", namespace(space)?)) }
+}
 
 /// The command for a request.
 ///
@@ -77,48 +127,14 @@ fn create_command(request: &pb::CreateVolumeRequest) -> Result<Command, ApiError
     .into())
 }
 
-fn optional_names(fields: [(&str, &String); 2]) -> Result<(), ApiError> {
+fn optional_names<const COUNT: usize>(fields: [(&str, &String); COUNT]) -> Result<(), ApiError> {
     fields.iter().filter(|(_, text)| !text.is_empty()).try_for_each(|(path, text)| name(path, text).map(drop))
-}
-
-fn is_ready(view: &State, node: &str) -> bool {
-    volume::node(view, node).is_some_and(|node| node.status == NodeStatus::Ready)
 }
 
 /// The volumes of a stack, as they are listed.
 pub(super) fn of_stack(view: &State, namespace: &Name, stack: &Name) -> Vec<pb::Volume> {
     let records = view.list::<VolumeRecord>(&format!("{namespace}/"));
     records.filter(|record| record.spec().stack == stack.as_str()).map(describer(view)).collect()
-}
-
-/// A function that converts records, with their users and the status of their nodes. It finds the users once per
-/// namespace.
-fn describer(view: &State) -> impl FnMut(&VolumeRecord) -> pb::Volume {
-    let mut users = BTreeMap::new();
-    move |record| {
-        let mut one = pb::volume(record);
-        let users = users.entry(one.namespace.clone()).or_insert_with(|| volume::users(view, &one.namespace));
-        for (_, task) in users.iter().filter(|(name, _)| *name == one.name) {
-            one.jobs.extend(view.job(task.job).map(|job| job.name.to_string()));
-            one.tasks.extend(task.node.map(|_| task.id.to_string()));
-        }
-        one.jobs.dedup();
-        one.tasks.dedup();
-        let mut offers =
-            view.list::<NodeStorage>(&one.node).filter(|storage| one.shared || storage.node == one.node);
-        let unenforced =
-            offers.find_map(|storage| Some(&storage.classes.get(&one.storage_class)?.unenforced));
-        if let Some(home) = record.home().filter(|home| !is_ready(view, home)) {
-            let why = if volume::node(view, home).is_some() { "is down" } else { "was removed" };
-            one.set_state(pb::VolumeState::Unavailable);
-            one.message = format!("node {home} {why}");
-        } else if let Some(why) =
-            unenforced.filter(|why| !why.is_empty() && one.size_bytes > 0 && one.message.is_empty())
-        {
-            one.message = format!("the size is not enforced: {why}");
-        }
-        one
-    }
 }
 
 /// The nodes that have yet to delete a volume of this name.
@@ -218,11 +234,7 @@ impl VolumeService for VolumeApi {
             };
             return self.router.forward_page(&owner, request.into_inner(), forward).await;
         }
-        let prefix = if body.namespace.is_empty() {
-            String::new()
-        } else {
-            format!("{}/", namespace(&body.namespace)?)
-        };
+        let prefix = key_prefix(&body.namespace)?;
         let selector = Selector::parse("selector", &body.selector).map_err(invalid)?;
         let after = page.key(|key| Some(key.to_owned()))?;
         let view = self.router.pages().view(&page, body.read.as_ref()).await?;
@@ -264,5 +276,75 @@ impl VolumeService for VolumeApi {
         }
         classes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(Response::new(pb::ListStorageClassesResponse { meta: Some(self.core.meta(&view)), classes }))
+    }
+
+    async fn move_volume(
+        &self,
+        request: Request<pb::MoveVolumeRequest>,
+    ) -> Result<Response<pb::MoveVolumeResponse>, Status> {
+        on_current_leader!(self.start_move(request), move_volume)
+    }
+
+    async fn promote_volume(
+        &self,
+        request: Request<pb::PromoteVolumeRequest>,
+    ) -> Result<Response<pb::PromoteVolumeResponse>, Status> {
+        on_current_leader!(self.promote(request), promote_volume)
+    }
+
+    async fn backup_volume(
+        &self,
+        request: Request<pb::BackupVolumeRequest>,
+    ) -> Result<Response<pb::BackupVolumeResponse>, Status> {
+        on_current_leader!(self.start_backup(request), backup_volume)
+    }
+
+    async fn list_volume_backups(
+        &self,
+        request: Request<pb::ListVolumeBackupsRequest>,
+    ) -> Result<Response<pb::ListVolumeBackupsResponse>, Status> {
+        on_current_leader!(self.backups(request), list_volume_backups)
+    }
+
+    async fn restore_volume(
+        &self,
+        request: Request<pb::RestoreVolumeRequest>,
+    ) -> Result<Response<pb::RestoreVolumeResponse>, Status> {
+        on_current_leader!(self.start_restore(request), restore_volume)
+    }
+
+    async fn list_volume_transfers(
+        &self,
+        request: Request<pb::ListVolumeTransfersRequest>,
+    ) -> Result<Response<pb::ListVolumeTransfersResponse>, Status> {
+        self.transfers(request).await
+    }
+
+    async fn cancel_volume_transfer(
+        &self,
+        request: Request<pb::CancelVolumeTransferRequest>,
+    ) -> Result<Response<pb::CancelVolumeTransferResponse>, Status> {
+        on_current_leader!(self.cancel(request), cancel_volume_transfer)
+    }
+
+    async fn set_volume_policy(
+        &self,
+        request: Request<pb::SetVolumePolicyRequest>,
+    ) -> Result<Response<pb::SetVolumePolicyResponse>, Status> {
+        on_current_leader!(self.set_policy(request), set_volume_policy)
+    }
+
+    async fn list_volume_policies(
+        &self,
+        request: Request<pb::ListVolumePoliciesRequest>,
+    ) -> Result<Response<pb::ListVolumePoliciesResponse>, Status> {
+        self.policies(request).await
+    }
+
+    async fn delete_volume_policy(
+        &self,
+        request: Request<pb::DeleteVolumePolicyRequest>,
+    ) -> Result<Response<pb::DeleteVolumePolicyResponse>, Status> {
+        on_current_leader!(self.delete_policy(request), delete_volume_policy)
     }
 }

@@ -192,7 +192,9 @@ impl Session {
         };
         let Some(relay_request::Body::Transferred(summary)) = received else { return Err(node_left()) };
         if let Some(volume) = &self.volume {
-            target::require_kept(&self.core.node.view(), volume)?;
+            let view = self.core.node.view();
+            target::require_kept(&view, volume)?;
+            target::require_writable(&view, volume)?;
         }
         let _gone = output.send(message(upload::Body::Done(summary.clone()))).await;
         Ok(summary)

@@ -3,6 +3,7 @@
 mod certificates;
 mod gauges;
 mod settings;
+mod volumes;
 
 use axum::{
     Router,

@@ -9,12 +9,13 @@ use jiff::{ZonedDateTime, fmt::strtime, tz::TimeZone};
 use quorate_base::time::Timestamp;
 
 use super::cron;
-use crate::{Invalid, JobSpec, task::cut, template};
+use crate::{Invalid, JobSpec, options::BackupOptions, task::cut, template};
 
 /// The start of 2150. The fifty years that remain to be searched contain every possible calendar.
 const PROBE: Timestamp = Timestamp::from_millis(5_680_281_600_000);
 const MAX_TIME_FORMATS: usize = 16;
 const MAX_FORMAT_BYTES: usize = 100;
+const NEVER_OCCURS: &str = "this date and time never occurs: check the day and the month";
 
 /// An invalid cron line, time zone or time format.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,13 +48,29 @@ impl Schedule {
         let Some(periodic) = &spec.job_options.periodic else {
             return Ok(Self { lines: Vec::new(), zone: TimeZone::UTC });
         };
-        let lines = periodic.cron.iter().enumerate().map(|(index, line)| {
-            cron::parse(line).map_err(|(range, reason)| ScheduleError {
-                invalid: Invalid::new(format!("periodic.cron[{index}]"), reason),
-                within: Some((line.clone(), range)),
-            })
-        });
-        Ok(Self { lines: lines.collect::<Result<_, _>>()?, zone: zone(periodic.time_zone.trim())? })
+        let lines = periodic.cron.iter().enumerate();
+        let lines = lines.map(|(index, line)| parse_line(&format!("periodic.cron[{index}]"), line));
+        let lines = lines.collect::<Result<_, _>>()?;
+        Ok(Self { lines, zone: zone("periodic.timeZone", periodic.time_zone.trim())? })
+    }
+
+    /// The schedule of backups, which has no ticks if the options have no line.
+    ///
+    /// # Errors
+    /// A malformed line, one that matches no time, or an unknown time zone.
+    pub fn of_backup(options: &BackupOptions) -> Result<Self, ScheduleError> {
+        const PATH: &str = "backup.schedule";
+        let line = Some(&options.schedule).filter(|line| !line.is_empty());
+        let lines = Vec::from_iter(line.map(|line| parse_line(PATH, line)).transpose()?);
+        let schedule = Self { lines, zone: zone("backup.timeZone", options.time_zone.trim())? };
+        if schedule.impossible_line().is_some() {
+            return Err(Invalid::new(PATH, NEVER_OCCURS).into());
+        }
+        Ok(schedule)
+    }
+
+    fn impossible_line(&self) -> Option<usize> {
+        self.lines.iter().position(|line| self.next_of(line, PROBE).is_none())
     }
 
     /// Checks what [`JobSpec::validate`] leaves out. Call it on a valid spec before submitting it.
@@ -61,13 +78,13 @@ impl Schedule {
     /// # Errors
     /// As [`Self::of`] and [`Self::times`], or a line that matches no time.
     pub fn check(spec: &JobSpec) -> Result<(), ScheduleError> {
+        spec.job_options.backup.as_deref().map(Self::of_backup).transpose()?;
         if !spec.is_template() {
             return Ok(());
         }
         let schedule = Self::of(spec)?;
-        if let Some(index) = schedule.lines.iter().position(|line| schedule.next_of(line, PROBE).is_none()) {
-            let reason = "this date and time never occurs: check the day and the month";
-            return Err(Invalid::new(format!("periodic.cron[{index}]"), reason).into());
+        if let Some(index) = schedule.impossible_line() {
+            return Err(Invalid::new(format!("periodic.cron[{index}]"), NEVER_OCCURS).into());
         }
         Ok(schedule.times(spec, PROBE).map(drop)?)
     }
@@ -126,7 +143,14 @@ impl Schedule {
     }
 }
 
-fn zone(name: &str) -> Result<TimeZone, Invalid> {
+fn parse_line(path: &str, line: &str) -> Result<Cron, ScheduleError> {
+    cron::parse(line).map_err(|(range, reason)| ScheduleError {
+        invalid: Invalid::new(path, reason),
+        within: Some((line.to_owned(), range)),
+    })
+}
+
+fn zone(path: &str, name: &str) -> Result<TimeZone, Invalid> {
     if name.is_empty() {
         return Ok(TimeZone::UTC);
     }
@@ -137,6 +161,6 @@ fn zone(name: &str) -> Result<TimeZone, Invalid> {
             Some(known) => format!("did you mean {:?}?", known.as_str()),
             None => "use an IANA name such as Europe/Berlin, or UTC".to_owned(),
         };
-        Invalid::new("periodic.timeZone", format!("unknown time zone {name:?}: {advice}"))
+        Invalid::new(path, format!("unknown time zone {name:?}: {advice}"))
     })
 }

@@ -37,6 +37,7 @@ impl JobSpec {
             super::engine::check(self, out);
             crate::affinity::check(self, out);
             crate::network::check(self, out);
+            crate::protection::check(self, out);
             for (name, container) in &self.containers {
                 let path = format!("containers.{name}");
                 crate::health::check(self, &path, container, out);
@@ -78,7 +79,11 @@ impl JobSpec {
     }
 }
 
-fn check_field(SetField { path, field, value }: &SetField, templates: bool, out: &mut InvalidList) {
+pub(crate) fn check_field(
+    SetField { path, field, value }: &SetField,
+    templates: bool,
+    out: &mut InvalidList,
+) {
     if value.is_null() {
         return out.push(path, format!("is missing: add it, as in `{}: {}`", field.name, field.example));
     }

@@ -29,6 +29,7 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "UpdateKeyringResponse"),
     ("api", "UnlockKeyringRequest"),
     ("common", "SealedFiles"),
+    ("agent", "BackupRepository"),
     ("agent", "FetchSecretsResponse"),
     ("agent", "GatewayCertificate"),
     ("agent", "ResolveOrder"),
@@ -64,6 +65,8 @@ fn main() -> Result<()> {
         .boxed(".quorate.common.v1.ContainerOptions.engine")
         .boxed(".quorate.common.v1.JobOptions.update")
         .boxed(".quorate.common.v1.JobOptions.periodic")
+        .boxed(".quorate.common.v1.JobOptions.backup")
+        .boxed(".quorate.common.v1.JobOptions.standby")
         .boxed(".quorate.api.v1.Job.template")
         .skip_debug(CONFIDENTIAL.iter().map(|(package, name)| format!(".quorate.{package}.v1.{name}")))
         .build_transport(false)

@@ -87,3 +87,11 @@ all!(
     /// All retained runs of a job.
     runs, list_runs, ListRunsRequest -> ListRunsResponse.runs
 );
+all!(
+    /// All moves, backups and restores that the request asks for.
+    transfers, list_volume_transfers, ListVolumeTransfersRequest -> ListVolumeTransfersResponse.transfers
+);
+all!(
+    /// All volume policies that the request asks for.
+    volume_policies, list_volume_policies, ListVolumePoliciesRequest -> ListVolumePoliciesResponse.policies
+);

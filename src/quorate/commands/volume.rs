@@ -1,7 +1,11 @@
 //! `volume`
 
+mod backup;
 mod export;
 mod import;
+mod policy;
+mod promote;
+mod transfers;
 
 use std::collections::BTreeMap;
 
@@ -51,6 +55,27 @@ pub(crate) enum VolumeCommand {
     Export(export::ExportArgs),
     /// Fill a volume from a tar archive or a Docker volume
     Import(import::ImportArgs),
+    /// Move a volume and its tasks to another node
+    Move(transfers::MoveArgs),
+    /// Put the standby copy, or another one, in a volume's place
+    Promote(promote::PromoteArgs),
+    /// Back up a volume now
+    Backup(backup::BackupArgs),
+    /// List the backups of a volume
+    Backups(backup::BackupsArgs),
+    /// Restore a backup, in place or to a new volume
+    Restore(backup::RestoreArgs),
+    /// List moves, backups and restores, or wait for one
+    Transfers(transfers::TransfersArgs),
+    /// Cancel the move, backup or restore of a volume
+    #[command(after_help = "Examples:\n  # Keep the data where it is\n  quorate volume cancel pgdata")]
+    Cancel {
+        /// NAME or NAMESPACE/NAME
+        name: String,
+    },
+    /// Schedule backups and standby copies
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
     /// Delete volumes and their data
     #[command(
         alias = "remove",
@@ -110,6 +135,14 @@ async fn run(context: &Context, command: VolumeCommand) -> Result<(), Failure> {
         VolumeCommand::Inspect { name } => Box::pin(inspect(context, &name)).await,
         VolumeCommand::Export(args) => Box::pin(export::run(context, args)).await,
         VolumeCommand::Import(args) => Box::pin(import::run(context, args)).await,
+        VolumeCommand::Move(args) => Box::pin(transfers::start_move(context, args)).await,
+        VolumeCommand::Promote(args) => Box::pin(promote::run(context, args)).await,
+        VolumeCommand::Backup(args) => Box::pin(backup::start(context, args)).await,
+        VolumeCommand::Backups(args) => Box::pin(backup::list(context, args)).await,
+        VolumeCommand::Restore(args) => Box::pin(backup::restore(context, args)).await,
+        VolumeCommand::Transfers(args) => Box::pin(transfers::list(context, args)).await,
+        VolumeCommand::Cancel { name } => Box::pin(transfers::cancel(context, &name)).await,
+        VolumeCommand::Policy(command) => Box::pin(policy::run(context, command)).await,
         VolumeCommand::Rm(args) => Box::pin(remove(context, &args)).await,
         VolumeCommand::Classes => Box::pin(classes(context)).await,
     }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_wire::api::{DrainAction, DrainTask};
+use quorate_wire::api::{DrainAction, DrainTask, DrainVolume};
 
 use super::progress::bar;
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, column};
 use super::words::{job_name, printable, word};
 
-/// Maximum number of tasks in the terminal display.
+/// Maximum number of tasks and volumes in the terminal display.
 const SHOWN: usize = 10;
 
 pub(crate) const COLUMNS: &[Column<DrainTask>] = &[
@@ -52,14 +52,33 @@ pub(crate) fn left(task: &DrainTask) -> String {
     }
 }
 
+/// The progress of a volume that has yet to leave the node.
+pub(crate) fn volume_line(volume: &DrainVolume) -> String {
+    let name = job_name(&volume.namespace, &volume.name);
+    let detail = printable(&volume.detail);
+    if volume.blocked {
+        format!("volume {name} cannot move: {detail}")
+    } else {
+        format!("volume {name}: {detail}")
+    }
+}
+
 /// Renders the lines of the terminal display.
-pub(crate) fn frame(node: &str, remaining: &[DrainTask], total: usize, elapsed: Duration) -> Vec<String> {
+pub(crate) fn frame(
+    node: &str,
+    remaining: &[DrainTask],
+    volumes: &[DrainVolume],
+    total: usize,
+    elapsed: Duration,
+) -> Vec<String> {
     let [done, total] =
         [total.saturating_sub(remaining.len()), total].map(|count| u32::try_from(count).unwrap_or(0));
     let mut lines = vec![bar(node, (done, total), &format!("{done}/{total} tasks have left"), elapsed)];
-    lines.extend(remaining.iter().take(SHOWN).map(|task| format!("    {}", line(task))));
-    if remaining.len() > SHOWN {
-        lines.push(format!("    and {} more", remaining.len() - SHOWN));
+    let items = volumes.iter().map(volume_line).chain(remaining.iter().map(line));
+    lines.extend(items.take(SHOWN).map(|item| format!("    {item}")));
+    let hidden = (volumes.len() + remaining.len()).saturating_sub(SHOWN);
+    if hidden > 0 {
+        lines.push(format!("    and {hidden} more"));
     }
     lines
 }

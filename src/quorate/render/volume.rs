@@ -2,12 +2,13 @@
 
 use quorate_base::Timestamp;
 use quorate_model::quantity;
-use quorate_wire::api::{StorageClass, Volume, VolumeState};
-use quorate_wire::common::{StorageOffer, moment};
+use quorate_wire::api::{StorageClass, Volume, VolumeStandby, VolumeState};
+use quorate_wire::common::{BackupStatus, StorageOffer, moment};
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, column};
-use super::words::{ago, job_name, or_none, printable, since, word};
+use super::volume_transfer::{progress, short_id, title};
+use super::words::{NONE, ago, job_name, or_none, printable, since, word};
 
 pub(crate) const COLUMNS: &[Column<Volume>] = &[
     column("namespace", "NAMESPACE", Align::Left, Keep::Wide, |one, _| one.namespace.as_str().into()),
@@ -26,11 +27,14 @@ pub(crate) const COLUMNS: &[Column<Volume>] = &[
     }),
     column("class", "CLASS", Align::Left, Keep::Until(3), |one, _| class(one).into()),
     column("node", "NODE", Align::Left, Keep::Always, |one, _| node(one).into()),
-    column("jobs", "USED BY", Align::Left, Keep::Shorten(12), |one, _| or_none(&one.jobs.join(", ")).into()),
+    column("jobs", "USED BY", Align::Left, Keep::Shorten(12), |one, _| or_none(&users(one)).into()),
+    column("backup", "BACKUP", Align::Right, Keep::Until(2), |one, now| {
+        one.backup.as_ref().map_or_else(|| NONE.into(), |status| backup_age(status, now))
+    }),
     column("age", "AGE", Align::Right, Keep::Until(1), |one, now| ago(one.create_time.as_ref(), now)),
     column("stack", "STACK", Align::Left, Keep::Wide, |one, _| or_none(&one.stack).into()),
     column("path", "PATH", Align::Left, Keep::Wide, |one, _| or_none(&one.path).into()),
-    column("message", "MESSAGE", Align::Left, Keep::Shorten(12), |one, _| or_none(&one.message).into()),
+    column("message", "MESSAGE", Align::Left, Keep::Shorten(12), |one, _| or_none(&notice(one)).into()),
 ];
 
 pub(crate) const CLASSES: &[Column<StorageClass>] = &[
@@ -74,7 +78,84 @@ pub(crate) fn details(volume: &Volume, now: Timestamp) -> String {
         ("labels", labels.join(",")),
         ("age", since(volume.create_time.as_ref(), now, moment)),
     ];
-    rows.map(|(label, value)| format!("  {label:<10} {}", or_none(&printable(&value)))).join("\n")
+    let optional_rows = [
+        ("copy", copy(volume, now)),
+        ("transfer", transfer(volume)),
+        ("backup", volume.backup.as_ref().map(|status| last_backup(status, now))),
+        ("standby", volume.standby.as_ref().map(|standby| standby_state(standby, now))),
+    ];
+    let rows =
+        rows.into_iter().chain(optional_rows.into_iter().filter_map(|(label, value)| Some((label, value?))));
+    Vec::from_iter(rows.map(|(label, value)| format!("  {label:<10} {}", or_none(&printable(&value)))))
+        .join("\n")
+}
+
+/// The age of the newest backup, in red if a later attempt has failed.
+pub(super) fn backup_age(status: &BackupStatus, now: Timestamp) -> Cell {
+    let has_failed = !status.error.is_empty();
+    ago(status.backup_time.as_ref(), now).tint(if has_failed { Tint::Bad } else { Tint::None })
+}
+
+fn last_backup(status: &BackupStatus, now: Timestamp) -> String {
+    let ago = |time| since(time, now, moment);
+    let newest = match status.backup_time.as_ref() {
+        Some(time) => {
+            format!("{}, {} ago, in {}", short_id(&status.backup_id), ago(Some(time)), status.location)
+        }
+        None => "none".to_owned(),
+    };
+    let verified = status.verify_time.as_ref().map(|time| format!("last read back {} ago", ago(Some(time))));
+    Vec::from_iter([Some(newest), verified, backup_problem(status)].into_iter().flatten()).join("; ")
+}
+
+fn backup_problem(status: &BackupStatus) -> Option<String> {
+    if !status.error.is_empty() {
+        Some(format!("the last backup failed: {}", status.error))
+    } else if !status.retention_error.is_empty() {
+        Some(format!("old backups were not removed: {}", status.retention_error))
+    } else {
+        None
+    }
+}
+
+fn standby_state(standby: &VolumeStandby, now: Timestamp) -> String {
+    let copy = match &standby.copy_time {
+        Some(time) => format!("on {}, {} old", standby.node, since(Some(time), now, moment)),
+        None if standby.name.is_empty() => "none".to_owned(),
+        None => format!("on {}, incomplete", standby.node),
+    };
+    if standby.message.is_empty() { copy } else { format!("{copy}; {}", standby.message) }
+}
+
+fn transfer(volume: &Volume) -> Option<String> {
+    volume.transfer.as_ref().map(|transfer| format!("{}: {}", title(transfer), progress(transfer)))
+}
+
+/// `standby copy of pgdata`
+fn role(volume: &Volume) -> Option<String> {
+    volume
+        .copy
+        .as_ref()
+        .map(|copy| format!("{} copy of {}", word(copy.role().as_str_name(), "COPY_ROLE"), copy.volume))
+}
+
+fn copy(volume: &Volume, now: Timestamp) -> Option<String> {
+    let age =
+        volume.copy_time.as_ref().map(|time| format!(", as it was {} ago", since(Some(time), now, moment)));
+    Some(role(volume)? + &age.unwrap_or_default())
+}
+
+fn users(volume: &Volume) -> String {
+    role(volume).map_or_else(|| volume.jobs.join(", "), |role| format!("({role})"))
+}
+
+/// The most urgent thing to say about a volume.
+fn notice(volume: &Volume) -> String {
+    let own = Some(volume.message.clone()).filter(|message| !message.is_empty());
+    let backup = || volume.backup.as_ref().and_then(backup_problem);
+    let standby = volume.standby.as_ref().filter(|standby| !standby.message.is_empty());
+    let standby = || standby.map(|standby| format!("standby: {}", standby.message));
+    printable(&own.or_else(|| transfer(volume)).or_else(backup).or_else(standby).unwrap_or_default())
 }
 
 fn state(volume: &Volume) -> String {

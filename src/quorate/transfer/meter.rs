@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use quorate_base::Clock;
+use quorate_base::rate::Limit;
 use quorate_base::time::Mono;
 use quorate_model::quantity::memory;
 
@@ -13,8 +14,6 @@ use crate::cli::print::say;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// The unused time that a limited transfer may make up for. It covers late timers, but not a pause.
-const MAX_BURST: Duration = Duration::from_millis(100);
 const CLEAR_LINE: &str = "\r\x1b[K";
 
 pub(super) struct Meter {
@@ -25,21 +24,6 @@ pub(super) struct Meter {
     shown: Duration,
     bytes: u64,
     limit: Option<Limit>,
-}
-
-struct Limit {
-    bytes_per_second: u64,
-    /// When the bytes so far may have passed, from the start.
-    due: Duration,
-}
-
-impl Limit {
-    /// How long further bytes have to wait.
-    fn delay(&mut self, bytes: usize, elapsed: Duration) -> Duration {
-        let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
-        self.due = self.due.max(elapsed.saturating_sub(MAX_BURST)) + cost;
-        self.due.saturating_sub(elapsed)
-    }
 }
 
 impl Meter {
@@ -57,7 +41,7 @@ impl Meter {
             started: context.clock.monotonic(),
             shown: Duration::ZERO,
             bytes: 0,
-            limit: bytes_per_second.map(|bytes_per_second| Limit { bytes_per_second, due: Duration::ZERO }),
+            limit: bytes_per_second.and_then(Limit::new),
         }
     }
 
@@ -95,19 +79,5 @@ impl Drop for Meter {
         if self.mode == Progress::Tty && !self.shown.is_zero() {
             let _closed = write!(io::stderr(), "{CLEAR_LINE}");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_limit_spaces_chunks_evenly_and_does_not_make_up_for_a_pause() {
-        let ms = Duration::from_millis;
-        let mut limit = Limit { bytes_per_second: 1000, due: Duration::ZERO };
-        assert_eq!(limit.delay(500, ms(0)), ms(500));
-        assert_eq!(limit.delay(500, ms(520)), ms(480));
-        assert_eq!(limit.delay(500, ms(60_000)), ms(500) - MAX_BURST);
     }
 }

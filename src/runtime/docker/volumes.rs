@@ -179,6 +179,6 @@ impl DockerRuntime {
     }
 }
 
-fn unit(container: &ContainerSummary) -> Option<Unit> {
+pub(super) fn unit(container: &ContainerSummary) -> Option<Unit> {
     create::read_labels(container.labels.as_ref()?)
 }

@@ -6,9 +6,10 @@
 use quorate_model::{
     ContainerSpec, JobSpec, RuntimeKind, Volume,
     options::{
-        ContainerOptions, EngineOptions, ImagePullOptions, JobOptions, LogOptions, MountOptions,
-        NetworkOptions, Route, RouteTls, SecurityOptions, TaskOptions, VolumeOptions,
+        BackupOptions, ContainerOptions, EngineOptions, ImagePullOptions, JobOptions, LogOptions,
+        MountOptions, NetworkOptions, Route, RouteTls, SecurityOptions, TaskOptions, VolumeOptions,
     },
+    protection::is_directory,
 };
 
 use super::Permission;
@@ -64,6 +65,10 @@ pub fn missing<'a>(
     if let Some(index) = route_with_secret(job_options).filter(|_| lacks(Permission::UseSecret)) {
         return needs(Permission::UseSecret, format!("routes[{index}].tls.secret"));
     }
+    let mut for_backups = job_options.backup.as_deref().into_iter().flat_map(of_backup);
+    if let Some((permission, field)) = for_backups.find(|(permission, _)| lacks(*permission)) {
+        return needs(permission, field.to_owned());
+    }
     for (name, container) in containers {
         if let Some((_, permission, field)) =
             of_container(container).find(|(used, one, _)| *used && lacks(*one))
@@ -97,11 +102,43 @@ pub fn missing<'a>(
     })
 }
 
-/// The index of the first route that uses a secret. No other job option needs a permission.
+/// The permissions that backup options need, each with its field.
+pub fn of_backup(options: &BackupOptions) -> impl Iterator<Item = (Permission, &'static str)> + use<> {
+    let BackupOptions {
+        target,
+        keep,
+        // Only a target can have secrets.
+        password_secret: _,
+        credentials_secret: _,
+        region: _,
+        schedule: _,
+        time_zone: _,
+        max_pause: _,
+        // Hooks reach only the task itself.
+        before: _,
+        after: _,
+        hook_timeout: _,
+        verify_every: _,
+        limit_rate: _,
+        disabled: _,
+    } = options;
+    let fields: [Field; 4] = [
+        (!target.is_empty(), Permission::ExportVolume, "backup.target"),
+        (!target.is_empty(), Permission::UseSecret, "backup.passwordSecret"),
+        (is_directory(target), Permission::UseHostMount, "backup.target"),
+        (keep.is_some(), Permission::DeleteVolume, "backup.keep"),
+    ];
+    fields.into_iter().filter(|(is_used, ..)| *is_used).map(|(_, permission, field)| (permission, field))
+}
+
+/// The index of the first route that uses a secret.
 fn route_with_secret(options: &JobOptions) -> Option<usize> {
     let JobOptions {
         routes,
+        // See `of_backup`.
+        backup: _,
         // These affect only the job itself and the jobs of its namespace.
+        standby: _,
         update: _,
         migrate: _,
         depends_on: _,

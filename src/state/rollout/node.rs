@@ -29,7 +29,9 @@ impl State {
     pub fn advanced_drain(&self, node: &Node, now: Timestamp) -> Option<Drain> {
         let old = node.drain.as_ref().filter(|drain| drain.completed_at.is_none())?;
         let left = || self.tasks_on(node.id).filter(|t| t.is_live() || self.is_stopping([t.as_ref()]));
-        let evacuated = left().all(|task| self.spec_of(task).is_some_and(|spec| spec.kind.is_global()));
+        let only_global_left =
+            left().all(|task| self.spec_of(task).is_some_and(|spec| spec.kind.is_global()));
+        let evacuated = only_global_left && !crate::volume::moves::hold_up_drain(self, node, old);
         let complete = evacuated && (old.ignore_global || left().next().is_none());
         let expired = old.expired || (!complete && old.deadline.is_some_and(|deadline| deadline <= now));
         let new = Drain { evacuated, expired, completed_at: complete.then_some(now), ..old.clone() };
@@ -102,7 +104,10 @@ pub(super) fn drain(tx: &mut Transaction<'_>, request: &pb::NodeDrain) -> Result
         message: request.message.clone(),
         by: tx.edit.by.clone(),
         ignore_global: request.ignore_global,
-        evacuated: old.is_some_and(|old| old.evacuated),
+        evacuated: old.is_some_and(|old| old.evacuated) && !request.move_volumes,
+        move_volumes: request.move_volumes,
+        move_limit_rate: request.move_limit_rate,
+        readmits_pinned: request.move_volumes,
         ..Drain::default()
     };
     Ok(write(tx, Node { eligible: false, drain: Some(drain), ..node }))

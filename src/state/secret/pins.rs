@@ -7,8 +7,11 @@ use std::{
 
 use quorate_model::{
     InvalidList, JobSpec, JobStatus, JobVersion, Name,
+    options::BackupOptions,
+    protection,
     secret::{DataKind, MAX_ENV_BYTES, Reference},
 };
+use quorate_proto::common::VolumePolicy;
 
 use super::DataId;
 use crate::{Rejection, State, pb::ServiceRecord};
@@ -93,11 +96,28 @@ pub(super) fn pinned(spec: &JobSpec, kind: DataKind) -> impl Iterator<Item = (&s
 }
 
 /// The jobs of a namespace that need each name and version: for their latest spec, an unfinished task or a possible
-/// automatic rollback. A route uses the latest version of its certificate.
+/// automatic rollback. Routes and backups use the latest version of their secrets.
 #[must_use]
 pub fn users(state: &State, kind: DataKind, namespace: &Name) -> BTreeMap<(String, u32), BTreeSet<String>> {
     let mut users = BTreeMap::<_, BTreeSet<_>>::new();
+    let backup_secrets = |options: &BackupOptions| -> Vec<(String, u32)> {
+        let names = protection::secrets(options).filter(|_| kind == DataKind::Secret);
+        let latest = |name: &str| {
+            let record = DataId { kind, namespace: namespace.as_str(), name }.record(state).ok()?;
+            Some((name.to_owned(), record.version))
+        };
+        names.filter_map(latest).collect()
+    };
+    for policy in state.list::<VolumePolicy>(&format!("{namespace}/")) {
+        for used in policy.backup.iter().flat_map(backup_secrets) {
+            users.entry(used).or_default().insert("(volume policy)".to_owned());
+        }
+    }
     for job in state.jobs_by_name(Some(namespace), None) {
+        let backup = job.spec().and_then(|spec| spec.job_options.backup.as_deref());
+        for used in backup.filter(|_| job.status != JobStatus::Purging).into_iter().flat_map(backup_secrets) {
+            users.entry(used).or_default().insert(job.name.to_string());
+        }
         if job.specs.values().all(|spec| pinned(spec, kind).next().is_none()) {
             continue;
         }

@@ -6,11 +6,11 @@ use quorate_model::{
     volume::{MAX_NAME, check_name, check_options},
 };
 
-use super::{Demand, not_found, storage_of, submit::is_shared_class, users};
+use super::{Demand, copies, not_found, submit::is_shared_class, transfers, users};
 use crate::{
-    ErrorKind, Rejection, Resource as _, State,
+    ErrorKind, Rejection, State,
     apply::Transaction,
-    pb::{NodeStorage, VolumeBind, VolumeCreate, VolumeDelete, VolumeRecord},
+    pb::{NodeStorage, VolumeBind, VolumeCreate, VolumeDelete},
 };
 
 pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<(), Rejection> {
@@ -32,6 +32,7 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<
             format!("volume {namespace}/{name} already exists"),
         ));
     }
+    transfers::require_idle(state, namespace, name)?;
     tx.check_room(namespace, Usage::of(Cap::Volumes, 1))?;
     let candidates = candidates(state, node)?;
     let mut demand = Demand::default();
@@ -91,6 +92,7 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     let VolumeDelete { namespace, name, force } = delete;
     let state = &*tx.state;
     let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?.clone();
+    transfers::require_idle(state, namespace, name)?;
     let mut tasks = users(state, namespace);
     tasks.retain(|(volume, _)| volume == name);
     // A stopped task on a node that is down is no obstacle: that node stops it before it deletes the data.
@@ -111,12 +113,7 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     let lost = tasks.iter().filter(|(_, task)| task.is_live() && task.node.is_some());
     let lost: Vec<_> = lost.map(|(_, task)| task.id).collect();
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &lost, tx.events)?;
-    let holds_data = record.spec().location.is_empty();
-    for node in record.nodes.keys().filter(|_| holds_data) {
-        let mut storage = storage_of(tx.state, node);
-        storage.deleting.push(record.spec().clone());
-        tx.put(storage);
-    }
-    tx.delete::<VolumeRecord>(&record.key());
+    copies::release_standby(tx, record.spec());
+    copies::erase(tx, &record);
     Ok(())
 }

@@ -27,13 +27,23 @@ fn slot_prefix(spec: &JobSpec, slot: Slot) -> String {
 
 fn with_prefix<'a>(state: &'a State, spec: &JobSpec, prefix: &str) -> Vec<&'a VolumeRecord> {
     let records = state.list::<VolumeRecord>(&format!("{}/{prefix}", spec.namespace));
-    records.filter(|record| record.spec().image.is_some()).collect()
+    records.filter(|record| record.spec().image.is_some() && record.spec().copy.is_none()).collect()
 }
 
 /// The image volumes of all slots of a job.
 #[must_use]
 pub fn of_job<'a>(state: &'a State, spec: &JobSpec) -> Vec<&'a VolumeRecord> {
     if spec.keeps_image_volumes() { with_prefix(state, spec, &job_prefix(spec)) } else { Vec::new() }
+}
+
+/// The slots of a job that have image volumes.
+pub(super) fn slots(state: &State, spec: &JobSpec) -> Vec<Slot> {
+    let prefix = job_prefix(spec);
+    let slot_of = |record: &VolumeRecord| {
+        let (number, _) = record.spec().name.strip_prefix(&prefix)?.split_once('.')?;
+        number.parse().ok().map(Slot)
+    };
+    of_job(state, spec).into_iter().filter_map(slot_of).collect()
 }
 
 /// The image volumes of one slot of a job.

@@ -8,7 +8,7 @@ use quorate_model::{
 };
 use quorate_proto::agent::NodeVolume;
 
-use super::{image_volumes, locations, storage_of};
+use super::{image_volumes, locations, storage_of, transfers};
 use crate::{
     Resource as _, State,
     apply::{Edit, Transaction},
@@ -43,13 +43,29 @@ impl Demand {
                 "volume {name} is on {home}, which was removed: let that machine join again under its name"
             ))
         });
-        demand.conflict = demand.conflict.or(orphaned);
+        let requested = demand.volumes.values().map(|(record, _)| record);
+        let frozen = requested.chain(image_volumes::of_slot(state, spec, slot)).find(|record| record.frozen);
+        let moving = frozen.map(|record| format!("volume {} is being moved", record.spec().name));
+        demand.conflict = demand.conflict.or(orphaned).or(moving);
         demand
+    }
+
+    /// Volumes that are about to be created.
+    pub(super) fn of_new(records: impl IntoIterator<Item = VolumeRecord>) -> Self {
+        let entry = |record: VolumeRecord| {
+            let size = record.spec().size_bytes;
+            (record.spec().name.clone(), (record, size))
+        };
+        Self { volumes: records.into_iter().map(entry).collect(), conflict: None }
     }
 
     pub(super) fn add(&mut self, state: &State, id: (&str, &str), options: &VolumeOptions, stack: &str) {
         let old = state.volume(id.0, id.1);
         self.conflict = self.conflict.take().or_else(|| conflict(id.1, old.map(VolumeRecord::spec), options));
+        // A task would start on an empty volume in its place.
+        if old.is_none_or(|old| old.nodes.is_empty()) && transfers::active(state, id.0, id.1).is_some() {
+            self.conflict = Some(format!("volume {} is being restored", id.1));
+        }
         let mut record = old.cloned().unwrap_or_else(|| new_record(state, id, options, stack));
         let reserved = if record.home().is_some() { record.spec().size_bytes } else { 0 };
         let volume = record.volume.get_or_insert_default();
@@ -144,6 +160,12 @@ pub(super) fn conflict(name: &str, stored: Option<&NodeVolume>, wanted: &VolumeO
     if !stored.location.is_empty() {
         return Some(format!("volume {name} only records where {} is: mount that instead", stored.location));
     }
+    if let Some(copy) = stored.copy.as_ref().filter(|_| !stored.is_writable()) {
+        return Some(format!(
+            "volume {name} is a copy of volume {}, which may overwrite it: mount that one",
+            copy.volume
+        ));
+    }
     let difference = if !wanted.class.is_empty() && wanted.class != stored.class {
         "another storage class"
     } else if wanted.has_driver()
@@ -177,6 +199,11 @@ pub(super) fn epoch_tag(state: &State) -> String {
     format!("{cluster}-{}", state.epoch().0)
 }
 
+/// Never repeated, even after a restore, so that an old deletion cannot hit new data.
+pub(super) fn new_id(state: &State, name: &str) -> String {
+    format!("{name}.{}-{}", epoch_tag(state), state.applied().index.0)
+}
+
 pub(super) fn new_record(
     state: &State,
     (namespace, name): (&str, &str),
@@ -189,8 +216,7 @@ pub(super) fn new_record(
     }
     let default_class = options.class.is_empty() && !options.has_driver();
     let volume = NodeVolume {
-        // Never repeated, even after a restore, so that an old deletion cannot hit new data.
-        id: format!("{name}.{}-{}", epoch_tag(state), state.applied().index.0),
+        id: new_id(state, name),
         namespace: namespace.to_owned(),
         name: name.to_owned(),
         size_bytes: options.size,
@@ -200,10 +226,9 @@ pub(super) fn new_record(
         shared: !options.is_local(),
         stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
         labels,
-        image: None,
-        location: String::new(),
+        ..NodeVolume::default()
     };
-    VolumeRecord { volume: Some(volume), created_ms: state.now().as_millis(), nodes: BTreeMap::new() }
+    VolumeRecord { volume: Some(volume), created_ms: state.now().as_millis(), ..VolumeRecord::default() }
 }
 
 /// A copy of the state in which volumes are bound tentatively.
@@ -214,6 +239,16 @@ impl Trial {
     /// Binds volumes that fit the node.
     pub fn bind(&mut self, demand: Demand, node: &Node) {
         change(&mut self.0, &mut Vec::new(), |tx| demand.commit(tx, Some(node.name.as_str())));
+    }
+
+    /// Puts volumes on another node, as a move would.
+    pub fn relocate(&mut self, volumes: &[&VolumeRecord], node: &Node) {
+        change(&mut self.0, &mut Vec::new(), |tx| {
+            for record in volumes {
+                let nodes = [(node.name.to_string(), Default::default())].into();
+                tx.put(VolumeRecord { nodes, frozen: false, ..(*record).clone() });
+            }
+        });
     }
 }
 

@@ -4,7 +4,10 @@ use quorate_model::{
     Name,
     volume::{MAX_ID, MAX_SIZE, check_name},
 };
-use quorate_proto::agent::{NodeVolume, VolumeOrders, VolumeStatus};
+use quorate_proto::{
+    agent::{NodeVolume, VolumeOrders, VolumeStatus},
+    common::CopyRole,
+};
 
 use super::{image_volumes, storage_of};
 use crate::{
@@ -71,8 +74,10 @@ fn same(one: &NodeVolume, other: &NodeVolume) -> bool {
 
 /// The record of a volume that a node names.
 pub(super) fn record_of<'a>(state: &'a State, volume: &NodeVolume) -> Option<&'a VolumeRecord> {
-    let named = [&volume.name, &volume.id].map(|name| state.volume(&volume.namespace, name));
-    named.into_iter().flatten().find(|record| record.spec().id == volume.id)
+    // The node may not know yet that a copy has become the volume, or the other way round.
+    let names = [&volume.name, &volume.id].into_iter().chain(volume.copy.as_ref().map(|copy| &copy.volume));
+    let mut named = names.filter_map(|name| state.volume(&volume.namespace, name));
+    named.find(|record| record.spec().id == volume.id)
 }
 
 /// The record after a node's report, if that changes it.
@@ -107,9 +112,20 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
         && volume.driver.is_empty()
         && volume.driver_options.is_empty()
         && volume.location.is_empty()
+        && volume.copy.as_ref().is_none_or(|copy| check_name("name", &copy.volume, MAX_ID).is_ok())
         && volume.image.as_ref().is_none_or(|image| state.has_safeguards() && image_volumes::is_valid(image));
     let name =
         names.into_iter().find(|name| valid && state.volume(&volume.namespace, name).is_none())?.clone();
-    let volume = Some(NodeVolume { name, ..volume.clone() });
-    Some(VolumeRecord { volume, created_ms: state.now().as_millis(), ..VolumeRecord::default() })
+    let mut volume = NodeVolume { name, ..volume.clone() };
+    // Whatever was working on a copy is forgotten, so only a user can tell whether it is needed.
+    volume.copy.iter_mut().for_each(|copy| copy.set_role(CopyRole::Kept));
+    if !state.has_safeguards() {
+        // Managers of earlier releases would drop these fields.
+        volume = NodeVolume { copy: None, role_changed_ms: 0, ..volume };
+    }
+    Some(VolumeRecord {
+        volume: Some(volume),
+        created_ms: state.now().as_millis(),
+        ..VolumeRecord::default()
+    })
 }

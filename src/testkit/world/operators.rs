@@ -90,6 +90,8 @@ impl World {
                 deadline_ms: pick(rng, &[None, None, Some(2_000), Some(20_000)], None),
                 ignore_global: rng.chance(0.3),
                 message: String::new(),
+                move_volumes: false,
+                move_limit_rate: 0,
             }),
             2 => Kind::Cordon(pb::NodeCordon { node, cordoned: true }),
             3 => {

@@ -177,6 +177,18 @@ interface Volume extends Named {
   node?: string;
   message?: string;
   jobs?: string[];
+  copy?: { volume: string; role: string };
+  backup?: { backupTime?: string; error?: string; retentionError?: string };
+  standby?: { node?: string; copyTime?: string; message?: string };
+  transfer?: VolumeTransfer;
+}
+interface VolumeTransfer {
+  kind: string;
+  phase: string;
+  node?: string;
+  message?: string;
+  copiedBytes?: string;
+  totalBytes?: string;
 }
 interface Usage {
   used?: Record<string, string>;

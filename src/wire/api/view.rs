@@ -305,6 +305,7 @@ pub fn node_with(node: &Node, reserved: Resources, tasks: u32) -> pb::Node {
             ignore_global: drain.ignore_global,
             message: drain.message.clone(),
             complete: drain.completed_at.is_some(),
+            move_volumes: drain.move_volumes,
         }),
         warnings: Vec::new(),
     }

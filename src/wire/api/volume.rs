@@ -24,6 +24,7 @@ pub fn volume(record: &VolumeRecord) -> Volume {
         _ if error.is_some() => VolumeState::Failed,
         None if !spec.shared => VolumeState::Unbound,
         Some(copy) if !copy.created => VolumeState::Creating,
+        _ if !spec.is_writable() && record.copied_ms == 0 => VolumeState::Creating,
         _ => VolumeState::Ready,
     };
     Volume {
@@ -44,6 +45,17 @@ pub fn volume(record: &VolumeRecord) -> Volume {
         image_path: spec.image.as_ref().map(|image| image.path.clone()).unwrap_or_default(),
         jobs: Vec::new(),
         tasks: Vec::new(),
+        copy: spec.copy.clone(),
+        copy_time: copy_time(record),
+        backup: record.backup.clone(),
+        standby: None,
+        transfer: None,
         create_time: Some(timestamp(Timestamp::from_millis(record.created_ms))),
     }
+}
+
+/// The moment that a copy shows, if it is complete.
+#[must_use]
+pub fn copy_time(record: &VolumeRecord) -> Option<pbjson_types::Timestamp> {
+    (record.copied_ms > 0).then(|| timestamp(Timestamp::from_millis(record.copied_ms)))
 }

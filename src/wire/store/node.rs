@@ -126,6 +126,9 @@ impl From<&Drain> for pb::Drain {
             expired: value.expired,
             evacuated: value.evacuated,
             completed_at_ms: value.completed_at.map(|at| at.as_millis()),
+            move_volumes: value.move_volumes,
+            move_limit_rate: value.move_limit_rate,
+            readmits_pinned: value.readmits_pinned,
         }
     }
 }
@@ -141,6 +144,9 @@ impl From<pb::Drain> for Drain {
             expired: value.expired,
             evacuated: value.evacuated,
             completed_at: value.completed_at_ms.map(moment),
+            move_volumes: value.move_volumes,
+            move_limit_rate: value.move_limit_rate,
+            readmits_pinned: value.readmits_pinned,
         }
     }
 }

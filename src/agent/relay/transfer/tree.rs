@@ -8,7 +8,7 @@ use quorate_wire::agent::transfer_order::Place;
 use quorate_wire::status::{ApiError, Reason};
 
 use crate::relay::Relays;
-use crate::volumes::{Opened, Volumes};
+use crate::volumes::Opened;
 
 /// The files of a container or a volume.
 pub(super) struct Tree {
@@ -27,11 +27,6 @@ impl Tree {
 }
 
 impl Relays {
-    pub(super) fn volumes(&self) -> Result<&Volumes, ApiError> {
-        let text = || format!("node {} has no volumes, because it does not run Docker", self.node);
-        self.core.volumes.as_ref().ok_or_else(|| ApiError::new(Reason::WrongState, text()))
-    }
-
     pub(super) async fn open_tree(&self, place: &Place, is_import: bool) -> Result<Tree, ApiError> {
         match place {
             Place::Task(task) => {

@@ -209,6 +209,7 @@ impl Runner {
             work: self.work(),
             address,
             clock: self.core.clock.clone(),
+            pauses: self.core.volumes.as_ref().map(|volumes| volumes.pauses.clone()),
         }
     }
 

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod invalid;
+mod mirror;
 mod mounts;
 mod pack;
 mod round_trip;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::Invalid;
+use quorate_model::{Invalid, protection::check_rate};
 use quorate_orchestrator::{DrainStep, DrainTask, drain_report};
 use quorate_state::{
     Command, State,
@@ -14,9 +14,9 @@ use quorate_wire::{
     status::ApiError,
 };
 
-use super::{NodeApi, not_found};
+use super::{NodeApi, not_found, volumes};
 use crate::{
-    access::can_see_task,
+    access::{can_see_task, can_see_volumes},
     api::common::{dry_run, replayed, written},
     request::{idempotency_key, invalid, name},
 };
@@ -26,6 +26,9 @@ const MAX_DEADLINE: Duration = Duration::from_secs(365 * 86_400);
 
 /// The fields of a response to a write: metadata, node and revision.
 type Edited = (Option<ResponseMeta>, Option<pb::Node>, u64);
+
+/// Bounds the response to `PlanDrain`.
+const MAX_VOLUMES: usize = 1000;
 
 impl NodeApi {
     async fn edit(
@@ -70,6 +73,7 @@ impl NodeApi {
         });
         let node = request.name.clone();
         let deadline_ms = deadline.transpose()?;
+        check_rate("move_limit_rate", request.move_limit_rate).map_err(invalid)?;
         let kind = if request.cancel {
             Kind::Undrain(NodeUndrain { node })
         } else {
@@ -78,6 +82,8 @@ impl NodeApi {
                 deadline_ms,
                 message: request.message,
                 ignore_global: request.ignore_global,
+                move_volumes: request.move_volumes,
+                move_limit_rate: if request.move_volumes { request.move_limit_rate } else { 0 },
             })
         };
         let (meta, node, revision) =
@@ -115,9 +121,18 @@ impl NodeApi {
         let node = view.node_named(&wanted).ok_or_else(|| not_found(&wanted))?;
         let ignore_global =
             request.ignore_global || node.drain.as_ref().is_some_and(|drain| drain.ignore_global);
+        let move_volumes =
+            request.move_volumes || node.drain.as_ref().is_some_and(|drain| drain.move_volumes);
         let id = node.id;
-        let report =
-            self.core.plans.compute(&view, None, move |view| drain_report(view, id, ignore_global)).await?;
+        let now = self.core.clock.now();
+        let plan = move |view: &State| {
+            let mut tasks = drain_report(view, id, ignore_global);
+            let volumes = if move_volumes { volumes::plan(view, id, now, &mut tasks) } else { Vec::new() };
+            (tasks, volumes)
+        };
+        let (report, mut volumes) = self.core.plans.compute(&view, None, plan).await?;
+        volumes.retain(|volume| can_see_volumes(&volume.namespace));
+        volumes.truncate(MAX_VOLUMES);
         let visible = report.into_iter().filter(|entry| can_see_task(&view, entry.task));
         let mut tasks: Vec<_> = visible.filter_map(|entry| drain_task(&view, entry)).collect();
         // Details quote users' constraints. They get half of the message, and the names the other half.
@@ -127,6 +142,7 @@ impl NodeApi {
             meta: Some(self.core.meta(&view)),
             node: Some(self.node(&view, node)),
             tasks,
+            volumes,
         })
     }
 }

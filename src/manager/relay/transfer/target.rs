@@ -4,7 +4,7 @@ use quorate_model::{Name, Node, NodeId, NodeStatus, RuntimeKind, Task, explain::
 use quorate_state::{
     State,
     pb::{VolumeBind, VolumeRecord, volume_operation::Action},
-    volume::{self, not_found},
+    volume::{self, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase, not_found, transfers},
 };
 use quorate_wire::{
     agent::{NodeVolume, TaskFiles, TransferKind, transfer_order::Place},
@@ -39,6 +39,11 @@ impl Relays {
             Subject::DockerVolume(name) => self.in_engine(&view, name, wanted).await,
             Subject::Volume { namespace, name } => {
                 let record = with_files(&view, namespace, name)?;
+                if transfer.kind == TransferKind::Download {
+                    require_complete(record)?;
+                } else {
+                    require_writable(&view, record.spec())?;
+                }
                 if transfer.kind == TransferKind::Import {
                     require_unused(&view, record.spec())?;
                 }
@@ -172,11 +177,36 @@ pub(super) fn require_unused(view: &State, volume: &NodeVolume) -> Result<(), Ap
     Err(ApiError::new(Reason::ResourceInUse, why.message))
 }
 
-/// Fails if the volume was deleted, which the node of a transfer may not notice.
+fn require_complete(record: &VolumeRecord) -> Result<(), ApiError> {
+    if record.spec().is_writable() || record.copied_ms > 0 {
+        return Ok(());
+    }
+    Err(refusal(record.spec(), "is a copy that is not complete yet"))
+}
+
+/// Fails if files that are written now could be overwritten, or be left behind by a move or a restore.
+pub(super) fn require_writable(view: &State, volume: &NodeVolume) -> Result<(), ApiError> {
+    if !volume.is_writable() {
+        return Err(refusal(volume, "is a copy, which Quorate overwrites or deletes"));
+    }
+    let leaves_files_behind = |transfer: &&VolumeTransfer| match transfer.kind() {
+        VolumeTransferKind::Move => transfer.phase() != VolumeTransferPhase::Copying,
+        kind => kind == VolumeTransferKind::Restore,
+    };
+    match transfers::active(view, &volume.namespace, &volume.name).filter(leaves_files_behind) {
+        Some(transfer) => Err(refusal(
+            volume,
+            &format!("is in a {}: copy again afterwards", transfers::noun(transfer.kind())),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the volume was deleted or replaced, which the node of a transfer may not notice.
 pub(super) fn require_kept(view: &State, volume: &NodeVolume) -> Result<(), ApiError> {
     let is_kept =
         view.volume(&volume.namespace, &volume.name).is_some_and(|record| record.spec().id == volume.id);
-    if is_kept { Ok(()) } else { Err(refusal(volume, "was deleted during the transfer")) }
+    if is_kept { Ok(()) } else { Err(refusal(volume, "was deleted, moved or replaced during the transfer")) }
 }
 
 fn refusal(volume: &NodeVolume, what: &str) -> ApiError {

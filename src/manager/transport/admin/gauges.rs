@@ -7,10 +7,14 @@ use quorate_model::{Filter, Job, JobKind, NodeStatus, Resources, Task, TaskState
 use quorate_raft::MemberStatus;
 use quorate_state::{State, pb::DeploymentStatus};
 use quorate_storage::SnapshotStore;
-use quorate_telemetry::{certificate_metrics, metrics};
+use quorate_telemetry::{certificate_metrics, metrics, volume_metrics};
 use quorate_wire::api::JobSummary;
 
-use crate::{core::Core, keys, transport::admin::certificates::certificate_gauges};
+use crate::{
+    core::Core,
+    keys,
+    transport::admin::{certificates::certificate_gauges, volumes::volume_gauges},
+};
 
 /// Why a task may wait for a node.
 const PENDING_REASONS: [&str; 14] = [
@@ -87,6 +91,7 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
         count_deployments(&core.node.view());
         let key = keys::data_key(core).ok();
         certificate_metrics::set(certificate_gauges(&core.node.view(), key.as_ref()));
+        volume_metrics::set(volume_gauges(&core.node.view(), core.clock.now()));
     }
     now.me
 }

@@ -30,4 +30,5 @@ mod rollout;
 mod scale;
 mod scenario;
 mod stop;
+mod volume_copies;
 mod volumes;

@@ -16,14 +16,14 @@ use crate::{
 const GIB: u64 = 1 << 30;
 
 /// The report of a node with `gib` of local storage and the shared class `san`.
-fn storage(node: usize, gib: u64) -> pb::StorageReport {
+pub(crate) fn storage(node: usize, gib: u64) -> pb::StorageReport {
     let mut report = pb::StorageReport { node: format!("n{node}"), ..Default::default() };
     report.classes.entry("local".into()).or_default().capacity_bytes = gib * GIB;
     report.classes.entry("san".into()).or_default().shared = true;
     report
 }
 
-fn scenario(capacities: &[u64]) -> Scenario {
+pub(crate) fn scenario(capacities: &[u64]) -> Scenario {
     let mut s = Scenario::new(capacities.len() as u32, service(0));
     for (node, gib) in capacities.iter().enumerate() {
         s.run(Action::Report(storage(node, *gib)), 0);
@@ -31,7 +31,7 @@ fn scenario(capacities: &[u64]) -> Scenario {
     s
 }
 
-fn sized(gib: u64) -> VolumeOptions {
+pub(crate) fn sized(gib: u64) -> VolumeOptions {
     VolumeOptions { managed: true, size: gib * GIB, ..Default::default() }
 }
 
@@ -40,7 +40,7 @@ fn mounting(mut spec: JobSpec, options: VolumeOptions) -> JobSpec {
     spec
 }
 
-fn database(replicas: u32, gib: u64) -> JobSpec {
+pub(crate) fn database(replicas: u32, gib: u64) -> JobSpec {
     mounting(service(replicas), VolumeOptions { per_slot: true, ..sized(gib) })
 }
 
@@ -64,7 +64,7 @@ fn why(s: &Scenario, slot: u32) -> String {
 }
 
 #[track_caller]
-fn has(text: &str, part: &str) {
+pub(crate) fn has(text: &str, part: &str) {
     assert!(text.contains(part), "{text}");
 }
 

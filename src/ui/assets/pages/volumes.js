@@ -1,4 +1,4 @@
-import { badge, cli, heading, jobLinks, muted, nodeLink } from "../components/basics.js";
+import { ago, badge, cli, heading, jobLinks, muted, nodeLink } from "../components/basics.js";
 import { empty } from "../components/states.js";
 import { listing } from "../components/table.js";
 import { list } from "../data/api.js";
@@ -8,6 +8,38 @@ import { bytes, fullName, shortName, word } from "../lib/format.js";
 
 /** @type {Record<string, Tone>} */
 const TONES = { ready: "good", creating: "busy", failed: "bad", unavailable: "bad" };
+
+/** @param {Volume} volume */
+function users({ namespace, jobs, copy }) {
+  if (copy) return muted(`${word(copy.role)} copy of ${copy.volume}`);
+  return jobs && jobLinks(namespace, jobs);
+}
+
+/** @param {Volume} volume */
+function lastBackup({ backup }) {
+  if (!backup?.error) return ago(backup?.backupTime);
+  return [badge({ word: "failed", tone: "bad" }), " ", ago(backup.backupTime)];
+}
+
+/** @param {Volume} volume */
+function standbyCopy({ standby }) {
+  if (!standby) return undefined;
+  if (!standby.copyTime) return badge({ word: standby.node ? "incomplete" : "none", tone: "busy" });
+  return [nodeLink(standby.node), " ", ago(standby.copyTime)];
+}
+
+/** @param {VolumeTransfer} transfer */
+function progress({ kind, phase, node, message, copiedBytes, totalBytes }) {
+  const title = word(kind, 3) + (node ? ` to ${node}` : "");
+  const copied = Number(copiedBytes ?? 0);
+  const total = Number(totalBytes ?? 0);
+  const amount = total >= copied ? `${bytes(copied)} of ${bytes(total)}` : bytes(copied);
+  return `${title}: ${message ?? word(phase, 3)}${copied ? `, ${amount}` : ""}`;
+}
+
+/** The most urgent thing to say. @param {Volume} volume */
+const note = ({ message, transfer, backup, standby }) =>
+  message ?? (transfer && progress(transfer)) ?? backup?.error ?? backup?.retentionError ?? standby?.message;
 
 export const volumesPage = () => [
   heading("Volumes", { tools: cli("volume", "ls") }),
@@ -32,8 +64,10 @@ export const volumesPage = () => [
         ],
         ["Class", (volume) => volume.storageClass ?? volume.driver],
         ["Node", (volume) => (volume.shared ? muted("shared") : nodeLink(volume.node)), (volume) => volume.node ?? ""],
-        ["Used by", (volume) => volume.jobs && jobLinks(volume.namespace, volume.jobs)],
-        ["Note", (volume) => volume.message],
+        ["Used by", users],
+        ["Last backup", lastBackup, ({ backup }) => backup?.backupTime ?? ""],
+        ["Standby", standbyCopy, ({ standby }) => standby?.copyTime ?? ""],
+        ["Note", note],
       ],
     },
   ),

@@ -31,6 +31,8 @@ fn good(method: &str, field: &str) -> Option<Value> {
         "autolock" | "enabled" => json!(false),
         "csr" => json!(quorate_pki::PrivateKey::generate().unwrap().csr().unwrap()),
         "policies" => json!(["reader"]),
+        "node" if method == "MoveVolume" => json!("n1"),
+        "policy" if method == "SetVolumePolicy" => json!({"standby": {"every": "1m"}}),
         "policy" => json!({"name": "web", "rules": [{"verbs": ["read"], "resources": ["job"]}]}),
         "verb" => json!("read"),
         "resource" => json!("job"),
@@ -52,6 +54,7 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
     match (method, field) {
         // A filter that matches nothing.
         ("ListAuditEvents", "namespace") => Vec::new(),
+        ("ListVolumeTransfers", "id") => malformed,
         ("RevokeToken", "name") | (_, "id") => all(&["0123456789abcdef"], NotFound),
         ("CreateNetwork" | "CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => {
             required
@@ -67,6 +70,11 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         }
         ("SetQuota", "remove") => vec![(json!(["tasks"]), InvalidArgument), (json!([long]), InvalidArgument)],
         ("CreateVolume", "storage_class") => malformed,
+        // The volume of a backup need not exist.
+        ("ListVolumeBackups" | "RestoreVolume", "name") | ("MoveVolume", "node") => required,
+        ("RestoreVolume", "backup_id" | "new_name" | "request_id") | ("PromoteVolume", "copy") => malformed,
+        ("DeleteVolumePolicy", "stack" | "volume") => [malformed, all(&["gone"], NotFound)].concat(),
+        (_, "limit_rate" | "move_limit_rate") => all(&["1"], InvalidArgument),
         ("UploadImageBlob", "blob") => {
             vec![(json!({"digest": "../header", "sizeBytes": 1}), InvalidArgument)]
         }

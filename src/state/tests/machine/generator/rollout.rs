@@ -108,6 +108,8 @@ impl Generator<'_> {
                 deadline_ms: self.one_of(&[None, Some(0), Some(5_000)]),
                 message: String::new(),
                 ignore_global: self.flag(),
+                move_volumes: false,
+                move_limit_rate: 0,
             }),
             2..=3 => Kind::Undrain(pb::NodeUndrain { node }),
             4 => {

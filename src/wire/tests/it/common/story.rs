@@ -281,6 +281,8 @@ fn operations() -> Vec<Command> {
         deadline_ms: Some(60_000),
         message: "disk".into(),
         ignore_global: true,
+        move_volumes: false,
+        move_limit_rate: 0,
     };
     let restart = pb::RolloutRestart { namespace: "shop".into(), job: "web".into(), ..Default::default() };
     let import = pb::CaImport {

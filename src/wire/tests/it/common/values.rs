@@ -406,21 +406,23 @@ pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
 
 fn drain() -> impl Strategy<Value = Drain> {
     let times = (moment(), option::of(moment()), option::of(moment()));
-    (times, text(), text(), any::<[bool; 3]>())
-        .prop_map(
-            |((started_at, deadline, completed_at), message, by, [ignore_global, expired, evacuated])| {
-                Drain {
-                    started_at,
-                    deadline,
-                    message,
-                    by: by.into(),
-                    ignore_global,
-                    expired,
-                    evacuated,
-                    completed_at,
-                }
-            },
-        )
+    (times, text(), text(), any::<[bool; 5]>(), any::<u64>())
+        .prop_map(|((started_at, deadline, completed_at), message, by, flags, move_limit_rate)| {
+            let [ignore_global, expired, evacuated, move_volumes, readmits_pinned] = flags;
+            Drain {
+                started_at,
+                deadline,
+                message,
+                by: by.into(),
+                ignore_global,
+                expired,
+                evacuated,
+                move_volumes,
+                move_limit_rate,
+                readmits_pinned,
+                completed_at,
+            }
+        })
         .boxed()
 }
 

@@ -1,0 +1,88 @@
+//! Keeps copies of volumes equal to them, with [`quorate_archive::mirror`].
+//!
+//! The two ends exchange, for each tree in turn:
+//!
+//! | From | What |
+//! |---|---|
+//! | receiver | the digest of what it has |
+//! | sender | whether it needs the manifest, and how many bytes it has |
+//! | receiver | the manifests that are needed |
+//! | sender | any number of passes, each a patch, and then the commit |
+//! | receiver | the digest of what it has read back |
+
+mod receiver;
+mod sender;
+mod trees;
+
+use std::fmt::Display;
+use std::io::{self, Read, Write};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use quorate_base::sync::lock;
+use quorate_wire::status::{ApiError, Reason};
+
+pub(crate) use self::receiver::Receiver;
+pub(crate) use self::sender::Sender;
+pub(super) use self::trees::{Manifests, Purpose, Trees, require_room};
+
+const PASS: u8 = 1;
+const COMMIT: u8 = 2;
+
+pub(crate) fn failure(cause: impl Display) -> ApiError {
+    ApiError::new(Reason::TransferFailed, cause.to_string())
+}
+
+/// The streams to the other end.
+pub(crate) struct Peer {
+    pub(crate) input: Box<dyn Read + Send>,
+    pub(crate) output: Box<dyn Write + Send>,
+}
+
+impl Peer {
+    fn read<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], ApiError> {
+        let mut bytes = [0; LENGTH];
+        self.input.read_exact(&mut bytes).map_err(failure)?;
+        Ok(bytes)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), ApiError> {
+        self.output.write_all(bytes).map_err(failure)
+    }
+
+    fn flush(&mut self) -> Result<(), ApiError> {
+        self.output.flush().map_err(failure)
+    }
+}
+
+/// Blocking work calls this often, and ends when it fails.
+pub(crate) type Check<'a> = &'a dyn Fn() -> io::Result<()>;
+
+/// State that threads work on, one after the other. Dropping it interrupts the one that is running.
+pub(crate) struct Shared<T> {
+    state: Arc<Mutex<T>>,
+    is_dropped: Arc<AtomicBool>,
+}
+
+impl<T: Send + 'static> Shared<T> {
+    pub(crate) fn new(state: T) -> Self {
+        Self { state: Arc::new(Mutex::new(state)), is_dropped: Arc::default() }
+    }
+
+    pub(crate) async fn run<R: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut T, Check<'_>) -> Result<R, ApiError> + Send + 'static,
+    ) -> Result<R, ApiError> {
+        let state = Arc::clone(&self.state);
+        let is_dropped = Arc::clone(&self.is_dropped);
+        let check =
+            move || if is_dropped.load(Relaxed) { Err(io::Error::other("interrupted")) } else { Ok(()) };
+        tokio::task::spawn_blocking(move || work(&mut lock(&state), &check)).await.map_err(failure)?
+    }
+}
+
+impl<T> Drop for Shared<T> {
+    fn drop(&mut self) {
+        self.is_dropped.store(true, Relaxed);
+    }
+}

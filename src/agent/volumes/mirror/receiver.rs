@@ -1,0 +1,131 @@
+//! The end of a mirror that has the copies.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use quorate_archive::mirror::{self, Manifest};
+use quorate_wire::agent::{MirrorMode, MirrorOrder};
+use quorate_wire::status::ApiError;
+
+use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure, require_room};
+use crate::volumes::headroom::WithHeadroom;
+use crate::volumes::journal::{self, Journal};
+use crate::volumes::{Opened, Volumes, mirrored_trees};
+
+pub(crate) struct Receiver {
+    order: MirrorOrder,
+    trees: Trees,
+    peer: Peer,
+    copies: Vec<Opened>,
+    /// For each tree, the position of its copy and its own among the trees of that.
+    owners: Vec<(usize, usize)>,
+    journals: PathBuf,
+}
+
+impl Receiver {
+    pub(crate) async fn open(volumes: &Volumes, order: &MirrorOrder, peer: Peer) -> Result<Self, ApiError> {
+        let mut copies = Vec::new();
+        let mut paths = Vec::new();
+        let mut owners = Vec::new();
+        for (position, name) in order.volumes.iter().enumerate() {
+            let copy = Box::pin(volumes.open_as_copy(name)).await?;
+            for (part, path) in mirrored_trees(&copy.data).into_iter().enumerate() {
+                paths.push(path);
+                owners.push((position, part));
+            }
+            copies.push(copy);
+        }
+        let first = order.volumes.first().map_or("", String::as_str);
+        let trees = Trees::new(volumes, first, Purpose::Copy, paths);
+        Ok(Self { order: order.clone(), trees, peer, copies, owners, journals: volumes.journals() })
+    }
+
+    /// Blocks until the mirror is complete and on disk.
+    pub(crate) fn serve(&mut self, check: Check<'_>) -> Result<(), ApiError> {
+        self.trees
+            .indices()
+            .try_for_each(|index| std::fs::create_dir_all(self.trees.path(index)))
+            .map_err(failure)?;
+        self.complete_journals()?;
+        // The tasks of a move are waiting, and reading the copy back at the end shows any change.
+        let is_known = self.trees.digest(0).is_some();
+        if !(is_known && self.order.mode() == MirrorMode::Stopped) {
+            self.trees.describe(check)?;
+        }
+        self.send_digests()?;
+        self.send_manifests()?;
+
+        let mut journal =
+            self.order.atomic.then(|| Journal::begin(&self.journals)).transpose().map_err(failure)?;
+        loop {
+            match self.peer.read()? {
+                [PASS] => self.receive_pass(journal.as_mut())?,
+                [COMMIT] => break,
+                _ => return Err(failure("the other node has sent an unknown record: upgrade this agent")),
+            }
+        }
+        if let Some(journal) = journal {
+            journal.commit().map_err(failure)?;
+            self.complete_journals()?;
+        }
+        self.trees.sync()?;
+        self.trees.describe(check)?;
+        self.send_digests()?;
+        self.trees.keep();
+        Ok(())
+    }
+
+    fn complete_journals(&self) -> Result<(), ApiError> {
+        let mut copies = self.order.volumes.iter().zip(&self.copies);
+        copies
+            .try_for_each(|(name, copy)| journal::complete(&self.journals, name, &copy.data).map_err(failure))
+    }
+
+    fn send_digests(&mut self) -> Result<(), ApiError> {
+        for index in self.trees.indices() {
+            self.peer.write(&self.trees.digest(index).unwrap_or_default().to_le_bytes())?;
+        }
+        self.peer.flush()
+    }
+
+    /// The directory of a tree, unless its volume has a file system of its own.
+    fn shared_disk(&self, index: usize) -> Option<PathBuf> {
+        self.copies[self.owners[index].0].shares_disk.then(|| self.trees.path(index).to_owned())
+    }
+
+    fn send_manifests(&mut self) -> Result<(), ApiError> {
+        let mut wanted = Vec::new();
+        let mut missing_bytes = 0_u64;
+        for index in self.trees.indices() {
+            if self.peer.read()? != [0] {
+                wanted.push(index);
+            }
+            let their_bytes = u64::from_le_bytes(self.peer.read()?);
+            let Some(directory) = self.shared_disk(index) else { continue };
+            let own_bytes = self.trees.manifest(index).map_or(0, Manifest::data_bytes);
+            missing_bytes = missing_bytes.saturating_add(their_bytes.saturating_sub(own_bytes));
+            require_room(&directory, missing_bytes, "the copy")?;
+        }
+        for manifest in wanted.into_iter().filter_map(|index| self.trees.manifest(index)) {
+            manifest.write_to(&mut self.peer.output).map_err(failure)?;
+        }
+        self.peer.flush()
+    }
+
+    fn receive_pass(&mut self, mut journal: Option<&mut Journal>) -> Result<(), ApiError> {
+        for index in self.trees.indices() {
+            let Some(journal) = &mut journal else {
+                let disk = self.shared_disk(index);
+                let mut patch = WithHeadroom::new(&mut self.peer.input, disk);
+                mirror::apply(&self.trees.root(index)?, &mut patch).map_err(failure)?;
+                continue;
+            };
+            let (position, part) = self.owners[index];
+            let mut file = journal.add(&self.order.volumes[position], part).map_err(failure)?;
+            let mut patch = WithHeadroom::new(&mut self.peer.input, Some(self.journals.clone()));
+            mirror::copy_stream(&mut patch, &mut file).map_err(failure)?;
+            file.flush().and_then(|()| file.get_ref().sync_all()).map_err(failure)?;
+        }
+        Ok(())
+    }
+}

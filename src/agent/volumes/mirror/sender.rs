@@ -1,0 +1,118 @@
+//! The end of a mirror that has the volumes. Every method but `open` blocks.
+
+use std::fs::File;
+use std::io::{self, BufWriter, Seek as _, Write};
+
+use quorate_archive::mirror::{Manifest, Output};
+use quorate_wire::agent::{MirrorMode, MirrorOrder};
+use quorate_wire::status::ApiError;
+use tempfile::TempDir;
+
+use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure};
+use crate::volumes::headroom::Headroom;
+use crate::volumes::{Opened, Volumes, delivery_records};
+
+pub(crate) struct Sender {
+    trees: Trees,
+    peer: Peer,
+    spool: Option<File>,
+    /// Stands in for the delivery records of a volume that has none.
+    empty: TempDir,
+    _volumes: Vec<Opened>,
+}
+
+impl Sender {
+    pub(crate) async fn open(volumes: &Volumes, order: &MirrorOrder, peer: Peer) -> Result<Self, ApiError> {
+        let empty = volumes.scratch_dir()?;
+        let mut opened = Vec::new();
+        let mut paths = Vec::new();
+        for name in &order.volumes {
+            let volume = Box::pin(volumes.open_as_source(name)).await?;
+            let records = Some(delivery_records(&volume.data)).filter(|records| records.exists());
+            paths.extend([volume.data.clone(), records.unwrap_or_else(|| empty.path().to_owned())]);
+            opened.push(volume);
+        }
+        let purpose = if order.mode() == MirrorMode::Paused { Purpose::Standby } else { Purpose::Move };
+        let first = order.volumes.first().map_or("", String::as_str);
+        Ok(Self {
+            trees: Trees::new(volumes, first, purpose, paths),
+            peer,
+            spool: None,
+            empty,
+            _volumes: opened,
+        })
+    }
+
+    /// Learns what the receiver has. Returns about how many bytes it lacks, or 0 if it is nearly up to date.
+    pub(crate) fn greet(&mut self, _check: Check<'_>) -> Result<u64, ApiError> {
+        let mut unknown = Vec::new();
+        for index in self.trees.indices() {
+            if self.trees.digest(index) != Some(u128::from_le_bytes(self.peer.read()?)) {
+                unknown.push(index);
+            }
+        }
+        let mut own_bytes = 0;
+        for index in self.trees.indices() {
+            let is_unknown = unknown.contains(&index);
+            let bytes = if is_unknown { self.trees.disk_usage(index)? } else { 0 };
+            own_bytes += bytes;
+            self.peer.write(&[u8::from(is_unknown)])?;
+            self.peer.write(&bytes.to_le_bytes())?;
+        }
+        self.peer.flush()?;
+        let mut their_bytes = 0;
+        for index in unknown {
+            let theirs =
+                Manifest::read_from(&mut self.peer.input, self.trees.scratch_file()?).map_err(failure)?;
+            their_bytes += theirs.data_bytes();
+            self.trees.start_from(index, theirs);
+        }
+        Ok(own_bytes.saturating_sub(their_bytes))
+    }
+
+    /// Sends a pass while containers may write.
+    pub(crate) fn send_live(&mut self, check: Check<'_>) -> Result<(), ApiError> {
+        self.trees.settle()?;
+        self.send_at_rest(check)
+    }
+
+    /// Sends a pass without waiting for the disk first.
+    pub(crate) fn send_at_rest(&mut self, check: Check<'_>) -> Result<(), ApiError> {
+        pass(&mut self.trees, &mut self.peer.output, &mut |_| check())
+    }
+
+    /// Writes a pass to a file.
+    pub(crate) fn spool(&mut self, check: Check<'_>) -> Result<(), ApiError> {
+        let mut file = BufWriter::new(self.trees.scratch_file()?);
+        let mut headroom = Headroom::new(Some(self.empty.path().to_owned()));
+        pass(&mut self.trees, &mut file, &mut |bytes| check().and_then(|()| headroom.take(bytes as usize)))?;
+        self.spool = Some(file.into_inner().map_err(failure)?);
+        Ok(())
+    }
+
+    pub(crate) fn send_spool(&mut self, _check: Check<'_>) -> Result<(), ApiError> {
+        let Some(mut file) = self.spool.take() else { return Ok(()) };
+        file.rewind().and_then(|()| io::copy(&mut file, &mut self.peer.output)).map(drop).map_err(failure)
+    }
+
+    /// Has the receiver store the passes. Returns whether it has read back what was sent.
+    pub(crate) fn commit(&mut self, _check: Check<'_>) -> Result<bool, ApiError> {
+        self.peer.write(&[COMMIT])?;
+        self.peer.flush()?;
+        let mut is_equal = true;
+        for index in self.trees.indices() {
+            is_equal &= self.trees.digest(index) == Some(u128::from_le_bytes(self.peer.read()?));
+        }
+        self.trees.keep();
+        Ok(is_equal)
+    }
+}
+
+fn pass(
+    trees: &mut Trees,
+    output: &mut dyn Write,
+    progress: &mut dyn FnMut(u64) -> io::Result<()>,
+) -> Result<(), ApiError> {
+    output.write_all(&[PASS]).map_err(failure)?;
+    trees.indices().try_for_each(|index| trees.pass(index, Output::Patch(output), progress))
+}

@@ -1,0 +1,88 @@
+//! Makes one tree equal to another, in passes that send only what has changed.
+//!
+//! A [`Manifest`] describes a tree down to the hash of each block. [`scan`] walks a tree beside an earlier manifest, and yields
+//! a new one and a patch from the old to the new. Two trees are equal if their manifests have the same digest, so scanning the
+//! copy verifies it. Manifests are files, so that memory does not grow with the tree.
+
+mod apply;
+mod listing;
+mod manifest;
+mod metadata;
+mod record;
+mod scan;
+
+use std::io::{Read, Write};
+
+use rustix::fs::{self, AtFlags, FileType};
+
+use self::apply::Applier;
+use self::listing::Listing;
+pub use self::manifest::Manifest;
+use self::record::{Depth, Reader};
+pub use self::scan::{Output, Scan, scan};
+use crate::MAX_DEPTH;
+use crate::error::{Context, Error, Result};
+use crate::node::{Node, sync_file_system};
+use crate::root::{FinalSymlink, Root};
+
+/// The unit in which files are compared and sent. A block of zeros becomes a hole.
+const BLOCK_SIZE: u64 = 64 << 10;
+
+/// Applies one patch to a tree that nothing else changes. Repeating an interrupted call completes it.
+pub fn apply(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
+    let mut reader = Reader::new(patch);
+    let mut applier = Applier::new(root)?;
+    while !applier.feed(reader.expect()?)? {}
+    Ok(())
+}
+
+/// Copies one patch or manifest, and nothing that follows it.
+pub fn copy_stream(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), Error> {
+    let mut reader = Reader::new(input);
+    let mut depth = Depth::default();
+    loop {
+        let record = reader.expect()?;
+        let is_last = depth.follow(&record)?;
+        record::write(output, record, &mut Vec::new())?;
+        if is_last {
+            return Ok(());
+        }
+    }
+}
+
+/// Writes the tree's file system to disk. A write through a memory mapping then changes its file's ctime again.
+pub fn sync(root: &Root) -> Result<(), Error> {
+    let directory = top(root)?.open_for_reading().context("open", b".")?;
+    sync_file_system(directory).context("sync", b".")
+}
+
+/// An estimate of the bytes that a tree takes up.
+pub fn disk_usage(root: &Root) -> Result<u64, Error> {
+    usage_below(&top(root)?, 0)
+}
+
+fn usage_below(directory: &Node, depth: usize) -> Result<u64> {
+    let mut total = 0_u64;
+    let mut listing = Listing::open(directory, b".")?;
+    while let Some(name) = listing.next()? {
+        let Ok(stat) = fs::statat(directory, name.as_slice(), AtFlags::SYMLINK_NOFOLLOW) else { continue };
+        let is_directory = FileType::from_raw_mode(stat.st_mode).is_dir();
+        let sharers: u64 = if is_directory { 1 } else { stat.st_nlink.max(1) as _ };
+        total = total.saturating_add(stat.st_blocks as u64 * 512 / sharers);
+        // It may have been replaced since.
+        let child = (is_directory && depth < MAX_DEPTH).then(|| Node::open(directory, &name).ok()).flatten();
+        if let Some(child) = child.filter(|child| child.status().is_ok_and(|now| now.file_type.is_dir())) {
+            total = total.saturating_add(usage_below(&child, depth + 1)?);
+        }
+    }
+    Ok(total)
+}
+
+fn top(root: &Root) -> Result<Node> {
+    root.resolve(b"", FinalSymlink::Keep)
+}
+
+/// The path of a child, as messages and hard links name it.
+fn join(parent: &[u8], name: &[u8]) -> Vec<u8> {
+    [parent, b"/", name].concat()
+}

@@ -1,0 +1,99 @@
+//! Volumes as they are listed: with their users, the status of their nodes, their transfers and their standby copies.
+
+use std::collections::BTreeMap;
+
+use quorate_base::Timestamp;
+use quorate_model::{Task, protection::standby_interval};
+use quorate_orchestrator::volumes::{
+    Moment, protected_in,
+    standby::{Next, next},
+};
+use quorate_state::{
+    State,
+    pb::{NodeStorage, VolumeRecord},
+    volume::{self, VolumeTransfer, groups::Group, is_ready, policies, standby, transfers},
+};
+use quorate_wire::api as pb;
+
+/// What is found once for all volumes of a namespace.
+struct Namespace<'a> {
+    users: Vec<(String, &'a Task)>,
+    transfers: Vec<&'a VolumeTransfer>,
+    standby: BTreeMap<String, pb::VolumeStandby>,
+}
+
+impl<'a> Namespace<'a> {
+    fn of(view: &'a State, namespace: &str) -> Self {
+        let groups = protected_in(view, namespace);
+        Self {
+            users: volume::users(view, namespace),
+            transfers: transfers::of_namespace(view, namespace).filter(|one| one.is_active()).collect(),
+            standby: groups.iter().flat_map(|group| standby_of(view, namespace, group)).collect(),
+        }
+    }
+}
+
+/// The standby copy of each volume of a group that has or should have one.
+fn standby_of<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> Vec<(String, pb::VolumeStandby)> {
+    let sets = standby::sets(view, group);
+    if sets.is_empty() && standby_interval(&policies::standby(view, namespace, group)).is_none() {
+        return Vec::new();
+    }
+    let obstacle = match next(view, namespace, group, Moment { now: view.now(), takeover: Timestamp::EPOCH })
+    {
+        Next::Blocked(why) => Some(why),
+        _ => None,
+    };
+    let describe = |record: &&VolumeRecord| {
+        let name = &record.spec().name;
+        let copy = sets.iter().filter_map(|set| set.copy_of(name)).max_by_key(|copy| copy.copied_ms);
+        let standby = pb::VolumeStandby {
+            name: copy.map(|copy| copy.spec().name.clone()).unwrap_or_default(),
+            node: copy.and_then(VolumeRecord::home).unwrap_or_default().to_owned(),
+            copy_time: copy.and_then(pb::copy_time),
+            message: obstacle
+                .clone()
+                .or_else(|| copy.map(|copy| copy.copy_error.clone()))
+                .unwrap_or_default(),
+        };
+        (name.clone(), standby)
+    };
+    group.volumes.iter().map(describe).collect()
+}
+
+/// A function that converts records.
+pub(super) fn describer(view: &State) -> impl FnMut(&VolumeRecord) -> pb::Volume {
+    let mut namespaces = BTreeMap::new();
+    move |record| {
+        let mut one = pb::volume(record);
+        let namespace =
+            namespaces.entry(one.namespace.clone()).or_insert_with(|| Namespace::of(view, &one.namespace));
+        for (_, task) in namespace.users.iter().filter(|(name, _)| *name == one.name) {
+            one.jobs.extend(view.job(task.job).map(|job| job.name.to_string()));
+            one.tasks.extend(task.node.map(|_| task.id.to_string()));
+        }
+        one.jobs.dedup();
+        one.tasks.dedup();
+        one.standby = namespace.standby.get(&one.name).cloned();
+        one.transfer = namespace
+            .transfers
+            .iter()
+            .copied()
+            .find(|transfer| transfer.names().any(|name| name == one.name))
+            .cloned();
+        let mut offers =
+            view.list::<NodeStorage>(&one.node).filter(|storage| one.shared || storage.node == one.node);
+        let unenforced =
+            offers.find_map(|storage| Some(&storage.classes.get(&one.storage_class)?.unenforced));
+        if let Some(home) = record.home().filter(|home| !is_ready(view, home)) {
+            let why = if volume::node(view, home).is_some() { "is down" } else { "was removed" };
+            one.set_state(pb::VolumeState::Unavailable);
+            one.message = format!("node {home} {why}");
+        } else if let Some(why) =
+            unenforced.filter(|why| !why.is_empty() && one.size_bytes > 0 && one.message.is_empty())
+        {
+            one.message = format!("the size is not enforced: {why}");
+        }
+        one
+    }
+}

@@ -1,0 +1,92 @@
+//! The leader's duty: carries out moves, restores, backups and the updates of standby copies.
+//!
+//! `quorate_orchestrator::volumes` decides, from the replicated state. A new leader starts the interrupted copies again, and
+//! they continue with what their nodes already have.
+
+mod backups;
+mod cluster_state;
+mod duty;
+mod moves;
+mod standby;
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use quorate_base::{TaskGroup, TaskKind};
+use quorate_model::Term;
+use quorate_orchestrator::volumes::{drain, protected};
+use quorate_state::{
+    Resource as _, State,
+    pb::{VolumeRecord, volume_operation::Action},
+    volume::{VolumePolicy, VolumeTransfer, VolumeTransferKind},
+};
+
+use self::duty::Duty;
+use crate::{agents::dispatcher::Dispatcher, core::Core};
+
+/// How soon a new transfer is noticed.
+const TRANSFER_POLL: Duration = Duration::from_millis(200);
+/// How many of those make one look at the schedules, which costs more.
+const POLLS_PER_PLAN: u32 = 5;
+
+/// Starts the duty in the term's group.
+pub(super) fn start(core: &Core, dispatcher: &Dispatcher, term: Term, group: &TaskGroup) {
+    group.spawn(TaskKind::critical("volumes"), run(Arc::new(Duty::new(core, dispatcher, term, group))));
+}
+
+async fn run(duty: Arc<Duty>) -> Result<(), Infallible> {
+    let mut applied = duty.core().node.applied();
+    loop {
+        applied.mark_unchanged();
+        let has_volumes = |view: State| view.count::<VolumeRecord>() + view.count::<VolumePolicy>() > 0;
+        if !has_volumes(duty.view()) && applied.changed().await.is_err() {
+            return Ok(());
+        }
+        for _ in 0..POLLS_PER_PLAN {
+            resume_transfers(&duty);
+            duty.core().clock.sleep(TRANSFER_POLL).await;
+        }
+        plan(&duty, &duty.view());
+    }
+}
+
+fn resume_transfers(duty: &Arc<Duty>) {
+    for transfer in duty.view().list::<VolumeTransfer>("").filter(|transfer| transfer.is_active()) {
+        let key = transfer.key();
+        let kind = transfer.kind();
+        duty.spawn(format!("transfer {key}"), move |duty| {
+            async move {
+                match kind {
+                    VolumeTransferKind::Move => Box::pin(moves::run(&duty, &key)).await,
+                    VolumeTransferKind::Restore => Box::pin(backups::restore(&duty, &key)).await,
+                    _ => Box::pin(backups::run(&duty, &key)).await,
+                }
+            }
+            .boxed()
+        });
+    }
+}
+
+/// Starts whatever is due.
+fn plan(duty: &Arc<Duty>, view: &State) {
+    if !view.has_safeguards() {
+        return;
+    }
+    for start in drain::starts(view, duty.moment().now) {
+        duty.propose_once(format!("drain {}/{}", start.namespace, start.name), Action::StartMove(start));
+    }
+    let mut backups_by_node = BTreeMap::new();
+    let is_backup =
+        |transfer: &&VolumeTransfer| transfer.is_active() && transfer.kind() == VolumeTransferKind::Backup;
+    for transfer in view.list::<VolumeTransfer>("").filter(is_backup) {
+        *backups_by_node.entry(transfer.source_node.as_str()).or_default() += 1;
+    }
+    for (namespace, group) in protected(view) {
+        standby::plan(duty, view, namespace, &group);
+        let running = backups_by_node.entry(group.node().unwrap_or_default()).or_default();
+        backups::plan(duty, view, namespace, &group, running);
+    }
+    for policy in view.list::<VolumePolicy>("").filter(|policy| policy.cluster_state) {
+        cluster_state::plan(duty, policy);
+    }
+}

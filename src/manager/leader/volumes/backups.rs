@@ -1,0 +1,327 @@
+//! Starts the backups that are due, and carries out backups and restores.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use quorate_model::{
+    Task,
+    options::BackupOptions,
+    protection::{hook_timeout, is_scheduled},
+};
+use quorate_orchestrator::volumes::{
+    backups::History,
+    first_name,
+    moves::{Next, destination_obstacle},
+};
+use quorate_state::{
+    ErrorKind, Rejection, State,
+    pb::{
+        BackupReport, BackupStart, SavedBackup, TransferStepKind as Step, VolumeRecord,
+        backup_report::Outcome, volume_operation::Action,
+    },
+    volume::{self, VolumeTransfer, backups::readable_group, groups::Group, policies, transfers},
+};
+use quorate_wire::{
+    agent::{
+        BackupForget, BackupHooks, BackupOrder, BackupRestore, BackupSave, BackupVolume, backup_order,
+        relay_order::Order,
+    },
+    status::{ApiError, Reason},
+};
+use tokio::sync::OwnedRwLockWriteGuard;
+use tracing::{info, warn};
+
+use super::{
+    duty::{Attempts, Duty, Lane, TRANSFERS_PER_NODE, begin, engine_names},
+    standby::pause,
+};
+use crate::relay::copies::{Progress, location, tags};
+
+const LOCK_POLL: Duration = Duration::from_millis(500);
+/// The pause after a staging copy could not be deleted.
+const DISCARD_RETRY: Duration = Duration::from_secs(600);
+
+/// `running` counts the backups on the group's node. Further ones start later, so that they hold up no move meanwhile.
+pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Group<'_>, running: &mut usize) {
+    let name = first_name(group);
+    let key = format!("backup {namespace}/{name}");
+    let options = policies::backup(view, namespace, group);
+    if !is_scheduled(&options) {
+        return discard_staging(duty, view, namespace, group, key);
+    }
+    if *running >= TRANSFERS_PER_NODE || !History::of(group).is_due(&options, duty.moment().now) {
+        return;
+    }
+    let action = match readable_group(view, namespace, name) {
+        Ok(_) => {
+            *running += 1;
+            Action::StartBackup(BackupStart {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+                ..Default::default()
+            })
+        }
+        Err(Rejection::Operation { kind: ErrorKind::InUse, .. }) => return,
+        Err(why) => report(namespace, names(group), Outcome::Failed(transfers::clip(&why.to_string()))),
+    };
+    duty.propose_once(key, action);
+}
+
+pub(super) fn report(namespace: &str, names: Vec<String>, outcome: Outcome) -> Action {
+    Action::BackupReport(BackupReport { namespace: namespace.to_owned(), names, outcome: Some(outcome) })
+}
+
+fn names(group: &Group<'_>) -> Vec<String> {
+    group.volumes.iter().map(|record| record.spec().name.clone()).collect()
+}
+
+/// Frees the space of a staging copy that no schedule needs.
+fn discard_staging(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Group<'_>, key: String) {
+    let is_discardable = |record: &&&VolumeRecord| {
+        record.backup.as_ref().is_some_and(|status| status.staged)
+            && volume::unavailable(view, record).is_none()
+            && transfers::active(view, namespace, &record.spec().name).is_none()
+    };
+    let staged = group.volumes.iter().find(is_discardable).filter(|_| group.uncopyable().is_none());
+    let Some((node, volume)) = group.node().zip(staged.map(|record| record.spec())) else { return };
+    let order = Order::Backup(BackupOrder {
+        repository: None,
+        action: Some(backup_order::Action::Discard(volume.engine_name())),
+    });
+    let done = report(namespace, vec![volume.name.clone()], Outcome::Discarded(true));
+    let node = node.to_owned();
+    duty.spawn(key, |duty| {
+        async move {
+            match duty.copies.order(&node, order, &Progress::default()).await {
+                Ok(_) => drop(duty.propose(done).await),
+                Err(_) => duty.sleep(DISCARD_RETRY).await,
+            }
+        }
+        .boxed()
+    });
+}
+
+pub(super) async fn run(duty: &Arc<Duty>, key: &str) {
+    let mut attempts = Attempts::default();
+    while let Some(transfer) = duty.transfer(key) {
+        let node = &transfer.source_node;
+        if !volume::is_ready(&duty.view(), node) {
+            duty.step(&transfer, Step::Fail, &format!("node {node} is down")).await;
+            continue;
+        }
+        let progress = Progress::default();
+        match duty.watch_transfer(&transfer, &progress, save(duty, &transfer, &progress).boxed()).await {
+            Ok(saved) => {
+                info!(
+                    namespace = transfer.namespace,
+                    transfer = transfer.id,
+                    backup = saved.id,
+                    "saved a backup"
+                );
+                duty.succeed(&transfer, Some(saved)).await;
+                retain(duty, &transfer);
+            }
+            Err(error) => {
+                warn!(
+                    namespace = transfer.namespace,
+                    transfer = transfer.id,
+                    error = error.message,
+                    "a backup failed"
+                );
+                attempts.failed(duty, &transfer, &error).await;
+            }
+        }
+    }
+}
+
+/// Whether no backup of the namespace is known to be in this repository. Otherwise its absence is a loss to report.
+fn is_new(view: &State, namespace: &str, location: &str) -> bool {
+    let mut statuses =
+        view.list::<VolumeRecord>(&format!("{namespace}/")).filter_map(|record| record.backup.as_ref());
+    let of_state =
+        policies::of_namespace(view, namespace).and_then(|policy| policy.cluster_state_status.as_ref());
+    !statuses.any(|status| status.location == location)
+        && of_state.is_none_or(|status| status.location != location)
+}
+
+/// Waits until nothing else uses a repository. It does not queue, which would hold up further backups behind a long one.
+pub(super) async fn lock_exclusively(duty: &Duty, target: &str) -> OwnedRwLockWriteGuard<()> {
+    loop {
+        match duty.repository(target).try_write_owned() {
+            Ok(guard) => return guard,
+            Err(_) => duty.sleep(LOCK_POLL).await,
+        }
+    }
+}
+
+/// Locks a repository for a backup, and returns whether that may create it.
+pub(super) async fn lock_for_backup(
+    duty: &Duty,
+    namespace: &str,
+    (target, location): (&str, &str),
+    init: bool,
+) -> (impl Send + use<>, bool) {
+    let may_create = || init || is_new(&duty.view(), namespace, location);
+    // Two processes that create one repository would each write their own key.
+    let creating = duty.repository(&format!("create {target}"));
+    let creator = if may_create() { Some(creating.write_owned().await) } else { None };
+    let creator = creator.filter(|_| may_create());
+    let may_create = creator.is_some();
+    ((creator, duty.repository(target).read_owned().await), may_create)
+}
+
+async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Result<SavedBackup, ApiError> {
+    let VolumeTransfer { namespace, source_node: node, .. } = transfer;
+    begin(progress, "waiting for other backups");
+    let options = options(&duty.view(), transfer)?;
+    let location = location(&options.target, node);
+    let _permits = duty.permits(Lane::Transfer, &[node]).await;
+    let (_lock, init) = lock_for_backup(duty, namespace, (&options.target, &location), transfer.init).await;
+
+    let (order, history) = order(&duty.view(), transfer, &options, init)?;
+    let staged = order.keep_staging;
+    let result =
+        duty.copies.backup(node, (namespace, &options), backup_order::Action::Save(order), progress).await?;
+    let now = duty.moment().now;
+    let time_ms = now.as_millis().saturating_sub(result.age_ms);
+    let id = result.snapshots.into_iter().next().map(|snapshot| snapshot.id).unwrap_or_default();
+    info!(namespace, transfer = transfer.id, backup = id, "uploaded a backup");
+
+    let verified = transfer.verify || history.needs_verification(&options, &location, now);
+    if verified {
+        let read = duty.copies.backup(
+            node,
+            (namespace, &options),
+            backup_order::Action::Verify(id.clone()),
+            progress,
+        );
+        let unreadable = |error: ApiError| ApiError {
+            message: format!("cannot read backup {id} back: {}", error.message),
+            ..error
+        };
+        read.await.map_err(unreadable)?;
+    }
+    Ok(SavedBackup { id, time_ms, location, verified, staged })
+}
+
+fn options(view: &State, transfer: &VolumeTransfer) -> Result<BackupOptions, ApiError> {
+    let group = transfers::group(view, transfer);
+    let mut options = policies::backup(view, &transfer.namespace, &group);
+    policies::require_target(&options, first_name(&group))?;
+    if transfer.limit_rate > 0 {
+        options.limit_rate = transfer.limit_rate;
+    }
+    Ok(options)
+}
+
+fn order(
+    view: &State,
+    transfer: &VolumeTransfer,
+    options: &BackupOptions,
+    init: bool,
+) -> Result<(BackupSave, History), ApiError> {
+    let group = transfers::group(view, transfer);
+    if !names(&group).iter().eq(transfer.names()) {
+        return Err(ApiError::new(
+            Reason::TransferFailed,
+            "the volumes of the tasks changed before the backup began",
+        ));
+    }
+    let hooks_of = |task: &&Task| {
+        let own = view.job(task.job)?.spec()?.job_options.backup.as_deref()?;
+        let has_hooks = !own.before.is_empty() || !own.after.is_empty();
+        (has_hooks && task.is_live() && task.status.is_running()).then(|| BackupHooks {
+            task_id: task.id.0,
+            before: own.before.clone(),
+            after: own.after.clone(),
+            timeout_ms: hook_timeout(own).as_millis() as u64,
+        })
+    };
+    let volumes = group.volumes.iter().map(|record| record.spec());
+    let save = BackupSave {
+        volumes: volumes
+            .map(|one| BackupVolume { engine_name: one.engine_name(), directory: one.name.clone() })
+            .collect(),
+        tags: tags::of_backup(&transfer.namespace, &group),
+        pause: Some(pause(view, &group, &options.max_pause)),
+        hooks: group.placed_tasks(view).iter().filter_map(hooks_of).collect(),
+        init,
+        keep_staging: is_scheduled(options),
+    };
+    Ok((save, History::of(&group)))
+}
+
+/// Removes old backups in the background, once a new one is recorded.
+fn retain(duty: &Arc<Duty>, transfer: &VolumeTransfer) {
+    let view = duty.view();
+    let group = transfers::group(&view, transfer);
+    let namespace = transfer.namespace.clone();
+    let options = policies::backup(&view, &namespace, &group);
+    let history = History::of(&group);
+    if options.keep.is_none() || history.saved().is_none() || !history.status.error.is_empty() {
+        return;
+    }
+    let prune = history.needs_pruning(duty.moment().now);
+    let forget = BackupForget { tags: tags::of_series(&namespace, &group), keep: options.keep, prune };
+    let node = transfer.source_node.clone();
+    let names = names(&group);
+    duty.spawn(format!("retain {namespace}/{}", first_name(&group)), |duty| {
+        async move {
+            let _lock = lock_exclusively(&duty, &options.target).await;
+            let progress = Progress::default();
+            let work = duty.copies.backup(
+                &node,
+                (&namespace, &options),
+                backup_order::Action::Forget(forget),
+                &progress,
+            );
+            let outcome = match duty.watch(&[&node], &|_| true, work.boxed()).await {
+                Ok(_) => Outcome::Retained(prune),
+                Err(error) => Outcome::RetentionFailed(transfers::clip(&error.message)),
+            };
+            duty.propose(report(&namespace, names, outcome)).await;
+        }
+        .boxed()
+    });
+}
+
+pub(super) async fn restore(duty: &Duty, key: &str) {
+    let mut attempts = Attempts::default();
+    while let Some(transfer) = duty.transfer(key) {
+        let obstacle = destination_obstacle(&duty.view(), &transfer, duty.moment());
+        match obstacle {
+            Some(Next::Step(step, reason)) => duty.step(&transfer, step, &reason).await,
+            Some(Next::Wait(reason)) => duty.wait(&transfer, &reason).await,
+            _ => {
+                let progress = Progress::default();
+                match duty
+                    .watch_transfer(&transfer, &progress, fill(duty, &transfer, &progress).boxed())
+                    .await
+                {
+                    Ok(()) => duty.succeed(&transfer, None).await,
+                    Err(error) => attempts.failed(duty, &transfer, &error).await,
+                }
+            }
+        }
+    }
+}
+
+/// Takes no permit of the node: an application is probably down, and must not wait for backups.
+async fn fill(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Result<(), ApiError> {
+    let VolumeTransfer { namespace, node, volumes, .. } = transfer;
+    let options =
+        BackupOptions { limit_rate: transfer.limit_rate, ..transfer.repository.clone().unwrap_or_default() };
+    begin(progress, "waiting for the repository to be pruned");
+    let _lock = duty.repository(&options.target).read_owned().await;
+    let copies = engine_names(&duty.view(), namespace, volumes.iter().map(|volume| volume.copy.as_str()))?;
+    let directories = volumes.iter().map(|volume| volume.name_in_backup.clone());
+    let volumes = copies
+        .into_iter()
+        .zip(directories)
+        .map(|(engine_name, directory)| BackupVolume { engine_name, directory });
+    let order = BackupRestore { snapshot: transfer.backup_id.clone(), volumes: volumes.collect() };
+    duty.copies
+        .backup(node, (namespace, &options), backup_order::Action::Restore(order), progress)
+        .await
+        .map(drop)
+}

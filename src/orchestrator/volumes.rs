@@ -1,0 +1,64 @@
+//! Decides what the leader does next about moves, standby copies and backups.
+//!
+//! These are no [`crate::Reconciler`]s, because most of their steps are copies between nodes instead of commands.
+
+pub mod backups;
+pub mod destination;
+pub mod drain;
+pub mod moves;
+pub mod standby;
+
+use std::collections::BTreeSet;
+
+use quorate_base::time::Timestamp;
+use quorate_model::Name;
+use quorate_state::{
+    State,
+    pb::VolumeRecord,
+    volume::{
+        VolumePolicy,
+        groups::{self, Group},
+    },
+};
+
+/// The time of a decision.
+#[derive(Debug, Clone, Copy)]
+pub struct Moment {
+    /// The leader's clock.
+    pub now: Timestamp,
+    /// When this leader began. Deadlines count no earlier time, because nodes may have had nobody to report to.
+    pub takeover: Timestamp,
+}
+
+/// The groups with data that a policy may apply to, or that have leftovers of one. Each comes with its namespace.
+#[must_use]
+pub fn protected(view: &State) -> Vec<(&str, Group<'_>)> {
+    let namespaces: BTreeSet<&str> =
+        view.list::<VolumeRecord>("").map(|record| record.spec().namespace.as_str()).collect();
+    let of_namespace =
+        |namespace| protected_in(view, namespace).into_iter().map(move |group| (namespace, group));
+    namespaces.into_iter().flat_map(of_namespace).collect()
+}
+
+/// Those of one namespace. Finding groups is skipped where nothing is protected.
+#[must_use]
+pub fn protected_in<'a>(view: &'a State, namespace: &str) -> Vec<Group<'a>> {
+    let Ok(name) = namespace.parse::<Name>() else { return Vec::new() };
+    let prefix = format!("{namespace}/");
+    let is_leftover = |record: &VolumeRecord| {
+        record.spec().copy.is_some() || record.backup.as_ref().is_some_and(|status| status.staged)
+    };
+    let mut options = view.jobs_by_name(Some(&name), None).filter_map(|job| Some(&job.spec()?.job_options));
+    let is_protected = view.list::<VolumePolicy>(&prefix).next().is_some()
+        || view.list::<VolumeRecord>(&prefix).any(is_leftover)
+        || options.any(|options| options.backup.is_some() || options.standby.is_some());
+    let mut groups = if is_protected { groups::of_namespace(view, namespace) } else { Vec::new() };
+    groups.retain(|group| !group.volumes.is_empty());
+    groups
+}
+
+/// The name that stands for a group.
+#[must_use]
+pub fn first_name<'a>(group: &'a Group<'_>) -> &'a str {
+    group.names().next().unwrap_or_default()
+}

@@ -1,0 +1,78 @@
+//! Chooses the node for a copy of volumes.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use quorate_model::{Node, explain::abbreviate};
+use quorate_scheduler::Relocation;
+use quorate_state::{
+    State,
+    volume::{NodeVolume, Trial, copies, groups::Group},
+};
+
+/// A trial placement looks at every node, so only the most promising ones get one.
+const MAX_TRIALS: usize = 8;
+
+/// Why the constraints of the group's jobs exclude a node.
+#[must_use]
+pub fn excluded(group: &Group<'_>, node: &Node) -> Option<String> {
+    group.jobs.iter().filter(|job| job.status.wants_tasks()).find_map(|job| {
+        let constraint = job.spec()?.placement.violated_by(node)?;
+        Some(format!("does not satisfy {constraint} of job {}", job.name))
+    })
+}
+
+/// Why the group's tasks could not run on a node, if its volumes were there.
+#[must_use]
+pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> {
+    if let Some(why) = excluded(group, node) {
+        return Some(why);
+    }
+    let mut trial = Trial(view.clone());
+    trial.relocate(&group.volumes, node);
+    let mut relocation = Relocation::new(&trial.0);
+    let tasks = group.tasks(view);
+    let mut leaving = tasks.iter().filter(|task| task.is_live() && task.node != Some(node.id));
+    leaving.find_map(|task| {
+        let why = relocation.reserve_on(task, node.id).err()?;
+        Some(format!("cannot run task {}: {why}", task.id))
+    })
+}
+
+/// The best node for copies of `volumes`, among those that `rank` gives a rank. The lowest rank wins, and then the most room.
+///
+/// # Errors
+/// Why no node will do.
+pub fn choose<'a>(
+    view: &'a State,
+    group: &Group<'_>,
+    volumes: &[&NodeVolume],
+    rank: impl Fn(&Node) -> Option<u8>,
+) -> Result<&'a Node, String> {
+    let mut obstacles = BTreeMap::<String, Vec<String>>::new();
+    let mut refuse = |node: &Node, why: String| obstacles.entry(why).or_default().push(node.name.to_string());
+    let mut candidates = Vec::new();
+    for node in view.nodes().map(AsRef::as_ref) {
+        let Some(rank) = rank(node) else { continue };
+        match excluded(group, node).map_or_else(|| copies::room(view, volumes, node), Err) {
+            Ok(room) => candidates.push(((rank, Reverse(room), view.active_task_count(node.id)), node)),
+            Err(why) => refuse(node, why),
+        }
+    }
+    candidates.sort_by_key(|(order, _)| *order);
+    for (_, node) in candidates.into_iter().take(MAX_TRIALS) {
+        match obstacle(view, group, node) {
+            None => return Ok(node),
+            Some(why) => refuse(node, why),
+        }
+    }
+    let each = obstacles.iter().take(3).map(|(why, nodes)| format!("{} {why}", abbreviate(nodes)));
+    Err(each
+        .reduce(|all, one| format!("{all}; {one}"))
+        .unwrap_or_else(|| "there is no other node".to_owned()))
+}
+
+/// The definitions of a group's volumes.
+#[must_use]
+pub fn specs<'a>(group: &Group<'a>) -> Vec<&'a NodeVolume> {
+    group.volumes.iter().map(|record| record.spec()).collect()
+}

@@ -1,0 +1,113 @@
+//! Moves the volumes of a node that is being drained.
+
+use std::time::Duration;
+
+use quorate_base::time::Timestamp;
+use quorate_model::{Node, proto::moment};
+use quorate_state::{
+    State,
+    pb::MoveStart,
+    volume::{
+        self, VolumeTransfer, VolumeTransferKind as Kind, VolumeTransferPhase as Phase, groups::Group, moves,
+        standby, transfers,
+    },
+};
+
+use super::{destination, first_name};
+
+/// How many groups leave a node at a time.
+const PARALLELISM: usize = 2;
+/// The pause after a move has failed without stopping a task.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// What a drain does about a group of volumes.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Progress<'a> {
+    /// A transfer is working on it.
+    Busy(&'a VolumeTransfer),
+    /// It can move when its turn comes.
+    Ready(MoveStart),
+    /// It cannot move at present.
+    Blocked(String),
+}
+
+/// The groups that have yet to leave a node.
+#[must_use]
+pub fn report<'a>(view: &'a State, node: &Node, now: Timestamp) -> Vec<(Group<'a>, Progress<'a>)> {
+    let with_progress = |group: Group<'a>| {
+        let progress = progress(view, node, &group, now);
+        (group, progress)
+    };
+    moves::to_drain(view, node.name.as_str()).into_iter().map(with_progress).collect()
+}
+
+/// The moves that draining nodes start now.
+#[must_use]
+pub fn starts(view: &State, now: Timestamp) -> Vec<MoveStart> {
+    let moves_volumes =
+        |node: &&Node| node.drain.as_ref().is_some_and(|one| one.move_volumes && one.completed_at.is_none());
+    let next_of = |node: &Node| {
+        let is_leaving = |one: &&VolumeTransfer| {
+            one.is_active() && one.kind() == Kind::Move && one.source_node == node.name.as_str()
+        };
+        if view.list::<VolumeTransfer>("").filter(is_leaving).count() >= PARALLELISM {
+            return None;
+        }
+        // One at a time, because each changes where the next one fits.
+        moves::to_drain(view, node.name.as_str()).iter().find_map(|group| {
+            match progress(view, node, group, now) {
+                Progress::Ready(start) => Some(start),
+                Progress::Busy(_) | Progress::Blocked(_) => None,
+            }
+        })
+    };
+    view.nodes().map(AsRef::as_ref).filter(moves_volumes).filter_map(next_of).collect()
+}
+
+fn progress<'a>(view: &'a State, node: &Node, group: &Group<'a>, now: Timestamp) -> Progress<'a> {
+    let namespace = group.volumes.first().map_or("", |record| record.spec().namespace.as_str());
+    let name = first_name(group);
+    if let Some(transfer) = group.names().find_map(|member| transfers::active(view, namespace, member)) {
+        return Progress::Busy(transfer);
+    }
+    let unavailable = || group.volumes.iter().find_map(|record| volume::unavailable(view, record));
+    if let Some(why) = group.immovable(view).or_else(unavailable) {
+        return Progress::Blocked(why);
+    }
+
+    let began = node.drain.as_ref().filter(|drain| drain.move_volumes).map_or(now, |drain| drain.started_at);
+    let ended = |one: &VolumeTransfer| one.phase_time.as_ref().map_or(Timestamp::EPOCH, moment);
+    let has_failed = |one: &&VolumeTransfer| {
+        one.kind() == Kind::Move
+            && one.phase() == Phase::Failed
+            && ended(one) > began
+            && one.names().any(|one| one == name)
+    };
+    let failures: Vec<&VolumeTransfer> =
+        transfers::of_namespace(view, namespace).filter(has_failed).collect();
+    if let Some(last) = failures.iter().max_by_key(|one| one.phase_revision) {
+        // Trying again by itself would interrupt the tasks over and over.
+        if last.interruptions > 0 {
+            return Progress::Blocked(format!("{}; to try again, run quorate volume move", last.message));
+        }
+        if now.since(ended(last)) < RETRY {
+            return Progress::Blocked(format!("{}; retrying", last.message));
+        }
+    }
+
+    let standby_nodes: Vec<&str> = standby::sets(view, group).iter().map(standby::Set::node).collect();
+    let rank = |other: &Node| {
+        let has_failed_there = failures.iter().any(|one| one.node == other.name.as_str());
+        let has_standby = standby_nodes.contains(&other.name.as_str());
+        (other.id != node.id).then_some(2 * u8::from(has_failed_there) + u8::from(has_standby))
+    };
+    match destination::choose(view, group, &destination::specs(group), rank) {
+        Ok(chosen) => Progress::Ready(MoveStart {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            node: chosen.name.to_string(),
+            limit_rate: node.drain.as_ref().map_or(0, |drain| drain.move_limit_rate),
+        }),
+        Err(why) => Progress::Blocked(why),
+    }
+}

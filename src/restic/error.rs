@@ -1,0 +1,115 @@
+//! Turns what restic prints into an error that says what to do.
+
+use std::fmt;
+
+/// A failure of restic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error {
+    /// Its class.
+    pub kind: ErrorKind,
+    /// What failed, and what to do about it.
+    pub message: String,
+}
+
+/// The class of an [`Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The target is reachable, and has no repository.
+    Missing,
+    /// Another process has locked the repository.
+    Locked,
+    /// Anything else.
+    Other,
+}
+
+impl Error {
+    pub(crate) fn other(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::Other, message: message.into() }
+    }
+
+    /// The error of a command that has failed with these last lines on its standard error.
+    pub(crate) fn of_output(command: &str, target: &str, lines: &[String]) -> Self {
+        let text = lines.join("\n").to_lowercase();
+        let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
+        // Old versions ask whether there is a repository after any failure to read its configuration.
+        let is_absent = has(&["no such file or directory", "key does not exist", "bucket does not exist"]);
+        if is_absent && has(&["is there a repository"]) {
+            let message = format!("there is no repository at {target}");
+            return Self { kind: ErrorKind::Missing, message };
+        }
+        if has(&["already locked"]) {
+            let message = format!("another process has locked the repository {target}: try again later");
+            return Self { kind: ErrorKind::Locked, message };
+        }
+        if has(&["wrong password"]) {
+            return Self::other(format!(
+                "the password does not open the repository {target}: check its secret"
+            ));
+        }
+        let advice = if has(&["no space left", "quota exceeded", "storage backend has reached"]) {
+            "; free some space"
+        } else if has(&["connection refused", "no such host", "no route to host", "unreachable", "timeout"]) {
+            "; check that the node can reach the target"
+        } else if has(&["access denied", "access key", "signature", "forbidden"]) {
+            "; check the credentials"
+        } else if has(&[
+            "ciphertext",
+            "not found in",
+            "does not exist",
+            "no such file",
+            "invalid data",
+            "damaged",
+        ]) {
+            "; the repository may be damaged: run restic check --read-data"
+        } else {
+            ""
+        };
+        Self::other(format!("restic {command} failed on {target}: {}{advice}", cause(lines)))
+    }
+}
+
+/// The line that says most. A count of errors comes after the errors themselves.
+fn cause(lines: &[String]) -> &str {
+    let is_summary = |line: &str| {
+        ["There were", "Is there a repository", "at least one source file"]
+            .iter()
+            .any(|words| line.contains(words))
+    };
+    let telling =
+        || lines.iter().map(|line| line.trim()).filter(|line| !line.is_empty() && !is_summary(line));
+    let fatal = telling().find_map(|line| line.strip_prefix("Fatal: "));
+    fatal.or_else(|| telling().next()).unwrap_or("it printed no reason")
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Error {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_target_that_responds_can_lack_a_repository() {
+        let of = |reason: &str| {
+            let lines = [
+                &format!("Fatal: unable to open config file: Stat: {reason}"),
+                "Is there a repository at the following location?",
+                "T",
+            ];
+            Error::of_output("cat", "T", &lines.map(str::to_owned))
+        };
+        assert_eq!(of("The specified key does not exist.").kind, ErrorKind::Missing);
+        assert_eq!(of("Access Denied.").kind, ErrorKind::Other);
+        let refused = of("dial tcp 10.0.0.9:9000: connect: connection refused");
+        assert_eq!(refused.kind, ErrorKind::Other);
+        assert!(
+            refused.message.ends_with("connection refused; check that the node can reach the target"),
+            "{refused}"
+        );
+    }
+}

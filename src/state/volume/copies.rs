@@ -1,0 +1,219 @@
+//! Copies of volumes. Each is a volume of its own, with its own ID, so that an order for one can never reach another.
+//!
+//! A copy takes a volume's place when the two exchange their IDs and nodes. The name, and so every job that mounts it, leads to
+//! exactly one of them at each revision.
+
+use quorate_model::{ClusterVersion, Node, TaskState, stack::STACK_LABEL, volume::MAX_ID};
+use quorate_proto::{
+    agent::{ImageVolume, NodeVolume},
+    common::{CopyOf, CopyRole},
+};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use super::{Demand, groups::Group, placement::new_id, storage_of, unavailable, wrong_state};
+use crate::{
+    ErrorKind, Rejection, Resource as _, State,
+    apply::Transaction,
+    pb::{NodeStorage, VolumeRecord},
+};
+
+/// The copies of a volume that have this role.
+pub fn of<'a>(
+    state: &'a State,
+    volume: &'a NodeVolume,
+    role: CopyRole,
+) -> impl Iterator<Item = &'a VolumeRecord> + use<'a> {
+    let candidates = state.list::<VolumeRecord>(&format!("{}/{}.", volume.namespace, volume.name));
+    candidates.filter(move |record| {
+        record.spec().copy.as_ref().is_some_and(|copy| copy.volume == volume.name && copy.role() == role)
+    })
+}
+
+/// Why a node cannot take copies of these volumes. Otherwise, the bytes that would remain free.
+///
+/// # Errors
+/// A phrase that follows the node's name.
+pub fn room(state: &State, volumes: &[&NodeVolume], node: &Node) -> Result<u64, String> {
+    if !node.takes_tasks() {
+        return Err("accepts no new tasks".to_owned());
+    }
+    if !node.facts.supports(ClusterVersion::V3) || state.get::<NodeStorage>(node.name.as_str()).is_none() {
+        return Err("needs Docker and a current agent".to_owned());
+    }
+    let copies = volumes.iter().map(|volume| new_copy(state, volume, CopyRole::Incoming));
+    Demand::of_new(copies).room(state, node)
+}
+
+/// Has `node` create an empty copy of each volume, and returns their names.
+pub(super) fn create(
+    tx: &mut Transaction<'_>,
+    volumes: &[&NodeVolume],
+    node: &str,
+    role: CopyRole,
+) -> Result<Vec<String>, Rejection> {
+    let state = &*tx.state;
+    let missing = || Rejection::new(ErrorKind::NodeNotFound, format!("there is no node {node}"));
+    let destination = super::node(state, node).ok_or_else(missing)?;
+    room(state, volumes, destination).map_err(|why| wrong_state(format!("node {node} {why}")))?;
+    let copies: Vec<VolumeRecord> = volumes.iter().map(|volume| new_copy(state, volume, role)).collect();
+    for (volume, copy) in volumes.iter().zip(copies.iter().map(VolumeRecord::spec)) {
+        require_replaceable(volume)?;
+        // Commands of one log entry share their revision, and so would their IDs.
+        let is_deleted = |storage: &NodeStorage| storage.deleting.iter().any(|one| one.id == copy.id);
+        let is_taken = volume.id == copy.id || state.volume(&copy.namespace, &copy.name).is_some();
+        if is_taken || state.list::<NodeStorage>("").any(is_deleted) {
+            return Err(Rejection::new(ErrorKind::Conflict, "the volume has only just changed: try again"));
+        }
+        if copy.id.len() > MAX_ID {
+            return Err(wrong_state(format!("the name of volume {} is too long for a copy", volume.name)));
+        }
+    }
+    let names = copies.iter().map(|copy| copy.spec().name.clone()).collect();
+    Demand::of_new(copies).commit(tx, Some(node));
+    Ok(names)
+}
+
+/// What is set aside is named by its ID, which must therefore be free.
+pub(super) fn require_replaceable(volume: &NodeVolume) -> Result<(), Rejection> {
+    if volume.name != volume.id {
+        return Ok(());
+    }
+    let name = &volume.name;
+    Err(wrong_state(format!(
+        "volume {name} needs a name of its own first: quorate volume promote NAME --copy {name}"
+    )))
+}
+
+fn new_copy(state: &State, volume: &NodeVolume, role: CopyRole) -> VolumeRecord {
+    let id = new_id(state, &volume.name);
+    let image = volume.image.clone().map(|image| ImageVolume {
+        engine_name: anonymous_name(&format!("{}/{id}", volume.namespace)),
+        task_id: 0,
+        ..image
+    });
+    let blank = NodeVolume { id, image, role_changed_ms: 0, ..volume.clone() };
+    let mut copy = as_copy(state, &blank, role, state.applied().index.0);
+    // It may become a volume that does not exist yet.
+    copy.labels.clone_from(&volume.labels);
+    VolumeRecord { volume: Some(copy), created_ms: state.now().as_millis(), ..VolumeRecord::default() }
+}
+
+/// A name like those that the engine gives the volumes of images.
+fn anonymous_name(id: &str) -> String {
+    [0, 1].map(|seed| format!("{:032x}", xxh3_128_with_seed(id.as_bytes(), seed))).concat()
+}
+
+/// Later than the last change even if a new cluster's clock is behind.
+fn role_stamp(state: &State, volume: &NodeVolume) -> u64 {
+    state.now().as_millis().max(volume.role_changed_ms.saturating_add(1))
+}
+
+/// A copy belongs to no stack, so that removing one does not delete what was set aside.
+fn as_copy(state: &State, volume: &NodeVolume, role: CopyRole, set: u64) -> NodeVolume {
+    let original = volume.copy.as_ref().map_or(&volume.name, |copy| &copy.volume);
+    let mut labels = volume.labels.clone();
+    labels.remove(STACK_LABEL);
+    NodeVolume {
+        name: volume.id.clone(),
+        copy: Some(CopyOf { volume: original.clone(), role: role.into(), set }),
+        role_changed_ms: role_stamp(state, volume),
+        stack: String::new(),
+        labels,
+        ..volume.clone()
+    }
+}
+
+/// Makes `copy` the volume `name`. What had that name becomes a copy with `role`, whose name is returned.
+pub(super) fn swap(
+    tx: &mut Transaction<'_>,
+    name: &str,
+    copy: VolumeRecord,
+    role: CopyRole,
+) -> Option<String> {
+    let state = &*tx.state;
+    let replaced = state.volume(&copy.spec().namespace, name).cloned();
+    let inherited = replaced.as_ref().unwrap_or(&copy);
+    let labels = inherited.spec().labels.clone();
+    let volume = NodeVolume {
+        name: name.to_owned(),
+        copy: None,
+        role_changed_ms: role_stamp(state, copy.spec()),
+        stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+        labels,
+        ..copy.spec().clone()
+    };
+    let promoted = VolumeRecord {
+        volume: Some(volume),
+        created_ms: inherited.created_ms,
+        nodes: copy.nodes.clone(),
+        backup: inherited.backup.clone(),
+        ..VolumeRecord::default()
+    };
+    let aside = replaced.filter(|old| !old.nodes.is_empty()).map(|old| {
+        let lost_at = old.home().and_then(|home| super::node(state, home)).filter(|node| !node.is_healthy());
+        VolumeRecord {
+            volume: Some(as_copy(state, old.spec(), role, state.applied().index.0)),
+            created_ms: state.now().as_millis(),
+            copied_ms: lost_at.map_or(state.now(), |node| node.status_since).as_millis(),
+            nodes: old.nodes,
+            ..VolumeRecord::default()
+        }
+    });
+    tx.delete::<VolumeRecord>(&copy.key());
+    tx.put(promoted);
+    let aside = aside?;
+    let aside_name = aside.spec().name.clone();
+    tx.put(aside);
+    Some(aside_name)
+}
+
+/// Leaves a copy to its user.
+pub(super) fn keep(tx: &mut Transaction<'_>, copy: VolumeRecord) {
+    let set = copy.spec().copy.as_ref().map_or(0, |of| of.set);
+    let volume = as_copy(tx.state, copy.spec(), CopyRole::Kept, set);
+    tx.put(VolumeRecord { volume: Some(volume), copy_error: String::new(), ..copy });
+}
+
+/// Deletes a copy that is no longer needed, unless it may be the best data there is. Returns whether it was kept.
+pub(super) fn release(tx: &mut Transaction<'_>, copy: VolumeRecord) -> bool {
+    let state = &*tx.state;
+    let original = copy.spec().copy.as_ref().and_then(|of| state.volume(&copy.spec().namespace, &of.volume));
+    let is_redundant = original.is_some_and(|original| unavailable(state, original).is_none());
+    let has_data = copy.nodes.values().any(|one| one.created);
+    // After a restore of the state, this is how a node says that the copy has become the volume.
+    let is_disputed = copy.nodes.values().any(|one| !one.error.is_empty());
+    let is_kept = has_data && (!is_redundant || is_disputed);
+    if is_kept {
+        keep(tx, copy);
+    } else {
+        erase(tx, &copy);
+    }
+    is_kept
+}
+
+/// Releases the standby copies of a volume.
+pub(super) fn release_standby(tx: &mut Transaction<'_>, volume: &NodeVolume) {
+    let copies: Vec<VolumeRecord> = of(tx.state, volume, CopyRole::Standby).cloned().collect();
+    for copy in copies {
+        release(tx, copy);
+    }
+}
+
+/// Deletes a record, and orders its nodes to delete the data.
+pub(super) fn erase(tx: &mut Transaction<'_>, record: &VolumeRecord) {
+    let holds_data = record.spec().location.is_empty();
+    for node in record.nodes.keys().filter(|_| holds_data) {
+        let mut storage = storage_of(tx.state, node);
+        storage.deleting.push(record.spec().clone());
+        tx.put(storage);
+    }
+    tx.delete::<VolumeRecord>(&record.key());
+}
+
+/// Stops the placed tasks of a volume's group. Their successors run wherever the volumes are by then.
+pub(super) fn stop_tasks(tx: &mut Transaction<'_>, namespace: &str, name: &str) -> Result<(), Rejection> {
+    let tasks = Group::containing(tx.state, namespace, name).tasks(tx.state);
+    let ids: Vec<_> =
+        tasks.iter().filter(|task| task.is_live() && task.node.is_some()).map(|task| task.id).collect();
+    crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &ids, tx.events).map(drop)
+}

@@ -70,13 +70,16 @@ need_registry() {
 }
 
 # Debian has no grpcurl package.
-need_grpcurl() {
-    have grpcurl && return 0
-    have micromamba || fail "grpcurl is missing: put it on the PATH, or install micromamba so that it can be fetched"
-    say "installing grpcurl (conda-forge) …"
-    rm -rf "$TOOLS/grpcurl"
-    micromamba create --quiet --yes --prefix "$TOOLS/grpcurl" --channel conda-forge grpcurl >&2 || fail "grpcurl could not be installed"
-    install -D "$TOOLS/grpcurl/bin/grpcurl" "$TOOLS/bin/grpcurl"
+need_grpcurl() { have grpcurl || need_conda grpcurl; }
+
+# need_conda PROGRAM: conda-forge's build of a program that Debian lacks, or has in too old a version.
+need_conda() {
+    [[ ! -x $TOOLS/bin/$1 ]] || return 0
+    have micromamba || fail "$1 is missing: put it in $TOOLS/bin, or install micromamba so that it can be fetched"
+    say "installing $1 (conda-forge) …"
+    rm -rf "${TOOLS:?}/$1"
+    micromamba create --quiet --yes --prefix "$TOOLS/$1" --channel conda-forge "$1" >&2 || fail "$1 could not be installed"
+    install -D "$TOOLS/$1/bin/$1" "$TOOLS/bin/$1"
 }
 
 # Docker Compose, as the reference for Compose files. Debian 12 has only version 1.

@@ -1,0 +1,1 @@
+"""Drills of volume moves, standby copies and backups in the test bed."""

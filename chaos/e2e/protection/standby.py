@@ -1,0 +1,148 @@
+"""Loses the node of PostgreSQL under writes, and compares what the standby copy lacks with what was stated."""
+
+import os
+import signal
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from e2e.harness.bed import BED, kill, start, until
+from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
+from e2e.harness.cli import document, quorate, until_healthy
+from e2e.harness.tasks import enter, job
+from e2e.protection import database
+from e2e.protection.database import VOLUME, Ledger, inspect, other_worker, writing
+from e2e.protection.hosts import crash, erase
+from e2e.transfers.round_trip import refused
+
+MAX_AGE = 30
+
+
+def seconds(timestamp: str) -> float:
+    return datetime.fromisoformat(timestamp).timestamp()
+
+
+def copy_time() -> float:
+    """The moment that the standby copy shows, or 0."""
+    stated = inspect().get("standby", {}).get("copyTime")
+    return seconds(stated) if stated else 0
+
+
+def until_copied_after(ledger: Ledger) -> None:
+    """Waits for a copy that has some of the ledger's rows, and for rows that it lacks."""
+    first = min(ledger.acknowledged.copy().values())
+    until("a standby copy with rows", lambda: copy_time() > first)
+    ledger.until_more()
+
+
+def expect_loss_after(ledger: Ledger, stated: float) -> int:
+    lost = ledger.lost()
+    early = sorted(row for row, when in lost.items() if when < stated)
+    expect(not early, f"rows from before the stated time are lost: {early}")
+    return len(lost)
+
+
+def kept_volumes() -> list[Any]:
+    return [one for one in database.volumes() if one.get("copy", {}).get("role") == "COPY_ROLE_KEPT"]
+
+
+def check_promotion() -> str:
+    task = database.running_task()
+    database.deploy(volume={"standby": {"every": "5s"}})
+    expect_equal("the task after asking for a standby copy", database.running_task(), task)
+    primary = inspect()["node"]
+    with writing() as before:
+        until_copied_after(before)
+        refused("volume move would lose no writes", "volume", "promote", VOLUME, "--yes")
+        crash(primary)
+    until("the volume to be unavailable", lambda: inspect()["state"].endswith("UNAVAILABLE"))
+    plan = quorate("volume", "promote", VOLUME, "--dry-run")
+    expect("old and lacks all writes after" in plan, f"the plan does not state the copy's age: {plan}")
+    promotion = document("volume", "promote", VOLUME, "--yes")
+    lost = expect_loss_after(before, seconds(promotion["copyTime"]))
+
+    start(primary)
+    until_healthy()
+    [kept] = kept_volumes()
+    expect_equal("the kept data", ([kept["name"]], kept["node"]), (promotion["kept"], primary))
+    expect_equal("the node of the volume", inspect()["node"], other_worker(primary))
+    quorate("volume", "promote", VOLUME, "--copy", kept["name"], "--yes")
+    until("the database to return", lambda: database.try_query("select 1", primary))
+    before.expect_complete()
+    [replaced] = kept_volumes()
+    quorate("volume", "rm", replaced["name"], "--yes")
+    return f"promotion: only the {lost} rows after the stated time are missing, and the returning node still has them"
+
+
+def is_frozen(pid: str) -> bool:
+    for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines():
+        _, controllers, path = line.split(":", 2)
+        if controllers == "freezer":
+            return Path(f"/sys/fs/cgroup/freezer{path}/freezer.state").read_text().strip() != "THAWED"
+    return Path(f"/sys/fs/cgroup{path}/cgroup.freeze").read_text().strip() == "1"
+
+
+def check_pause_ends() -> str:
+    host = inspect()["node"]
+    # A file that changes all the time makes each pause long enough to be seen.
+    busy = "while :; do dd if=/dev/urandom of=/data/file bs=1M count=64 conv=notrunc; sleep 0.1; done"
+    standby = {"every": "5s", "maxPause": "3s"}
+    fields = {"volumes": {"busy": {"managed": True}}, "mounts": ["busy:/data"], "standby": standby, "placement": {}}
+    quorate("volume", "create", "busy", "--node", host)
+    quorate("run", job("busy", "", ["sh", "-c", busy], **fields))
+    pid = enter(host, "label=quorate.job=busy")[2]
+
+    def stop_agent_in_pause() -> bool:
+        if not is_frozen(pid):
+            return False
+        os.kill(agent, signal.SIGSTOP)
+        is_caught = is_frozen(pid)
+        if not is_caught:
+            os.kill(agent, signal.SIGCONT)
+        return is_caught
+
+    for fate in ("hangs", "dies"):
+        agent = int((BED / f"{host}.pid").read_text())
+        until("a pause", stop_agent_in_pause, interval=0.002)
+        if fate == "dies":
+            kill(host)
+        until(f"the task to resume although its agent {fate}", lambda: not is_frozen(pid), seconds=5)
+        if fate == "dies":
+            start(host)
+        else:
+            os.kill(agent, signal.SIGCONT)
+        until_healthy()
+    expect_equal("the task's process", enter(host, "label=quorate.job=busy")[2], pid)
+    quorate("stop", "busy", "--purge", "--yes")
+    quorate("volume", "rm", "busy", "--yes")
+    return "a paused task resumes although its agent hangs or dies"
+
+
+def check_automatic_promotion() -> str:
+    standby = {"every": "5s", "autoPromote": True, "maxAge": f"{MAX_AGE}s"}
+    database.deploy(service={"onNodeLoss": {"singleInstance": True}}, volume={"standby": standby})
+    primary = inspect()["node"]
+    with writing() as ledger:
+        until_copied_after(ledger)
+        crash(primary)
+        erase(primary)
+        stated = copy_time()
+        ledger.until_more()
+    expect_equal("the node of the volume", inspect()["node"], other_worker(primary))
+    lost = expect_loss_after(ledger, stated)
+    span = max(ledger.lost().values(), default=stated) - stated
+    expect(span <= MAX_AGE, f"{span:.1f} s of writes are lost")
+    outage = ledger.longest_gap()
+    return f"destroyed node: the standby copy took over after {outage:.0f} s, without {lost} rows of {span:.1f} s"
+
+
+def main() -> None:
+    database.deploy()
+    passed(check_promotion())
+    passed(check_pause_ends())
+    passed(check_automatic_promotion())
+
+
+if __name__ == "__main__":
+    with exit_on_failure():
+        main()

@@ -59,7 +59,7 @@ def check_access() -> str:
     for words in (("backup", VOLUME), ("restore", VOLUME, "--to", "mine"), ("policy", "set", "--schedule", "@daily")):
         error = run("on", "m1", f"QUORATE_TOKEN={token}", "quorate", "volume", *words, fails=True)
         expect('"export volume"' in error, f"a submitter got another error for {words}:\n{error}")
-    log = quorate("audit", "ls")
+    log = quorate("audit")
     for action in ("SetVolumePolicy", "BackupVolume", "RestoreVolume", "PromoteVolume"):
         expect(action in log, f"the audit log lacks {action}:\n{log}")
     return "access: reading data needs its own permission, and everything is audited"

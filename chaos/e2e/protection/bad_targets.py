@@ -91,7 +91,7 @@ def check_small_destination() -> str:
     run("on", other, "mount", "-t", "tmpfs", "-o", "size=8m", "tmpfs", directory)
     use(BUCKET)
     refused("space", "volume", "move", VOLUME, other)
-    refused("space", "volume", "restore", VOLUME, "--to", "restored", "--node", other)
+    refused("does not fit", "volume", "restore", VOLUME, "--to", "restored", "--node", other)
     until("the copies to be deleted", lambda: not engine_volumes(other))
     run("on", other, "umount", directory)
     return "a destination that is too small fails a move and a restore"

@@ -124,7 +124,12 @@ fn places(s: &Scenario) -> String {
 }
 
 fn move_to(node: &str) -> Action {
-    Action::StartMove(pb::MoveStart { namespace: "default".into(), name: DATA.into(), node: node.into(), limit_rate: 0 })
+    Action::StartMove(pb::MoveStart {
+        namespace: "default".into(),
+        name: DATA.into(),
+        node: node.into(),
+        limit_rate: 0,
+    })
 }
 
 fn cancel() -> Action {
@@ -132,12 +137,18 @@ fn cancel() -> Action {
 }
 
 fn promote(force: bool) -> Action {
-    Action::Promote(pb::VolumePromote { namespace: "default".into(), name: DATA.into(), force, ..Default::default() })
+    Action::Promote(pb::VolumePromote {
+        namespace: "default".into(),
+        name: DATA.into(),
+        force,
+        ..Default::default()
+    })
 }
 
 fn with_standby(auto_promote: bool) -> JobSpec {
     let mut spec = database(1, 1);
-    let options = StandbyOptions { every: "10s".into(), max_age: "1m".into(), auto_promote, ..Default::default() };
+    let options =
+        StandbyOptions { every: "10s".into(), max_age: "1m".into(), auto_promote, ..Default::default() };
     spec.job_options.standby = Some(StandbyOptions { node: "n1".into(), ..options }.into());
     spec.job_options.on_node_loss.get_or_insert_default().single_instance = auto_promote;
     spec
@@ -188,7 +199,11 @@ fn a_move_ends_on_the_destination_whichever_node_fails_in_whichever_phase() {
             s.cluster.judge(victim, NodeStatus::Ready);
             lead(&mut s, 60);
             let outcome = (last(&s).phase(), s.nodes(), places(&s));
-            assert_eq!(outcome, (Phase::Succeeded, vec![1], "web.data.0@n1".into()), "{victim:?} in {phase:?}");
+            assert_eq!(
+                outcome,
+                (Phase::Succeeded, vec![1], "web.data.0@n1".into()),
+                "{victim:?} in {phase:?}"
+            );
         }
     }
 }
@@ -229,7 +244,8 @@ fn a_drain_moves_one_replica_at_a_time_and_ends_when_the_node_is_empty() {
     s.fewest = 2;
     let drain = pb::NodeDrain { node: "n0".into(), move_volumes: true, ..Default::default() };
     s.run(Kind::Drain(drain), 60);
-    let is_drained = |s: &Scenario| state(s).node(NodeId(0)).unwrap().drain.as_ref().unwrap().completed_at.is_some();
+    let is_drained =
+        |s: &Scenario| state(s).node(NodeId(0)).unwrap().drain.as_ref().unwrap().completed_at.is_some();
     assert_eq!((s.nodes(), is_drained(&s)), (vec![0, 0], false));
     lead(&mut s, 60);
     assert!(is_drained(&s) && !places(&s).contains("n0"), "{}", places(&s));
@@ -282,7 +298,12 @@ fn asking_for_a_standby_copy_or_stopping_it_restarts_no_task() {
 #[test]
 fn a_restore_replaces_the_data_only_when_it_is_complete_and_keeps_it() {
     let volume = pb::RestoredVolume { name: DATA.into(), name_in_backup: DATA.into(), ..Default::default() };
-    let start = pb::RestoreStart { namespace: "default".into(), volumes: vec![volume], node: "n0".into(), ..Default::default() };
+    let start = pb::RestoreStart {
+        namespace: "default".into(),
+        volumes: vec![volume],
+        node: "n0".into(),
+        ..Default::default()
+    };
     let restore = Command::from(Action::StartRestore(start));
     let mut s = running(database(1, 1));
     let before = s.ids();

@@ -9,6 +9,7 @@ mod listing;
 mod manifest;
 mod metadata;
 mod record;
+mod release;
 mod scan;
 
 use std::io::{Read, Write};
@@ -19,6 +20,7 @@ use self::apply::Applier;
 use self::listing::Listing;
 pub use self::manifest::Manifest;
 use self::record::{Depth, Reader};
+pub use self::release::release;
 pub use self::scan::{Output, Scan, scan};
 use crate::MAX_DEPTH;
 use crate::error::{Context, Error, Result};

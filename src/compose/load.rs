@@ -22,6 +22,8 @@ use crate::report::Report;
 use crate::tree::{NULL, Node};
 
 const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
+/// The fields of `x-quorate.backup` that name a secret.
+pub(crate) const BACKUP_SECRETS: [&str; 2] = ["passwordSecret", "credentialsSecret"];
 const MAX_SERVICES: usize = 500;
 
 /// A loaded project.

@@ -43,7 +43,7 @@ impl Error {
         }
         if has(&["wrong password"]) {
             return Self::other(format!(
-                "the password does not open the repository {target}: check its secret"
+                "the password does not open the repository {target}: check its secret, and undo any rotation of it"
             ));
         }
         let advice = if has(&["no space left", "quota exceeded", "storage backend has reached"]) {

@@ -14,6 +14,7 @@ from e2e.harness.tasks import Task, tasks
 from e2e.overlay import workload
 from e2e.overlay.probes import ask_gateway, connects, fetch, resolve, shell
 from e2e.overlay.workload import AGENT, MANAGER, ROUTE, VOLUME_MIB
+from e2e.protection.round_trip import check_backup, check_move
 from e2e.transfers.round_trip import check_round_trip
 
 MIB = 1 << 20
@@ -117,10 +118,13 @@ def main() -> None:
             pool.submit(check_gateway),
             pool.submit(check_volume),
             pool.submit(check_round_trip, AGENT),
+            pool.submit(check_backup),
             built_image,
         ]
         for check in checks:
             passed(check.result())
+    # The round trip has left this volume and its task.
+    passed(check_move("tree", MANAGER))
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 import time
 from functools import partial
 
-from e2e.harness.bed import BED, MANAGERS, address, run, spawn, until
+from e2e.harness.bed import BED, MANAGERS, address, run, spawn, start, until
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import attempt, document, leader, quorate, until_healthy
 from e2e.protection import bad_targets, database, target
@@ -52,6 +52,23 @@ def check_backup_and_restore() -> str:
     until("the replaced rows to be back", lambda: not ledger.lost())
     quorate("volume", "rm", kept_volumes()[0]["name"], "--yes")
     return "backup: stock restic and a restore give one moment between the hooks, and a restore in place can be undone"
+
+
+def check_leader_change() -> str:
+    log = f"{PGDATA}/hooks"
+    before = ["sh", "-c", f"echo begin >>{log}; sleep 6; echo end >>{log}"]
+    database.deploy(service={"backup": {"before": before, "after": ["sh", "-c", f"echo after >>{log}"]}})
+    quorate("volume", "backup", VOLUME, "--detach")
+    until("the hook to begin", lambda: attempt("exec", "shop-db[0]", "--", "cat", log))
+    host = leader()
+    crash(host)
+    start(host)
+    quorate("volume", "transfers", "--wait", VOLUME)
+    steps = quorate("exec", "shop-db[0]", "--", "cat", log).split()
+    expect_equal("the order of the hooks", steps, ["begin", "end", "after"] * 2)
+    until_healthy()
+    database.deploy()
+    return "a backup outlasts its leader, and its hooks never overlap"
 
 
 def check_access() -> str:
@@ -124,6 +141,7 @@ def main() -> None:
     target.set_up()
     database.deploy()
     passed(check_backup_and_restore())
+    passed(check_leader_change())
     passed(check_access())
     for result in bad_targets.check_all():
         passed(result)

@@ -26,11 +26,11 @@ FILES_PER_DIRECTORY = 1000
 IDLE_SECONDS = 120
 
 
-def timed(*words: str | Path, environment: dict[str, str] | None = None) -> float:
+def timed(*words: str | Path) -> float:
     # Neither side pays for what the other has left unwritten.
     run("sync")
     began = time.monotonic()
-    run_command(words, LONG, environment=environment).checked()
+    run_command(words, LONG).checked()
     return time.monotonic() - began
 
 
@@ -44,8 +44,9 @@ def compare(what: str, peer: str, rounds: int, measure: Callable[[], tuple[float
 
 def back_up_both() -> tuple[float, float]:
     volume = inspect()
-    command = ("on", volume["node"], "restic", "--cache-dir", BED / "cache", "backup", "--quiet", volume["path"])
-    return timed(*cli(), "volume", "backup", VOLUME), timed(*command, environment=target.environment(THEIRS))
+    variables = [f"{name}={value}" for name, value in target.environment(THEIRS).items()]
+    command = ("restic", "--cache-dir", BED / "cache", "backup", "--quiet", volume["path"])
+    return timed(*cli(), "volume", "backup", VOLUME), timed("on", volume["node"], *variables, *command)
 
 
 def full_backups() -> tuple[float, float]:

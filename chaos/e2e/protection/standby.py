@@ -2,18 +2,20 @@
 
 import os
 import signal
+import time
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from e2e.harness.bed import BED, kill, start, until
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
-from e2e.harness.cli import document, quorate, until_healthy
+from e2e.harness.cli import attempt, document, quorate, until_healthy
 from e2e.harness.tasks import enter, job
 from e2e.protection import database
 from e2e.protection.database import VOLUME, Ledger, inspect, other_worker, writing
 from e2e.protection.hosts import crash, erase
-from e2e.transfers.round_trip import refused
+from e2e.transfers.round_trip import refused, sleeper
 
 MAX_AGE = 30
 
@@ -22,16 +24,20 @@ def seconds(timestamp: str) -> float:
     return datetime.fromisoformat(timestamp).timestamp()
 
 
-def copy_time() -> float:
+def copy_time(name: str = VOLUME) -> float:
     """The moment that the standby copy shows, or 0."""
-    stated = inspect().get("standby", {}).get("copyTime")
+    stated = inspect(name).get("standby", {}).get("copyTime")
     return seconds(stated) if stated else 0
+
+
+def is_copied_after(name: str, moment: float) -> bool:
+    return copy_time(name) > moment
 
 
 def until_copied_after(ledger: Ledger) -> None:
     """Waits for a copy that has some of the ledger's rows, and for rows that it lacks."""
     first = min(ledger.acknowledged.copy().values())
-    until("a standby copy with rows", lambda: copy_time() > first)
+    until("a standby copy with rows", partial(is_copied_after, VOLUME, first))
     ledger.until_more()
 
 
@@ -118,6 +124,24 @@ def check_pause_ends() -> str:
     return "a paused task resumes although its agent hangs or dies"
 
 
+def check_nearly_full_volume() -> str:
+    quorate("volume", "create", "tight", "--size", "64MiB")
+    quorate("volume", "policy", "set", "--volume", "tight", "--standby-every", "5s")
+    quorate("run", sleeper("tight", "tight"))
+    inside = ("exec", "tight[0]", "--", "sh", "-c")
+    # The new name comes first in a patch, and the volume has no room for both.
+    for change in ("head -c 35000000 /dev/urandom >/data/z", "mv /data/z /data/a"):
+        checksum = quorate(*inside, f"{change}; md5sum /data/?")
+        changed = time.time()
+        until("the copy to follow", partial(is_copied_after, "tight", changed))
+    task = quorate("ps", "tight", "-q").strip()
+    quorate("volume", "promote", "tight", "--force", "--yes")
+    until("the task to be replaced", lambda: task not in quorate("ps", "tight", "-q").split())
+    until("the task to have the copy", lambda: attempt(*inside, "md5sum /data/?") == checksum)
+    quorate("stop", "tight", "--purge", "--yes")
+    return "the copy of a nearly full volume follows a renamed file"
+
+
 def check_automatic_promotion() -> str:
     standby = {"every": "5s", "autoPromote": True, "maxAge": f"{MAX_AGE}s"}
     database.deploy(service={"onNodeLoss": {"singleInstance": True}}, volume={"standby": standby})
@@ -140,6 +164,7 @@ def main() -> None:
     database.deploy()
     passed(check_promotion())
     passed(check_pause_ends())
+    passed(check_nearly_full_volume())
     passed(check_automatic_promotion())
 
 

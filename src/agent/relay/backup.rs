@@ -115,8 +115,10 @@ impl Relays {
         let ((), took) = link.attend(progress, async { tokio::try_join!(Box::pin(opening), staged) }).await?;
 
         let mut begun = 0;
-        let frozen =
-            link.attend(progress, Box::pin(self.freeze(save, &staging, took, &mut begun, progress))).await;
+        let frozen = match Box::pin(self.run_first_hooks(save, &mut begun, link, progress)).await {
+            Ok(()) => link.attend(progress, Box::pin(self.freeze(save, &staging, took, progress))).await,
+            Err(end) => Err(end),
+        };
         // Whatever has happened, a task is not left in the state that its first hook has put it in.
         let mut released = Ok(());
         for hooks in &save.hooks[..begun] {
@@ -144,20 +146,38 @@ impl Relays {
         })
     }
 
-    /// Brings the staging copy to one moment, and returns that. Counts the tasks whose first hook was begun.
+    /// Counts the tasks whose hook was begun.
+    async fn run_first_hooks(
+        &self,
+        save: &BackupSave,
+        begun: &mut usize,
+        link: &mut Link<'_>,
+        progress: &Progress,
+    ) -> Result<(), Ended> {
+        for hooks in &save.hooks {
+            *begun += 1;
+            progress.begin("running the hook", 0);
+            let mut hook = Box::pin(self.run_hook(hooks, "before", &hooks.before));
+            match link.attend(progress, async { Ok((&mut hook).await) }).await {
+                Ok(result) => result?,
+                Err(end) => {
+                    // The command goes on in its task. Neither the second hook nor the next backup may overlap it.
+                    let _is_moot = hook.await;
+                    return Err(end);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings the staging copy to one moment, and returns that.
     async fn freeze(
         &self,
         save: &BackupSave,
         staging: &Shared<Staging>,
         first_pass: Duration,
-        begun: &mut usize,
         progress: &Progress,
     ) -> Result<Mono, ApiError> {
-        for hooks in &save.hooks {
-            *begun += 1;
-            progress.begin("running the hook", 0);
-            self.run_hook(hooks, "before", &hooks.before).await?;
-        }
         progress.begin("staging the changes", 0);
         if first_pass > LONG_PASS || !save.hooks.is_empty() {
             staging.run(Staging::copy_live).await?;

@@ -16,6 +16,8 @@ use super::mirrored_trees;
 
 const UNCOMMITTED: &str = "uncommitted-";
 const COMMITTED: &str = "committed-";
+/// Begins the error of a volume whose patches cannot be applied.
+pub(super) const STUCK: &str = "cannot complete its last update";
 
 /// Patches that are discarded unless they are committed.
 pub(super) struct Journal {
@@ -93,15 +95,17 @@ pub(super) fn complete(journals: &Path, volume: &str, data: &Path) -> io::Result
     for (patch, part) in patches(journals, volume)? {
         let trees = mirrored_trees(data);
         let root = Root::open(trees.get(part).ok_or(io::ErrorKind::InvalidData)?)?;
-        let applied = mirror::apply(&root, &mut BufReader::with_capacity(128 << 10, File::open(&patch)?));
-        let cannot = |error| io::Error::other(format!("cannot complete its last update: {error}"));
+        let open = || File::open(&patch).map(|file| BufReader::with_capacity(128 << 10, file));
+        let [mut first, mut second] = [open()?, open()?];
+        let applied = mirror::release(&root, &mut first).and_then(|()| mirror::apply(&root, &mut second));
+        let cannot = |error| io::Error::other(format!("{STUCK}: {error}"));
         applied.and_then(|()| mirror::sync(&root)).map_err(cannot)?;
         remove(&patch)?;
     }
     Ok(())
 }
 
-/// Deletes the patches of a volume that is being deleted.
+/// Deletes the patches of a volume that is being deleted or made anew.
 pub(super) fn discard(journals: &Path, volume: &str) -> io::Result<()> {
     patches(journals, volume)?.iter().try_for_each(|(patch, _)| remove(patch))
 }

@@ -36,8 +36,9 @@ pub(super) async fn lock_out_restic(outer_dir: &Path) -> Result<File, ApiError> 
             }
         }
     };
-    let busy =
-        |_| ApiError::new(Reason::WrongState, "an earlier run of restic on this volume has not ended yet");
+    let busy = |_| {
+        ApiError::new(Reason::WrongState, "an earlier backup or restore of this volume has not ended yet")
+    };
     tokio::time::timeout(LOCK_WAIT, locked).await.map_err(busy)??;
     Ok(file)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_jobfile::document::did_you_mean;
 use quorate_model::dependency::{Step, walk};
 
-use super::RESOURCES;
+use super::{BACKUP_SECRETS, RESOURCES};
 use crate::report::Report;
 use crate::tree::Node;
 
@@ -86,8 +86,20 @@ pub(super) fn resources(root: &mut Node, selected: &[String], report: &mut Repor
                 used.insert(name.to_owned());
             }
         }
+        if kind == "secrets" {
+            used.extend(backup_secrets(root, selected));
+        }
         root.slot(kind).retain(&|name, _| used.contains(name));
     }
+}
+
+/// The secrets that backups name. No service mounts them, and they may also come from outside the project.
+fn backup_secrets(root: &Node, selected: &[String]) -> Vec<String> {
+    let services = selected.iter().filter_map(|name| root.at("services").entry(name));
+    let owners = services.chain(root.at("volumes").children()).chain([root]);
+    let names =
+        owners.flat_map(|owner| BACKUP_SECRETS.map(|field| owner.at("x-quorate.backup").at(field).text()));
+    names.map(str::to_owned).collect()
 }
 
 fn undefined(kind: &str, name: &str, declared: &Node) -> String {

@@ -73,6 +73,8 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         tuned(json!({"type": "bind", "source": "/x"})),
         json!({"volumes": {}, "containers": {"main": {"image": "a"}, "x": {"image": "a", "hook": "prestart"}}}),
         delivered,
+        json!({"backup": {"target": "/x", "passwordSecret": "x"}}),
+        json!({"standby": {"maxAge": "1h"}, "onNodeLoss": {"singleInstance": true}}),
     ];
     let mut errors = Vec::new();
     for variant in variants {

@@ -13,12 +13,14 @@ use clap::{Args, Subcommand};
 use quorate_model::quantity::parse_memory;
 use quorate_wire::api::change::Object;
 use quorate_wire::api::{self, ObjectKind, StorageClass, Volume, VolumeState};
+use quorate_wire::status::Reason;
 
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
+use crate::cli::wait::has_reason;
 use crate::cli::watch::redraw::clear;
 use crate::cli::{pages, watch, with_client};
 use crate::render::volume::{CLASSES, COLUMNS, details, summary};
@@ -154,6 +156,20 @@ pub(super) fn qualify(context: &Context, text: &str) -> (String, String) {
     let (namespace, name) =
         text.split_once('/').filter(|_| !text.starts_with('/')).unwrap_or((default, text));
     (namespace.to_owned(), name.to_owned())
+}
+
+/// A volume that need not exist.
+async fn find(context: &Context, namespace: &str, name: &str) -> Result<Option<Volume>, Failure> {
+    let request = api::GetVolumeRequest {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        read: context.read(),
+    };
+    match context.client.get_volume(request).await {
+        Ok(found) => Ok(found.volume),
+        Err(error) if has_reason(&error, Reason::ResourceNotFound) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn full_name(volume: &Volume) -> String {

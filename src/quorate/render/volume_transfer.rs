@@ -8,7 +8,7 @@ use quorate_wire::common::{
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, column};
-use super::words::{ago, job_name, or_none, percent, printable, word};
+use super::words::{NONE, ago, job_name, or_none, percent, printable, word};
 
 /// As in restic's own listings.
 const SHORT_ID: usize = 8;
@@ -37,6 +37,9 @@ pub(crate) const BACKUPS: &[Column<VolumeBackup>] = &[
     column("age", "AGE", Align::Right, Keep::Always, |one, now| ago(one.time.as_ref(), now)),
     column("volumes", "VOLUMES", Align::Left, Keep::Shorten(12), |one, _| {
         printable(&one.volumes.join(", ")).into()
+    }),
+    column("note", "NOTE", Align::Left, Keep::Always, |one, _| {
+        Cell::from(if one.of_earlier_volume { "of an earlier volume" } else { NONE })
     }),
 ];
 
@@ -91,7 +94,13 @@ pub(crate) fn progress(transfer: &VolumeTransfer) -> String {
 pub(crate) fn outcome(transfer: &VolumeTransfer) -> String {
     let title = title(transfer);
     match transfer.phase() {
-        Phase::Succeeded | Phase::Failed => format!("{title}: {}", step(transfer)),
+        Phase::Succeeded => {
+            let backup = (!transfer.backup_id.is_empty())
+                .then(|| format!(", backup {}", short_id(&transfer.backup_id)));
+            let remark = (!transfer.message.is_empty()).then(|| format!("; {}", step(transfer)));
+            format!("{title}: succeeded{}{}", backup.unwrap_or_default(), remark.unwrap_or_default())
+        }
+        Phase::Failed => format!("{title}: {}", step(transfer)),
         _ => format!(
             "{title}: started; to wait for it: quorate volume transfers --wait {}",
             first_volume(transfer)

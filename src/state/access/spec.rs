@@ -106,12 +106,13 @@ pub fn missing<'a>(
 pub fn of_backup(options: &BackupOptions) -> impl Iterator<Item = (Permission, &'static str)> + use<> {
     let BackupOptions {
         target,
+        schedule,
+        disabled,
         keep,
         // Only a target can have secrets.
         password_secret: _,
         credentials_secret: _,
         region: _,
-        schedule: _,
         time_zone: _,
         max_pause: _,
         // Hooks reach only the task itself.
@@ -120,9 +121,11 @@ pub fn of_backup(options: &BackupOptions) -> impl Iterator<Item = (Permission, &
         hook_timeout: _,
         verify_every: _,
         limit_rate: _,
-        disabled: _,
     } = options;
-    let fields: [Field; 4] = [
+    let fields: [Field; 6] = [
+        // Either can override the schedule of a policy.
+        (!schedule.is_empty(), Permission::ExportVolume, "backup.schedule"),
+        (*disabled, Permission::ExportVolume, "backup.disabled"),
         (!target.is_empty(), Permission::ExportVolume, "backup.target"),
         (!target.is_empty(), Permission::UseSecret, "backup.passwordSecret"),
         (is_directory(target), Permission::UseHostMount, "backup.target"),

@@ -21,6 +21,7 @@ use crate::{Rejection, State, pb::ServiceRecord};
 /// # Errors
 /// A reference names something that does not exist, or a value cannot be an environment variable.
 pub fn pin(state: &State, spec: &Arc<JobSpec>) -> Result<Arc<JobSpec>, Rejection> {
+    check_backup_secrets(state, spec)?;
     let mut containers = spec.containers.values();
     if containers.all(|one| one.references().next().is_none() && one.options.pinned_versions.is_empty()) {
         return Ok(spec.clone());
@@ -38,6 +39,19 @@ pub fn pin(state: &State, spec: &Arc<JobSpec>) -> Result<Arc<JobSpec>, Rejection
     }
     check_pins(state, &pinned)?;
     Ok(Arc::new(pinned))
+}
+
+/// They are not pinned, but a mistake must show now, and not at the first backup.
+fn check_backup_secrets(state: &State, spec: &JobSpec) -> Result<(), Rejection> {
+    let mut out = InvalidList::default();
+    for name in spec.job_options.backup.as_deref().into_iter().flat_map(protection::secrets) {
+        if let Err(missing) =
+            (DataId { kind: DataKind::Secret, namespace: spec.namespace.as_str(), name }).record(state)
+        {
+            out.push("backup", format!("{missing}: create it with quorate secret create"));
+        }
+    }
+    out.into_result().map_err(Rejection::JobInvalid)
 }
 
 /// The spec with the stored pins, if it resubmits a running or completed batch: new pins would run it again.

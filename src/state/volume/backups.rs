@@ -224,6 +224,10 @@ pub(super) fn finish_restore(
     mut transfer: VolumeTransfer,
 ) -> Result<(), Rejection> {
     let restored = transfers::copies_of(tx.state, &transfer)?;
+    let message = match transfers::group(tx.state, &transfer).unfenced_tasks(tx.state).join(", ").as_str() {
+        "" => String::new(),
+        tasks => format!("if the old node is only cut off, it still runs {tasks}"),
+    };
     for name in transfer.names() {
         copies::stop_tasks(tx, &transfer.namespace, name)?;
         // Promoting one of them would bring back what the user has replaced.
@@ -232,6 +236,6 @@ pub(super) fn finish_restore(
         }
     }
     transfers::swap_all(tx, &mut transfer, restored, CopyRole::Kept);
-    transfers::enter(tx, transfer, Phase::Succeeded, "");
+    transfers::enter(tx, transfer, Phase::Succeeded, &message);
     Ok(())
 }

@@ -56,6 +56,13 @@ impl<'a> Group<'a> {
         tasks
     }
 
+    /// Those of [`Self::tasks`] that go on running if their lost node is only cut off.
+    #[must_use]
+    pub fn unfenced_tasks(&self, state: &'a State) -> Vec<String> {
+        let is_unfenced = |task: &&Task| state.is_lost(task) && state.fencing_delay(task).is_none();
+        self.tasks(state).into_iter().filter(is_unfenced).map(|task| task.id.to_string()).collect()
+    }
+
     /// Why the files of the volumes cannot be copied.
     #[must_use]
     pub fn uncopyable(&self) -> Option<String> {

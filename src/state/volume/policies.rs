@@ -31,42 +31,51 @@ pub fn of_namespace<'a>(state: &'a State, namespace: &str) -> Option<&'a VolumeP
     state.get(&key(namespace, "", ""))
 }
 
-/// The settings that apply to a group, the narrowest first: those of its volumes, its jobs, their stacks and the namespace.
-fn layers<'a>(
-    state: &'a State,
-    namespace: &str,
-    group: &Group<'a>,
-) -> Vec<(Option<&'a BackupOptions>, Option<&'a StandbyOptions>)> {
-    let stored =
-        |key: String| state.get::<VolumePolicy>(&key).map(|one| (one.backup.as_ref(), one.standby.as_ref()));
+/// The settings of one volume, job, stack or namespace.
+type Settings<'a> = (Option<&'a BackupOptions>, Option<&'a StandbyOptions>);
+
+/// The settings that apply to a group, the narrowest level first: its volumes, its jobs, their stacks and the namespace.
+///
+/// A level has an entry for each member, also for one without settings.
+fn levels<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> [Vec<Settings<'a>>; 4] {
+    let stored = |key: String| {
+        state
+            .get::<VolumePolicy>(&key)
+            .map_or((None, None), |one| (one.backup.as_ref(), one.standby.as_ref()))
+    };
     let options = || group.jobs.iter().filter_map(|job| Some(&job.spec()?.job_options));
     let stacks =
         group.volumes.iter().map(|record| &record.spec().stack).chain(options().map(|one| &one.stack));
-    let mut layers = Vec::from_iter(group.names().filter_map(|name| stored(key(namespace, "", name))));
-    layers.extend(options().map(|one| (one.backup.as_deref(), one.standby.as_deref())));
-    layers.extend(
-        stacks.filter(|stack| !stack.is_empty()).filter_map(|stack| stored(key(namespace, stack, ""))),
-    );
-    layers.extend(stored(key(namespace, "", "")));
-    layers
+    [
+        group.names().map(|name| stored(key(namespace, "", name))).collect(),
+        options().map(|one| (one.backup.as_deref(), one.standby.as_deref())).collect(),
+        stacks.filter(|stack| !stack.is_empty()).map(|stack| stored(key(namespace, stack, ""))).collect(),
+        vec![stored(key(namespace, "", ""))],
+    ]
 }
 
-/// How a group is backed up, without the hooks.
+/// How a group is backed up, without the hooks. No member can exempt the others.
 #[must_use]
 pub fn backup<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> BackupOptions {
     let mut options = BackupOptions::default();
-    for wider in layers(state, namespace, group).into_iter().filter_map(|(backup, _)| backup) {
-        inherit_backup(&mut options, wider);
+    for level in levels(state, namespace, group) {
+        let disabled = level.iter().all(|(backup, _)| backup.is_some_and(|backup| backup.disabled));
+        for wider in level.into_iter().filter_map(|(backup, _)| backup) {
+            inherit_backup(&mut options, &BackupOptions { disabled, ..wider.clone() });
+        }
     }
     options
 }
 
-/// How a group's standby copy is kept.
+/// How a group's standby copy is kept. No member can exempt the others.
 #[must_use]
 pub fn standby<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> StandbyOptions {
     let mut options = StandbyOptions::default();
-    for wider in layers(state, namespace, group).into_iter().filter_map(|(_, standby)| standby) {
-        inherit_standby(&mut options, wider);
+    for level in levels(state, namespace, group) {
+        let disabled = level.iter().all(|(_, standby)| standby.is_some_and(|standby| standby.disabled));
+        for wider in level.into_iter().filter_map(|(_, standby)| standby) {
+            inherit_standby(&mut options, &StandbyOptions { disabled, ..wider.clone() });
+        }
     }
     options
 }

@@ -149,7 +149,7 @@ pub fn plan<'a>(
 ) -> Result<Vec<(String, &'a VolumeRecord)>, Rejection> {
     let VolumePromote { namespace, name, force, .. } = promote;
     if !promote.copy.is_empty() {
-        return Ok(vec![(name.clone(), chosen_copy(state, promote)?)]);
+        return chosen_copies(state, promote);
     }
     let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?;
     let group = Group::containing(state, namespace, name);
@@ -170,6 +170,38 @@ pub fn plan<'a>(
         return Err(wrong_state(format!("{doubt}: pass --force to promote the copy anyway")));
     }
     Ok(set.copies.into_iter().map(|copy| (original(copy).to_owned(), copy)).collect())
+}
+
+/// The copy that a user has named, and those that were set aside together with it.
+fn chosen_copies<'a>(
+    state: &'a State,
+    promote: &VolumePromote,
+) -> Result<Vec<(String, &'a VolumeRecord)>, Rejection> {
+    let chosen = chosen_copy(state, promote)?;
+    let origin = |record: &VolumeRecord| record.spec().copy.as_ref().map(|of| (of.role, of.set));
+    let is_own_copy = original(chosen) == promote.name;
+    let mut planned = vec![(promote.name.clone(), chosen)];
+    let group = Group::containing(state, &promote.namespace, &promote.name);
+    for name in group.volumes.iter().map(|record| &record.spec().name).filter(|name| **name != promote.name) {
+        let is_sibling = |other: &&VolumeRecord| {
+            is_own_copy
+                && original(other) == name
+                && origin(other) == origin(chosen)
+                && other.home() == chosen.home()
+        };
+        if let Some(sibling) = state.list::<VolumeRecord>(&format!("{}/", promote.namespace)).find(is_sibling)
+        {
+            let for_sibling =
+                VolumePromote { name: name.clone(), copy: sibling.spec().name.clone(), ..promote.clone() };
+            planned.push((name.clone(), chosen_copy(state, &for_sibling)?));
+        } else if !promote.force {
+            let place = if group.node() == chosen.home() { "" } else { ", on another node" };
+            return Err(wrong_state(format!(
+                "the tasks also mount volume {name}, which would stay as it is{place}: pass --force to promote the copy anyway"
+            )));
+        }
+    }
+    Ok(planned)
 }
 
 fn chosen_copy<'a>(state: &'a State, promote: &VolumePromote) -> Result<&'a VolumeRecord, Rejection> {

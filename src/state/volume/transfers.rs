@@ -193,8 +193,12 @@ pub(super) fn step(tx: &mut Transaction<'_>, step: &TransferStep) -> Result<(), 
 
 pub(super) fn cancel(tx: &mut Transaction<'_>, cancel: &TransferCancel) -> Result<Receipt, Rejection> {
     let TransferCancel { namespace, name } = cancel;
-    let idle =
-        || wrong_state(format!("no move, backup or restore of volume {namespace}/{name} is in progress"));
+    let idle = || match tx.state.volume(namespace, name) {
+        Some(_) => {
+            wrong_state(format!("no move, backup or restore of volume {namespace}/{name} is in progress"))
+        }
+        None => not_found(namespace, name),
+    };
     let transfer = active(tx.state, namespace, name).ok_or_else(idle)?.clone();
     let key = transfer.key();
     let reason = format!("cancelled by {}", tx.edit.by);

@@ -1,16 +1,18 @@
 //! The end of a mirror that has the copies.
 
+use std::fmt::Display;
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use quorate_archive::ErrorKind;
 use quorate_archive::mirror::{self, Manifest};
 use quorate_wire::agent::{MirrorMode, MirrorOrder};
-use quorate_wire::status::ApiError;
+use quorate_wire::status::{ApiError, Reason};
 
 use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure, require_room};
 use crate::volumes::headroom::WithHeadroom;
 use crate::volumes::journal::{self, Journal};
-use crate::volumes::{Opened, Volumes, mirrored_trees};
+use crate::volumes::{Opened, Volumes, mirrored_trees, staging};
 
 pub(crate) struct Receiver {
     order: MirrorOrder,
@@ -22,13 +24,40 @@ pub(crate) struct Receiver {
     journals: PathBuf,
 }
 
+/// Tells the leader that the copy shows no moment any more, and must be made anew.
+fn damaged(cause: impl Display) -> ApiError {
+    ApiError::new(Reason::ArchiveInvalid, format!("the copy starts over: {cause}"))
+}
+
+/// Opening a copy completes its last update, which is pointless unless the copy was complete before.
+async fn open_copy(volumes: &Volumes, name: &str, is_complete: bool) -> Result<Opened, ApiError> {
+    let error = match Box::pin(volumes.open_as_copy(name)).await {
+        Ok(copy) => return Ok(copy),
+        Err(error) => error,
+    };
+    let journals = volumes.journals();
+    let volume = name.to_owned();
+    let is_stuck = error.message.contains(journal::STUCK);
+    match (is_stuck, is_complete) {
+        (false, _) => Err(error),
+        (true, true) => Err(damaged(error.message)),
+        (true, false) => {
+            tokio::task::spawn_blocking(move || journal::discard(&journals, &volume))
+                .await
+                .map_err(failure)?
+                .map_err(failure)?;
+            Box::pin(volumes.open_as_copy(name)).await
+        }
+    }
+}
+
 impl Receiver {
     pub(crate) async fn open(volumes: &Volumes, order: &MirrorOrder, peer: Peer) -> Result<Self, ApiError> {
         let mut copies = Vec::new();
         let mut paths = Vec::new();
         let mut owners = Vec::new();
         for (position, name) in order.volumes.iter().enumerate() {
-            let copy = Box::pin(volumes.open_as_copy(name)).await?;
+            let copy = Box::pin(open_copy(volumes, name, order.atomic)).await?;
             for (part, path) in mirrored_trees(&copy.data).into_iter().enumerate() {
                 paths.push(path);
                 owners.push((position, part));
@@ -78,7 +107,7 @@ impl Receiver {
     fn complete_journals(&self) -> Result<(), ApiError> {
         let mut copies = self.order.volumes.iter().zip(&self.copies);
         copies
-            .try_for_each(|(name, copy)| journal::complete(&self.journals, name, &copy.data).map_err(failure))
+            .try_for_each(|(name, copy)| journal::complete(&self.journals, name, &copy.data).map_err(damaged))
     }
 
     fn send_digests(&mut self) -> Result<(), ApiError> {
@@ -112,12 +141,25 @@ impl Receiver {
         self.peer.flush()
     }
 
+    /// Changes a copy that is incomplete anyway.
+    fn apply_directly(&mut self, index: usize) -> Result<(), ApiError> {
+        let disk = self.shared_disk(index);
+        let has_own_disk = disk.is_none();
+        let mut patch = WithHeadroom::new(&mut self.peer.input, disk);
+        let Err(error) = mirror::apply(&self.trees.root(index)?, &mut patch) else { return Ok(()) };
+        if !(has_own_disk && error.kind == ErrorKind::NoSpace) {
+            return Err(failure(error));
+        }
+        // The volume itself fits, so files that it no longer has are in the way.
+        let path = self.trees.path(index);
+        staging::remove(path).and_then(|()| std::fs::create_dir(path)).map_err(failure)?;
+        Err(damaged(error))
+    }
+
     fn receive_pass(&mut self, mut journal: Option<&mut Journal>) -> Result<(), ApiError> {
         for index in self.trees.indices() {
             let Some(journal) = &mut journal else {
-                let disk = self.shared_disk(index);
-                let mut patch = WithHeadroom::new(&mut self.peer.input, disk);
-                mirror::apply(&self.trees.root(index)?, &mut patch).map_err(failure)?;
+                self.apply_directly(index)?;
                 continue;
             };
             let (position, part) = self.owners[index];

@@ -143,3 +143,23 @@ fn owners_devices_and_attributes_are_copied_and_removed_as_root() {
     apply(&copy, &patch);
     assert_equal(&source, &copy, &second);
 }
+
+#[test]
+fn releasing_frees_space_without_taking_any_and_changes_no_result() {
+    let source = Tree::in_memory(START);
+    let copy = Tree::in_memory("");
+    let (mut manifest, patch, _) = scan(&source, None, 0);
+    apply(&copy, &patch);
+    let renames = ["mv d/e/b d/e/a; truncate -s 5 big", "mv d/e d/c"];
+    for change in renames.into_iter().chain(CHANGES) {
+        source.run(change);
+        let (next, patch, _) = scan(&source, Some(&manifest), 0);
+        mirror::release(&copy.root(), &mut patch.as_slice()).unwrap();
+        if change == renames[0] {
+            copy.run("test ! -e d/e/b; test ! -e d/e/a; test $(stat -c %s big) = 5");
+        }
+        apply(&copy, &patch);
+        assert_equal(&source, &copy, &next);
+        manifest = next;
+    }
+}

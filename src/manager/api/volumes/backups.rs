@@ -62,7 +62,16 @@ impl VolumeApi {
         let (namespace, name) = volume_key(&request.namespace, &request.name)?;
         optional_names([("node", &request.node)])?;
         let listing = Box::pin(self.list_backups(&namespace, &name, &request.node)).await?;
+        let created_ms = |snapshot: &BackupSnapshot| {
+            tags::volumes(&snapshot.tags)
+                .into_iter()
+                .find(|saved| saved.name == name)
+                .map(|saved| saved.created_ms)
+        };
+        let existing = self.core.node.view().volume(&namespace, &name).map(|record| record.created_ms);
+        let latest = existing.or_else(|| listing.snapshots.last().and_then(created_ms));
         let describe = |snapshot: BackupSnapshot| pb::VolumeBackup {
+            of_earlier_volume: created_ms(&snapshot) != latest,
             volumes: tags::volumes(&snapshot.tags).into_iter().map(|saved| saved.name).collect(),
             id: snapshot.id,
             time: snapshot.time,
@@ -141,7 +150,8 @@ fn reader(view: &State, group: &Group<'_>, target: &str, wanted: &str) -> Result
     let last = group.volumes.iter().find_map(|record| record.backup.as_ref()).map(|status| &status.location);
     let preference = |node: &&Node| {
         let name = node.name.as_str();
-        (last != Some(&location(target, name)), group.node() != Some(name))
+        let is_unsuitable = !node.takes_tasks() || destination::excluded(group, node).is_some();
+        (last != Some(&location(target, name)), group.node() != Some(name), is_unsuitable)
     };
     let best = view.nodes().map(AsRef::as_ref).filter(can_read).min_by_key(preference);
     let none = || {
@@ -158,7 +168,8 @@ fn find<'a>(listing: &'a Listing, name: &str, id: &str) -> Result<&'a BackupSnap
     let mut matching =
         listing.snapshots.iter().rev().filter(|snapshot| snapshot.id.starts_with(&id.to_lowercase()));
     let missing = |what: &str| {
-        ApiError::new(Reason::ResourceNotFound, format!("{place} has no backup {what}of volume {name}"))
+        let text = format!("{place} has no backup {what}of volume {name}: see quorate volume backups");
+        ApiError::new(Reason::ResourceNotFound, text)
     };
     match (matching.next(), matching.next()) {
         (Some(_), Some(_)) if !id.is_empty() => {
@@ -202,6 +213,14 @@ fn plan_restore(
 
     // Only the node that has listed a directory is known to see it.
     let node = if !request.node.is_empty() || is_directory(&listing.options.target) {
+        let obstacle =
+            volume::node(view, &listing.node).and_then(|node| destination::obstacle(view, &group, node));
+        if let Some(why) = obstacle {
+            return Err(ApiError::new(
+                Reason::WrongState,
+                format!("node {} {why}: choose another with --node", listing.node),
+            ));
+        }
         listing.node.clone()
     } else {
         let models: Vec<_> = volumes.iter().map(|volume| model_of(view, namespace, volume)).collect();

@@ -142,15 +142,13 @@ fn require_room_for_tasks(view: &State, start: &MoveStart) -> Result<(), ApiErro
 fn consequences(view: &State, promote: &VolumePromote) -> pb::PromoteVolumeResponse {
     let planned = standby::plan(view, promote).unwrap_or_default();
     let replaced = planned.iter().filter_map(|(name, _)| view.volume(&promote.namespace, name));
-    let tasks = Group::containing(view, &promote.namespace, &promote.name).tasks(view);
-    let unfenced = tasks.iter().filter(|task| view.is_lost(task) && view.fencing_delay(task).is_none());
     pb::PromoteVolumeResponse {
         copy_time: planned.first().and_then(|(_, copy)| pb::copy_time(copy)),
         kept: replaced
             .filter(|record| !record.nodes.is_empty())
             .map(|record| record.spec().id.clone())
             .collect(),
-        unfenced_tasks: unfenced.map(|task| task.id.to_string()).collect(),
+        unfenced_tasks: Group::containing(view, &promote.namespace, &promote.name).unfenced_tasks(view),
         ..pb::PromoteVolumeResponse::default()
     }
 }

@@ -123,6 +123,8 @@ impl Update {
         let (copied_ms, error) = match result {
             Ok(done) if done.differs => (Some(0), Some(differs(&self.node))),
             Ok(done) => (Some(now.as_millis().saturating_sub(done.age_ms).max(1)), None),
+            // The receiver says so if it has changed the copy, and cannot complete that.
+            Err(error) if error.reason == Reason::ArchiveInvalid => (Some(0), Some(error)),
             Err(error) => (None, Some(error)),
         };
         let report = StandbyReport {

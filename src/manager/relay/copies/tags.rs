@@ -37,7 +37,10 @@ pub(crate) fn of_backup(namespace: &str, group: &Group<'_>) -> Vec<String> {
         let name = &volume.name;
         [
             format!("volume={namespace}/{name}"),
-            format!("spec={name}:{kind}:{}:{}:{}", volume.size_bytes, volume.class, volume.stack),
+            format!(
+                "spec={name}:{kind}:{}:{}:{}:{}",
+                volume.size_bytes, volume.class, volume.stack, record.created_ms
+            ),
         ]
     };
     of_series(namespace, group).into_iter().chain(group.volumes.iter().flat_map(describe)).collect()
@@ -51,20 +54,27 @@ pub(crate) struct Saved {
     pub(crate) is_of_image: bool,
     pub(crate) options: VolumeOptions,
     pub(crate) stack: String,
+    pub(crate) created_ms: u64,
 }
 
 /// The volumes of a backup.
 pub(crate) fn volumes(tags: &[String]) -> Vec<Saved> {
     let read = |tag: &String| {
         let fields: Vec<&str> = tag.strip_prefix("spec=")?.split(':').collect();
-        let [name, kind, size, class, stack, ..] = fields[..] else { return None };
+        let [name, kind, size, class, stack, created_ms, ..] = fields[..] else { return None };
         let options = VolumeOptions {
             managed: true,
             size: size.parse().ok()?,
             class: class.to_owned(),
             ..Default::default()
         };
-        Some(Saved { name: name.to_owned(), is_of_image: kind == "image", options, stack: stack.to_owned() })
+        Some(Saved {
+            name: name.to_owned(),
+            is_of_image: kind == "image",
+            options,
+            stack: stack.to_owned(),
+            created_ms: created_ms.parse().ok()?,
+        })
     };
     tags.iter().filter_map(read).collect()
 }

@@ -1,12 +1,16 @@
 //! Moves, standby copies and restores, with a leader whose copies take no time.
 
 use quorate_base::Timestamp;
-use quorate_model::{JobSpec, NodeId, NodeStatus, Volume, VolumeOptions, options::StandbyOptions};
+use quorate_model::{
+    JobSpec, NodeId, NodeStatus, Volume, VolumeOptions,
+    options::{BackupOptions, StandbyOptions},
+    protection::is_scheduled,
+};
 use quorate_orchestrator::volumes::{Moment, drain, moves, protected, standby};
 use quorate_state::{
     Command, State,
     pb::{self, TransferStepKind as Step, rollout_operation::Kind, volume_operation::Action},
-    volume::{VolumeTransfer, VolumeTransferPhase as Phase, orders},
+    volume::{VolumePolicy, VolumeTransfer, VolumeTransferPhase as Phase, groups::Group, orders, policies},
 };
 
 use crate::{
@@ -170,12 +174,16 @@ fn the_source_of_a_move_is_deleted_only_once_the_task_is_healthy() {
     assert_eq!(places(&s), "web.data.0@n1");
 }
 
-#[test]
-fn all_volumes_of_a_task_move_together_or_not_at_all() {
+fn with_log() -> JobSpec {
     let mut spec = database(1, 1);
     let log = Volume::Named { source: "log".into(), options: VolumeOptions { per_slot: true, ..sized(2) } };
     spec.volumes.insert("log".parse().unwrap(), log);
-    let mut s = running(spec);
+    spec
+}
+
+#[test]
+fn all_volumes_of_a_task_move_together_or_not_at_all() {
+    let mut s = running(with_log());
     s.run(Action::Report(storage(1, 2)), 0);
     has(&s.refused(move_to("n1")), "n1");
     s.run(move_to("n2"), 0);
@@ -317,4 +325,45 @@ fn a_restore_replaces_the_data_only_when_it_is_complete_and_keeps_it() {
     s.run(step(&last(&s), Step::Succeed, ""), 20);
     assert_eq!((s.nodes(), places(&s).as_str()), (vec![0], "Kept@n0 web.data.0@n0"));
     assert_ne!(s.ids(), before);
+}
+
+#[test]
+fn going_back_to_a_kept_copy_takes_all_volumes_of_the_task_back() {
+    let mut s = running(with_log());
+    s.run(move_to("n1"), 0);
+    lead_to(&mut s, Phase::Starting);
+    s.run(cancel(), 20);
+    let copy = last(&s).volumes[0].copy.clone();
+    let back =
+        pb::VolumePromote { namespace: "default".into(), name: DATA.into(), copy, ..Default::default() };
+    s.run(Action::Promote(back), 20);
+    assert_eq!((s.nodes(), places(&s).as_str()), (vec![0], "Kept@n1 Kept@n1 web.data.0@n0 web.log.0@n0"));
+}
+
+#[test]
+fn one_volume_cannot_exempt_the_others_of_its_task() {
+    let mut s = running(with_log());
+    let set = |s: &mut Scenario, volume: &str, backup: BackupOptions| {
+        let policy = VolumePolicy {
+            namespace: "default".into(),
+            volume: volume.into(),
+            backup: Some(backup),
+            ..Default::default()
+        };
+        s.run(Action::SetPolicy(policy), 0);
+        is_scheduled(&policies::backup(state(s), "default", &Group::containing(state(s), "default", DATA)))
+    };
+    let disabled = BackupOptions { disabled: true, ..Default::default() };
+    assert!(set(&mut s, "", BackupOptions { schedule: "@daily".into(), ..Default::default() }));
+    assert!(set(&mut s, "web.log.0", disabled.clone()));
+    assert!(!set(&mut s, DATA, disabled));
+}
+
+#[test]
+fn a_job_cannot_name_a_backup_secret_that_does_not_exist() {
+    let mut spec = database(1, 1);
+    let backup =
+        BackupOptions { target: "/backups".into(), password_secret: "typo".into(), ..Default::default() };
+    spec.job_options.backup = Some(backup.into());
+    has(&scenario(&[4]).refused(apply(spec)), "there is no secret default/typo");
 }

@@ -5,17 +5,18 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::Client;
 use quorate_wire::api;
-use quorate_wire::status::Reason;
+use quorate_wire::common::moment;
 
-use super::qualify;
 use super::transfers::{StartArgs, report, settle};
+use super::{find, qualify};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
-use crate::cli::wait::has_reason;
-use crate::render::volume_transfer::BACKUPS;
-use crate::render::words::printable;
+use crate::cli::wait::display::Display;
+use crate::render::volume_transfer::{BACKUPS, short_id};
+use crate::render::words::{printable, since};
+use crate::transfer::warn;
 
 const BACKUP_EXAMPLES: &str = "\
 The target comes from the volume's job or from a policy: see quorate volume policy set.
@@ -114,16 +115,21 @@ pub(super) async fn list(context: &Context, args: BackupsArgs) -> Result<(), Fai
 
 pub(super) async fn restore(context: &Context, args: RestoreArgs) -> Result<(), Failure> {
     let (namespace, name) = qualify(context, &args.name);
+    let backup_id = match args.backup {
+        Some(id) => id,
+        None => Box::pin(newest(context, &namespace, &name, args.node.as_deref())).await?,
+    };
     if args.to.is_none() && has_data(context, &namespace, &name).await? {
         let question = format!(
-            "Restart the tasks of volume {namespace}/{name} on the backup, with their other volumes? The current data is kept aside."
+            "Restart the tasks of volume {namespace}/{name} on backup {}, with their other volumes? The current data is kept aside.",
+            short_id(&backup_id)
         );
         confirm(&context.global, &question)?;
     }
     let request = api::RestoreVolumeRequest {
         namespace,
         name,
-        backup_id: args.backup.unwrap_or_default(),
+        backup_id,
         new_name: args.to.unwrap_or_default(),
         node: args.node.unwrap_or_default(),
         limit_rate: args.start.limit_rate(),
@@ -136,15 +142,38 @@ pub(super) async fn restore(context: &Context, args: RestoreArgs) -> Result<(), 
     report(context, &response, &transfer)
 }
 
-async fn has_data(context: &Context, namespace: &str, name: &str) -> Result<bool, Failure> {
-    let request = api::GetVolumeRequest {
+/// The ID of the newest backup, after saying which that is. Empty if there is none, which the restore then reports.
+async fn newest(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    node: Option<&str>,
+) -> Result<String, Failure> {
+    let request = api::ListVolumeBackupsRequest {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
-        read: context.read(),
+        node: node.unwrap_or_default().to_owned(),
     };
-    match context.client.get_volume(request).await {
-        Ok(found) => Ok(found.volume.is_some_and(|volume| volume.state() != api::VolumeState::Unbound)),
-        Err(error) if has_reason(&error, Reason::ResourceNotFound) => Ok(false),
-        Err(error) => Err(error.into()),
+    let all = patient_client(context).list_volume_backups(request).await?.backups;
+    let Some(newest) = all.last() else { return Ok(String::new()) };
+    let describe = |backup: &api::VolumeBackup| {
+        format!("{}, {} old", short_id(&backup.id), since(backup.time.as_ref(), context.now(), moment))
+    };
+    Display::new(context).note(context, &format!("the newest backup is {}", describe(newest)));
+    if let Some(earlier) =
+        all.iter().rfind(|backup| backup.of_earlier_volume).filter(|_| !newest.of_earlier_volume)
+    {
+        let text = format!(
+            "volume {name} was created anew; to get its former data, pass --backup with {}",
+            describe(earlier)
+        );
+        warn(context, &text);
     }
+    Ok(newest.id.clone())
+}
+
+async fn has_data(context: &Context, namespace: &str, name: &str) -> Result<bool, Failure> {
+    Ok(find(context, namespace, name)
+        .await?
+        .is_some_and(|volume| volume.state() != api::VolumeState::Unbound))
 }

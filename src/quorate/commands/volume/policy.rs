@@ -6,13 +6,13 @@ use quorate_model::protection::scope;
 use quorate_wire::api;
 use quorate_wire::common::{BackupOptions, RetentionOptions, StandbyOptions, VolumePolicy};
 
-use super::qualify;
+use super::{find, qualify};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::pages;
 use crate::render::volume_policy::COLUMNS;
-use crate::transfer::rate;
+use crate::transfer::{rate, warn};
 
 const SET_EXAMPLES: &str = "\
 Only the given settings change, and an empty value removes one. A volume's policy overrides its job, which overrides its
@@ -234,6 +234,11 @@ async fn change(context: &Context, args: SetArgs) -> Result<(), Failure> {
     args.keep.apply(backup.keep.get_or_insert_default());
     args.standby.apply(policy.standby.get_or_insert_default());
     set(&mut policy.cluster_state, args.cluster_state);
+    // A policy may come before its volume, but the name is more likely mistyped.
+    if !policy.volume.is_empty() && matches!(find(context, &policy.namespace, &policy.volume).await, Ok(None))
+    {
+        warn(context, &format!("there is no {name} at present"));
+    }
     let request = api::SetVolumePolicyRequest { policy: Some(policy), request_id: context.request_id(1)? };
     let response = context.client.set_volume_policy(request).await?;
     context.written(&response, &name, || format!("policy of {name}: set"))

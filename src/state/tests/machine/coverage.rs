@@ -85,7 +85,7 @@ fn the_generator_gets_every_command_accepted() {
         }
     }
     let mut operations = all_operations();
-    assert!(operations.len() >= 57, "only {} operation cases were found", operations.len());
+    assert!(operations.len() >= 69, "only {} operation cases were found", operations.len());
     operations.retain(|operation| case_of(operation).is_none_or(|case| !accepted.cases.contains(&case)));
     assert_eq!(operations, [], "add these operations to the generator");
     assert_eq!(Vec::from_iter(accepted.kinds), CommandKind::ALL);

@@ -1,6 +1,7 @@
 //! Random commands of the newest cluster version. They mostly name what the state has, so that many are accepted.
 
 mod basic;
+mod copies;
 mod resources;
 mod rollout;
 mod security;
@@ -40,7 +41,7 @@ pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
 
 impl<'a> Generator<'a> {
     fn command(&mut self) -> Command {
-        match self.rng.below(50) {
+        match self.rng.below(58) {
             0..=6 => self.job_command(),
             7..=18 => self.task_command(),
             19..=22 => self.cluster_command(),
@@ -54,6 +55,7 @@ impl<'a> Generator<'a> {
             44 => self.volume().into(),
             45..=46 => self.batch().into(),
             47..=48 => self.preemption(),
+            49..=56 => self.volume_copy().into(),
             _ => self.quota().into(),
         }
     }

@@ -1,0 +1,62 @@
+//! Frees the space that a patch gives up, before the patch takes any.
+//!
+//! A patch is in the order of names, so it can write a renamed file before it removes the old one.
+
+use std::fs::File;
+use std::io::Read;
+
+use rustix::fs::FileType;
+
+use super::record::{Depth, Entry, Reader, Record};
+use super::top;
+use crate::error::{Context, Error, Result};
+use crate::node::{Node, Status};
+use crate::root::{Root, is_normal};
+
+/// Makes only the removals and truncations of a patch. [`super::apply`] must follow.
+pub fn release(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
+    let mut reader = Reader::new(patch);
+    let mut depth = Depth::default();
+    // For each open entry, its directory if the tree has that already.
+    let mut directories: Vec<Option<Node>> = Vec::new();
+    loop {
+        let record = reader.expect()?;
+        if depth.follow(&record)? {
+            return Ok(());
+        }
+        match (record, directories.last()) {
+            (Record::Entry(_), None) => directories.push(Some(top(root)?)),
+            (Record::Entry(entry), Some(parent)) if entry.opens() => {
+                let directory = parent.as_ref().map(|parent| visit(parent, &entry)).transpose()?;
+                directories.push(directory.flatten());
+            }
+            (Record::Remove(name), Some(Some(parent))) if is_name(&name) => {
+                parent.remove(&name).context("remove", &name)?
+            }
+            (Record::End(_), _) => drop(directories.pop()),
+            _ => {}
+        }
+    }
+}
+
+/// Anything else is refused when the patch is applied.
+fn is_name(name: &[u8]) -> bool {
+    is_normal(name) && !name.contains(&b'/')
+}
+
+/// Truncates a file that shrinks, or opens a directory that stays.
+fn visit(parent: &Node, entry: &Entry) -> Result<Option<Node>> {
+    let name = entry.name.as_slice();
+    let found = if is_name(name) { Status::find(parent, name).context("inspect", name)? } else { None };
+    let Some(found) = found.filter(|found| found.file_type == entry.file_type()) else { return Ok(None) };
+    if found.file_type == FileType::Directory {
+        return Node::open(parent, name).context("open", name).map(Some);
+    }
+    if entry.in_place && entry.size < found.size {
+        let node = Node::open(parent, name).context("open", name)?;
+        File::from(node.open_for_writing().context("open", name)?)
+            .set_len(entry.size)
+            .context("resize", name)?;
+    }
+    Ok(None)
+}

@@ -6,6 +6,7 @@ from e2e.harness.bed import BED, kill, run, until
 from e2e.harness.commands import run_command
 
 UNMOUNT = 'findmnt -rno TARGET | grep -E "^/var/lib/quorate/" | sort -r | xargs -r umount'
+CLEAR_ENGINE = "docker ps -aq | xargs -r docker rm; docker volume ls -q | xargs -r docker volume rm"
 
 
 def has_engine(host: str) -> bool:
@@ -24,7 +25,7 @@ def crash(host: str) -> None:
 def erase(host: str) -> None:
     """Deletes everything but the images from a host that has crashed."""
     if has_engine(host):
-        run("on", host, "sh", "-c", "docker ps -aq | xargs -r docker rm; docker volume ls -q | xargs -r docker volume rm")
+        run("on", host, "sh", "-c", CLEAR_ENGINE)
     shutil.rmtree(BED / "hosts" / host / "var/lib/quorate")
     run("on", host, "sh", "-c", 'rm -rf "$HOME/.config/quorate"')
 

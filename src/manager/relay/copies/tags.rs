@@ -96,9 +96,9 @@ mod tests {
         let record = VolumeRecord { volume: Some(volume), created_ms: 7, ..Default::default() };
         let tags = of_backup("shop", &Group { volumes: vec![&record], ..Group::default() });
         let series = format!("series={:016x}", xxh3_64(b"shop/db.0 7\n"));
-        assert_eq!(tags, ["quorate", &series, "volume=shop/db.0", "spec=db.0:declared:1073741824:ssd:"]);
+        assert_eq!(tags, ["quorate", &series, "volume=shop/db.0", "spec=db.0:declared:1073741824:ssd::7"]);
         let options =
             VolumeOptions { managed: true, size: 1 << 30, class: "ssd".into(), ..Default::default() };
-        assert_eq!(volumes(&tags), [Saved { name: "db.0".into(), options, ..Saved::default() }]);
+        assert_eq!(volumes(&tags), [Saved { name: "db.0".into(), options, created_ms: 7, ..Saved::default() }]);
     }
 }

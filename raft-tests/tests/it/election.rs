@@ -128,7 +128,9 @@ async fn a_restarted_leader_starts_as_a_follower_of_a_new_term() {
     assert!(cluster.node(0).leadership().borrow().term > term);
     cluster.node(0).read_index().await.unwrap();
     assert_eq!(written(&cluster.node(0).view()), (0..3).collect());
-    assert!(cluster.node(0).status().applied > Some(Revision(3)));
+    // The status comes from Raft's metrics, which are published after the state has changed.
+    let has_applied = || (cluster.node(0).status().applied > Some(Revision(3))).then_some(());
+    eventually("the status shows the applied entries", has_applied).await;
 }
 
 /// Timers that never fire within a test.

@@ -14,4 +14,5 @@ pub mod process;
 #[cfg(feature = "prometheus")]
 pub mod recorder;
 pub mod trace;
+#[cfg(feature = "prometheus")]
 pub mod volume_metrics;

@@ -99,6 +99,9 @@ mod tests {
         assert_eq!(tags, ["quorate", &series, "volume=shop/db.0", "spec=db.0:declared:1073741824:ssd::7"]);
         let options =
             VolumeOptions { managed: true, size: 1 << 30, class: "ssd".into(), ..Default::default() };
-        assert_eq!(volumes(&tags), [Saved { name: "db.0".into(), options, created_ms: 7, ..Saved::default() }]);
+        assert_eq!(
+            volumes(&tags),
+            [Saved { name: "db.0".into(), options, created_ms: 7, ..Saved::default() }]
+        );
     }
 }

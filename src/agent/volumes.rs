@@ -54,7 +54,7 @@ use crate::config::{AgentConfig, Storage};
 /// How long one attempt to start a task waits for the leader's order.
 const ORDER_WAIT: Duration = Duration::from_secs(10);
 
-/// The status of a volume whose role in the state is older than what the node was told.
+/// The status of a volume whose role in the state is older than the one that the node has.
 const OUTDATED_ROLE: &str = "another copy has replaced this one, or this one the volume, after the backup that the \
     cluster was restored from: choose the right copy with quorate volume promote NAME --copy COPY --force";
 

@@ -34,7 +34,7 @@ const BLOCK_SIZE: u64 = 64 << 10;
 pub fn apply(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
     let mut reader = Reader::new(patch);
     let mut applier = Applier::new(root)?;
-    while !applier.feed(reader.expect()?)? {}
+    while !applier.feed(reader.next_record()?)? {}
     Ok(())
 }
 
@@ -43,7 +43,7 @@ pub fn copy_stream(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), E
     let mut reader = Reader::new(input);
     let mut depth = Depth::default();
     loop {
-        let record = reader.expect()?;
+        let record = reader.next_record()?;
         let is_last = depth.follow(&record)?;
         record::write(output, record, &mut Vec::new())?;
         if is_last {

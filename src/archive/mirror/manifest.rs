@@ -46,7 +46,7 @@ impl Manifest {
         let mut builder = Builder::new(storage);
         let mut depth = Depth::default();
         loop {
-            let record = reader.expect()?;
+            let record = reader.next_record()?;
             let is_last = depth.follow(&record)?;
             builder.push(record)?;
             if is_last {
@@ -119,7 +119,7 @@ impl<'a> Cursor<'a> {
     /// Starts inside the root directory.
     pub(super) fn open(manifest: &'a Manifest) -> Result<Self> {
         let mut reader = Reader::new(manifest.open()?);
-        match reader.expect()? {
+        match reader.next_record()? {
             Record::Entry(root) if root.file_type().is_dir() => {
                 Ok(Self { reader, peeked: None, is_own: manifest.is_own })
             }
@@ -128,7 +128,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn take(&mut self) -> Result<Record> {
-        self.peeked.take().map_or_else(|| self.reader.expect(), Ok)
+        self.peeked.take().map_or_else(|| self.reader.next_record(), Ok)
     }
 
     /// The next entry of the open directory, unless it comes after `name`.

@@ -138,7 +138,7 @@ impl<R: Read> Reader<R> {
         Self { input, buffer: Vec::new() }
     }
 
-    pub(super) fn expect(&mut self) -> Result<Record> {
+    pub(super) fn next_record(&mut self) -> Result<Record> {
         let cut = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof => Error::invalid("the records of a mirror are incomplete"),
             _ => Error::stream(error),

@@ -20,7 +20,7 @@ pub fn release(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
     // For each open entry, its directory if the tree has that already.
     let mut directories: Vec<Option<Node>> = Vec::new();
     loop {
-        let record = reader.expect()?;
+        let record = reader.next_record()?;
         if depth.follow(&record)? {
             return Ok(());
         }

@@ -80,6 +80,7 @@ impl VolumeApi {
         }
         let promote =
             VolumePromote { namespace, name, copy: request.copy, force: request.force, automatic: false };
+        require_runnable_tasks(&self.core.node.view(), &promote)?;
         let consequences = consequences(&self.core.node.view(), &promote);
         let command = Action::Promote(promote.clone()).into();
         let key = idempotency_key(&request.request_id, &command)?;
@@ -136,6 +137,17 @@ fn require_room_for_tasks(view: &State, start: &MoveStart) -> Result<(), ApiErro
         Some(why) => Err(ApiError::new(Reason::WrongState, format!("node {} {why}", node.name))),
         None => Ok(()),
     }
+}
+
+/// Refuses to stop the tasks for a copy on a node where they cannot run.
+fn require_runnable_tasks(view: &State, promote: &VolumePromote) -> Result<(), ApiError> {
+    let planned = standby::plan(view, promote).unwrap_or_default();
+    let node = planned.first().and_then(|(_, copy)| volume::node(view, copy.home()?));
+    let Some(node) = node.filter(|_| !promote.force) else { return Ok(()) };
+    let group = Group::containing(view, &promote.namespace, &promote.name);
+    let Some(why) = destination::obstacle(view, &group, node) else { return Ok(()) };
+    let text = format!("the copy is on node {}, which {why}: pass --force to promote it anyway", node.name);
+    Err(ApiError::new(Reason::WrongState, text))
 }
 
 /// What a promotion gives up. Nothing if it will be refused, or is a retry.

@@ -30,7 +30,7 @@ pub(crate) struct PromoteArgs {
     /// An unused volume that takes its place [default: the standby copy]
     #[arg(long, value_name = "NAME")]
     copy: Option<String>,
-    /// Promote although the volume is available, or although the copy may be incomplete
+    /// Promote although the volume is available, the copy may be incomplete, or the tasks cannot run on its node
     #[arg(long)]
     force: bool,
     /// Show what would happen without changing anything

@@ -19,7 +19,7 @@ class Task:
     enter: tuple[str, ...]
 
 
-def job(name: str, host: str, command: list[str], **fields: object) -> Path:
+def job(name: str, host: str, command: list[str], /, **fields: object) -> Path:
     """Writes a job file, for any node if `host` is empty. The bed's bin directory appears at the same path."""
     spec = {
         "apiVersion": "quorate/v1",

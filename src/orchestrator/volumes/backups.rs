@@ -25,6 +25,8 @@ pub struct History {
     pub status: BackupStatus,
     /// Since when there has been data to back up.
     pub since: Timestamp,
+    /// How long after that the first backup is due.
+    first_delay: Duration,
 }
 
 impl History {
@@ -34,6 +36,7 @@ impl History {
         let histories = group.volumes.iter().map(|record| Self {
             status: record.backup.clone().unwrap_or_default(),
             since: Timestamp::from_millis(record.created_ms),
+            first_delay: FIRST_DELAY,
         });
         histories.min_by_key(Self::saved).unwrap_or_default()
     }
@@ -41,7 +44,11 @@ impl History {
     /// That of the cluster state, whose first backup is due at once.
     #[must_use]
     pub fn of_cluster_state(policy: &VolumePolicy) -> Self {
-        Self { status: policy.cluster_state_status.clone().unwrap_or_default(), since: Timestamp::EPOCH }
+        Self {
+            status: policy.cluster_state_status.clone().unwrap_or_default(),
+            since: policy.cluster_state_start_time.as_ref().map_or(Timestamp::EPOCH, moment),
+            first_delay: Duration::ZERO,
+        }
     }
 
     /// The moment that the newest backup shows.
@@ -53,7 +60,7 @@ impl History {
     /// When the schedule asks for a backup that has not been made. `None` if there is no schedule.
     #[must_use]
     pub fn wanted_at(&self, options: &BackupOptions) -> Option<Timestamp> {
-        let first = self.since.saturating_add(FIRST_DELAY);
+        let first = self.since.saturating_add(self.first_delay);
         self.saved().map_or(Some(first).filter(|_| is_scheduled(options)), |saved| tick_after(options, saved))
     }
 
@@ -101,9 +108,17 @@ mod tests {
     }
 
     #[test]
+    fn the_cluster_state_is_overdue_only_since_its_backups_were_turned_on() {
+        let hourly = BackupOptions { schedule: "@hourly".into(), ..BackupOptions::default() };
+        let policy =
+            VolumePolicy { cluster_state_start_time: Some(timestamp(minute(10))), ..Default::default() };
+        assert_eq!(History::of_cluster_state(&policy).wanted_at(&hourly), Some(minute(10)));
+    }
+
+    #[test]
     fn a_backup_follows_its_schedule_and_a_failure_is_retried() {
         let hourly = BackupOptions { schedule: "@hourly".into(), ..BackupOptions::default() };
-        let mut history = History { since: minute(10), ..History::default() };
+        let mut history = History { since: minute(10), first_delay: FIRST_DELAY, ..History::default() };
         assert_eq!(first_due(&history, &hourly), Some(11));
         assert_eq!(first_due(&history, &BackupOptions::default()), None);
 

@@ -3,6 +3,7 @@
 use quorate_model::{
     options::{BackupOptions, StandbyOptions},
     protection::{check_policy, inherit_backup, inherit_standby, scope, secrets},
+    proto::timestamp,
     secret::DataKind,
 };
 use quorate_proto::common::VolumePolicy;
@@ -112,7 +113,9 @@ pub(super) fn set(tx: &mut Transaction<'_>, policy: &VolumePolicy) -> Result<(),
     }
     let cluster_state_status =
         old.and_then(|old| old.cluster_state_status.clone()).filter(|_| policy.cluster_state);
-    tx.put(VolumePolicy { cluster_state_status, ..policy.clone() });
+    let started = old.and_then(|old| old.cluster_state_start_time).unwrap_or_else(|| timestamp(state.now()));
+    let cluster_state_start_time = policy.cluster_state.then_some(started);
+    tx.put(VolumePolicy { cluster_state_status, cluster_state_start_time, ..policy.clone() });
     Ok(())
 }
 

@@ -23,7 +23,11 @@ impl VolumeApi {
         &self,
         request: pb::SetVolumePolicyRequest,
     ) -> Result<pb::SetVolumePolicyResponse, ApiError> {
-        let mut policy = VolumePolicy { cluster_state_status: None, ..request.policy.unwrap_or_default() };
+        let mut policy = VolumePolicy {
+            cluster_state_status: None,
+            cluster_state_start_time: None,
+            ..request.policy.unwrap_or_default()
+        };
         policy.namespace = namespace(&policy.namespace)?.to_string();
         protection::check_policy(&policy).map_err(refused)?;
         protection::normalize(&mut policy);

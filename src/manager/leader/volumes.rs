@@ -24,10 +24,10 @@ use quorate_state::{
 use self::duty::Duty;
 use crate::{agents::dispatcher::Dispatcher, core::Core};
 
-/// How soon a new transfer is noticed.
-const TRANSFER_POLL: Duration = Duration::from_millis(200);
-/// How many of those make one look at the schedules, which costs more.
-const POLLS_PER_PLAN: u32 = 5;
+/// The shortest time between two looks for new transfers, however busy the log is.
+const TRANSFER_PAUSE: Duration = Duration::from_millis(20);
+/// The time between two looks at the schedules, which cost more.
+const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the duty in the term's group.
 pub(super) fn start(core: &Core, dispatcher: &Dispatcher, term: Term, group: &TaskGroup) {
@@ -42,9 +42,19 @@ async fn run(duty: Arc<Duty>) -> Result<(), Infallible> {
         if !has_volumes(duty.view()) && applied.changed().await.is_err() {
             return Ok(());
         }
-        for _ in 0..POLLS_PER_PLAN {
-            resume_transfers(&duty);
-            duty.core().clock.sleep(TRANSFER_POLL).await;
+        let follow_log = async {
+            loop {
+                resume_transfers(&duty);
+                duty.sleep(TRANSFER_PAUSE).await;
+                if applied.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = follow_log => return Ok(()),
+            () = duty.sleep(PLAN_INTERVAL) => {}
         }
         plan(&duty, &duty.view());
     }

@@ -35,7 +35,8 @@ Examples:
   # Wait for the latest transfer of a volume, and fail if it does
   quorate volume transfers --wait pgdata";
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MIN_POLL: Duration = Duration::from_millis(40);
+const MAX_POLL: Duration = Duration::from_millis(200);
 
 /// The flags of every command that starts a transfer.
 #[derive(Debug, Args)]
@@ -132,7 +133,8 @@ async fn follow(context: &Context, mut transfer: VolumeTransfer) -> Result<Volum
             return Ok(transfer);
         }
         display.line(context, format!("{}: {}", title(&transfer), progress(&transfer)));
-        context.clock.sleep(POLL_INTERVAL).await;
+        // The end of a short transfer is noticed at once, and a long one costs few requests.
+        context.clock.sleep((elapsed / 50).clamp(MIN_POLL, MAX_POLL)).await;
         transfer = match read(context, &transfer).await {
             Ok(Some(current)) => current,
             Ok(None) => return Err(Failure::new(1, format!("the {} is no longer listed", title(&transfer)))),

@@ -160,7 +160,7 @@ impl Agent {
             Arc::clone(&core),
             session_worker,
             Arc::clone(&machine),
-            relays,
+            Arc::clone(&relays),
             config.clone(),
             identified,
         );
@@ -169,6 +169,7 @@ impl Agent {
         core.network.start(&config, &identity.agent_id, session.state(), session.channel(), &tasks);
         spawn_volumes(&tasks, &core, storage, &session);
         worker.resume();
+        relays.resume_hooks();
         spawn_loops(&tasks, &core, Arc::clone(&worker), machine);
         spawn_session(&tasks, &core, session, session_runtime);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");

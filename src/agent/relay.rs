@@ -8,6 +8,7 @@ mod admin;
 mod backup;
 mod dedup;
 mod exec;
+mod hooks;
 mod link;
 mod logs;
 mod mirror;
@@ -32,7 +33,7 @@ use quorate_wire::agent::{
     ResolvedImage, SignalOrder, relay_request, relay_response,
 };
 use quorate_wire::status::{ApiError, Reason};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -76,6 +77,7 @@ pub(crate) struct Relays {
     refusals: Arc<Semaphore>,
     /// Deduplicates signal requests.
     dedup: Arc<Dedup>,
+    overdue_hooks: watch::Sender<hooks::Overdue>,
 }
 
 /// The sending half of a relay.
@@ -141,6 +143,7 @@ impl Relays {
             transfer_permits,
             refusals,
             dedup: Arc::default(),
+            overdue_hooks: watch::Sender::default(),
         }
     }
 

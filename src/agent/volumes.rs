@@ -5,6 +5,7 @@
 
 mod class_dir;
 mod classes;
+pub(crate) mod delivery_record;
 mod disk;
 pub(crate) mod headroom;
 mod image;
@@ -81,14 +82,9 @@ pub(crate) struct Volumes {
     clock: Clock,
 }
 
-/// The directory that records which project files were delivered into `data`. No container sees it, and it goes with the volume.
-pub(crate) fn delivery_records(data: &Path) -> PathBuf {
-    data.with_file_name("quorate-files")
-}
-
 /// What must follow a volume to another node. Journals number these, so the order is fixed.
 fn mirrored_trees(data: &Path) -> [PathBuf; 2] {
-    [data.to_owned(), delivery_records(data)]
+    [data.to_owned(), delivery_record::directory(data)]
 }
 
 pub(crate) async fn blocking<T: Send + 'static>(
@@ -160,6 +156,11 @@ impl Volumes {
 
     fn paused_record(&self) -> PathBuf {
         self.root.join("paused")
+    }
+
+    /// Has a file for each task that is owed the `after` hook of a backup.
+    pub(crate) fn owed_hooks(&self) -> PathBuf {
+        self.root.join("hooks")
     }
 
     fn journals(&self) -> PathBuf {

@@ -20,6 +20,8 @@ use crate::{Error, ErrorKind, credentials};
 
 /// How long a target may take to show that it has a repository.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a backup may take to print anything, before the target is checked.
+const SILENT_START: Duration = Duration::from_secs(5);
 /// How long a backup or a verification may make no progress. At the lowest rate, a pack file takes 17 minutes.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// What restic may take from the node's environment. The rest could point it at other credentials.
@@ -202,7 +204,11 @@ impl Repository {
         command.arg("--").args(save.names);
         hold(&mut command, save.lock)?;
         let mut id = None;
-        let follow = async |mut output| {
+        let follow = async |mut output: BufReader<ChildStdout>| {
+            // restic is silent while it loads a large index, but also while it retries a target that does not respond.
+            if timeout(SILENT_START, output.fill_buf()).await.is_err() {
+                Box::pin(self.open(false)).await?;
+            }
             let mut done = (0, 0);
             let mut advanced = self.clock.monotonic();
             loop {
@@ -313,20 +319,21 @@ impl Repository {
         self.run(command, discard).await.is_ok()
     }
 
-    /// Restores one of the [`Self::contents`] as `parent/name`. See [`Save::lock`].
+    /// Restores some of the [`Self::contents`] into `parent`. See [`Save::lock`].
     ///
     /// # Errors
     /// The restored files are incomplete.
     pub async fn restore(
         &self,
         id: &str,
-        name: &str,
+        names: &[&str],
         parent: &Path,
         lock: Option<&File>,
     ) -> Result<(), Error> {
         let mut command = self.command("restore", true);
         // A target that is full or read-only cannot take a lock.
-        command.args(["--no-lock", "--quiet", "--include", &format!("/{name}"), "--target"]).arg(parent);
+        command.args(["--no-lock", "--quiet", "--target"]).arg(parent);
+        command.args(names.iter().map(|name| format!("--include=/{name}")));
         if self.restores_holes().await {
             command.arg("--sparse");
         }

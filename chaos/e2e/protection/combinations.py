@@ -1,21 +1,23 @@
-"""Moves, restores and promotions together with constraints, unfinished deployments and recreated volumes."""
+"""Moves, restores and promotions together with constraints, deployments, project files and hooks."""
 
-from e2e.harness.bed import BED, run, until
+import json
+
+from e2e.harness.bed import BED, kill, run, start, until
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import attempt, cli, document, quorate
 from e2e.harness.commands import run_command
-from e2e.harness.tasks import job
-from e2e.protection.database import inspect, other_worker
+from e2e.harness.tasks import IMAGE, job
+from e2e.protection.database import inspect, other_worker, volumes
 from e2e.transfers.round_trip import refused
 
 SLEEP = ["sleep", "3600"]
 QUICK = {"minHealthy": "0s"}
 
 
-def keeper(name: str, host: str = "", command: list[str] = SLEEP, **fields: object) -> str:
+def keeper(name: str, host: str = "", /, **fields: object) -> str:
     """Writes a job with a volume of its own name."""
     defaults = {"volumes": {name: {"size": "32MiB"}}, "mounts": [f"{name}:/data"], "migrate": QUICK}
-    return str(job(name, host, command, **(defaults | fields)))
+    return str(job(name, host, SLEEP, **(defaults | fields)))
 
 
 def shell(name: str, script: str) -> str:
@@ -95,6 +97,39 @@ def check_failed_deployment() -> str:
     return "in a failed deployment, a restore keeps the working version, and a move spares the last replica"
 
 
+def check_project_files() -> str:
+    site = BED / "site"
+    site.mkdir()
+    for name in ("installer", "page"):
+        (site / name).write_text("first\n")
+    service = {"image": IMAGE, "pull_policy": "never", "command": SLEEP, "stop_signal": "SIGKILL"}
+    project = BED / "blog.json"
+    project.write_text(json.dumps({"name": "blog", "services": {"web": service | {"volumes": ["./site:/srv"]}}}))
+    quorate("compose", "-f", project, "up", "--detach")
+    shell("blog-web", "rm /srv/installer; echo saved | tee /srv/upload")
+    [volume] = [one["name"] for one in volumes() if one.get("stack") == "blog"]
+    quorate("volume", "backup", volume)
+    shell("blog-web", "echo later | tee /srv/upload")
+    quorate("volume", "restore", volume, "--yes")
+    (site / "page").write_text("edited\n")
+    quorate("compose", "-f", project, "up", "--detach")
+    expect_equal("the files", shell("blog-web", "cd /srv; grep . *").split(), ["page:edited", "upload:saved"])
+    return "after a restore, a project's edit arrives, and a file that a container has deleted stays deleted"
+
+
+def check_agent_death_between_hooks() -> str:
+    hooks = {"before": ["sh", "-c", "touch /data/locked; sleep 60"], "after": ["mv", "/data/locked", "/data/released"]}
+    quorate("run", keeper("locking", "n1", backup=hooks))
+    quorate("volume", "backup", "locking", "--detach")
+    shell("locking", "ls /data/locked")
+    kill("n1")
+    # Otherwise the next attempt would run both hooks.
+    quorate("volume", "cancel", "locking")
+    start("n1")
+    shell("locking", "ls /data/released")
+    return "an agent that dies between the hooks runs the second one when it is back"
+
+
 def main() -> None:
     quorate("secret", "create", "restic", "-", stdin="secret")
     quorate("volume", "policy", "set", "--target", BED / "repository", "--password-secret", "restic")
@@ -103,6 +138,8 @@ def main() -> None:
     passed(check_override_permission())
     passed(check_rename_during_move())
     passed(check_failed_deployment())
+    passed(check_project_files())
+    passed(check_agent_death_between_hooks())
 
 
 if __name__ == "__main__":

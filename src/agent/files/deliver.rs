@@ -19,7 +19,7 @@ use super::record::{Delivery, Record};
 use super::store::require_room;
 use super::tree::{Handle, Tree, ancestors};
 use super::upload::Upload;
-use crate::volumes::delivery_records;
+use crate::volumes::delivery_record;
 
 /// In the state directory: an empty file for each inode that a container has mounted on its own.
 const MOUNTED_DIR: &str = "mounted";
@@ -39,7 +39,7 @@ pub(super) type Conflicts = BTreeMap<Vec<u8>, Conflict>;
 
 /// Notes that a container mounts this file of `data` on its own. It would not see a file that takes the name.
 pub(super) fn keep_inode(data: &Path, file: &Handle) -> io::Result<()> {
-    let mounted = delivery_records(data).join(MOUNTED_DIR);
+    let mounted = delivery_record::directory(data).join(MOUNTED_DIR);
     fs::create_dir_all(&mounted)?;
     fs::write(mounted.join(file.inode()?.to_string()), "")
 }
@@ -53,14 +53,14 @@ pub(super) fn once(
     copied: &[PathBuf],
     open: impl FnOnce() -> io::Result<Upload>,
 ) -> io::Result<Conflicts> {
-    let state = delivery_records(data);
-    let mut record = Record::load(&state.join("record"))?;
+    let state = delivery_record::directory(data);
+    let mut record = Record::load(&delivery_record::file(data))?;
     if record.as_ref().is_some_and(|record| !record.is_due(job, &delivery)) {
         return Ok(Conflicts::new());
     }
     if let Some(record) = record.as_mut().filter(|record| record.would_revert_others(job, &delivery)) {
         record.jobs.insert(job.to_owned(), delivery);
-        record.save(&state.join("record"))?;
+        record.save(&delivery_record::file(data))?;
         return Ok([(Vec::new(), Conflict::Shared)].into());
     }
     let tree = Tree::open(data)?;
@@ -92,13 +92,13 @@ pub(super) fn once(
     let mut record = record.unwrap_or_default();
     record.entries = merge.delivered.into_values().collect();
     record.add(job, delivery);
-    record.save(&state.join("record"))?;
+    record.save(&delivery_record::file(data))?;
     Ok(merge.conflicts)
 }
 
 /// Deletes the record of a directory.
 pub(super) fn forget(data: &Path) -> io::Result<()> {
-    let state = delivery_records(data);
+    let state = delivery_record::directory(data);
     if state.exists() { fs::remove_dir_all(state) } else { Ok(()) }
 }
 

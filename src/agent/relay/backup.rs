@@ -8,7 +8,7 @@ use quorate_model::protection::is_directory;
 use quorate_restic::{Access, ErrorKind, Repository, Save};
 use quorate_wire::agent::backup_order::Action;
 use quorate_wire::agent::{
-    BackupHooks, BackupOrder, BackupRepository, BackupRestore, BackupSave, BackupSnapshot, CopyResult,
+    BackupOrder, BackupRepository, BackupRestore, BackupSave, BackupSnapshot, CopyResult,
 };
 use quorate_wire::common::timestamp;
 use quorate_wire::status::{ApiError, Reason};
@@ -16,11 +16,10 @@ use quorate_wire::status::{ApiError, Reason};
 use super::link::{Link, Progress};
 use super::mirror::LONG_PASS;
 use super::{Ended, Relays};
-use crate::task::health::{Target, command};
 use crate::volumes::mirror::{Shared, failure};
-use crate::volumes::require_mounted;
 use crate::volumes::restore::Restore;
-use crate::volumes::staging::Staging;
+use crate::volumes::staging::{Sealed, Staging};
+use crate::volumes::{delivery_record, require_mounted};
 
 /// Bounds the message with a listing.
 const MAX_LISTED: usize = 1000;
@@ -99,43 +98,37 @@ impl Relays {
         let staging = Shared::new(Staging::open(self.volumes()?, save, count).await?);
         progress.begin("staging a copy", 0);
         let began = self.core.clock.monotonic();
-        // No hook runs and no task is paused for a repository that cannot be opened.
-        let opening = async {
-            repository.open(save.init).await.map_err(|error| match error.kind {
-                ErrorKind::Missing => failure(format_args!(
-                    "{error}, although earlier backups went there: bring it back, or start a new one with quorate volume \
-                     backup --init"
-                )),
-                _ => failure(error),
-            })
-        };
+        // No hook runs for a repository that cannot be opened. Other backups save that run of restic, which takes half a
+        // second just to derive the key.
+        let opens_first = save.init || !save.hooks.is_empty();
+        let opening =
+            async { if opens_first { repository.open(save.init).await.map_err(unsaved) } else { Ok(()) } };
         let staged = async {
             staging.run(Staging::copy_live).await.map(|()| self.core.clock.monotonic().since(began))
         };
         let ((), took) = link.attend(progress, async { tokio::try_join!(Box::pin(opening), staged) }).await?;
 
         let mut begun = 0;
-        let frozen = match Box::pin(self.run_first_hooks(save, &mut begun, link, progress)).await {
+        let frozen = match Box::pin(self.run_before(&save.hooks, &mut begun, link, progress)).await {
             Ok(()) => link.attend(progress, Box::pin(self.freeze(save, &staging, took, progress))).await,
             Err(end) => Err(end),
         };
         // Whatever has happened, a task is not left in the state that its first hook has put it in.
         let mut released = Ok(());
         for hooks in &save.hooks[..begun] {
-            released = released.and(Box::pin(self.run_hook(hooks, "after", &hooks.after)).await);
+            released = released.and(Box::pin(self.run_after(hooks)).await);
         }
         let shown_moment = frozen?;
         released?;
 
         let upload = async {
-            let (directory, lock) = staging.run(Staging::seal).await?;
+            let Sealed { directory, names, lock } = staging.run(Staging::seal).await?;
             progress.begin("uploading", 0);
-            let names: Vec<String> = save.volumes.iter().map(|volume| volume.directory.clone()).collect();
             let contents = Save { directory: &directory, names: &names, tags: &save.tags, lock: Some(&lock) };
             repository
                 .save(&contents, &|done, total| progress.advance(done, Some(total)))
                 .await
-                .map_err(failure)
+                .map_err(unsaved)
         };
         let id = link.attend(progress, Box::pin(upload)).await?;
         let age_ms = self.core.clock.monotonic().since(shown_moment).as_millis() as u64;
@@ -144,30 +137,6 @@ impl Relays {
             snapshots: vec![BackupSnapshot { id, ..BackupSnapshot::default() }],
             differs: false,
         })
-    }
-
-    /// Counts the tasks whose hook was begun.
-    async fn run_first_hooks(
-        &self,
-        save: &BackupSave,
-        begun: &mut usize,
-        link: &mut Link<'_>,
-        progress: &Progress,
-    ) -> Result<(), Ended> {
-        for hooks in &save.hooks {
-            *begun += 1;
-            progress.begin("running the hook", 0);
-            let mut hook = Box::pin(self.run_hook(hooks, "before", &hooks.before));
-            match link.attend(progress, async { Ok((&mut hook).await) }).await {
-                Ok(result) => result?,
-                Err(end) => {
-                    // The command goes on in its task. Neither the second hook nor the next backup may overlap it.
-                    let _is_moot = hook.await;
-                    return Err(end);
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Brings the staging copy to one moment, and returns that.
@@ -187,18 +156,6 @@ impl Relays {
         self.volumes()?.while_paused(&names, &pause, staging, Staging::copy_paused).await
     }
 
-    async fn run_hook(&self, hooks: &BackupHooks, name: &str, words: &[String]) -> Result<(), ApiError> {
-        if words.is_empty() {
-            return Ok(());
-        }
-        let (work, runtime) = self.task(hooks.task_id, "")?;
-        let clock = self.core.clock.clone();
-        let target = Target { runtime, work: Box::new(work), address: None, clock, pauses: None };
-        let result = command::run(&target, words, Duration::from_millis(hooks.timeout_ms)).await;
-        let result = result.unwrap_or_else(|| Err("the engine did not respond".to_owned()));
-        result.map_err(|why| failure(format_args!("backup.{name} failed in task t{}: {why}", hooks.task_id)))
-    }
-
     async fn restore(
         &self,
         repository: &Repository,
@@ -213,8 +170,15 @@ impl Relays {
             let sizes = *contents
                 .get(&name)
                 .ok_or_else(|| failure(format_args!("the backup has no volume {name}")))?;
+            let record = delivery_record::name_in_backup(&name);
+            let mut names = vec![name.as_str()];
+            let mut largest_bytes = sizes.largest_bytes;
+            if let Some(of_record) = contents.get(&record) {
+                names.push(&record);
+                largest_bytes = largest_bytes.max(of_record.largest_bytes);
+            }
             let restore = Shared::new(Restore::open(self.volumes()?, &volume.engine_name).await?);
-            let at_once = if fills_holes { sizes.largest_bytes } else { 0 };
+            let at_once = if fills_holes { largest_bytes } else { 0 };
             let (parent, lock) = restore.run(move |restore, _| restore.prepare(at_once)).await?;
             progress.begin(&format!("restoring {name}"), sizes.total_bytes);
             let watch_disk = async {
@@ -227,12 +191,21 @@ impl Relays {
                 }
             };
             tokio::select! {
-                done = Box::pin(repository.restore(&order.snapshot, &name, &parent, Some(&lock))) => done.map_err(failure)?,
+                done = Box::pin(repository.restore(&order.snapshot, &names, &parent, Some(&lock))) => done.map_err(failure)?,
                 error = watch_disk => return Err(error),
             }
             restore.run(move |restore, _| restore.commit(&name)).await?;
         }
         Ok(())
+    }
+}
+
+fn unsaved(error: quorate_restic::Error) -> ApiError {
+    match error.kind {
+        ErrorKind::Missing => failure(format_args!(
+            "{error}, although earlier backups went there: bring it back, or start a new one with quorate volume backup --init"
+        )),
+        _ => failure(error),
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_wire::status::ApiError;
 use super::disk::private_dir;
 use super::mirror::{Check, failure};
 use super::staging::{lock_out_restic, remove};
-use super::{Opened, Volumes, headroom};
+use super::{Opened, Volumes, delivery_record, headroom};
 
 /// Every method but `open` blocks.
 pub(crate) struct Restore {
@@ -58,6 +58,10 @@ impl Restore {
     /// Makes the restored directory `name` the copy's data, and writes it to disk.
     pub(crate) fn commit(&self, name: &str) -> Result<(), ApiError> {
         let data = &self.copy.data;
+        let record = self.parent.join(delivery_record::name_in_backup(name));
+        if fs::symlink_metadata(&record).is_ok_and(|found| found.is_dir()) {
+            delivery_record::install(&record, data).map_err(failure)?;
+        }
         fs::rename(self.parent.join(name), data)
             .and_then(|()| fs::remove_dir(&self.parent))
             .map_err(failure)?;

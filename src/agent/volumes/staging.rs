@@ -17,7 +17,7 @@ use quorate_wire::status::{ApiError, Reason};
 use super::disk::private_dir;
 use super::headroom::Headroom;
 use super::mirror::{Check, Purpose, Trees, failure, require_room};
-use super::{Opened, Volumes};
+use super::{Opened, Volumes, delivery_record};
 
 const DIRECTORY: &str = "quorate-backup";
 const LOCK: &str = "quorate-restic.lock";
@@ -46,6 +46,10 @@ pub(super) async fn lock_out_restic(outer_dir: &Path) -> Result<File, ApiError> 
 /// The volumes of a backup, and their copies. Every method but `open` and `discard` blocks.
 pub(crate) struct Staging {
     directory: PathBuf,
+    /// The entries of `directory` with the volumes, in their order.
+    names: Vec<String>,
+    /// Its entries with delivery records.
+    records: Vec<String>,
     sources: Trees,
     copies: Trees,
     /// What the first pass has to copy. `None` before that.
@@ -56,6 +60,15 @@ pub(crate) struct Staging {
     progress: Box<dyn Fn(u64, u64) + Send>,
     lock: File,
     _volumes: Vec<Opened>,
+}
+
+/// A staging copy that is ready for restic.
+pub(crate) struct Sealed {
+    pub(crate) directory: PathBuf,
+    /// The entries of `directory` that make the snapshot.
+    pub(crate) names: Vec<String>,
+    /// Keeps the next backup from changing them.
+    pub(crate) lock: File,
 }
 
 impl Staging {
@@ -82,6 +95,8 @@ impl Staging {
             copies: Trees::new(volumes, &first.engine_name, Purpose::Staging, copies),
             is_kept: save.keep_staging && directory.exists(),
             directory,
+            names: save.volumes.iter().map(|volume| volume.directory.clone()).collect(),
+            records: Vec::new(),
             expected_bytes: None,
             keeps_when_sealed: save.keep_staging,
             progress: Box::new(progress),
@@ -137,7 +152,17 @@ impl Staging {
     }
 
     pub(crate) fn copy_paused(&mut self, check: Check<'_>) -> Result<(), ApiError> {
-        self.copy(check, 0)
+        self.copy(check, 0)?;
+        // Nothing is delivered during the pause, so the records match the data.
+        for (index, volume) in self.names.iter().enumerate() {
+            let name = delivery_record::name_in_backup(volume);
+            if delivery_record::stage(self.sources.path(index), &self.directory.join(&name))
+                .map_err(failure)?
+            {
+                self.records.push(name);
+            }
+        }
+        Ok(())
     }
 
     fn copy(&mut self, check: Check<'_>, total: u64) -> Result<(), ApiError> {
@@ -160,8 +185,8 @@ impl Staging {
         copied
     }
 
-    /// Reads the copy back. Returns its directory, and the lock that keeps the next backup from changing it.
-    pub(crate) fn seal(&mut self, check: Check<'_>) -> Result<(PathBuf, File), ApiError> {
+    /// Reads the copy back.
+    pub(crate) fn seal(&mut self, check: Check<'_>) -> Result<Sealed, ApiError> {
         self.copies.describe(check)?;
         if self.sources.indices().any(|index| self.sources.digest(index) != self.copies.digest(index)) {
             let directory = self.directory.display();
@@ -174,7 +199,11 @@ impl Staging {
             self.sources.keep();
             self.copies.keep();
         }
-        Ok((self.directory.clone(), self.lock.try_clone().map_err(failure)?))
+        Ok(Sealed {
+            directory: self.directory.clone(),
+            names: self.names.iter().chain(&self.records).cloned().collect(),
+            lock: self.lock.try_clone().map_err(failure)?,
+        })
     }
 }
 

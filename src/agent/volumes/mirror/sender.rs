@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure};
 use crate::volumes::headroom::Headroom;
-use crate::volumes::{Opened, Volumes, delivery_records};
+use crate::volumes::{Opened, Volumes, delivery_record};
 
 pub(crate) struct Sender {
     trees: Trees,
@@ -28,7 +28,7 @@ impl Sender {
         let mut paths = Vec::new();
         for name in &order.volumes {
             let volume = Box::pin(volumes.open_as_source(name)).await?;
-            let records = Some(delivery_records(&volume.data)).filter(|records| records.exists());
+            let records = Some(delivery_record::directory(&volume.data)).filter(|records| records.exists());
             paths.extend([volume.data.clone(), records.unwrap_or_else(|| empty.path().to_owned())]);
             opened.push(volume);
         }

@@ -31,6 +31,9 @@ async fn snapshots_are_saved_retained_restored_and_found_damaged() {
 
     let names = ["db".to_owned(), "db.other".to_owned()];
     let tags = |set: &str| ["quorate".to_owned(), set.to_owned()];
+    let vanished = self::repository(&temp.path().join("vanished"), "secret");
+    let save = Save { directory: &source, names: &names, tags: &tags("own"), lock: None };
+    assert_eq!(vanished.save(&save, &|_, _| {}).await.unwrap_err().kind, ErrorKind::Missing);
     let mut ids = Vec::new();
     for (set, rows) in [("other", "1"), ("own", "22"), ("own", "333")] {
         fs::write(source.join("db/rows"), rows).unwrap();
@@ -43,7 +46,7 @@ async fn snapshots_are_saved_retained_restored_and_found_damaged() {
 
     let restored = temp.path().join("restored");
     assert_eq!(repository.contents(&ids[2]).await.unwrap()["db"].total_bytes, 3);
-    repository.restore(&ids[2], "db", &restored, None).await.unwrap();
+    repository.restore(&ids[2], &["db"], &restored, None).await.unwrap();
     assert_eq!(fs::read_to_string(restored.join("db/rows")).unwrap(), "333");
     assert_eq!(fs::read_dir(&restored).unwrap().count(), 1);
 

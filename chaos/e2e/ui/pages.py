@@ -1,5 +1,7 @@
 """Every page and action, on a healthy cluster."""
 
+from datetime import UTC, datetime, timedelta
+
 from playwright.sync_api import Route, expect
 
 from e2e.harness.cluster import Cluster
@@ -65,6 +67,25 @@ def every_page(cluster: Cluster, tab: Tab) -> None:
         tab.sees(*texts)
         assert SECRET not in tab.page.content()
         tab.look(path.replace("/", "-") or "overview")
+
+
+def protected_volumes(cluster: Cluster, tab: Tab) -> None:
+    """These nodes have no engine, and so no backups or copies. The response is therefore replaced."""
+    earlier = (datetime.now(UTC) - timedelta(minutes=5)).isoformat()
+    ready = {"namespace": "default", "state": "VOLUME_STATE_READY", "node": "n1", "jobs": ["shop-api"]}
+    move = {"kind": "VOLUME_TRANSFER_KIND_MOVE", "phase": "VOLUME_TRANSFER_PHASE_COPYING", "node": "n3"}
+    error = "restic backup failed on s3:https://s3.example.com/backups/shop: Access Denied; check the credentials"
+    volumes = [
+        ready | {"name": "orders", "backup": {"backupTime": earlier}, "standby": {"node": "n2", "copyTime": earlier}},
+        ready | {"name": "photos", "transfer": move | {"copiedBytes": str(1 << 29), "totalBytes": str(1 << 31)}},
+        ready | {"name": "search", "backup": {"backupTime": earlier, "error": error}, "standby": {"node": "n2"}},
+        ready | {"name": "orders.kept", "copy": {"role": "COPY_ROLE_KEPT", "volume": "orders"}},
+    ]
+    tab.page.route("**/ListVolumes", lambda route: route.fulfill(json={"volumes": volumes}))
+    tab.go("volumes")
+    tab.sees("n2 5m ago", "move to n3: copying", "failed 5m ago", error, "incomplete", "kept copy of orders")
+    tab.look("protected-volumes")
+    tab.page.unroute("**/ListVolumes")
 
 
 def markup_stays_text(cluster: Cluster, tab: Tab) -> None:
@@ -227,6 +248,7 @@ STEPS = (
     login,
     empty_and_loading,
     every_page,
+    protected_volumes,
     markup_stays_text,
     scale_by_keyboard,
     actions,

@@ -83,7 +83,7 @@ def protected_volumes(cluster: Cluster, tab: Tab) -> None:
     ]
     tab.page.route("**/ListVolumes", lambda route: route.fulfill(json={"volumes": volumes}))
     tab.go("volumes")
-    tab.sees("n2 5m ago", "move to n3: copying", "failed 5m ago", error, "incomplete", "kept copy of orders")
+    tab.sees("n2 5m ago", "move to n3: copying", "5m ago now failing", error, "incomplete", "kept copy of orders")
     tab.look("protected-volumes")
     tab.page.unroute("**/ListVolumes")
 

@@ -18,7 +18,8 @@ function users({ namespace, jobs, copy }) {
 /** @param {Volume} volume */
 function lastBackup({ backup }) {
   if (!backup?.error) return ago(backup?.backupTime);
-  return [badge({ word: "failed", tone: "bad" }), " ", ago(backup.backupTime)];
+  // The time is that of the last success.
+  return [ago(backup.backupTime), " ", badge({ word: "now failing", tone: "bad" })];
 }
 
 /** @param {Volume} volume */

@@ -1,6 +1,6 @@
 //! Makes one tree equal to another, in passes that send only what has changed.
 //!
-//! A [`Manifest`] describes a tree down to the hash of each block. [`scan`] walks a tree beside an earlier manifest, and yields
+//! A [`Manifest`] describes a tree down to the hash of each block. [`scan()`] walks a tree beside an earlier manifest, and yields
 //! a new one and a patch from the old to the new. Two trees are equal if their manifests have the same digest, so scanning the
 //! copy verifies it. Manifests are files, so that memory does not grow with the tree.
 

@@ -13,7 +13,7 @@ use crate::error::{Context, Error, Result};
 use crate::node::{Node, Status};
 use crate::root::{Root, is_normal};
 
-/// Makes only the removals and truncations of a patch. [`super::apply`] must follow.
+/// Makes only the removals and truncations of a patch. [`super::apply()`] must follow.
 pub fn release(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
     let mut reader = Reader::new(patch);
     let mut depth = Depth::default();

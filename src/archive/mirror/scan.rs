@@ -42,7 +42,7 @@ pub struct Scan<'a> {
 pub enum Output<'a> {
     /// Only the manifest is wanted.
     None,
-    /// A stream for [`super::apply`].
+    /// A stream for [`super::apply()`].
     Patch(&'a mut dyn Write),
     /// A tree that equals the previous manifest, and that nothing else changes.
     Tree(&'a Root),

@@ -95,6 +95,8 @@ impl Passes {
         let track = self.track;
         let tick = Tick { now, overdue, suspected, jobs, backlog, retried, vacated, track, takeover };
         let mut outcome = reconcile(view, &tick);
+        // A task that ended before this term, or before its job's update, is found only by a pass over its job.
+        self.vacated = vacated::in_pass(view, &tick);
         tick.jobs(view).for_each(|job| self.subscribe(job));
         for job in &selection.jobs {
             self.take_timer(*job);

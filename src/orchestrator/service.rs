@@ -76,7 +76,10 @@ fn plan<'a>(context: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> 
     for replica in &mut replicas {
         replica.change = repair::repair(context, replica).map(Box::new);
     }
-    let obstacle = turns::take(context, &mut replicas);
+    // The state machine may refuse to close a slot, so another one gets its canary only in the next pass.
+    let closes_canary =
+        !context.is_promoted() && roster.surplus.iter().any(|slot| slot.heads().surge.is_some());
+    let obstacle = if closes_canary { None } else { turns::take(context, &mut replicas) };
     // Closing any of them changes the job, so the next pass continues.
     let closing = roster.surplus.len().min(context.tick.track.limit());
     let mut changes = scale::close(&roster.surplus[..closing]);

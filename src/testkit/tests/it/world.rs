@@ -86,6 +86,8 @@ fn rare_histories_keep_every_invariant() {
         (2_116_819_311_462_112, "a paused update is superseded during a rotation, and then scaled up"),
         (9_000_543, "a new job's task crashes after a long run, and must last twice that"),
         (2_000_000_009_000_408, "a scale-down chooses between two replicas in a crash loop"),
+        (144_830_131_984_570, "a new leader inherits room that is kept for a failed update"),
+        (2_048_968_813_186_657, "a scale-down fails to close the slot that has the canary"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -47,6 +47,21 @@ locked() {
     return "$status"
 }
 
+# remove_tree DIRECTORY: removes a directory that may have held mounts, and fails if it still does.
+# --one-file-system alone would descend into a bind mount of the same file system.
+remove_tree() {
+    local directory mount_points escaped mount_point
+    directory=$(realpath --canonicalize-missing "$1") || return 1
+    mount_points=$(findmnt --raw --noheadings --output TARGET) || return 1
+    while read -r escaped; do
+        printf -v mount_point %b "$escaped"
+        [[ $mount_point/ == "$directory"/* ]] || continue
+        say "error: cannot remove $1: $mount_point is still mounted; unmount it and run this again"
+        return 1
+    done <<<"$mount_points"
+    rm -rf --one-file-system "$1"
+}
+
 # apt_install PACKAGE…: installs Debian packages; quiet unless it fails.
 apt_install() {
     local log

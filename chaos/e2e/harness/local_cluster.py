@@ -3,7 +3,6 @@
 import json
 import os
 import shlex
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -14,6 +13,7 @@ from typing import Any
 
 from e2e.harness import leftovers
 from e2e.harness.cluster import Cluster, until
+from e2e.harness.mounts import remove_tree
 
 # The job fields for a container that needs neither a registry nor a network.
 DOCKER: dict[str, Any] = {
@@ -152,4 +152,4 @@ def local_cluster(managers: int = 1, settings: Mapping[str, object] | None = Non
         raise
     finally:
         cluster.close()
-    shutil.rmtree(home)
+    remove_tree(home)

@@ -8,7 +8,8 @@ set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
-IMAGE=$1
+SELF=$ROOT/chaos/e2e/machines/image.sh
+IMAGE=$(realpath --canonicalize-missing "$1")
 shift
 # Increase this when a layer's contents change, so that cached layers are rebuilt.
 REVISION=1
@@ -64,13 +65,9 @@ base() {
 # layer NAME LOWER SCRIPT: keeps what the script changes in the LOWER layers (an overlay lowerdir) as layer NAME.
 layer() {
     local scratch=$IMAGE/$1.scratch
-    local status=0
     mkdir -p "$IMAGE/$1" "$scratch/work" "$scratch/root"
     mount -t overlay overlay -o "lowerdir=$2,upperdir=$IMAGE/$1,workdir=$scratch/work" "$scratch/root"
-    inside "$scratch/root" "$3" || status=$?
-    umount "$scratch/root"
-    rm -rf "$scratch"
-    return "$status"
+    inside "$scratch/root" "$3"
 }
 
 docker26() {
@@ -98,16 +95,30 @@ kernel() {
         apt-get install -y --no-install-recommends initramfs-tools linux-image-cloud-amd64'
 }
 
+# build NAME: the layer's mounts and processes are in private namespaces, so they end with the build, however it ends.
+build() {
+    local log=$IMAGE/$1.log
+    say "building the machines' layer $1 (once; log: $log) …"
+    rm -f "$IMAGE/$1.done"
+    remove_tree "$IMAGE/$1.scratch"
+    remove_tree "$IMAGE/$1"
+    unshare --mount --propagation private --pid --fork --kill-child --mount-proc "$SELF" "$IMAGE" --unshared "$1" >"$log" 2>&1 ||
+        fail "the layer $1 could not be built: $(tail -n 5 "$log")"
+    remove_tree "$IMAGE/$1.scratch"
+    echo "$REVISION" >"$IMAGE/$1.done"
+}
+
+if [[ ${1-} == --unshared ]]; then
+    (($$ == 1)) || fail "--unshared is internal to this script"
+    "$2"
+    exit
+fi
+
 mkdir -p "$IMAGE"
 for name in "$@"; do
     [[ $name =~ ^(base|docker26|docker28|kernel)$ ]] || fail "unknown layer '$name'"
     exec {lock}>"$IMAGE/$name.lock"
     flock "$lock"
-    if [[ $(cat "$IMAGE/$name.done" 2>/dev/null) != "$REVISION" ]]; then
-        say "building the machines' layer $name (once; log: $IMAGE/$name.log) …"
-        rm -rf "${IMAGE:?}/$name"
-        "$name" >"$IMAGE/$name.log" 2>&1
-        echo "$REVISION" >"$IMAGE/$name.done"
-    fi
+    [[ $(cat "$IMAGE/$name.done" 2>/dev/null) == "$REVISION" ]] || build "$name"
     exec {lock}>&-
 done

@@ -2,12 +2,12 @@
 
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
 from e2e.harness.checks import Failure
+from e2e.harness.mounts import remove_tree
 from e2e.machines.machine import HERE, SUBNET, Machine, host
 from e2e.machines.vm import VirtualMachine
 
@@ -107,4 +107,4 @@ class Lab:
         if Path("/run/netns", self.namespace).exists():
             host("ip", "netns", "delete", self.namespace)
         if self.directory.exists():
-            shutil.rmtree(self.directory)
+            remove_tree(self.directory)

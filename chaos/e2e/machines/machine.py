@@ -10,6 +10,7 @@ from pathlib import Path
 
 from e2e.harness.checks import Failure
 from e2e.harness.commands import run_command
+from e2e.harness.mounts import remove_tree
 from e2e.harness.wait import Wait
 
 HERE = Path(__file__).resolve().parent
@@ -51,6 +52,8 @@ class Machine:
         """Mounts the root file system, top layer first, and configures it."""
         for name in ("upper", "work", "root", "docker", "containerd"):
             (self.directory / name).mkdir(parents=True)
+        # The lab finds its machines by this file, so it must exist before there is a mount to clean up.
+        (self.directory / "address").write_text(f"{SUBNET}.{number}")
         lower = ":".join(map(str, layers))
         options = f"lowerdir={lower},upperdir={self.directory}/upper,workdir={self.directory}/work"
         host("mount", "-t", "overlay", "overlay", "-o", options, self.root)
@@ -58,7 +61,6 @@ class Machine:
         self.write("/etc/hostname", f"{self.name}\n")
         self.write("/etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {self.name}\n")
         self.configure_network(f"{SUBNET}.{number}")
-        (self.directory / "address").write_text(f"{SUBNET}.{number}")
         self.write("/etc/ssh/authorized_keys", (self.directory.parent / "key.pub").read_text())
         self.write("/etc/ssh/sshd_config.d/lab.conf", "AuthorizedKeysFile /etc/ssh/authorized_keys\n")
         self.write("/usr/local/sbin/adapt-mounts", (HERE / "adapt.sh").read_text(), 0o755)
@@ -188,4 +190,4 @@ class Machine:
         until(f"the cgroups of {self.name} are deleted", are_cgroups_deleted)
         if self.root.is_mount():
             host("umount", "--lazy", self.root)
-        shutil.rmtree(self.directory)
+        remove_tree(self.directory)

@@ -50,7 +50,7 @@ session() {
 
 remove() {
     find /sys/fs/cgroup -depth -type d -path "*/${1##*/}*" -delete || true
-    rm -rf "$1"
+    remove_tree "$1"
 }
 
 case ${1:-}:${2:-} in
@@ -61,7 +61,7 @@ case ${1:-}:${2:-} in
         have mmdebstrap || apt_install mmdebstrap debian-archive-keyring || fail "mmdebstrap could not be installed"
         "$ROOT/chaos/e2e/machines/image.sh" "$IMAGE" base "$1"
         directory=$(mktemp -d /var/tmp/quorate-engine-XXXXXX)
-        trap 'remove "$directory"; stop_engine' EXIT
+        trap 'stop_engine; remove "$directory"' EXIT
         # The namespaces have no network, so the host's engine builds the test image.
         need_docker
         docker save --output "$directory/image.tar" quorate-test/busybox:1

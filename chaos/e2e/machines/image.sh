@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds layers of the machines' root file system, unless they are cached: image.sh DIRECTORY LAYER…
-#   base      Debian 13 with an SSH server. Docker and Quorate's other dependencies are downloaded, not installed.
+#   base      Debian 13 with an SSH server. What Quorate's package depends on or recommends is downloaded, not installed.
 #   docker26  Debian 13's Docker, on top of base.
 #   docker28  The next Debian release's Docker with the containerd image store, on top of base.
 #   kernel    A kernel for the VM, on top of docker26.
@@ -12,7 +12,7 @@ SELF=$ROOT/chaos/e2e/machines/image.sh
 IMAGE=$(realpath --canonicalize-missing "$1")
 shift
 # Increase this when a layer's contents change, so that cached layers are rebuilt.
-REVISION=1
+REVISION=2
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 
@@ -59,7 +59,7 @@ base() {
         systemctl enable systemd-networkd systemd-resolved
         systemctl disable firewalld apt-daily.timer apt-daily-upgrade.timer
         apt-get update
-        apt-get install -y --download-only docker.io nftables conntrack wireguard-go wireguard-tools'
+        apt-get install -y --download-only docker.io nftables conntrack restic wireguard-go wireguard-tools'
 }
 
 # layer NAME LOWER SCRIPT: keeps what the script changes in the LOWER layers (an overlay lowerdir) as layer NAME.

@@ -14,12 +14,19 @@ const REPLACED: Duration = Duration::from_secs(15);
 const AWAY: Duration = Duration::from_secs(1);
 /// How long nobody may be elected from then on: many elections would fit.
 const REST: Duration = Duration::from_secs(2);
+/// The time after the faults by which every connection works again. turmoil never retransmits, so one that lost
+/// a segment stays silent until the peer keepalive closes it, which takes up to 3 s.
+const RECONNECTED: Duration = Duration::from_secs(4);
 
 /// A member that was away.
 #[derive(Debug, Default)]
 pub(crate) enum Comeback {
     #[default]
     None,
+    /// A follower is cut off once the leader's heartbeats must reach all the others. Equal logs do not show
+    /// that, because entries use another connection. Any earlier, the leader could lose its quorum, and would
+    /// rightly be replaced. A leader is cut off at once: its successor's votes prove the connections it needs.
+    Reconnecting,
     Away {
         member: usize,
         led: bool,
@@ -34,17 +41,36 @@ pub(crate) enum Comeback {
 }
 
 impl Comeback {
-    /// Goes on with it once all members are the same; true when it is over.
-    pub(crate) fn act(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration, same: bool) -> bool {
+    /// Goes on with it once all members are the same; true when it is over. `calm_for` is the time since the
+    /// faults ended.
+    pub(crate) fn act(
+        &mut self,
+        sim: &mut Sim<'_>,
+        world: &World,
+        now: Duration,
+        calm_for: Duration,
+        same: bool,
+    ) -> bool {
         let leader = world.members().iter().position(|seen| seen.is_some_and(|seen| seen.leads));
         let newest = world.newest_led();
         match *self {
             Self::None => {
                 if let Some(leader) = leader.filter(|_| same) {
-                    let led = world.rng("who").chance(0.5);
-                    let member = if led { leader } else { (leader + 1) % world.disks.len() };
+                    let cuts_leader = world.rng("who").chance(0.5);
+                    if cuts_leader {
+                        away(sim, world, leader);
+                        *self = Self::Away { member: leader, led: true, term: newest, since: now };
+                    } else {
+                        *self = Self::Reconnecting;
+                    }
+                }
+            }
+            Self::Reconnecting => {
+                let has_reconnected = calm_for >= RECONNECTED;
+                if let Some(leader) = leader.filter(|_| same && has_reconnected) {
+                    let member = (leader + 1) % world.disks.len();
                     away(sim, world, member);
-                    *self = Self::Away { member, led, term: newest, since: now };
+                    *self = Self::Away { member, led: false, term: newest, since: now };
                 }
             }
             Self::Away { member, led, term, since } => {
@@ -74,7 +100,7 @@ impl Comeback {
 
     /// Whether it waits for the members to be the same.
     pub(crate) const fn waits(&self) -> bool {
-        matches!(self, Self::None | Self::Over)
+        matches!(self, Self::None | Self::Reconnecting | Self::Over)
     }
 }
 

@@ -160,6 +160,7 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
     let mut compared = None;
     // The last entry reported, unless there was a gap.
     let mut last = Some(applied);
+    let mut traced = None;
     loop {
         let leap = world.leaps.borrow_mut()[member].take();
         if let Some(leap) = leap {
@@ -168,6 +169,11 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
         let status = node.status();
         let leads = leadership.borrow_and_update().me;
         let view = node.view();
+        let election = (status.role, status.term, status.vote.0);
+        if traced.replace(election) != Some(election) {
+            let (role, term, vote) = election;
+            world.say(|| format!("member {member} is {role:?} in term {term}, voted for {:016x}", vote.0));
+        }
         world.says(&status);
         if leads {
             world.orders(Fence { epoch: view.epoch().0, term: status.term.0 });

@@ -59,9 +59,10 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
         }
         world.over.set(true);
         let newest = converged(&world);
-        let came_back = comeback.act(&mut sim, &world, now, newest.is_some());
+        let calm_for = now - FAULTS;
+        let came_back = comeback.act(&mut sim, &world, now, calm_for, newest.is_some());
         let is_slow = slow_disks.is_active();
-        if (came_back || is_slow) && slow_disks.act(&mut sim, &world, now, now - FAULTS) {
+        if (came_back || is_slow) && slow_disks.act(&mut sim, &world, now, calm_for) {
             world.judge(world.calls.conclude(&world, newest.unwrap_or_default()));
             break;
         }

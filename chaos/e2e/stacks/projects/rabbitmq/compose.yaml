@@ -10,6 +10,9 @@ x-broker: &broker
   environment:
     # One scheduler that does not spin leaves the cores to the others.
     RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS: -setcookie drill +S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none
+    # Only flags of the core. RabbitMQ 3.10 crashes on boot if it asks its peer to enable the flag of a plugin that the
+    # peer has not loaded yet, which can happen whenever both start together.
+    RABBITMQ_FEATURE_FLAGS: implicit_default_bindings,maintenance_mode_status,quorum_queue,user_limits,virtual_host_metadata
     REVISION: ${REVISION:-1}
   stop_grace_period: 30s
   # The port opens only after the broker has looked for its peer.

@@ -30,6 +30,24 @@ TROUBLED_JOBS = """\
 ---
 {apiVersion: quorate/v1, name: waits, runtime: process, command: ["true"], resources: {reserve: {cpu: 999}}}
 """
+# The series about volumes exist only for one that has backups or a standby copy.
+PROTECTED_PROJECT = """\
+name: protected
+services:
+  notes:
+    image: busybox:1
+    command: [sh, -c, "echo saved >/data/note && exec sleep 3600"]
+    init: true
+    volumes: ["data:/data"]
+volumes:
+  data:
+    x-quorate:
+      backup: {target: /var/lib/restic, passwordSecret: restic, schedule: "@daily"}
+      standby: {every: 30s}
+secrets:
+  restic: {file: ./restic.password}
+"""
+PROTECTED_VOLUME = "protected_data"
 
 
 @contextmanager
@@ -62,7 +80,15 @@ def firing(alert: str) -> bool:
     return bool(values(f'ALERTS{{alertname="{alert}", alertstate="firing"}}'))
 
 
+def deploy_protected_volume() -> None:
+    (home("m1") / "protected.yaml").write_text(PROTECTED_PROJECT)
+    (home("m1") / "restic.password").write_text("secret\n")
+    run("m1", "quorate compose -f protected.yaml up")
+    run("m1", f"quorate volume backup {PROTECTED_VOLUME}")
+
+
 def check_queries() -> str:
+    deploy_protected_volume()
     (home("m1") / "troubled.yaml").write_text(TROUBLED_JOBS)
     run("m1", "quorate run -d troubled.yaml")
     panels = json.loads((ROOT / "config/grafana.json").read_text())["panels"]

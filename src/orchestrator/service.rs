@@ -76,14 +76,14 @@ fn plan<'a>(context: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> 
     for replica in &mut replicas {
         replica.change = repair::repair(context, replica).map(Box::new);
     }
-    // The state machine may refuse to close a slot, so another one gets its canary only in the next pass.
-    let closes_canary =
-        !context.is_promoted() && roster.surplus.iter().any(|slot| slot.heads().surge.is_some());
-    let obstacle = if closes_canary { None } else { turns::take(context, &mut replicas) };
+    // The state machine may refuse to end a canary, so another slot gets one only in the next pass.
+    let mut outgoing = roster.surplus.iter().chain(&roster.leaving);
+    let ends_canary = !context.is_promoted() && outgoing.any(|slot| slot.heads().surge.is_some());
+    let obstacle = if ends_canary { None } else { turns::take(context, &mut replicas) };
     // Closing any of them changes the job, so the next pass continues.
     let closing = roster.surplus.len().min(context.tick.track.limit());
     let mut changes = scale::close(&roster.surplus[..closing]);
-    changes.extend(scale::close(removals::due(context, &replicas, &roster.leaving)));
+    changes.extend(removals::changes(context, &replicas, &roster.leaving));
     // This has the least claim to a slot's one change.
     for replica in replicas.iter_mut().filter(|replica| replica.change.is_none()) {
         replica.change = repair::confirm_stable(context, replica).map(Box::new);

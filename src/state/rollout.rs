@@ -1,6 +1,7 @@
 //! Deployments, job versions and node maintenance. None of it applies at cluster version 1.
 
 mod budget;
+mod canaries;
 pub(crate) mod dependencies;
 pub(crate) mod deployment;
 mod node;

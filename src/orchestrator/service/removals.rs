@@ -1,11 +1,31 @@
 //! Paces the removal of a global job's tasks from the nodes that its new constraints exclude.
 
-use super::{Context, progress::all_replicas_done, replica::Replica};
+use quorate_state::pb::SlotChange;
+
+use super::{Context, progress::all_replicas_done, repair, replica::Replica, scale, surge, survey::survey};
 use crate::slot::SlotTasks;
 
-/// The `leaving` slots to close now. They go last, so that an update that fails has taken nothing away, and in batches, so that
-/// an operator can still pause a mistake.
-pub(super) fn due<'a, 'b>(
+/// The changes to the `leaving` slots.
+pub(super) fn changes(
+    context: &Context<'_>,
+    replicas: &[Replica<'_>],
+    leaving: &[SlotTasks<'_>],
+) -> Vec<SlotChange> {
+    let closing = due(context, replicas, leaving);
+    let waiting = survey(context, &leaving[closing.len()..]);
+    // A canary on an excluded node can never take over, and another slot gets one in its place.
+    let discard_surge = |replica: &Replica<'_>| {
+        let task = replica.surge?;
+        repair::carry_out(context, surge::discard(context, replica, task), task)
+    };
+    let mut changes = scale::close(closing);
+    changes.extend(waiting.iter().filter_map(discard_surge));
+    changes
+}
+
+/// The first `leaving` slots, which are closed now. They go last, so that an update that fails has taken nothing away, and in
+/// batches, so that an operator can still pause a mistake.
+fn due<'a, 'b>(
     context: &Context<'_>,
     replicas: &[Replica<'_>],
     leaving: &'b [SlotTasks<'a>],

@@ -63,7 +63,12 @@ fn update_idle_slot(context: &Context<'_>, replica: &Replica<'_>) -> SlotChange 
 
 fn repair_surge(context: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
     let task = replica.surge?;
-    match surge::judge(context, replica, task) {
+    carry_out(context, surge::judge(context, replica, task), task)
+}
+
+/// The change that carries out the verdict on a surge task.
+pub(super) fn carry_out(context: &Context<'_>, verdict: Verdict, task: &Task) -> Option<SlotChange> {
+    match verdict {
         Verdict::Keep => None,
         Verdict::Promote => Some(change(SlotAction::Promote, task)),
         Verdict::Cancel => Some(change(SlotAction::Cancel, task)),

@@ -117,7 +117,7 @@ fn judge_copy(context: &Context<'_>, replica: &Replica<'_>, copy: &Task) -> Verd
 }
 
 /// Cancels a surge task. If it alone may be serving, it becomes primary instead, and is then replaced within the budget.
-fn discard(context: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Verdict {
+pub(super) fn discard(context: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Verdict {
     let is_ready_alone = replica.ready && !context.is_ready(replica.primary);
     // Another lost task that was ready has the same chance of serving.
     let has_rival =

@@ -1,12 +1,12 @@
-//! Applies the leader's changes to slots. A plan can be stale, so each change is checked against its slot and the
-//! [`Budget`], and refused on its own.
+//! Applies the leader's changes to slots. A plan can be stale, so each change is checked against its slot, the
+//! [`Canaries`] and the [`Budget`], and refused on its own.
 
 use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Job, JobId, JobVersion, SlotRole, Task, TaskId, TaskState, TaskStatus};
 
-use super::{SlotHeads, budget::Budget, dependencies, deployment, stale_plan, tracking};
+use super::{SlotHeads, budget::Budget, canaries::Canaries, dependencies, deployment, stale_plan, tracking};
 use crate::{
     Change, NewTasks, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction, task},
@@ -18,6 +18,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Rece
     let job = deployment::job_as_seen(tx.state, step.job, step.seen)?;
     let spec = job.spec().ok_or_else(stale_plan)?;
     let mut budget = Budget::new(tx.state, &job, spec, step.changes.len());
+    let mut canaries = Canaries::if_changed_since(tx.state, &job, spec, step.seen);
     let mut changed = 0;
     let mut refused = Vec::new();
     for change in &step.changes {
@@ -30,6 +31,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Rece
         // The budget comes last, so that an invalid change spends none of it.
         if let Some(heads) = SlotHeads::of(&tasks)
             && is_valid(&job, heads, change)
+            && canaries.as_mut().is_none_or(|canaries| canaries.take(heads.primary.slot, change))
             && budget.take(tx.state, heads, change.action())
         {
             write(tx, &tasks, heads, change);

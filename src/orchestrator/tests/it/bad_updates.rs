@@ -96,6 +96,18 @@ fn a_global_job_leaves_its_excluded_nodes_in_turns() {
 }
 
 #[test]
+fn a_global_canary_moves_when_its_update_comes_to_exclude_the_node() {
+    let mut s = Scenario::new(2, global());
+    let spec = constrained(global(), "node.labels.role != edge");
+    s.run(apply(release(spec, "app:2", |update| update.canary = "1".into())), 20);
+    assert_eq!(s.nodes(), [0, 0, 1]);
+    let set = [("role".to_owned(), "edge".to_owned())].into();
+    s.run(Kind::Label(NodeLabel { node: "n0".into(), set, ..Default::default() }), 20);
+    assert_eq!(s.nodes(), [0, 1, 1]);
+    assert_eq!((s.status(2), s.serving("app:1"), s.serving("app:2")), ("awaiting promotion", 2, 1));
+}
+
+#[test]
 fn a_global_update_that_continues_after_failing_closes_only_the_slots_whose_tasks_end() {
     let mut s = Scenario::new(2, global());
     let before = s.ids();

@@ -126,6 +126,22 @@ fn canaries_and_pauses_wait_without_a_deadline() {
 }
 
 #[test]
+fn two_plans_in_flight_begin_no_more_canaries_than_one() {
+    for (canary, expected) in [("1", 1), ("2", 2), ("100%", 4)] {
+        let mut s = Scenario::new(2, service(4));
+        s.cluster.lab.done(apply(release(service(4), "app:2", |u| u.canary = canary.into()))).unwrap();
+        let first_plan = s.cluster.commands("service").remove(0);
+        // A slot that is not ready goes first, so the second plan chooses another one.
+        let last = s.ids()[3];
+        s.cluster.wait_for_restart(last);
+        let second_plan = s.cluster.commands("service").remove(0);
+        s.cluster.lab.done(first_plan).unwrap();
+        s.run(second_plan, 1);
+        assert_eq!(s.serving("app:2"), expected, "canary: {canary}");
+    }
+}
+
+#[test]
 fn blue_green_switches_all_slots_at_once() {
     let mut s = Scenario::new(2, service(4));
     s.run(apply(release(service(4), "app:2", |u| (u.canary, u.auto_promote) = ("100%".into(), true))), 9);

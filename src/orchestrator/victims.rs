@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use quorate_base::time::Timestamp;
 use quorate_model::{NodeId, Slot, Task, update::MIN_HEALTHY};
 use quorate_state::{State, pb::DeploymentStatus};
 
@@ -20,8 +21,10 @@ enum Loss {
     Nothing,
     /// A task that is not running yet.
     Start,
-    /// A task that runs at the moment, but crashed a short while ago or is on a silent node.
-    Unreliable,
+    /// A task that crashed a short while ago, and has been up again since this time. The latest is the likeliest to crash again.
+    Recovering(Reverse<Timestamp>),
+    /// A task on a silent node.
+    Silent,
     /// A running task of a version whose deployment has failed, or has yet to find it healthy.
     Unproven,
     /// A running task that a rollback or a drain would replace anyway.
@@ -94,8 +97,12 @@ fn loss(view: &State, tick: &Tick<'_>, task: &Task, checks: bool) -> Loss {
     if !view.is_available(task, checks) {
         return Loss::Start;
     }
-    if task.tracking.crash_streak().is_some() || tick.suspects(task) {
-        return Loss::Unreliable;
+    if task.tracking.crash_streak().is_some() {
+        let up_since = if checks { task.tracking.ready_changed } else { task.tracking.running_changed };
+        return Loss::Recovering(Reverse(up_since));
+    }
+    if tick.suspects(task) {
+        return Loss::Silent;
     }
     if is_unproven(view, tick, task) {
         return Loss::Unproven;

@@ -138,3 +138,21 @@ fn scaling_down_remembers_a_crash_of_a_version_that_was_restored() {
     cluster.settle();
     assert_eq!(cluster.slots(job), [1]);
 }
+
+#[test]
+fn scaling_down_keeps_the_crashed_replica_that_has_been_up_for_longest() {
+    let (mut cluster, job) = Cluster::with(1, service(2));
+    for slot in [1, 0] {
+        cluster.end(cluster.live(job)[&slot].id, TaskState::Failed);
+        cluster.settle();
+        let backoff = cluster.live(job)[&slot].not_before.since(cluster.lab.now);
+        cluster.lab.pass(backoff);
+        cluster.settle();
+        cluster.end(cluster.live(job)[&slot].id, TaskState::Running);
+        cluster.lab.pass(std::time::Duration::from_secs(1));
+    }
+    assert!(cluster.live(job).values().all(|task| task.tracking.crash_streak().is_some()));
+    cluster.scale(1);
+    cluster.settle();
+    assert_eq!(cluster.slots(job), [1]);
+}

@@ -62,7 +62,7 @@ fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Or
         tasks.rfind(|other| other.tracking.role == role && other.desired < TaskState::Remove)
     };
     let Some(primary) = newest(SlotRole::Primary) else {
-        return is_allowed_in_new_slot(state, job, wanted, order);
+        return is_allowed_in_new_slot(state, job, task, order);
     };
     let is_surge = task.tracking.role == SlotRole::Surge;
     let retries_surge =
@@ -86,7 +86,8 @@ fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Or
         }
 }
 
-fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order) -> bool {
+fn is_allowed_in_new_slot(state: &State, job: &Job, task: &Task, order: &Order) -> bool {
+    let wanted = release(job, task);
     let from =
         state.deployment(job).and_then(|one| job.specs.get(&quorate_model::JobVersion(one.from_version)));
     let fallback = from.map(|from| release_of(from)).filter(|fallback| *fallback != wanted);
@@ -103,8 +104,10 @@ fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order)
         let is_held = order.reach != Reach::Everywhere;
         return order.earlier.contains(wanted) || (is_held && has_replica && outdoes_fallback());
     }
+    // The same image was once allowed everywhere, in a version other than the one that is held back.
+    let is_earlier_version = !job.is_current(task.version) && order.earlier.contains(wanted);
     // A halted deployment that changes only rules or values holds back no release.
-    fallback.is_none() || order.reach == Reach::Everywhere || outdoes_fallback()
+    fallback.is_none() || order.reach == Reach::Everywhere || is_earlier_version || outdoes_fallback()
 }
 
 /// Counts the canaries in `state`, except on the nodes that are down in `known`.

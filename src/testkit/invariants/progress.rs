@@ -206,7 +206,10 @@ fn blocked_schedule(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait
         let outdated = run.spec().is_some_and(|own| release_of(own) != release_of(spec));
         let placed =
             state.tasks_of(run.id).any(|task| task.is_live() && task.status.state == TaskState::Running);
-        run.status.wants_tasks() && outdated && !placed && !scene.journal.started.contains(&run.id)
+        // Any later run would also have to wait for the tasks of the run that this one replaces.
+        let has_turn = state.awaited_run(run).is_none();
+        let never_started = !placed && !scene.journal.started.contains(&run.id);
+        run.status.wants_tasks() && outdated && has_turn && never_started
     };
     let newest = state.runs_of(job.id).next_back().filter(is_stuck)?;
     let what =

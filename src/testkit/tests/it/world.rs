@@ -88,6 +88,12 @@ fn rare_histories_keep_every_invariant() {
         (2_000_000_009_000_408, "a scale-down chooses between two replicas in a crash loop"),
         (144_830_131_984_570, "a new leader inherits room that is kept for a failed update"),
         (2_048_968_813_186_657, "a scale-down fails to close the slot that has the canary"),
+        (118_945_242_832_857, "two plans in flight choose different slots for one canary"),
+        (40_912_722_308_253, "a failed update is scaled up, and an earlier version has the same image"),
+        (2_000_005_000_000_069, "a global job's canary is on a node that its update comes to exclude"),
+        (2_000_005_000_001_372, "a scale-down chooses between two replicas that have each crashed once"),
+        (2_000_005_000_000_223, "a schedule is corrected while its run waits for a task on a down node"),
+        (2_000_005_000_001_714, "a broken run gets its first task just before the corrected tick"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -231,7 +231,9 @@ impl Journal {
             self.successes.entry(task.job).or_default().insert((task.version, task.slot));
         }
         let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-        if change == Change::Updated && failed && task.desired <= TaskState::Running {
+        // A task that failed long ago is updated again when it is retired.
+        let is_retired = task.tracking.role == SlotRole::Retired;
+        if change == Change::Updated && failed && !is_retired && task.desired <= TaskState::Running {
             self.failed.insert((task.job, task.slot), (task.version, now));
         }
     }

@@ -6,6 +6,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # The first seeds of the combined workload.
 first=2000000000000000
 count=256
+# The rarest mutant shows in about one seed of 120, so a single batch can miss it.
+max_batches=4
 base=${CARGO_TARGET_DIR:-$PWD/target}/world-mutants
 
 # In a shared target directory Cargo could mistake mutated crates for the real ones.
@@ -17,20 +19,31 @@ cargo build --quiet --locked --manifest-path "$base/workspace/Cargo.toml" --targ
     -p quorate-testkit --example survey
 survey=$base/target/debug/examples/survey
 
-if ! SIM_BUG='' "$survey" "$first" "$count"; then
-    echo "error: the seeds fail without a mutant" >&2
-    exit 1
-fi
+# The number of batches that are known to pass without a mutant.
+sound_batches=0
+
+# detect NAME INVARIANT: runs batches of seeds with the mutant, until some break the invariant.
+detect() {
+    local batch start report seeds
+    for ((batch = 0; batch < max_batches; batch++)); do
+        start=$((first + batch * count))
+        if ((batch == sound_batches)); then
+            SIM_BUG='' "$survey" "$start" "$count" || { echo "error: the seeds fail without a mutant" >&2; exit 1; }
+            sound_batches=$((batch + 1))
+        fi
+        report=$(SIM_BUG=$1 "$survey" "$start" "$count" 2>/dev/null || true)
+        seeds=$(awk -v suffix="break \"$2\"" 'index($0, suffix) { sum += $1 } END { print sum + 0 }' <<<"$report")
+        if ((seeds > 0)); then
+            echo "$1: $seeds of $(((batch + 1) * count)) seeds break \"$2\""
+            return 0
+        fi
+    done
+    echo "error: $1 was not detected" >&2
+    return 1
+}
+
 status=0
 for file in src/testkit/mutants/*.mutant; do
-    name=$(basename "$file" .mutant)
-    invariant=$(sed -n 's/^Breaks: //p' "$file")
-    report=$(SIM_BUG=$name "$survey" "$first" "$count" 2>/dev/null || true)
-    seeds=$(awk -v suffix="break \"$invariant\"" 'index($0, suffix) { sum += $1 } END { print sum + 0 }' <<<"$report")
-    echo "$name: $seeds of $count seeds break \"$invariant\""
-    if ((seeds == 0)); then
-        echo "error: $name was not detected" >&2
-        status=1
-    fi
+    detect "$(basename "$file" .mutant)" "$(sed -n 's/^Breaks: //p' "$file")" || status=1
 done
 exit "$status"

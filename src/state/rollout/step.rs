@@ -31,6 +31,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Rece
         // The budget comes last, so that an invalid change spends none of it.
         if let Some(heads) = SlotHeads::of(&tasks)
             && is_valid(&job, heads, change)
+            && is_within_quota(tx.state, &job, heads, change)
             && canaries.as_mut().is_none_or(|canaries| canaries.take(heads.primary.slot, change))
             && budget.take(tx.state, heads, change.action())
         {
@@ -104,6 +105,13 @@ fn is_valid(job: &Job, heads: SlotHeads<'_>, change: &SlotChange) -> bool {
     let lacks_version =
         creates(change.action()).is_some() && !job.specs.contains_key(&JobVersion(change.version));
     names_expected_task && slot_is_open && !lacks_version
+}
+
+/// A global job may have released the slot's node since the plan was made, and another job may be using that quota.
+fn is_within_quota(state: &State, job: &Job, heads: SlotHeads<'_>, change: &SlotChange) -> bool {
+    // Entries of older cluster versions must replay with the result that they had.
+    let needs_grant = state.has_safeguards() && creates(change.action()).is_some();
+    !needs_grant || state.is_granted(job, heads.primary.slot)
 }
 
 /// What a change does to one of the slot's existing tasks.

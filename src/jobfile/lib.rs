@@ -4,6 +4,7 @@
 //! [`schema()`], [`help()`] and [`reference()`] all work from one description of the fields. See this crate's README.
 
 pub mod document;
+mod export;
 mod generate;
 mod grammar;
 mod load;
@@ -13,6 +14,7 @@ mod spec;
 mod tests;
 mod variables;
 
+pub use export::export;
 pub use generate::reference::{help, reference};
 pub use generate::schema::schema;
 pub use generate::template::{TemplateKind, TemplateRuntime, template};

@@ -73,8 +73,8 @@ pub fn load_text(name: &str, text: &str, options: &LoadOptions) -> Result<JobFil
         let documents = document::parse(&source, &mut Report::default()).unwrap_or_default();
         let compose = documents.first().filter(|root| root.get("apiVersion").is_none());
         let Some(services) = compose.and_then(|root| root.get("services")) else { return problems };
-        let message = "this is a Compose file, which may need files, variables and builds on your machine: deploy it \
-                       with `quorate compose up`, or submit the output of `quorate compose convert`";
+        let message = "this is a Compose file, not a job file: deploy it with `quorate compose up`, or plan it with \
+                       PlanComposeFile";
         Problem::at(&source, services.key_at, message).into()
     })
 }

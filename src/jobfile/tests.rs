@@ -1,6 +1,7 @@
 //! Tests from the text of a file to its spec or its errors.
 
 mod errors;
+mod export;
 mod generated;
 mod properties;
 mod spellings;

@@ -18,7 +18,7 @@ use quorate_base::sync::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-use crate::{Certificate, Io};
+use crate::{Certificate, Io, handover::Successor};
 
 /// One address may fill at most one in this many of a listener's slots with unfinished handshakes.
 const HANDSHAKE_SHARE: usize = 8;
@@ -39,6 +39,7 @@ struct Client {
     authenticated: AtomicBool,
     waker: AtomicWaker,
     attached: OnceLock<Box<dyn Any + Send + Sync>>,
+    successor: Successor,
 }
 
 impl Connection {
@@ -82,6 +83,10 @@ impl Connection {
         Ok(())
     }
 
+    pub(crate) fn successor(&self) -> &Successor {
+        &self.0.successor
+    }
+
     /// Closes the connection with all its streams.
     pub fn close(&self) {
         self.0.closed.store(true, Ordering::Release);
@@ -122,6 +127,7 @@ impl Connections {
             authenticated: AtomicBool::new(false),
             waker: AtomicWaker::new(),
             attached: OnceLock::new(),
+            successor: Successor::default(),
         };
         let id = table.next;
         let connection = Connection(Arc::new(client));

@@ -16,6 +16,7 @@ mod dialer;
 mod directory;
 mod enroll;
 mod error;
+mod handover;
 mod handshake;
 mod join_token;
 pub mod keyring;
@@ -29,6 +30,7 @@ mod sim;
 pub mod site;
 mod tls;
 mod verify;
+pub mod webhook;
 
 use std::fmt;
 use std::net::IpAddr;

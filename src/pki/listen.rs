@@ -12,6 +12,7 @@ use tonic::transport::Server;
 use tonic::transport::server::{Connected, TcpIncoming};
 
 use crate::coalesce::Coalesced;
+use crate::handover::Lent;
 use crate::{Connections, Profile, Security, Tls, handshake};
 
 /// Maximum size of a request's headers.
@@ -142,7 +143,7 @@ impl Listener {
                 let accepted = accepted
                     .inspect_err(|error| tracing::debug!(%error, %client, %profile, "refused a connection"));
                 // An agent has one session on its connection.
-                Some(Ok(Coalesced::new(accepted.ok()?, profile == Profile::Agent)))
+                Some(Ok(Lent::new(Coalesced::new(accepted.ok()?, profile == Profile::Agent))))
             }
         });
         handshakes.buffer_unordered(profile.max_connections() + 1).filter_map(std::future::ready).boxed()

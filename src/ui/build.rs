@@ -13,7 +13,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             let content_type = match path.extension().and_then(|extension| extension.to_str()) {
                 Some("html") => "text/html; charset=utf-8",
                 Some("css") => "text/css; charset=utf-8",
-                Some("js") => "text/javascript; charset=utf-8",
+                Some("js" | "mjs") => "text/javascript; charset=utf-8",
+                Some("txt") => "text/plain; charset=utf-8",
                 Some("svg") => "image/svg+xml",
                 _ => {
                     directories.extend(path.is_dir().then_some(path));

@@ -4,6 +4,7 @@ const { builtinRules } = require.main.require("eslint/use-at-your-own-risk");
 const recommended = [...builtinRules].filter(([, rule]) => rule.meta.docs.recommended);
 
 module.exports = [
+  { ignores: ["assets/vendor"] },
   {
     rules: {
       ...Object.fromEntries(recommended.map(([name]) => [name, "error"])),

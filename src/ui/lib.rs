@@ -1,5 +1,7 @@
 //! The files of the web UI, embedded as they are in `assets/`. See this crate's README.
 
+pub mod socket;
+
 /// Path, content type and content.
 static FILES: &[(&str, &str, &str)] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 

@@ -19,6 +19,7 @@ FLAGS = [
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ]
 DESKTOP = (1280, 800)
+IS_ON_SCREEN = "link => { const box = link.getBoundingClientRect(); return box.left >= 0 && box.right <= innerWidth }"
 
 
 def trust(home: Path, ca: Path) -> None:
@@ -43,10 +44,14 @@ class Tab:
 
     def __init__(self, browser: Browser, screenshots: Path | None = None) -> None:
         self.page = browser.new_page(viewport={"width": DESKTOP[0], "height": DESKTOP[1]}, reduced_motion="reduce")
+        self.browser = browser
         self.screenshots = screenshots
         self.faults: list[str] = []
         self.page.on("pageerror", lambda error: self.faults.append(str(error.stack)))
         self.page.on("console", lambda line: self.faults.append(line.text) if "Security Policy" in line.text else None)
+
+    def another(self) -> "Tab":
+        return Tab(self.browser, self.screenshots)
 
     def go(self, path: str) -> None:
         self.page.evaluate("path => { location.hash = '#/' + path }", path)
@@ -69,8 +74,11 @@ class Tab:
                 assert not self.faults, self.faults
 
     def act(self, name: str, command: str, *texts: str) -> None:
-        """Opens an action, checks its command line and other texts, and confirms it."""
         self.button(name).click()
+        self.confirm(name, command, *texts)
+
+    def confirm(self, name: str, command: str, *texts: str) -> None:
+        """Checks the command line and other texts of the open action, and confirms it."""
         dialog = self.page.get_by_role("dialog")
         for text in (f"quorate {command}", *texts):
             expect(dialog).to_contain_text(text)
@@ -82,6 +90,10 @@ class Tab:
         """Checks that the page fits a phone and a desktop, and takes screenshots if they were asked for."""
         for look, (width, height) in (("narrow", (320, 700)), ("dark", DESKTOP), ("light", DESKTOP)):
             self.page.set_viewport_size({"width": width, "height": height})
+            for row in self.page.get_by_role("navigation").all():
+                current = row.locator("[aria-current]")
+                if look == "narrow" and current.count():
+                    self.page.wait_for_function(IS_ON_SCREEN, arg=current.element_handle())
             if self.screenshots:
                 self.page.emulate_media(color_scheme="dark" if look == "dark" else "light")
                 self.page.screenshot(

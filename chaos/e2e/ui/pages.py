@@ -52,12 +52,12 @@ def every_page(cluster: Cluster, tab: Tab) -> None:
         ("jobs/default/shop-web", "Tasks of version 1", "Tasks of version 2"),
         ("jobs/default/shop-web/versions", '"shop/web:1.4"', '"shop/web:1.5"'),
         ("jobs/default/shop-web/events", "started"),
-        ("jobs/default/shop-web/spec", '"replicas": 6'),
+        ("jobs/default/shop-web/spec", "apiVersion: quorate/v1", "replicas: 6"),
         ("jobs/default/logger/usage", "peak"),
         ("tasks", "trainer[0]"),
         ("tasks/default/t0", "logger[0]", "peak", MARKUP),
-        ("nodes", "n3", "CPU reserved"),
-        ("nodes/n1", "zone=a", "peak"),
+        ("nodes", "n3", "CPU used", "Disk used", "cores reserved"),
+        ("nodes/n1", "zone=a", "peak", "capacity", "Disk used"),
         ("services", "shop.test"),
         ("volumes", "uploads"),
         ("secrets", "db-password"),
@@ -187,7 +187,7 @@ def invalid_files(cluster: Cluster, tab: Tab) -> None:
     editor, typo = tab.named("File content"), CACHE.replace("replicas", "replcas")
     cycle = f"{CACHE}dependsOn: [other]\n---\n{CACHE.replace('cache', 'other')}dependsOn: [cache]\n"
     for text, error in (
-        ("services:\n  web: {image: web}\n", "quorate compose up"),
+        ("name: web\nservices:\n  web: {build: .}\n", "quorate compose up"),
         (cycle, "dependency cycle: cache → other → cache"),
         (f"{CACHE}networks: [missing]\n", "missing"),
         (typo, "job.yaml:5:1"),

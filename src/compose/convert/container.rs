@@ -24,11 +24,13 @@ pub(super) fn image<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, container: 
         );
     }
     let Some(build) = service.get("build") else { return };
-    if !cx.files.enabled && service.get("image").is_some() {
-        return cx.report.unsupported(build, "nothing is built here, so the nodes pull the image");
+    if !cx.files.enabled {
+        let message =
+            "builds are not available here: name only a published image, or deploy with `quorate compose up`";
+        return cx.report.error(build, message);
     }
     let context = build.at("context");
-    if !is_url(context.text()) || !cx.files.enabled {
+    if !is_url(context.text()) {
         cx.files.require(Path::new(context.text()), context, cx.report);
     }
     let platforms = build.at("platforms");

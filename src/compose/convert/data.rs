@@ -29,8 +29,9 @@ fn content(cx: &mut Context<'_>, node: &Node) -> Option<Vec<u8>> {
         (Some(file), None, None) => return cx.files.content(Path::new(file.text()), file, cx.report),
         (None, Some(content), _) => return Some(content.text().as_bytes().to_vec()),
         (None, None, Some(variable)) => {
-            let message =
-                format!("variable {} is not set: set it in the environment or in .env", variable.text());
+            let place =
+                if cx.files.enabled { "in the environment or in .env" } else { "with the file's variables" };
+            let message = format!("variable {} is not set: set it {place}", variable.text());
             if cx.files.allow_missing {
                 cx.report.warn(variable, message);
             } else {

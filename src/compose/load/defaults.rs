@@ -99,7 +99,12 @@ pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &
             if !matches!(format.text(), "" | "raw") {
                 report.error(format, "unknown format: use raw, or remove it");
             }
-            if (item.at("required").is(false) && !files.exists(path)) || !files.require(path, item, report) {
+            let is_optional = item.at("required").is(false);
+            if is_optional && !files.enabled {
+                report
+                    .unsupported(item, "local files are not available here, so this optional one is skipped");
+            }
+            if (is_optional && !files.exists(path)) || !files.require(path, item, report) {
                 continue;
             }
             let outer = |name: &str| {

@@ -26,7 +26,7 @@ pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 pub(crate) struct Input {
     pub(crate) name: String,
     pub(super) directory: PathBuf,
-    pub(super) environment: Environment,
+    pub(crate) environment: Environment,
     pub(super) documents: Vec<Node>,
 }
 
@@ -68,6 +68,7 @@ pub(crate) fn input(
             None => sources.extend(Source::read_all("-", Some(Format::Yaml))?.into_iter().map(Arc::new)),
         }
     }
+    sources.extend(options.overlay.clone().map(Arc::new));
     let documents: Vec<Node> = sources.iter().flat_map(|source| yaml::parse(source, report)).collect();
     let set = options
         .project_name
@@ -85,11 +86,11 @@ pub(crate) fn input(
         return Err(Problem::of_file(file, "the file is empty: add services").into());
     }
     if name.is_empty() {
-        return Err(Problem::of_file(
-            file,
-            "the project needs a name with ASCII letters or digits: set a top-level `name: NAME`, or pass -p",
-        )
-        .into());
+        let other_way = if files.enabled { "pass -p" } else { "enter a stack name" };
+        let message = format!(
+            "the project needs a name with ASCII letters or digits: set a top-level `name: NAME`, or {other_way}"
+        );
+        return Err(Problem::of_file(file, message).into());
     }
     variables.insert(PROJECT_NAME.to_owned(), name.clone());
     Ok(Input { name, directory, environment: variables, documents })

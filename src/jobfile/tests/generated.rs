@@ -21,7 +21,7 @@ fn the_reference_page_is_current() {
 }
 
 /// Every key with its full path, in which each name is `x`.
-fn keys() -> impl Iterator<Item = (String, &'static Key)> {
+pub(super) fn keys() -> impl Iterator<Item = (String, &'static Key)> {
     sections()
         .into_iter()
         .flat_map(|(_, path, mapping)| mapping.flatten(&path.replace("NAME", "x")))
@@ -29,7 +29,7 @@ fn keys() -> impl Iterator<Item = (String, &'static Key)> {
 }
 
 /// The spec before and after setting `path`, in the first of several jobs where that is valid.
-fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
+pub(super) fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
     let mounted = json!({"x": {"image": "a", "mounts": [{"volume": "x", "target": "/x"}]}});
     let probes = |probe: Value| {
         let health = json!({"readiness": probe, "liveness": probe, "startup": probe});
@@ -76,15 +76,32 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         json!({"backup": {"target": "/x", "passwordSecret": "x"}}),
         json!({"standby": {"maxAge": "1h"}, "onNodeLoss": {"singleInstance": true}}),
     ];
+    let routed = [
+        json!({"allow": ["::1"]}),
+        json!({"basicAuth": "x"}),
+        json!({"forwardAuth": "http://x"}),
+        json!({"requestHeaders": {"x": "x"}}),
+        json!({"responseHeaders": {"x": "x"}}),
+        json!({"cors": {"origins": ["*"]}}),
+        json!({"redirect": "/x"}),
+        json!({"rewrite": "/x"}),
+        json!({"stripPrefix": ["/x"]}),
+        json!({"addPrefix": "/x"}),
+        json!({"rateLimit": {"requests": 1}}),
+        json!({"maxBody": 1}),
+        json!({"respond": 200}),
+        json!({"compress": true}),
+    ]
+    .map(|rule| json!({"routes": [{"host": "x", "sticky": "x", "rules": [rule]}]}));
     let mut errors = Vec::new();
-    for variant in variants {
+    for variant in variants.into_iter().chain(routed) {
         let mut job = json!({
             "apiVersion": "quorate/v1", "name": "x", "containers": mounted,
             "ports": {"x": {"container": 1, "publish": {"port": 1}}}, "volumes": {"x": {}},
         });
         job.as_object_mut().unwrap().extend(variant.as_object().unwrap().clone());
         if path
-            .split_once(".0")
+            .rsplit_once(".0")
             .is_some_and(|(list, _)| job.pointer(&format!("/{}", list.replace('.', "/"))).is_none())
         {
             continue;
@@ -104,7 +121,9 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
 fn every_example_is_valid_and_reaches_the_spec() {
     for (path, key) in keys().filter(|(_, key)| !matches!(key.ty, Type::Group(_))) {
         let (before, after) = set(&path, key.example);
-        let no_effect = key.default == Some(key.example) || matches!(key.name, "apiVersion" | "variables");
+        // A rule cannot be empty, so the only job that takes `compress` has it already.
+        let no_effect =
+            key.default == Some(key.example) || matches!(key.name, "apiVersion" | "variables" | "compress");
         assert_eq!(before == after, no_effect, "{path}");
         if key.since > 1 && !no_effect {
             let changed = after.set_fields().into_iter().filter(|set| !before.set_fields().contains(set));

@@ -1,4 +1,6 @@
-//! `JobFileService`: the command line's parser, applied to the request alone.
+//! `JobFileService`: the command line's parsers, applied to the request alone.
+
+mod compose;
 
 use std::sync::Arc;
 
@@ -18,20 +20,56 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
-    api::Context,
+    access::confidential,
+    api::{Context, JobApi},
     core::Core,
-    request::{invalid, name},
+    request::{invalid, lookup::job_not_found, name},
 };
 
-/// Parses job files, one at a time, so that parsing cannot starve the manager.
 pub(super) struct JobFileApi {
     core: Core,
+    stacks: JobApi,
     parser: Arc<Semaphore>,
 }
 
 pub(super) fn server(context: &Context<'_>) -> JobFileServiceServer<JobFileApi> {
-    let api = JobFileApi { core: context.core.clone(), parser: Arc::new(Semaphore::new(1)) };
+    let stacks = JobApi::new(context.core.clone(), context.router.clone(), context.relays.clone());
+    let api = JobFileApi { core: context.core.clone(), stacks, parser: Arc::new(Semaphore::new(1)) };
     JobFileServiceServer::new(api).accept_compressed(Gzip)
+}
+
+impl JobFileApi {
+    /// Works on one file at a time, so that parsing cannot starve the manager.
+    async fn parse<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let permit = self.parser.clone().acquire_owned().await;
+        let parsed = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        });
+        parsed.await.map_err(|error| ApiError::new(Reason::Internal, error.to_string()))
+    }
+
+    async fn export(&self, request: pb::ExportJobRequest) -> Result<pb::ExportJobResponse, ApiError> {
+        let namespace = pb::namespace(&request.namespace)?;
+        let job = name("name", &request.name)?;
+        let view = self.core.view(request.read.as_ref()).await?;
+        let spec = view.job_named(&namespace, &job).and_then(|found| found.spec()).cloned();
+        let spec = spec.ok_or_else(|| job_not_found(&namespace, &job))?;
+        let whole =
+            pb::Job { namespace: namespace.to_string(), spec: Some((&*spec).into()), ..Default::default() };
+        if confidential::job(whole.clone()) != whole {
+            let why = format!(
+                "job {namespace}/{job} has confidential values, so exporting it needs the permission write job"
+            );
+            return Err(ApiError::new(Reason::PermissionDenied, why));
+        }
+        let exported = self.parse(move || quorate_jobfile::export(&spec)).await?;
+        let content = exported.map_err(|why| invalid(Invalid::new("name", why)))?;
+        Ok(pb::ExportJobResponse { meta: Some(self.core.meta(&view)), content })
+    }
 }
 
 #[quorate_service_macro::service]
@@ -40,36 +78,56 @@ impl JobFileService for JobFileApi {
         &self,
         request: Request<pb::ParseJobFileRequest>,
     ) -> Result<Response<pb::ParseJobFileResponse>, Status> {
-        let permit = self.parser.clone().acquire_owned().await;
-        let parsed = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            parse(request.get_ref())
-        });
-        let mut response =
-            parsed.await.map_err(|error| ApiError::new(Reason::Internal, error.to_string()))??;
+        let mut response = self.parse(move || parse(request.get_ref())).await??;
         response.meta = Some(self.core.meta(&self.core.node.view()));
         Ok(Response::new(response))
     }
+
+    async fn plan_compose_file(
+        &self,
+        request: Request<pb::PlanComposeFileRequest>,
+    ) -> Result<Response<pb::PlanComposeFileResponse>, Status> {
+        self.plan_compose(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn export_job(
+        &self,
+        request: Request<pb::ExportJobRequest>,
+    ) -> Result<Response<pb::ExportJobResponse>, Status> {
+        Ok(Response::new(self.export(request.into_inner()).await?))
+    }
 }
 
-fn parse(request: &pb::ParseJobFileRequest) -> Result<pb::ParseJobFileResponse, ApiError> {
-    for (field, length, limit) in [
-        ("file_name", request.file_name.len(), 255),
-        ("variables", request.variables.len(), 1000),
-        ("violations", request.violations.len(), 100),
-    ] {
+/// Checks each field's length against its limit.
+fn check_lengths<const N: usize>(fields: [(&str, usize, usize); N]) -> Result<(), ApiError> {
+    for (field, length, limit) in fields {
         if length > limit {
             return Err(invalid(Invalid::new(field, format!("has length {length}; the limit is {limit}"))));
         }
     }
-    let namespace = (!request.namespace.is_empty()).then(|| name("namespace", &request.namespace));
+    Ok(())
+}
+
+fn optional_namespace(text: &str) -> Result<Option<Name>, ApiError> {
+    (!text.is_empty()).then(|| name("namespace", text)).transpose()
+}
+
+fn parse(request: &pb::ParseJobFileRequest) -> Result<pb::ParseJobFileResponse, ApiError> {
+    check_lengths([
+        ("file_name", request.file_name.len(), 255),
+        ("variables", request.variables.len(), 1000),
+        ("violations", request.violations.len(), 100),
+    ])?;
     let mut response = pb::ParseJobFileResponse::default();
-    match load(request, namespace.transpose()?) {
+    match load(request, optional_namespace(&request.namespace)?) {
         Ok(file) => {
             response.jobs = file.jobs.iter().map(|job| (&job.spec).into()).collect();
             response.warnings = file.warnings.into_iter().map(problem).collect();
         }
-        Err(errors) => response.errors = errors.0.into_iter().map(problem).collect(),
+        Err(errors) => {
+            response.errors = errors.0.into_iter().map(problem).collect();
+            response.is_compose = quorate_compose::is_compose(&request.content);
+        }
     }
     Ok(response)
 }

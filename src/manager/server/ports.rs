@@ -84,7 +84,7 @@ pub(super) async fn serve(
     observer::start(core.node.clone(), group);
 
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
-    let api = http::routes_for(measured(api), &core.security, http::Origins::of(core), front);
+    let api = http::routes_for(measured(api), &core.security, http::Origins::of(core), front, calls.clone());
     threads
         .api
         .within(|| listeners.api.moved_here().map(|listener| spawn_api(config, api, listener, calls)))?;

@@ -8,6 +8,7 @@ mod encoding;
 mod error;
 mod logs;
 mod origins;
+mod socket;
 mod sse;
 mod stream;
 mod web_ui;
@@ -20,10 +21,11 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, Version, header, request::Parts},
     middleware::map_request_with_state,
     response::{IntoResponse, Redirect, Response},
-    routing::get,
+    routing::{any, get},
 };
 use bytes::Bytes;
 use futures::StreamExt as _;
+use quorate_base::tasks::TaskGroup;
 use quorate_pki::Security;
 use quorate_telemetry::admin::foreign_host;
 use quorate_wire::status::{ApiError, Reason};
@@ -57,6 +59,8 @@ struct Services {
     loopback: bool,
     origins: Origins,
     front: Front,
+    /// For sockets, which outlive their requests.
+    calls: TaskGroup,
 }
 
 impl Services {
@@ -91,11 +95,23 @@ impl Protocol {
 }
 
 /// Exposes the `grpc` services over every supported protocol, and serves the web UI.
-pub(crate) fn routes_for(grpc: Routes, security: &Security, origins: Origins, front: Front) -> Routes {
+pub(crate) fn routes_for(
+    grpc: Routes,
+    security: &Security,
+    origins: Origins,
+    front: Front,
+    calls: TaskGroup,
+) -> Routes {
     let grpc = grpc.prepare();
     let web = GrpcWebLayer::new().layer(grpc.clone());
-    let services =
-        Services { grpc, web, origins, front, loopback: matches!(security, Security::PlaintextLoopback) };
+    let services = Services {
+        grpc,
+        web,
+        origins,
+        front,
+        calls,
+        loopback: matches!(security, Security::PlaintextLoopback),
+    };
     let check_host = async |State(services): State<Services>, request: Request| {
         services.check_host(&request).map(|()| request)
     };
@@ -104,6 +120,7 @@ pub(crate) fn routes_for(grpc: Routes, security: &Security, origins: Origins, fr
         .route(sse::PATH, get(sse::watch))
         .route(logs::PATH, get(logs::read))
         .route(discovery::PATH, get(discovery::prometheus))
+        .route(quorate_ui::socket::PATH, any(socket::open))
         .route("/", to_ui.clone())
         .route("/ui", to_ui)
         .route(web_ui::ROOT, get(web_ui::file))

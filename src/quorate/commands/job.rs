@@ -1,5 +1,6 @@
 //! `job`
 
+mod export;
 mod files;
 mod history;
 mod init;
@@ -46,6 +47,9 @@ pub(crate) enum JobCommand {
     /// Print a job's full spec and status as JSON
     #[command(alias = "get", after_help = inspect::INSPECT_EXAMPLES)]
     Inspect(inspect::JobArgs),
+    /// Print a job as a job file
+    #[command(after_help = export::EXAMPLES)]
+    Export(inspect::JobArgs),
     /// Show a job and its tasks
     #[command(after_help = inspect::STATUS_EXAMPLES)]
     Status(inspect::JobArgs),
@@ -94,6 +98,7 @@ pub(super) fn dispatch(global: Global, command: JobCommand) -> Result<(), Failur
         JobCommand::Schema => schema::run(&global),
         JobCommand::Ls(args) => with_client(global, args, ls::run),
         JobCommand::Inspect(args) => with_client(global, args.job, inspect::inspect),
+        JobCommand::Export(args) => with_client(global, args.job, export::run),
         JobCommand::Status(args) => with_client(global, args.job, inspect::status),
         JobCommand::Run(args) => with_client(global, args, run::run),
         JobCommand::Plan(args) => with_client(global, args, plan::run),

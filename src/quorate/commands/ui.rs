@@ -49,8 +49,8 @@ pub(crate) async fn run(context: &Context, args: UiArgs) -> Result<(), Failure> 
         format!("Open the web UI at:\n\n  {url}\n\nThe link has your permissions until you press Ctrl-C.")
     })?;
     let proxy = Arc::new(Proxy::new(context, token, key.hash()));
-    let server =
-        axum::serve(listener.into_tcp(), axum::Router::new().fallback(proxy::serve).with_state(proxy));
+    let routes = axum::Router::new().route(quorate_ui::socket::PATH, axum::routing::get(proxy::open_socket));
+    let server = axum::serve(listener.into_tcp(), routes.fallback(proxy::serve).with_state(proxy));
     let refresh = async {
         loop {
             context.clock.sleep(REFRESH_INTERVAL).await;

@@ -1,6 +1,6 @@
 // What surrounds every page: navigation, the cluster's state, and the user.
 
-import { badge, cli, href, muted, notice, select } from "./components/basics.js";
+import { badge, cli, href, muted, navigation, notice, select } from "./components/basics.js";
 import { overlays } from "./components/dialog.js";
 import { icon } from "./components/icons.js";
 import { clusterState, connection, logOut, token } from "./data/connection.js";
@@ -111,7 +111,7 @@ export function shell(user) {
       h("a.brand", { href: href() }, h("img", { src: "logo.svg", alt: "", width: 26, height: 26 }), "Quorate"),
       h(
         "nav",
-        { "aria-label": "Main" },
+        navigation("Main", section),
         SECTIONS.map(({ path, title, key }) =>
           h(
             "a",

@@ -15,13 +15,37 @@ interface Resources {
   cpuMillis?: string;
   memoryBytes?: string;
 }
+interface ContainerSpec {
+  image?: string;
+  command?: string[];
+  mounts?: { volume: string; target: string; readOnly?: boolean }[];
+  reserve?: Resources;
+  limit?: Resources;
+  options?: { hook?: string; mountOptions?: { target: string; files?: { source: string } }[] };
+}
+interface PortOptions {
+  count?: number;
+  publish?: { hostIp?: string };
+}
+interface TaskPort {
+  container: number;
+  count?: number;
+  udp?: boolean;
+  host?: number;
+  hostIp?: string;
+  ingress?: number;
+  ingressIp?: string;
+}
 interface JobSpec extends Named {
   service?: { replicas?: number };
   batch?: { completions?: number };
   global?: object;
   globalBatch?: object;
   labels?: Labels;
-  containers: Record<string, { image?: string; command?: string[] }>;
+  containers: Record<string, ContainerSpec>;
+  ports?: Record<string, { container: number; host?: number; udp?: boolean; options?: PortOptions }>;
+  volumes?: Record<string, Partial<Record<"bind" | "named", { source: string }>>>;
+  taskOptions?: { oneOff?: object };
   jobOptions?: {
     stack?: string;
     dependsOn?: { job: string }[];
@@ -33,6 +57,7 @@ interface JobSpec extends Named {
 interface Deployment {
   version: number;
   status: string;
+  createTime: string;
   updateTime: string;
   previousVersion?: number;
   reason?: string;
@@ -103,6 +128,8 @@ interface Task {
   attempt?: number;
   runningSince?: string;
   address?: string;
+  ports?: TaskPort[];
+  couldNotStart?: boolean;
   nodeDown?: boolean;
   runtimeDown?: boolean;
   health?: string;
@@ -124,6 +151,7 @@ interface ClusterNode {
   agentVersion: string;
   labels?: Labels;
   runtimes?: Labels;
+  capacity?: Resources;
   allocatable?: Resources;
   reserved?: Resources;
   devices?: { kind: string; id: string; model?: string; task?: string }[];
@@ -156,6 +184,26 @@ interface Plan extends Partial<
   failures?: { summary: string }[];
   warnings?: string[];
 }
+interface StackChange {
+  kind: string;
+  name: string;
+  action: string;
+  plan?: Plan;
+  job?: Job;
+  warnings?: string[];
+}
+interface NodeUsage extends Resources {
+  diskBytes?: string;
+  diskCapacityBytes?: string;
+  tasks?: (Resources & { taskId?: string })[];
+}
+interface Route {
+  host?: string;
+  path?: string;
+  port: number;
+  tlsSecret?: string;
+  acme?: boolean;
+}
 interface Problem {
   line?: number;
   column?: number;
@@ -165,8 +213,8 @@ interface Service extends Named {
   vip?: string;
   networks?: { name: string }[];
   endpoints?: { ready?: boolean }[];
-  ingress?: { port: number; container: number; count?: number; udp?: boolean }[];
-  routes?: { host?: string; path?: string; port: number; tlsSecret?: string; acme?: boolean }[];
+  ingress?: { port: number; container: number; count?: number; udp?: boolean; hostIp?: string }[];
+  routes?: Route[];
 }
 interface Volume extends Named {
   state: string;
@@ -241,9 +289,18 @@ interface Responses {
   "BatchService/DispatchJob": object;
   "BatchService/ListRuns": { runs?: Run[] };
   "BatchService/PauseJob": object;
+  "ConfigService/DeleteConfig": object;
   "ConfigService/ListConfigs": { configs?: DataObject[] };
   "DeploymentService/ControlDeployment": object;
-  "JobFileService/ParseJobFile": { jobs?: JobSpec[]; errors?: Problem[]; warnings?: Problem[] };
+  "JobFileService/ExportJob": { content: string };
+  "JobFileService/ParseJobFile": { jobs?: JobSpec[]; errors?: Problem[]; warnings?: Problem[]; isCompose?: boolean };
+  "JobFileService/PlanComposeFile": {
+    spec?: Named;
+    changes?: StackChange[];
+    errors?: Problem[];
+    warnings?: Problem[];
+    notes?: Problem[];
+  };
   "JobService/ApplyJob": { warnings?: string[] };
   "JobService/DeleteJob": object;
   "JobService/DiffJobVersions": { diff?: FieldDiff[] };
@@ -262,13 +319,13 @@ interface Responses {
   "JobService/RestartJob": object;
   "JobService/RevertJob": object;
   "JobService/ScaleJob": object;
+  "NetworkService/DeleteNetwork": object;
+  "NetworkService/GetNetworkSettings": { settings?: { httpPort?: number; httpsPort?: number } };
   "NetworkService/ListServices": { services?: Service[] };
   "NodeService/CordonNode": object;
   "NodeService/DrainNode": object;
   "NodeService/ListNodes": { nodes?: ClusterNode[] };
-  "NodeService/ListUsage": {
-    nodes?: { usage?: Resources & { time: string; tasks?: (Resources & { taskId?: string })[] } }[];
-  };
+  "NodeService/ListUsage": { nodes?: { node: string; usage?: NodeUsage }[] };
   "NodeService/PlanDrain": {
     tasks?: { namespace: string; job: string; slot?: number; action: string; detail?: string; targetNode?: string }[];
   };
@@ -280,7 +337,17 @@ interface Responses {
     summary: string;
     nodes?: { node: string; current?: boolean; rank?: number; reason?: string; scores?: { detail: string }[] }[];
   };
+  "SecretService/DeleteSecret": object;
   "SecretService/ListSecrets": { secrets?: DataObject[] };
+  "StackService/ApplyStack": { changes?: StackChange[] };
+  "StackService/PlanStackRemoval": {
+    waves?: { jobs: string[] }[];
+    secrets?: string[];
+    configs?: string[];
+    networks?: string[];
+    keptVolumes?: { volume: Volume }[];
+  };
+  "TaskService/Exec": { started?: object; stdout?: string; stderr?: string; exitCode?: number };
   "TaskService/ReadLogs": {
     lines?: LogLine[];
     notices?: { task?: string; text?: string }[];
@@ -288,6 +355,7 @@ interface Responses {
   };
   "TaskService/RestartTask": object;
   "TaskService/StopTask": object;
+  "VolumeService/DeleteVolume": { waitingNodes?: string[] };
   "VolumeService/ListVolumes": { volumes?: Volume[] };
   "WatchService/Watch": { revision?: string; changes?: Change[]; partial?: boolean; bookmark?: boolean };
 }

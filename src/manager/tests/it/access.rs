@@ -3,6 +3,7 @@
 mod admission;
 mod audit;
 mod bad_fields;
+mod files;
 mod harness;
 mod matrix;
 mod quotas;

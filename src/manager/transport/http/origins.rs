@@ -36,7 +36,10 @@ impl Origins {
         let host = host.or_else(|| Some(request.uri().authority()?.as_str()));
         let origins = self.list();
         if origins.iter().any(|origin| origin.rsplit('/').next() == host) {
-            format!("'self' {}", origins.join(" "))
+            // http becomes ws, and https becomes wss.
+            let sockets: Vec<String> =
+                origins.iter().map(|origin| origin.replacen("http", "ws", 1)).collect();
+            format!("'self' {} {}", sockets.join(" "), origins.join(" "))
         } else {
             "'self'".to_owned()
         }

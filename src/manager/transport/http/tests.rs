@@ -56,6 +56,7 @@ fn fake(messages: Vec<Result<WatchResponse, Status>>) -> (Routes, FakeWatch) {
             &Default::default(),
             Default::default(),
             Default::default(),
+            quorate_base::tasks::TaskGroup::new("calls", |_| {}),
         ),
         fake,
     )
@@ -220,6 +221,7 @@ async fn a_stream_ends_at_the_deadline_of_its_client() {
         &Default::default(),
         Default::default(),
         Default::default(),
+        quorate_base::tasks::TaskGroup::new("calls", |_| {}),
     );
     let mut request = enveloped("application/connect+json", b"\0\0\0\0\x02{}");
     request.headers_mut().insert("connect-timeout-ms", "50".parse().unwrap());

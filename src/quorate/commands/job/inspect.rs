@@ -16,6 +16,8 @@ use crate::render::progress::Observation;
 use crate::render::task::Show;
 
 pub(super) const INSPECT_EXAMPLES: &str = "\
+The output is not a job file; quorate job export prints one.
+
 Examples:
   # Print a job as YAML
   quorate job inspect shop/web -o yaml";

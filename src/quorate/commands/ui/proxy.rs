@@ -1,6 +1,7 @@
 //! Forwards a browser's requests to the managers, exchanging the link's key for the user's credentials.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,19 +10,20 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, header, request::Parts};
 use axum::response::{IntoResponse, Response};
+use hyper_util::rt::TokioIo;
 use quorate_base::sync::lock;
+use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_client::Client;
 use quorate_pki::access_token::{AccessToken, TokenHash};
 use quorate_pki::{Profile, Security};
 use quorate_telemetry::admin::foreign_host;
+use quorate_ui::socket::{self, FAILOVERS};
 use quorate_wire::status::{ApiError, Reason};
 use tonic::transport::Channel;
 use tower::ServiceExt as _;
 
 use crate::cli::context::Context;
 
-/// A number that the page increases to reach another manager. It owns retries, as it does without this proxy.
-const FAILOVERS: &str = "quorate-failovers";
 /// How long a manager may take to serve a file before the next one is tried.
 const FILE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -33,22 +35,56 @@ pub(super) struct Proxy {
     channels: Mutex<BTreeMap<String, Channel>>,
     /// The manager that last served a file.
     file_source: AtomicUsize,
+    sockets: TaskGroup,
 }
 
 /// Serves any request. Errors have the API's format.
 pub(super) async fn serve(State(proxy): State<Arc<Proxy>>, request: Request) -> Response {
-    proxy.route(request).await.unwrap_or_else(|error| {
-        let failure = quorate_wire::json::Failure::of(&error.into());
-        let status = axum::http::StatusCode::from_u16(failure.http).unwrap_or_default();
-        (status, axum::Json(failure.body)).into_response()
-    })
+    proxy.route(request).await.unwrap_or_else(refusal)
+}
+
+/// Accepts a WebSocket. Its call needs the key, and is forwarded like any other.
+pub(super) async fn open_socket(State(proxy): State<Arc<Proxy>>, mut request: Request) -> Response {
+    if !socket::is_same_origin(request.headers(), false) {
+        return refusal(ApiError::new(
+            Reason::PermissionDenied,
+            "only a page of the web UI may open a WebSocket",
+        ));
+    }
+    let upgrade = hyper::upgrade::on(&mut request);
+    let (handshake, _) = request.into_parts();
+    let response = match socket::accept(&handshake) {
+        Ok(response) => response,
+        Err(why) => return refusal(ApiError::new(Reason::ArgumentInvalid, why)),
+    };
+    proxy.sockets.clone().spawn(TaskKind::best_effort("socket"), async move {
+        if let Ok(stream) = upgrade.await {
+            socket::bridge(TokioIo::new(stream), handshake, |request| serve(State(proxy), request)).await;
+        }
+        Ok::<(), Infallible>(())
+    });
+    response
+}
+
+fn refusal(error: ApiError) -> Response {
+    let failure = quorate_wire::json::Failure::of(&error.into());
+    let status = axum::http::StatusCode::from_u16(failure.http).unwrap_or_default();
+    (status, axum::Json(failure.body)).into_response()
 }
 
 impl Proxy {
     pub(super) fn new(context: &Context, token: Option<String>, key: TokenHash) -> Self {
         let client = context.client.clone();
         let security = context.security.clone();
-        Self { client, security, token, key, channels: Mutex::default(), file_source: AtomicUsize::new(0) }
+        Self {
+            client,
+            security,
+            token,
+            key,
+            channels: Mutex::default(),
+            file_source: AtomicUsize::new(0),
+            sockets: TaskGroup::new("sockets", |_| {}),
+        }
     }
 
     async fn route(&self, request: Request) -> Result<Response, ApiError> {
@@ -65,6 +101,7 @@ impl Proxy {
                 "open the whole link that `quorate ui` printed",
             ));
         }
+        // The page owns retries, as it does without this proxy.
         let manager = parts.headers.get(FAILOVERS).and_then(|value| value.to_str().ok()?.parse().ok());
         self.forward(manager.unwrap_or(0), &parts, body, self.token.as_deref()).await
     }

@@ -3,12 +3,12 @@
 import { bind, field } from "../components/basics.js";
 import { action } from "../components/dialog.js";
 import { versionDiff } from "../components/diff.js";
-import { isTemplate } from "../data/status.js";
+import { canRollBack, isTemplate } from "../data/status.js";
 import { h } from "../lib/dom.js";
 import { count, fullName, shortName, word } from "../lib/format.js";
 
 /** @param {Job} job */
-const asSeen = ({ namespace, name, etag }) => ({ namespace, name, etag });
+export const asSeen = ({ namespace, name, etag }) => ({ namespace, name, etag });
 
 /** @param {Job} job */
 const scale = (job) =>
@@ -90,7 +90,8 @@ export const revert = (job, version) =>
   }));
 
 /** @param {Job} job @param {Deployment} deployment */
-export function deploymentActions(job, { version, previousVersion = 0, status }) {
+export function deploymentActions(job, deployment) {
+  const { version, previousVersion = 0, status } = deployment;
   /** @type {(label: string, states: string[], body: () => Child) => Child} */
   const control = (label, states, body) => {
     const verb = label.replace(" ", "").toLowerCase();
@@ -123,8 +124,8 @@ export function deploymentActions(job, { version, previousVersion = 0, status })
     ),
     control("Pause", ["running"], () => "Replaces no further task until you resume."),
     control("Resume", ["paused", "failed"], () => `Continues to roll out version ${version}.`),
-    previousVersion > 0 &&
-      control("Roll back", ["running", "awaiting promotion", "paused", "failed", "successful"], () => [
+    canRollBack(deployment) &&
+      control("Roll back", [word(status)], () => [
         h("p", {}, `Restores version ${previousVersion}, the last stable one, as a new version.`),
         versionDiff(job, version, previousVersion),
       ]),

@@ -101,6 +101,38 @@ export const bind = (state, field) => ({
   },
 });
 
+/** Sets `state[field]` to "on" or "". @type {<K extends string>(state: Record<NoInfer<K>, string>, field: K, ...label: Child[]) => VNode} */
+export const checkbox = (state, field, ...label) =>
+  h(
+    "label.check",
+    {},
+    h("input", {
+      type: "checkbox",
+      checked: Boolean(state[field]),
+      oninput: (event) => {
+        state[field] = event.target.checked ? "on" : "";
+      },
+    }),
+    h(
+      "span",
+      {},
+      label.map((part) => [part, " "]),
+    ),
+  );
+
+/** The props of a row of links that scrolls sideways on a phone. It brings the current link into view. @param {string} label @param {string} current */
+export function navigation(label, current) {
+  const last = retain(["navigation", label], () => ({ place: "" }));
+  const updated = (/** @type {HTMLElement} */ row) => {
+    const place = `${current} ${row.clientWidth}`;
+    const link = row.querySelector("[aria-current]")?.getBoundingClientRect();
+    if (last.place === place || !link) return;
+    last.place = place;
+    row.scrollLeft += link.left - row.getBoundingClientRect().left - (row.clientWidth - link.width) / 2;
+  };
+  return { "aria-label": label, updated };
+}
+
 /** @param {string} label @param {VNode} input */
 export const field = (label, input) => h("label.field", {}, h("span", {}, label), input);
 

@@ -8,10 +8,12 @@ import { h } from "../lib/dom.js";
 import { redraw } from "../lib/render.js";
 import { cli, muted, notice } from "./basics.js";
 
-/** @typedef {{title: string, body: Child, command: string[], method: Method, request: object, danger?: boolean}} Action */
+/** @typedef {{command: string[], method: Method, request: object}} Write */
+/** Several calls. `perform` may report its steps, and return its outcome. @typedef {{commands: string[][], perform: (report: (step: string) => void) => Promise<string | void>}} Procedure */
+/** @typedef {{title: string, body: Child, danger?: boolean} & (Write | Procedure)} Action */
 /** @typedef {(input: Record<string, string>) => Action} Describe */
 
-/** @type {{label: string, describe: Describe, input: Record<string, string>, busy?: boolean, error?: string, element?: HTMLDialogElement} | undefined} */
+/** @type {{label: string, describe: Describe, input: Record<string, string>, busy?: boolean, step?: string, error?: string, element?: HTMLDialogElement} | undefined} */
 let open;
 let message = { text: "", until: 0 };
 
@@ -44,15 +46,21 @@ export function action(label, permission, describe, primary = false) {
 
 /** @param {NonNullable<typeof open>} state */
 function dialog(state) {
-  const { title, body, command, danger } = state.describe(state.input);
+  const described = state.describe(state.input);
+  const { title, body, danger } = described;
+  const commands = "perform" in described ? described.commands : [described.command];
+  const report = (/** @type {string} */ step) => {
+    state.step = step;
+    redraw();
+  };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     if (state.busy) return;
     Object.assign(state, { busy: true, error: undefined });
     try {
-      const { method, request } = state.describe(state.input);
-      await write(method, request);
-      announce(`${title}: accepted`);
+      const now = state.describe(state.input);
+      const outcome = "perform" in now ? await now.perform(report) : void (await write(now.method, now.request));
+      announce(outcome ?? `${title}: accepted`);
       state.element?.close();
     } catch (caught) {
       const error = ApiError.from(caught);
@@ -62,7 +70,7 @@ function dialog(state) {
           : error.message;
       if (open !== state) announce(`${title}: ${error.message}`);
     }
-    state.busy = false;
+    Object.assign(state, { busy: false, step: undefined });
     redraw();
   };
   const updated = (/** @type {HTMLDialogElement} */ element) => {
@@ -76,7 +84,14 @@ function dialog(state) {
       { onsubmit },
       h("h2", {}, title),
       h("div.stack", {}, body),
-      h("div.field", {}, muted("On the command line"), cli(...command)),
+      commands.length > 0 &&
+        h(
+          "div.field",
+          {},
+          muted("On the command line"),
+          commands.map((command) => cli(...command)),
+        ),
+      state.step && notice("busy", state.step),
       state.error && notice("bad", state.error),
       h(
         "footer.wrap",

@@ -48,7 +48,7 @@ export function jobProgress({ job, tone }) {
 export const submitLink = () => h("a.button.primary", { href: href("submit") }, "Submit a file");
 
 export const noJobs = () =>
-  empty("No jobs yet", "Submit a job file here, or deploy a Compose project from its directory.", [
+  empty("No jobs yet", "Submit a job file or a Compose file here, or deploy a project from its directory.", [
     submitLink(),
     cli("compose", "up"),
   ]);

@@ -13,29 +13,52 @@ import { empty, loaded } from "./states.js";
 const INTERVAL_MS = 2000;
 const HISTORY_MS = 15 * 60_000;
 
-/** @param {Sample[]} samples @param {keyof Resources} resource @param {(value: number) => string} format */
-function chart(samples, resource, format) {
+/** The top of a chart that has no limit or reservation to compare with, so that an idle task draws a flat line. */
+const LEAST_SCALE = { cpuMillis: 1000, memoryBytes: 256 << 20 };
+
+/** What a subject may use, or else what it has reserved. @typedef {(resource: keyof Resources) => {name: string, amount: number} | undefined} Bound */
+
+/** @param {ClusterNode} node @returns {Bound} */
+export const nodeBound = (node) => (resource) => ({ name: "capacity", amount: Number(node.capacity?.[resource] ?? 0) });
+
+/** @param {Job | undefined} job @param {number} tasks @returns {Bound} */
+export const jobBound = (job, tasks) => (resource) => {
+  const running = Object.values(job?.spec.containers ?? {}).filter(
+    ({ options }) => (options?.hook ?? "sidecar") === "sidecar",
+  );
+  const isLimited = running.every((container) => container.limit?.[resource]);
+  const amount = tasks * sum(running, (container) => (isLimited ? container.limit : container.reserve)?.[resource]);
+  return amount ? { name: isLimited ? "limit" : "reserved", amount } : undefined;
+};
+
+/** @param {Sample[]} samples @param {keyof Resources} resource @param {(value: number) => string} format @param {ReturnType<Bound>} bound */
+function chart(samples, resource, format, bound) {
   if (!samples.length) return empty("No samples", "Nodes measure running tasks every few seconds.");
   const [first, last] = [samples[0], samples[samples.length - 1]];
   const peak = Math.max(...samples.map((sample) => sample[resource]));
-  const y = (/** @type {Sample} */ sample) => 99 - (80 * sample[resource]) / (peak || 1);
-  const line = `M0 ${y(first)}${samples.map((sample) => `L${100 - (100 * (last.time - sample.time)) / (last.time - first.time || 1)} ${y(sample)}`).join("")}`;
+  const base = bound?.amount || LEAST_SCALE[resource];
+  const top = base * 2 ** Math.max(0, Math.ceil(Math.log2(peak / base)));
+  const x = (/** @type {Sample} */ { time }) => 100 - (100 * (last.time - time)) / (last.time - first.time || 1);
+  const y = (/** @type {number} */ amount) => 99 - (98 * amount) / top;
+  const line = `M0 ${y(first[resource])}${samples.map((sample) => `L${x(sample)} ${y(sample[resource])}`).join("")}`;
   return h(
     "figure.chart",
     {},
     h("figcaption.spread", {}, h("strong", {}, format(last[resource])), muted(`peak ${format(peak)}`)),
+    h("div.spread", {}, muted(format(top)), bound && muted(`┄ ${bound.name} ${format(bound.amount)}`)),
     h(
       "svg",
       { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true" },
       h("path.area", { d: `${line}V100H0z` }),
       h("path.line", { d: line }),
+      bound && h("path.bound", { d: `M0 ${y(bound.amount)}H100` }),
     ),
     h("div.spread", {}, muted(clock(first.time)), muted(clock(last.time))),
   );
 }
 
-/** The usage of a node, or the total of `tasks`. @param {string} key @param {string} [node] @param {Task[]} [tasks] */
-export function usageCharts(key, node, tasks) {
+/** The usage of a node, or the total of `tasks`. @param {string} key @param {Bound} bound @param {string} [node] @param {Task[]} [tasks] */
+export function usageCharts(key, bound, node, tasks) {
   const current = Object.assign(
     retain(["usage subject", key], () => ({})),
     { node, tasks },
@@ -65,11 +88,11 @@ export function usageCharts(key, node, tasks) {
     {},
     card(
       "CPU usage",
-      loaded(history, (samples) => chart(samples, "cpuMillis", cpu)),
+      loaded(history, (samples) => chart(samples, "cpuMillis", cpu, bound("cpuMillis"))),
     ),
     card(
       "Memory usage",
-      loaded(history, (samples) => chart(samples, "memoryBytes", bytes)),
+      loaded(history, (samples) => chart(samples, "memoryBytes", bytes, bound("memoryBytes"))),
     ),
   );
 }

@@ -100,7 +100,7 @@ export function list(method, request, items) {
  * @template {Method} M
  * @param {M} method
  * @param {AbortSignal} signal
- * @param {{request: () => object, message: (message: Responses[M]) => void, error: (error: ApiError) => void}} handlers
+ * @param {{request: () => object, message: (message: Responses[M]) => void, error: (error: ApiError) => void, transport?: typeof stream}} handlers
  */
 export async function follow(method, signal, handlers) {
   while (!signal.aborted) {
@@ -111,7 +111,7 @@ export async function follow(method, signal, handlers) {
     let watchdog = setTimeout(close, SILENCE_MS);
     try {
       const any = AbortSignal.any([signal, open.signal, connection.current.signal]);
-      for await (const message of stream(endpoint(), method, handlers.request(), any)) {
+      for await (const message of (handlers.transport ?? stream)(endpoint(), method, handlers.request(), any)) {
         clearTimeout(watchdog);
         watchdog = setTimeout(close, SILENCE_MS);
         handlers.message(message);

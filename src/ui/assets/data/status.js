@@ -65,6 +65,12 @@ export function deploymentReason(deployment) {
   return deployment && (deployment.reason ?? next[word(deployment.status)]);
 }
 
+/** A rollback cannot be rolled back. @param {Deployment} deployment */
+export const canRollBack = ({ previousVersion, rollbackOf, status }) =>
+  Boolean(previousVersion) &&
+  !rollbackOf &&
+  ["running", "awaiting promotion", "paused", "failed", "successful"].includes(word(status));
+
 /** How many of a job's tasks should be ready and are not. @param {Job} job */
 const unreadyCount = ({ counts: { pending = 0, starting = 0, unready = 0, unknown = 0 } }) =>
   pending + starting + unready + unknown;
@@ -77,9 +83,23 @@ export const hasUnreadyTasks = (job) =>
   Boolean(unreadyCount(job) || job.counts.givenUp || job.counts.crashLooping || job.status === "JOB_STATUS_FAILED");
 
 /** @param {Task[]} tasks */
+const oldestFirst = (tasks) => tasks.toSorted((a, b) => Date.parse(a.createTime) - Date.parse(b.createTime));
+
+/** The task whose output is most likely to say why its job fails. @param {Task[]} tasks */
+export const failingTask = (tasks) =>
+  oldestFirst(tasks).findLast(
+    (task) => task.node && !task.couldNotStart && ["failed", "restarting", "unhealthy"].includes(taskStatus(task).word),
+  );
+
+/** How many replicas have exited with 0, and are not restarted. They count as given up. @param {Task[]} tasks */
+function finishedCount(tasks) {
+  const newest = new Map(oldestFirst(tasks).map((task) => [task.slot ?? 0, task]));
+  return [...newest.values()].filter((task) => task.state === "TASK_STATE_COMPLETE").length;
+}
+
+/** @param {Task[]} tasks */
 function lastFailure(tasks) {
-  const failed = tasks.filter((task) => !isActive(task) && taskStatus(task).tone === "bad");
-  const last = failed.sort((a, b) => Date.parse(a.createTime) - Date.parse(b.createTime)).at(-1);
+  const last = oldestFirst(tasks).findLast((task) => !isActive(task) && taskStatus(task).tone === "bad");
   return last && `${taskName(last)} failed: ${taskReason(last)}`;
 }
 
@@ -90,8 +110,10 @@ export function jobStatus(job, tasks) {
   if (job.status !== "JOB_STATUS_ACTIVE") return status(word(job.status), "idle");
   const rollout = deployment && deploymentStatus(deployment);
   if (rollout?.tone === "bad") return { ...status("deployment failed", "bad"), why: deployment?.reason };
-  if (counts.givenUp)
-    return { ...status("failing", "bad"), why: lastFailure(tasks) ?? `${count(counts.givenUp, "replica")} gave up` };
+  const givenUp = counts.givenUp && counts.givenUp - (isBatch(job) ? 0 : finishedCount(tasks));
+  if (givenUp && givenUp > 0)
+    return { ...status("failing", "bad"), why: lastFailure(tasks) ?? `${count(givenUp, "replica")} gave up` };
+  if (counts.givenUp && !activeCount(job)) return status("exited", "idle");
   if (counts.crashLooping)
     return { ...status("failing", "bad"), why: `${count(counts.crashLooping, "replica")} crashed repeatedly` };
   // A lost task stays until its node returns, but stops mattering once it is replaced.

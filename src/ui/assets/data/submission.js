@@ -1,4 +1,4 @@
-// Turns a job file into plans, and applies exactly those plans.
+// Turns a job file or a Compose file into plans, and applies exactly those plans.
 
 import { fullName, shortName } from "../lib/format.js";
 import { call, write } from "./api.js";
@@ -6,7 +6,9 @@ import { ApiError } from "./transport.js";
 
 /** @typedef {{namespace: string, fileName: string, content: string, variables: string[]}} JobFile */
 /** @typedef {{spec: JobSpec, plan: Plan}} Planned */
-/** @typedef {{jobs?: Planned[], errors?: Problem[], warnings?: Problem[]}} Outcome */
+/** @typedef {{projectName: string, removeOrphans: boolean}} StackOptions */
+/** @typedef {{spec: Named, changes: StackChange[]}} PlannedStack */
+/** @typedef {{jobs?: Planned[], stack?: PlannedStack, errors?: Problem[], warnings?: Problem[], notes?: Problem[]}} Outcome */
 
 /** @param {Blob} file */
 function checkSize(file) {
@@ -45,10 +47,14 @@ function inDependencyOrder(specs) {
   return ordered;
 }
 
-/** @param {JobFile} file @returns {Promise<Outcome>} */
-export async function planFile(file) {
+/** @param {JobFile} file @param {StackOptions} options @returns {Promise<Outcome>} */
+export async function planFile(file, options) {
   checkSize(new Blob([file.content]));
-  const { jobs: specs = [], errors, warnings } = await call("JobFileService/ParseJobFile", file);
+  const { jobs: specs = [], errors, warnings, isCompose } = await call("JobFileService/ParseJobFile", file);
+  if (isCompose) {
+    const { spec, changes = [], ...problems } = await call("JobFileService/PlanComposeFile", { ...file, ...options });
+    return { ...problems, stack: spec && { spec, changes } };
+  }
   if (errors) return { errors };
   const jobs = [];
   for (const spec of inDependencyOrder(specs)) {
@@ -65,6 +71,26 @@ export async function planFile(file) {
   return { jobs, warnings };
 }
 
+/** @param {ApiError} error */
+const whyRefused = (error) =>
+  ["ETAG_MISMATCH", "JOB_EXISTS"].includes(error.reason ?? "")
+    ? "A job or its image has changed since the plan. Plan again."
+    : error.message;
+
+/** Returns the warnings that the plan did not have. @param {PlannedStack} stack */
+export async function applyStack({ spec, changes }) {
+  const jobs = changes.filter((change) => change.kind === "job");
+  // "0" stands for a job that does not exist.
+  const etags = Object.fromEntries(jobs.map(({ name, job }) => [name, job?.etag ?? "0"]));
+  const warningsOf = (/** @type {StackChange[]} */ all = []) => all.flatMap((change) => change.warnings ?? []);
+  try {
+    const applied = await write("StackService/ApplyStack", { spec, etags });
+    return warningsOf(applied.changes).filter((warning) => !warningsOf(changes).includes(warning));
+  } catch (cause) {
+    throw new Error(whyRefused(ApiError.from(cause)), { cause });
+  }
+}
+
 /** Checks every job before it writes the first, and returns the warnings. @param {Planned[]} jobs */
 export async function applyPlans(jobs) {
   const [applied, warnings] = /** @type {string[][]} */ ([[], []]);
@@ -76,10 +102,7 @@ export async function applyPlans(jobs) {
       applied.push(shortName(spec));
     }
   } catch (cause) {
-    const error = ApiError.from(cause);
-    const why = ["ETAG_MISMATCH", "JOB_EXISTS"].includes(error.reason ?? "")
-      ? "A job or its image has changed since the plan. Plan again."
-      : error.message;
+    const why = whyRefused(ApiError.from(cause));
     throw new Error(applied.length ? `Only ${applied.join(", ")} was applied. ${why}` : why, { cause });
   }
   return warnings;

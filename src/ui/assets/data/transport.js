@@ -40,14 +40,23 @@ export async function unary(to, method, request, signal) {
 
 /** Ends only if the server completes the stream. @type {<M extends Method>(to: Endpoint, method: M, request: object, signal: AbortSignal) => AsyncGenerator<Responses[M]>} */
 export async function* stream(to, method, request, signal) {
-  // A frame is one byte of flags, four of length, and the message.
-  const frame = concat(new Uint8Array(5), new TextEncoder().encode(JSON.stringify(request)));
-  new DataView(frame.buffer).setUint32(1, frame.length - 5);
-  const reader = (await post(to, method, "application/connect+json", frame, signal)).body?.getReader();
+  const reader = (await post(to, method, "application/connect+json", envelope(request), signal)).body?.getReader();
+  yield* messages(async () => (await reader?.read())?.value);
+}
+
+/** One byte of flags, four of length, and the message. @param {object} message */
+export function envelope(message) {
+  const bytes = concat(new Uint8Array(5), new TextEncoder().encode(JSON.stringify(message)));
+  new DataView(bytes.buffer).setUint32(1, bytes.length - 5);
+  return bytes;
+}
+
+/** The messages of a response body. @param {() => Promise<Uint8Array | undefined>} read Returns its next part. */
+export async function* messages(read) {
   let buffer = new Uint8Array();
   const take = async (/** @type {number} */ length) => {
     while (buffer.length < length) {
-      const chunk = (await reader?.read())?.value;
+      const chunk = await read();
       if (!chunk) throw new ApiError({});
       buffer = concat(buffer, chunk);
     }

@@ -5,7 +5,7 @@ const SVG_TAGS = new Set(["svg", "path"]);
 const rendered = new WeakMap();
 
 /**
- * Props are attributes, except `on…` handlers, `value`, `--custom` properties, `key` (the identity among siblings)
+ * Props are attributes, except `on…` handlers, `value`, `checked`, `--custom` properties, `key` (the identity among siblings)
  * and `updated` (called with the element after each patch).
  * @param {string} selector A tag and its classes, such as "a.button.primary".
  * @param {Props} [props]
@@ -62,6 +62,7 @@ function update(element, view) {
     if (name === "key" || name === "updated" || value === old?.props[name]) continue;
     if (name.startsWith("on")) Reflect.set(element, name, value);
     else if (name.startsWith("--")) element.style.setProperty(name, String(value ?? ""));
+    else if (name === "checked") Reflect.set(element, name, Boolean(value));
     else if (name === "value") Reflect.set(element, name, value ?? "");
     else if (value === undefined || value === false) element.removeAttribute(name);
     else element.setAttribute(name, value === true ? "" : String(value));

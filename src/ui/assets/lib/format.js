@@ -6,9 +6,8 @@ export const word = (value, prefix = 2) => value.split("_").slice(prefix).join("
 /** @param {number} n @param {string} noun */
 export const count = (n, noun) => `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
 
-/** @param {number} millis */
-export const cpu = (millis) =>
-  millis < 1000 ? `${Math.round(millis)}m` : count(Number((millis / 1000).toFixed(1)), "core");
+/** Always in cores, because "2m" reads as minutes. @param {number} millis */
+export const cpu = (millis) => count(Number((millis / 1000).toFixed(millis < 100 ? 3 : 2)), "core");
 
 /** @param {number} size */
 export function bytes(size) {
@@ -17,7 +16,10 @@ export function bytes(size) {
 }
 
 /** "1.5 of 4 GiB": a shared unit appears once. @param {string} part @param {string} whole */
-export const share = (part, whole) => `${part.replace(` ${whole.split(" ")[1]}`, "")} of ${whole}`;
+export const share = (part, whole) => {
+  const unit = (/** @type {string} */ amount) => amount.split(" ")[1]?.replace(/s$/, "");
+  return `${unit(part) === unit(whole) ? part.split(" ")[0] : part} of ${whole}`;
+};
 
 /** @param {number} seconds */
 export function duration(seconds) {
@@ -44,6 +46,11 @@ export const commandLine = (args) =>
   ["quorate", ...args]
     .map((arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`))
     .join(" ");
+
+export const fromBase64 = (text = "") => Uint8Array.from(atob(text), (c) => c.charCodeAt(0));
+
+/** @param {Uint8Array} bytes */
+export const toBase64 = (bytes) => btoa(String.fromCharCode(...bytes));
 
 /** Orders n2 before n10. */
 export const natural = new Intl.Collator("en", { numeric: true }).compare;

@@ -14,7 +14,7 @@ let notBefore = 0;
 export function mount(view) {
   root = view;
   // Handlers only change state.
-  for (const event of ["click", "input", "change", "submit", "close", "hashchange"])
+  for (const event of ["click", "input", "change", "submit", "close", "hashchange", "resize"])
     addEventListener(event, redraw, true);
   render();
 }

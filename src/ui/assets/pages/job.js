@@ -15,18 +15,20 @@ import {
   jobLink,
   meter,
   muted,
+  navigation,
   notice,
 } from "../components/basics.js";
 import { imageOf, jobProgress, stackLink } from "../components/jobs.js";
 import { logs } from "../components/logs.js";
 import { loaded, notFound } from "../components/states.js";
 import { squares, taskEvents, taskTable } from "../components/tasks.js";
-import { usageCharts } from "../components/usage.js";
+import { jobBound, usageCharts } from "../components/usage.js";
 import { STALE, query } from "../data/api.js";
 import {
   activeCount,
   deploymentReason,
   deploymentStatus,
+  failingTask,
   isActive,
   isTemplate,
   jobStatus,
@@ -35,7 +37,7 @@ import {
 import { objects, someTasks, tasksOf } from "../data/store.js";
 import { groupBy } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
-import { count, fullName, natural } from "../lib/format.js";
+import { count, fullName, natural, taskName } from "../lib/format.js";
 import { runs, scheduleFacts, scheduleNotices } from "./job-runs.js";
 import { versions } from "./job-versions.js";
 
@@ -52,11 +54,40 @@ const TABS = {
       Object.keys(job.spec.containers),
     ),
   Events: (job, tasks) => loaded(taskSource(job), () => taskEvents(tasks)),
-  Usage: (job, tasks) => usageCharts(fullName(job), undefined, tasks),
+  Usage: (job, tasks) => usageCharts(fullName(job), jobBound(job, tasks.filter(isActive).length), undefined, tasks),
   Versions: versions,
-  Spec: (job) =>
-    card("Spec", h("pre.padded", {}, JSON.stringify(job.spec, null, 2)), cli("job", "inspect", fullName(job))),
+  Spec: spec,
 };
+
+/** The job file, or else the API's form, which every reader can get. @param {Job} job */
+function spec(job) {
+  const exported = query("JobFileService/ExportJob", { namespace: job.namespace, name: job.name, ...STALE });
+  if (exported.error && !exported.error.transient) {
+    return [
+      notice("idle", `This is not a job file: ${exported.error.message}`),
+      card("Spec", h("pre.padded", {}, JSON.stringify(job.spec, null, 2)), cli("job", "inspect", fullName(job))),
+    ];
+  }
+  const content = exported.data?.content;
+  return card(
+    "Spec",
+    loaded(exported, () => h("pre.padded", {}, content)),
+    [
+      cli("job", "export", fullName(job)),
+      content &&
+        h(
+          "a.button",
+          { href: `data:application/yaml,${encodeURIComponent(content)}`, download: `${job.name}.yaml` },
+          "Download",
+        ),
+    ],
+  );
+}
+
+/** @param {Task} [task] */
+const failureOutput = (task) =>
+  task &&
+  logs({ task: task.id }, task.id, task.containers?.map((one) => one.name) ?? [], `Output of ${taskName(task)}`);
 
 /** @type {typeof TABS} */
 const TEMPLATE_TABS = { Summary: runs, Versions: versions, Spec: TABS.Spec };
@@ -141,7 +172,7 @@ export const jobPage = (namespace, name, tab = "") =>
         ),
       h(
         "nav.tabs",
-        { "aria-label": "Job" },
+        navigation("Job", current),
         Object.keys(tabs).map((title) =>
           h(
             "a",
@@ -161,6 +192,7 @@ export const jobPage = (namespace, name, tab = "") =>
           Stack: stackLink(job),
           Labels: chips(job.spec.labels),
         }),
+      current === "Summary" && ["bad", "warn"].includes(status.tone) && failureOutput(failingTask(tasks)),
       (current === "Summary" || current === "Versions") &&
         job.status === "JOB_STATUS_ACTIVE" &&
         job.deployment &&

@@ -5,7 +5,8 @@ import { badge, card, chips, cli, facts, heading, meter, muted, nodeLink, notice
 import { empty, loaded, notFound } from "../components/states.js";
 import { listing, table } from "../components/table.js";
 import { taskLink, taskTable } from "../components/tasks.js";
-import { usageCharts } from "../components/usage.js";
+import { nodeBound, usageCharts } from "../components/usage.js";
+import { attempt, poll } from "../data/api.js";
 import { nodeStatus, severity, zoneOf } from "../data/status.js";
 import { listedNodes, someTasks } from "../data/store.js";
 import { groupBy } from "../lib/collections.js";
@@ -19,12 +20,36 @@ export const noNodes = () =>
     cli("cluster", "token", "create"),
   );
 
+const USAGE_MS = 5000;
+const FORMATS = { cpuMillis: cpu, memoryBytes: bytes };
+
+/** The latest sample of one node, or of all, by name. */
+const usages = (node = "") =>
+  poll(
+    ["node usage", node],
+    async (signal) => {
+      const { nodes = [] } = await attempt("NodeService/ListUsage", { node }, signal);
+      return new Map(nodes.map((one) => [one.node, one.usage]));
+    },
+    USAGE_MS,
+  ).data;
+
 /** @param {ClusterNode} node @param {keyof Resources} resource */
-function reservation(node, resource) {
-  const [used, total] = [node.reserved, node.allocatable].map((amounts) => Number(amounts?.[resource] ?? 0));
-  const format = resource === "cpuMillis" ? cpu : bytes;
+const reservation = (node, resource) =>
+  gauge(node.reserved?.[resource], node.allocatable?.[resource], FORMATS[resource]);
+
+/** @param {ClusterNode} node @param {NodeUsage | undefined} usage @param {keyof Resources} resource */
+const use = (node, usage, resource) => usage && gauge(usage[resource], node.capacity?.[resource], FORMATS[resource]);
+
+/** @param {NodeUsage} [usage] */
+const disk = (usage) => usage?.diskCapacityBytes && gauge(usage.diskBytes, usage.diskCapacityBytes, bytes);
+
+/** @param {string | undefined} part @param {string | undefined} whole @param {(value: number) => string} format */
+function gauge(part, whole, format) {
+  const used = Number(part ?? 0);
+  const total = Number(whole ?? 0);
   return h(
-    "span.progress",
+    "span.progress.gauge",
     {},
     meter(used, total, used > 0.9 * total ? "warn" : "busy"),
     share(format(used), format(total)),
@@ -60,6 +85,17 @@ function devicesCard({ name, devices }) {
 export function nodesPage() {
   const { data, error } = listedNodes();
   const rank = (/** @type {ClusterNode} */ node) => Math.min(2, severity(nodeStatus(node)));
+  const measured = usages();
+  const usageOf = (/** @type {ClusterNode} */ node) => measured?.get(node.name);
+  /** @type {(title: string, resource: keyof Resources) => Column<ClusterNode>} */
+  const resourceColumn = (title, resource) => [
+    title,
+    (node) => [
+      use(node, usageOf(node), resource) ?? muted("not measured"),
+      h("small.muted", {}, `${FORMATS[resource](Number(node.reserved?.[resource] ?? 0))} reserved`),
+    ],
+    (node) => usageOf(node)?.[resource] ?? 0,
+  ];
   return [
     heading("Nodes", { tools: cli("node", "ls") }),
     listing(
@@ -75,8 +111,9 @@ export function nodesPage() {
           ["Zone", zoneOf, zoneOf],
           ["Pool", (node) => node.labels?.["quorate.pool"]],
           ["Tasks", (node) => node.tasks ?? 0, (node) => node.tasks ?? 0],
-          ["CPU reserved", (node) => reservation(node, "cpuMillis"), (node) => node.reserved?.cpuMillis ?? 0],
-          ["Memory reserved", (node) => reservation(node, "memoryBytes"), (node) => node.reserved?.memoryBytes ?? 0],
+          resourceColumn("CPU used", "cpuMillis"),
+          resourceColumn("Memory used", "memoryBytes"),
+          ["Disk used", (node) => disk(usageOf(node)), (node) => usageOf(node)?.diskBytes ?? 0],
           ["Devices in use", devicesInUse],
           ["Version", (node) => node.agentVersion, (node) => node.agentVersion],
         ],
@@ -91,6 +128,7 @@ export const nodePage = (name) =>
     const node = nodes.find((one) => one.name === name);
     if (!node) return notFound(`Node ${name}`);
     const status = nodeStatus(node);
+    const usage = usages(name)?.get(name);
     return [
       heading(name, {
         about: `Node · ${node.os}/${node.arch} · agent ${node.agentVersion}`,
@@ -99,6 +137,9 @@ export const nodePage = (name) =>
       }),
       status.why && notice(status.tone, status.why),
       facts({
+        "CPU used": use(node, usage, "cpuMillis"),
+        "Memory used": use(node, usage, "memoryBytes"),
+        "Disk used": disk(usage),
         "CPU reserved": reservation(node, "cpuMillis"),
         "Memory reserved": reservation(node, "memoryBytes"),
         Runtimes: Object.keys(node.runtimes ?? {}).join(", "),
@@ -106,7 +147,7 @@ export const nodePage = (name) =>
       }),
       status.word === "draining" && card("Left to drain", drainPlan(name)),
       devicesCard(node),
-      usageCharts(`node ${name}`, name),
+      usageCharts(`node ${name}`, nodeBound(node), name),
       taskTable(someTasks({ node: name }), (task) => task.node === name),
     ];
   });

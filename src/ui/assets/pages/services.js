@@ -2,6 +2,7 @@
 
 import { cli, code, heading, jobLink, muted } from "../components/basics.js";
 import { progress } from "../components/jobs.js";
+import { portText, routeLink } from "../components/ports.js";
 import { empty } from "../components/states.js";
 import { listing } from "../components/table.js";
 import { list } from "../data/api.js";
@@ -15,14 +16,7 @@ function endpoints({ endpoints = [] }) {
 }
 
 /** @param {Service} service */
-const ports = ({ ingress = [] }) =>
-  ingress
-    .map(
-      ({ port, container, count = 1, udp }) =>
-        [port, container].map((first) => (count > 1 ? `${first}-${first + count - 1}` : first)).join(" → ") +
-        (udp ? "/udp" : ""),
-    )
-    .join(", ");
+const ports = ({ ingress = [] }) => ingress.map((port) => portText({ ...port, address: port.hostIp })).join(", ");
 
 /** @param {string} namespace @param {(service: Service) => boolean} belongs */
 export function serviceTables(namespace, belongs) {
@@ -31,8 +25,9 @@ export function serviceTables(namespace, belongs) {
   const routes = services?.flatMap((service) =>
     (service.routes ?? []).map((route) => ({ ...route, service, match: `${route.host ?? "*"}${route.path ?? "/"}` })),
   );
-  return [
-    listing(
+  return {
+    hasRoutes: Boolean(routes?.length),
+    services: listing(
       "Services",
       { data: services, error },
       {
@@ -52,14 +47,14 @@ export function serviceTables(namespace, belongs) {
         ],
       },
     ),
-    listing(
+    routes: listing(
       "Routes",
       { data: routes, error },
       {
         key: (route) => `${route.match} ${fullName(route.service)}`,
         none: empty("No routes", ["Add ", code("routes"), " to a job to serve it by host name through the gateway."]),
         columns: [
-          ["Host and path", (route) => code(route.match), (route) => route.match],
+          ["Address", routeLink, (route) => route.match],
           ["Service", (route) => jobLink(route.service)],
           ["Port", (route) => route.port],
           ["Endpoints", (route) => endpoints(route.service)],
@@ -67,10 +62,10 @@ export function serviceTables(namespace, belongs) {
         ],
       },
     ),
-  ];
+  };
 }
 
-export const servicesPage = () => [
-  heading("Services and routes", { tools: cli("service", "ls") }),
-  serviceTables(namespace(), () => true),
-];
+export function servicesPage() {
+  const { services, routes } = serviceTables(namespace(), () => true);
+  return [heading("Services and routes", { tools: cli("service", "ls") }), services, routes];
+}

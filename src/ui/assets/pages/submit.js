@@ -1,33 +1,43 @@
-// Edit a job file, see its plan, and apply it.
+// Edit a job file or a Compose file, see its plan, and apply it.
 
-import { badge, bind, card, cli, field, heading, href, muted, notice } from "../components/basics.js";
+import { bind, card, checkbox, cli, field, heading, href, notice } from "../components/basics.js";
 import { announce, obstacle } from "../components/dialog.js";
-import { diff } from "../components/diff.js";
 import { editor, goTo } from "../components/editor.js";
+import { planView, stackPlanView } from "../components/plan.js";
 import { empty, loaded } from "../components/states.js";
 import { namespace } from "../data/session.js";
-import { applyPlans, planFile, readFile } from "../data/submission.js";
+import { applyPlans, applyStack, planFile, readFile } from "../data/submission.js";
 import { h } from "../lib/dom.js";
 import { count, shortName } from "../lib/format.js";
 import { redraw } from "../lib/render.js";
 
-/** @import {Outcome, Planned} from "../data/submission.js" */
+/** @import {Outcome, Planned, PlannedStack} from "../data/submission.js" */
 
 const EXAMPLE = "apiVersion: quorate/v1\nname: web\nimage: nginx:1.27\nreplicas: 3";
 
-/** Survives navigation, a reload and an expired login. @type {Record<"fileName" | "content" | "variables", string>} */
+/** Survives navigation, a reload and an expired login. @type {Record<"fileName" | "content" | "variables" | "projectName" | "removeOrphans", string>} */
 const draft = {
-  fileName: "job.yaml",
+  fileName: "",
   content: "",
   variables: "",
+  projectName: "",
+  removeOrphans: "",
   ...JSON.parse(sessionStorage.getItem("draft") ?? "{}"),
 };
 /** The last outcome, and the input that it belongs to. @type {Outcome & {input?: string}} */
 let outcome = {};
 let busy = false;
 
+/** The manager decides what the text is. This only shapes the page. */
+const looksLikeCompose = () => /^\s*\{?\s*"?services"?\s*:/m.test(draft.content) && !/apiVersion/.test(draft.content);
+
+const fileName = () => draft.fileName || (looksLikeCompose() ? "compose.yaml" : "job.yaml");
+const stackOptions = () => ({ projectName: draft.projectName.trim(), removeOrphans: Boolean(draft.removeOrphans) });
+const currentInput = () => JSON.stringify([jobFile(), stackOptions()]);
+
 const jobFile = () => ({
-  ...draft,
+  fileName: fileName(),
+  content: draft.content,
   namespace: namespace(),
   variables: draft.variables
     .split("\n")
@@ -46,7 +56,7 @@ function saveDraft() {
 /** @param {() => Promise<Outcome>} work */
 async function run(work) {
   if (busy) return;
-  const input = JSON.stringify(jobFile());
+  const input = currentInput();
   busy = true;
   outcome = { ...(await work().catch((error) => ({ errors: [{ rendered: error.message }] }))), input };
   busy = false;
@@ -71,6 +81,35 @@ const apply = (jobs) =>
     return {};
   });
 
+/** @param {PlannedStack} stack */
+const deploy = (stack) =>
+  run(async () => {
+    announce([`Stack ${shortName(stack.spec)} was accepted.`, ...(await applyStack(stack))].join(" "));
+    location.hash = href("stacks", stack.spec.namespace, stack.spec.name);
+    // Removal is chosen for each deployment.
+    draft.removeOrphans = "";
+    saveDraft();
+    return {};
+  });
+
+/** The command lines that plan and apply the file. @param {ReturnType<typeof jobFile>} file */
+function commands({ fileName, namespace, variables }) {
+  const where = namespace ? ["-n", namespace] : [];
+  if (!looksLikeCompose()) {
+    const args = [fileName, ...where, ...variables.flatMap((pair) => ["--var", pair])];
+    return { plan: ["plan", ...args], apply: ["run", ...args] };
+  }
+  const { projectName, removeOrphans } = stackOptions();
+  const project = ["compose", "-f", fileName, ...(projectName ? ["-p", projectName] : []), ...where];
+  const up = [...project, "up", ...(removeOrphans ? ["--remove-orphans"] : [])];
+  return { plan: [...up, "--dry-run"], apply: up };
+}
+
+const stackFields = () => [
+  field("Stack name", h("input", { placeholder: "The name in the file", ...bind(draft, "projectName") })),
+  checkbox(draft, "removeOrphans", "Remove the stack's services that are not in this file"),
+];
+
 /** @param {Tone} tone @param {Problem} problem */
 const problemView = (tone, problem) =>
   notice(
@@ -79,68 +118,41 @@ const problemView = (tone, problem) =>
     problem.line && h("button.link", { onclick: () => goTo(problem) }, `Go to line ${problem.line}`),
   );
 
-/** @param {Planned} planned */
-function planView({ spec, plan }) {
-  /** @type {[number | undefined, string, Tone][]} */
-  const counts = [
-    [plan.creates, "to create", "good"],
-    [plan.replaces, "to replace", "busy"],
-    [plan.stops, "to stop", "warn"],
-    [plan.keeps, "unchanged", "idle"],
-    [plan.unplaced, "without a node", "bad"],
-  ];
-  const nodes = (plan.nodes ?? []).filter((node) => node.placed);
-  return h(
-    "div.stack",
-    {},
-    h(
-      "div.spread",
-      {},
-      h("h3", {}, shortName(spec)),
-      muted(plan.version ? `version ${plan.version} → ${plan.newVersion}` : "new job"),
-    ),
-    h(
-      "div.wrap",
-      {},
-      counts.map(([n, text, tone]) => n && badge({ word: `${count(n, "task")} ${text}`, tone })),
-    ),
-    nodes.length > 0 &&
-      muted(
-        "On ",
-        nodes.length > 8
-          ? count(nodes.length, "node")
-          : nodes.map(({ node, placed }) => `${node} (${placed})`).join(", "),
-      ),
-    plan.failures?.map((failure) => notice("bad", failure.summary)),
-    plan.warnings?.map((warning) => notice("warn", warning)),
-    plan.version ? diff(plan.diff) : h("details", {}, h("summary", {}, "All fields"), diff(plan.diff)),
-  );
-}
-
 export function submitPage() {
   const file = jobFile();
-  const current = outcome.input === JSON.stringify(file);
+  const current = outcome.input === currentInput();
   // Errors stay while they are being fixed, but an edit withdraws the plan.
-  const { errors = [], warnings = [] } = outcome;
-  const jobs = current ? outcome.jobs : undefined;
-  const args = [
-    file.fileName,
-    ...(file.namespace ? ["-n", file.namespace] : []),
-    ...file.variables.flatMap((pair) => ["--var", pair]),
-  ];
+  const { errors = [], warnings = [], notes = [] } = outcome;
+  const { jobs, stack } = current ? outcome : {};
+  const confirm = stack ? () => deploy(stack) : jobs && (() => apply(jobs));
+  const equivalent = commands(file);
   const why = obstacle(["write", "job", file.namespace || "default"]);
   const result = () =>
-    errors.length || jobs
+    errors.length || confirm
       ? h(
           "div.padded.stack",
           {},
           errors.map((one) => problemView("bad", one)),
           warnings.map((one) => problemView("warn", one)),
-          jobs?.map(planView),
+          jobs?.map(({ spec, plan }) => planView(shortName(spec), plan)),
+          stack && stackPlanView(stack.changes),
+          notes.length > 0 &&
+            h(
+              "details",
+              {},
+              h("summary", {}, count(notes.length, "note")),
+              h(
+                "div.field",
+                {},
+                notes.map((one) => problemView("idle", one)),
+              ),
+            ),
         )
       : empty("No plan yet", "A plan shows what would change and where the tasks would run. It changes nothing.");
   return [
-    heading("Submit a file", { about: "Job files in YAML, TOML or JSON. For a Compose file, use quorate compose up." }),
+    heading("Submit a file", {
+      about: "A job file in YAML, TOML or JSON, or a Compose file that needs no local files.",
+    }),
     why && notice("warn", why),
     h(
       "div.columns",
@@ -150,8 +162,9 @@ export function submitPage() {
         [
           editor({ placeholder: EXAMPLE, ...bind(draft, "content") }, current ? errors : []),
           h(
-            "div.padded",
+            "div.padded.stack",
             {},
+            looksLikeCompose() && h("div.stack", {}, stackFields()),
             field(
               "Variables, one NAME=VALUE per line",
               h("textarea", { rows: 2, spellcheck: "false", ...bind(draft, "variables") }),
@@ -160,27 +173,31 @@ export function submitPage() {
           h(
             "footer.spread",
             {},
-            cli("plan", ...args),
+            cli(...equivalent.plan),
             h(
-              jobs ? "button.button" : "button.button.primary",
-              { disabled: Boolean(why), onclick: () => run(() => planFile(jobFile())) },
+              confirm ? "button.button" : "button.button.primary",
+              { disabled: Boolean(why), onclick: () => run(() => planFile(jobFile(), stackOptions())) },
               "Plan",
             ),
           ),
         ],
         [
-          h("input", { "aria-label": "File name", size: 14, ...bind(draft, "fileName") }),
+          h("input", { "aria-label": "File name", size: 14, placeholder: fileName(), ...bind(draft, "fileName") }),
           h("label.button", {}, "Open…", h("input.hidden", { type: "file", onchange: open })),
         ],
       ),
-      card(errors.length ? "Errors" : "Plan", [
+      card(errors.length ? "Errors" : stack ? `Plan for stack ${shortName(stack.spec)}` : "Plan", [
         busy ? loaded({}, result) : result(),
-        jobs &&
+        confirm &&
           h(
             "footer.spread",
             {},
-            cli("run", ...args),
-            h("button.button.primary", { disabled: busy || Boolean(why), onclick: () => apply(jobs) }, "Apply"),
+            cli(...equivalent.apply),
+            h(
+              "button.button.primary",
+              { disabled: busy || Boolean(why), onclick: confirm },
+              stack ? "Deploy" : "Apply",
+            ),
           ),
       ]),
     ),

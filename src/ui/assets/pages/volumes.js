@@ -42,34 +42,33 @@ function progress({ kind, phase, node, message, copiedBytes, totalBytes }) {
 const note = ({ message, transfer, backup, standby }) =>
   message ?? (transfer && progress(transfer)) ?? backup?.error ?? backup?.retentionError ?? standby?.message;
 
+/** @param {{namespace: string, stack?: string}} filter */
+export const listVolumes = (filter) => list("VolumeService/ListVolumes", filter, (page) => page.volumes);
+
 export const volumesPage = () => [
   heading("Volumes", { tools: cli("volume", "ls") }),
-  listing(
-    "Volumes",
-    list("VolumeService/ListVolumes", { namespace: namespace() }, (page) => page.volumes),
-    {
-      key: fullName,
-      search: (volume) => [word(volume.state), volume.node, volume.jobs],
-      none: empty("No volumes", "A volume keeps data when its tasks are replaced.", cli("volume", "create", "data")),
-      columns: [
-        ["Volume", (volume) => h("span.name", {}, shortName(volume)), shortName],
-        [
-          "State",
-          ({ state }) => badge({ word: word(state), tone: TONES[word(state)] ?? "idle" }),
-          ({ state }) => state,
-        ],
-        [
-          "Size",
-          ({ sizeBytes }) => (sizeBytes ? bytes(Number(sizeBytes)) : muted("unlimited")),
-          ({ sizeBytes }) => sizeBytes ?? 0,
-        ],
-        ["Class", (volume) => volume.storageClass ?? volume.driver],
-        ["Node", (volume) => (volume.shared ? muted("shared") : nodeLink(volume.node)), (volume) => volume.node ?? ""],
-        ["Used by", users],
-        ["Last backup", lastBackup, ({ backup }) => backup?.backupTime ?? ""],
-        ["Standby", standbyCopy, ({ standby }) => standby?.copyTime ?? ""],
-        ["Note", note],
-      ],
-    },
-  ),
+  volumeTable(listVolumes({ namespace: namespace() })),
 ];
+
+/** @param {Loadable<Volume[]>} volumes */
+export const volumeTable = (volumes) =>
+  listing("Volumes", volumes, {
+    key: fullName,
+    search: (volume) => [word(volume.state), volume.node, volume.jobs],
+    none: empty("No volumes", "A volume keeps data when its tasks are replaced.", cli("volume", "create", "data")),
+    columns: [
+      ["Volume", (volume) => h("span.name", {}, shortName(volume)), shortName],
+      ["State", ({ state }) => badge({ word: word(state), tone: TONES[word(state)] ?? "idle" }), ({ state }) => state],
+      [
+        "Size",
+        ({ sizeBytes }) => (sizeBytes ? bytes(Number(sizeBytes)) : muted("unlimited")),
+        ({ sizeBytes }) => sizeBytes ?? 0,
+      ],
+      ["Class", (volume) => volume.storageClass ?? volume.driver],
+      ["Node", (volume) => (volume.shared ? muted("shared") : nodeLink(volume.node)), (volume) => volume.node ?? ""],
+      ["Used by", users],
+      ["Last backup", lastBackup, ({ backup }) => backup?.backupTime ?? ""],
+      ["Standby", standbyCopy, ({ standby }) => standby?.copyTime ?? ""],
+      ["Note", note],
+    ],
+  });

@@ -1,0 +1,311 @@
+"""Deploys a pasted Compose file in Chromium, opens terminals, and rolls back, with Docker containers and mutual TLS."""
+
+import argparse
+import re
+import subprocess
+import time
+import urllib.request
+from pathlib import Path
+
+from playwright.sync_api import expect
+
+from e2e.harness.checks import passed
+from e2e.harness.cluster import until
+from e2e.harness.local_cluster import LocalCluster, local_cluster
+from e2e.ui import terminals
+from e2e.ui.browser import Tab, chromium, trust
+
+# More services than a browser has HTTP/1.1 connections, and one that exits with 0 and stays stopped.
+WORKERS = [f"worker{number}" for number in range(1, 6)]
+SHOP = """\
+name: shop
+x-base: &base
+  image: quorate-test/busybox:1
+  pull_policy: never
+  init: true
+  restart: always
+  x-quorate: {update: {minHealthy: 100ms}}
+services:
+  web:
+    <<: *base
+    command: [sh, -c, 'echo "release $$RELEASE" | tee /tmp/index.html; exec httpd -f -p 8080 -h /tmp']
+    environment: {RELEASE: '${RELEASE}'}
+    secrets: [key]
+    volumes: [uploads:/uploads, cache:/cache]
+    mem_limit: 64m
+    labels:
+      traefik.enable: true
+      traefik.http.routers.web.rule: Host(`shop.test`)
+      traefik.http.services.web.loadbalancer.server.port: 8080
+  seed:
+    <<: *base
+    restart: 'no'
+    command: [echo, seeded]
+"""
+SHOP += "".join(
+    f"  {name}: {{<<: *base, command: [sh, -c, 'for n in 1 2; do echo {name} $$n; sleep 2; done; sleep 1h']}}\n"
+    for name in WORKERS
+)
+SHOP += "volumes: {uploads: {}, cache: {}}\nsecrets: {key: {environment: KEY}}\n"
+STACK = "stacks/default/shop"
+
+
+def plan(tab: Tab, text: str, variables: str = "") -> None:
+    tab.go("submit")
+    tab.named("File content").fill(text)
+    tab.page.get_by_label("Variables").fill(variables)
+    tab.button("Plan").click()
+
+
+def served(cluster: LocalCluster) -> str:
+    request = urllib.request.Request(f"http://{cluster.address('gateway', 'http')}/", headers={"Host": "shop.test"})
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5) as response:
+            return str(response.read().decode().strip())
+    except OSError as error:
+        return str(error)
+
+
+def task_ids(cluster: LocalCluster) -> set[str]:
+    return {task["id"] for task in cluster.running()}
+
+
+def wait_until_deployed(cluster: LocalCluster, release: str) -> None:
+    until(f"release {release}", lambda: served(cluster) == f"release {release}")
+    cluster.run("job wait shop-web " + " ".join(f"shop-{name}" for name in WORKERS))
+
+
+def a_file_that_needs_a_machine_is_refused_at_its_line(cluster: LocalCluster, tab: Tab) -> None:
+    head = "name: shop\nservices:\n  web:\n    image: quorate-test/busybox:1\n"
+    bomb = "x-0: &a0 x\n" + "".join(f"x-{n}: &a{n} [*a{n - 1}, *a{n - 1}, *a{n - 1}]\n" for n in range(1, 30))
+    for text, *errors in (
+        (head.removeprefix("name: shop\n"), "enter a stack name"),
+        (head + bomb, "32 MiB"),
+        (head + "    build: .\n", "compose.yaml:5:5", "builds are not available here"),
+        (head + "    networks: [edge]\nnetworks: {edge: {external: true}}\n", "compose.yaml:5:", "edge"),
+        (head + "    volumes: [old:/old]\nvolumes: {old: {external: true}}\n", "compose.yaml:6:", "does not exist"),
+        (head + "    env_file: web.env\n", "compose.yaml:5:5", "local files are not available here"),
+    ):
+        plan(tab, text)
+        tab.sees(*errors, within="Errors")
+    tab.look("compose-errors")
+    assert "jobs" not in cluster.json("job ls")
+
+
+def a_pasted_stack_is_deployed(cluster: LocalCluster, tab: Tab) -> None:
+    plan(tab, SHOP, "RELEASE=1\nKEY=hunter2")
+    tab.sees("Plan for stack shop", "shop-web", "1 task to create", "secret shop_key")
+    tab.look("compose-plan")
+    tab.button("Deploy").click()
+    tab.sees("Stack in namespace default")
+    wait_until_deployed(cluster, "1")
+    url = f"http://shop.test:{cluster.port('gateway', 'http')}/"
+    expect(tab.named("Routes").get_by_role("link", name=url)).to_have_attribute("href", url)
+    tab.sees("shop_uploads", "shop_cache", within="Volumes")
+    tab.sees("exited", within="Jobs")
+    expect(tab.page.locator(".heading")).to_contain_text("healthy")
+
+
+def the_command_line_and_the_page_follow_each_other_without_a_restart(cluster: LocalCluster, tab: Tab) -> None:
+    before = task_ids(cluster)
+    (cluster.home / "compose.yaml").write_text(SHOP)
+    (cluster.home / ".env").write_text("RELEASE=1\nKEY=hunter2\n")
+    cluster.run("compose up")
+    plan(tab, SHOP, "RELEASE=1\nKEY=hunter2")
+    tab.button("Deploy").click()
+    tab.go("jobs/default/shop-web/spec")
+    tab.sees("apiVersion: quorate/v1", "$$RELEASE", within="Spec")
+    tab.look("spec")
+    with tab.page.expect_download() as download:
+        tab.page.get_by_role("link", name="Download").click()
+    exported = download.value.path().read_text()
+    assert exported.strip() == cluster.run("job export shop-web")
+    cluster.run("run -", exported)
+    assert cluster.json("job inspect shop-web")["job"]["version"] == 1
+    assert task_ids(cluster) == before
+
+
+def check_merged_logs(tab: Tab) -> None:
+    tab.go(STACK)
+    tab.sees("web[0]release 1", "seeded", *(f"{name}[0]{name} 2" for name in WORKERS), within="Output")
+    times = re.findall(r"^\d\d:\d\d:\d\d", tab.named("Output").inner_text(), re.MULTILINE)
+    assert len(times) > 2 * len(WORKERS)
+    is_across_midnight = times[0] > times[-1]
+    assert is_across_midnight or times == sorted(times), times
+
+
+def logs_are_merged_by_time(_: LocalCluster, tab: Tab) -> None:
+    check_merged_logs(tab)
+    tab.look("stack")
+    tab.named("Service").select_option("shop-web")
+    expect(tab.named("Output")).not_to_contain_text("worker1")
+    tab.sees("release 1", within="Output")
+
+
+def open_web_task(cluster: LocalCluster, tab: Tab) -> None:
+    tab.go(f"tasks/default/{cluster.running('shop-web')[0]['id']}")
+
+
+def a_task_has_a_terminal(cluster: LocalCluster, tab: Tab) -> None:
+    open_web_task(cluster, tab)
+    tab.sees("quorate-test/busybox:1", "shop_uploads → /uploads", "8080", "limit 64 MiB")
+    terminals.use(tab)
+    until("the audit event", lambda: "exit code 3" in cluster.run("audit --user ops -o json"))
+
+
+def quorate_ui_has_terminals_and_more_log_streams_than_connections(cluster: LocalCluster, tab: Tab) -> None:
+    local = tab.another()
+    url = cluster.start("ui", "ui")["url"]
+    local.page.goto(url)
+    check_merged_logs(local)
+    open_web_task(cluster, local)
+    terminals.echo(local)
+    origin = url.split("/ui/")[0]
+    assert terminals.handshake_status(origin, origin) == 101
+    assert terminals.handshake_status(origin, "http://other.test") == 403
+    local.page.close()
+    assert not local.faults, local.faults
+
+
+def a_terminal_needs_the_permission_and_ends_with_its_token(cluster: LocalCluster, tab: Tab) -> None:
+    other = tab.another()
+    other.page.goto(f"https://{cluster.address('m1')}")
+    other.log_in(cluster.run("auth token create guest --policy submitter"))
+    open_web_task(cluster, other)
+    expect(other.button("Open terminal")).to_be_disabled()
+    assert "exec task" in terminals.refusal(other, cluster.running("shop-web")[0]["id"])
+    other.button("Log out").click()
+    token = cluster.run("auth token create temporary --policy operator")
+    other.log_in(token)
+    open_web_task(cluster, other)
+    terminals.start(other)
+    terminals.enter(other, "exec sleep 4242")
+    until("the command", lambda: "sleep 4242" in cluster.run("exec shop-web -- ps"))
+    # The page must not notice the revocation itself, or it would close the socket first.
+    other.page.route("**/api/quorate*", lambda route: route.abort())
+    cluster.run("auth token revoke temporary")
+    other.sees("The session has ended", "revoked")
+    until("the end of the command", lambda: "sleep 4242" not in cluster.run("exec shop-web -- ps"))
+    assert not any(token in log.read_text() for log in cluster.home.glob("*.log"))
+    other.page.close()
+
+
+def a_terminal_works_on_a_follower_and_after_a_failover(cluster: LocalCluster, tab: Tab) -> None:
+    follower = next(name for name in cluster.managers if name != cluster.leader())
+    other = tab.another()
+    other.page.goto(f"https://{cluster.address(follower)}")
+    other.log_in(cluster.run("auth token create on-call --policy operator"))
+    open_web_task(cluster, other)
+    terminals.echo(other)
+    cluster.kill(follower)
+    other.sees("The session has ended")
+    expect(other.named("Connection")).not_to_contain_text(f"via {follower}")
+    other.button("Close").click()
+    terminals.echo(other)
+    other.page.close()
+    assert not other.faults, other.faults
+    cluster.restart(follower)
+
+
+def an_update_is_rolled_back(cluster: LocalCluster, tab: Tab) -> None:
+    plan(tab, SHOP, "RELEASE=2\nKEY=hunter2")
+    tab.sees("1 task to replace")
+    tab.button("Deploy").click()
+    wait_until_deployed(cluster, "2")
+    tab.act("Roll back", "deployment rollback default/shop-web@2", "RELEASE")
+    wait_until_deployed(cluster, "1")
+    assert cluster.json("job inspect shop-worker1")["job"]["version"] == 1
+
+
+def services_are_scaled_and_restarted(cluster: LocalCluster, tab: Tab) -> None:
+    tab.button("Scale").click()
+    tab.named("worker1").fill("2")
+    tab.confirm("Scale", "scale default/shop-worker1=2")
+    cluster.wait_running("shop-worker1", 2)
+    before = task_ids(cluster)
+    (web,) = cluster.running("shop-web")
+    tab.button("Restart").click()
+    for name in ("seed", *WORKERS):
+        tab.page.get_by_role("checkbox", name=name).uncheck()
+    tab.confirm("Restart", "job restart default/shop-web")
+    wait_until_deployed(cluster, "1")
+    assert before - task_ids(cluster) == {web["id"]}
+
+
+def a_failing_job_shows_its_output(cluster: LocalCluster, tab: Tab) -> None:
+    command = ["sh", "-c", "echo cannot reach the database >&2; exit 1"]
+    fields = {"runtime": "docker", "image": "quorate-test/busybox:1", "imagePull": "never", "command": command}
+    cluster.submit("mailer", "-d", **fields)
+    tab.go("jobs/default/mailer")
+    tab.sees("cannot reach the database", within="Output of mailer[0]")
+    tab.look("failing-job")
+    cluster.run("job rm mailer --yes")
+
+
+def removal_keeps_the_volumes_that_are_not_named(cluster: LocalCluster, tab: Tab) -> None:
+    tab.go(STACK)
+    tab.button("Remove").click()
+    tab.page.get_by_role("checkbox", name="shop_cache").check()
+    tab.named("Type shop to confirm").fill("shop")
+    tab.confirm("Remove", "volume rm shop_cache", "shop_key")
+    tab.sees("No stacks yet")
+    assert [volume["name"] for volume in cluster.json("volume ls")["volumes"]] == ["shop_uploads"]
+    assert "secrets" not in cluster.json("secret ls")
+    cluster.run("volume rm shop_uploads --yes")
+
+
+STEPS = (
+    a_file_that_needs_a_machine_is_refused_at_its_line,
+    a_pasted_stack_is_deployed,
+    logs_are_merged_by_time,
+    the_command_line_and_the_page_follow_each_other_without_a_restart,
+    a_task_has_a_terminal,
+    quorate_ui_has_terminals_and_more_log_streams_than_connections,
+    a_terminal_needs_the_permission_and_ends_with_its_token,
+    a_terminal_works_on_a_follower_and_after_a_failover,
+    an_update_is_rolled_back,
+    services_are_scaled_and_restarted,
+    a_failing_job_shows_its_output,
+    removal_keeps_the_volumes_that_are_not_named,
+    terminals.terminals_work_through_the_shipped_load_balancers,
+)
+
+
+def remove_networks_and_volumes(cluster_id: str) -> None:
+    for kind in ("network", "volume"):
+        listing = ["docker", kind, "ls", "--quiet", "--filter", f"label=quorate.cluster={cluster_id}"]
+        if names := subprocess.check_output(listing, text=True, timeout=120).split():
+            subprocess.run(["docker", kind, "rm", *names], capture_output=True, timeout=120, check=False)
+
+
+def run(cluster: LocalCluster, screenshots: Path | None) -> None:
+    cluster.run(f"network configure --mode bridge --http-port {cluster.port('gateway', 'http')}")
+    cluster.add_agent("n1", runtime="docker")
+    trust(cluster.home, cluster.home / "m1/tls/ca.pem")
+    with chromium(cluster.home) as browser:
+        tab = Tab(browser, screenshots)
+        tab.page.goto(f"https://{cluster.address('m1')}")
+        tab.log_in(cluster.run("auth token create ops --policy admin"))
+        for step in STEPS:
+            start = time.monotonic()
+            step(cluster, tab)
+            assert not tab.faults, tab.faults
+            passed(f"{step.__name__.replace('_', ' ')} ({time.monotonic() - start:.1f} s)")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh ui-stacks", description=__doc__)
+    parser.add_argument("--screenshots", type=Path, metavar="DIR", help="save each page in light, dark and narrow")
+    args = parser.parse_args()
+    cluster_id = ""
+    try:
+        with local_cluster(3, {"nodes.lease": "30s"}) as cluster:
+            cluster_id = cluster.id
+            run(cluster, args.screenshots)
+    finally:
+        if cluster_id:
+            remove_networks_and_volumes(cluster_id)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,258 @@
+//! `PlanComposeFile`: the steps of `quorate compose up --dry-run`, for a file that needs nothing from a machine.
+
+use prost::Message as _;
+use quorate_compose::{Cluster, Form, Level, Options, Project};
+use quorate_jobfile::{
+    Variables,
+    document::{Problem, Problems},
+};
+use quorate_model::{InvalidList, JobSpec, Name};
+use quorate_state::{State, pb::VolumeRecord};
+use quorate_wire::{
+    api::{self as pb, stack_service_server::StackService as _},
+    status::ApiError,
+};
+use tonic::{Request, Status};
+
+use super::{JobFileApi, check_lengths, optional_namespace, problem};
+use crate::access::authorize_step;
+
+/// Why there is no plan.
+enum Failure {
+    /// Something in the file.
+    File(Vec<Problem>),
+    Call(Status),
+}
+
+impl From<Problems> for Failure {
+    fn from(problems: Problems) -> Self {
+        Self::File(problems.0)
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self::Call(error.into())
+    }
+}
+
+impl JobFileApi {
+    pub(super) async fn plan_compose(
+        &self,
+        request: pb::PlanComposeFileRequest,
+    ) -> Result<pb::PlanComposeFileResponse, Status> {
+        check_lengths([
+            ("file_name", request.file_name.len(), 255),
+            ("project_name", request.project_name.len(), 255),
+            ("variables", request.variables.len(), 1000),
+        ])?;
+        let namespace = optional_namespace(&request.namespace)?;
+        let mut response = match self.prepare(request, namespace).await {
+            Ok(response) => response,
+            Err(Failure::Call(status)) => return Err(status),
+            Err(Failure::File(errors)) => {
+                let errors = errors.into_iter().map(problem).collect();
+                pb::PlanComposeFileResponse { errors, ..Default::default() }
+            }
+        };
+        response.meta = Some(self.core.meta(&self.core.node.view()));
+        Ok(response)
+    }
+
+    async fn prepare(
+        &self,
+        request: pb::PlanComposeFileRequest,
+        namespace: Option<Name>,
+    ) -> Result<pb::PlanComposeFileResponse, Failure> {
+        let remove_orphans = request.remove_orphans;
+        let loaded = self.parse(move || load(&request, namespace)).await??;
+        let empty = pb::StackSpec {
+            namespace: loaded.namespace.to_string(),
+            name: loaded.name.to_string(),
+            ..Default::default()
+        };
+        let view = self.core.view(None).await?;
+        // The file may name a namespace that the request does not.
+        let asked = pb::PlanStackRequest { spec: Some(empty.clone()), read: None };
+        authorize_step(&view, "StackService/PlanStack", asked.encode_to_vec(), "")?;
+        let deployed = deployed(&view, &loaded);
+        let capabilities = self.plan_project(&loaded, empty).await?.capabilities;
+        let (form, form_warning) = quorate_stack::choose_form(&loaded, &capabilities, &deployed);
+        let project = self.in_form(loaded, form, &deployed).await?;
+        refuse(unmet_needs(&view, &project))?;
+
+        let mut spec = pb::StackSpec { remove_orphans, ..quorate_stack::stack_spec(&project) };
+        let mut plan = self.plan_project(&project, spec.clone()).await?;
+        spec.recreate.extend(quorate_stack::one_shots_due(&project, &plan));
+        if !spec.recreate.is_empty() {
+            plan = self.plan_project(&project, spec.clone()).await?;
+        }
+        refuse(quorate_stack::host_port_clashes(&project, &plan))?;
+
+        let mut response =
+            pb::PlanComposeFileResponse { spec: Some(spec), changes: plan.changes, ..Default::default() };
+        let general = quorate_stack::dropped_volumes(&project, &deployed);
+        for message in form_warning.map(str::to_owned).into_iter().chain(general) {
+            response.warnings.push(pb::JobFileProblem {
+                rendered: message.clone(),
+                message,
+                line: 0,
+                column: 0,
+            });
+        }
+        for diagnostic in project.diagnostics {
+            let list =
+                if diagnostic.level == Level::Note { &mut response.notes } else { &mut response.warnings };
+            list.push(pb::JobFileProblem { rendered: diagnostic.to_string(), ..problem(diagnostic.problem) });
+        }
+        Ok(response)
+    }
+
+    /// The project in this form, apart from the jobs of release 0.2.0 that it does not change.
+    async fn in_form(&self, loaded: Project, form: Form, deployed: &[JobSpec]) -> Result<Project, Failure> {
+        let released: Vec<Name> = deployed
+            .iter()
+            .filter(|spec| quorate_stack::is_released(spec))
+            .map(|spec| spec.name.clone())
+            .collect();
+        if form == Form::Current && released.is_empty() {
+            return Ok(loaded);
+        }
+        let source = loaded.clone();
+        let old =
+            self.parse(move || source.for_cluster(&Cluster { form: Form::Released, ..Cluster::default() }));
+        let old = old.await?;
+        if form == Form::Released {
+            return Ok(old?);
+        }
+        let mut project = loaded;
+        // A file that the old form cannot express has changed since it was deployed.
+        if let Ok(mut old) = old {
+            old.services.retain(|service| released.contains(&service.spec.name));
+            quorate_stack::keep_released(&mut project, &old, |spec| self.changes_unless_refused(spec))
+                .await?;
+        }
+        Ok(project)
+    }
+
+    async fn plan(&self, spec: pb::StackSpec) -> Result<Result<pb::PlanStackResponse, InvalidList>, Failure> {
+        let request = Request::new(pb::PlanStackRequest { spec: Some(spec), read: None });
+        let status = match self.stacks.plan_stack(request).await {
+            Ok(response) => return Ok(Ok(response.into_inner())),
+            Err(status) => status,
+        };
+        let violations = ApiError::from_status(&status).violations;
+        if violations.0.is_empty() { Err(Failure::Call(status)) } else { Ok(Err(violations)) }
+    }
+
+    async fn changes_unless_refused(
+        &self,
+        spec: pb::StackSpec,
+    ) -> Result<Option<Vec<pb::StackChange>>, Failure> {
+        Ok(self.plan(spec).await?.ok().map(|plan| plan.changes))
+    }
+
+    async fn plan_project(
+        &self,
+        project: &Project,
+        spec: pb::StackSpec,
+    ) -> Result<pb::PlanStackResponse, Failure> {
+        let planned = self.plan(spec).await?;
+        planned.map_err(|violations| Failure::File(quorate_stack::locate_violations(project, &violations)))
+    }
+}
+
+fn load(request: &pb::PlanComposeFileRequest, namespace: Option<Name>) -> Result<Project, Problems> {
+    let name = if request.file_name.is_empty() { "compose.yaml" } else { &request.file_name };
+    let variables = Variables::from_flags(&request.variables, &[], false)?;
+    let options = Options {
+        project_name: Some(request.project_name.clone()).filter(|name| !name.is_empty()),
+        environment: variables.given().map(|(name, value)| (name.clone(), value.clone())).collect(),
+        namespace,
+        ..Options::default()
+    };
+    quorate_compose::load_isolated(name, &request.content, &options)
+}
+
+fn deployed(view: &State, project: &Project) -> Vec<JobSpec> {
+    let specs = view.jobs_by_name(Some(&project.namespace), None).filter_map(|job| job.spec());
+    specs
+        .filter(|spec| spec.job_options.stack == project.name.as_str())
+        .map(|spec| (**spec).clone())
+        .collect()
+}
+
+/// The checks that the stack request does not cover.
+fn unmet_needs(view: &State, project: &Project) -> Vec<Problem> {
+    let prefix = format!("{}/", project.namespace);
+    let exists = |name: &str| {
+        view.volume(project.namespace.as_str(), name).is_some()
+            || view.list::<VolumeRecord>(&prefix).any(|record| record.spec().location == name)
+    };
+    let missing = project.volumes.iter().filter(|volume| volume.external && !exists(&volume.name));
+    missing
+        .map(quorate_stack::missing_volume)
+        .chain(quorate_stack::unencrypted_network(project, view.network_settings()))
+        .chain(quorate_stack::oversized_data(project))
+        .collect()
+}
+
+fn refuse(problems: Vec<Problem>) -> Result<(), Failure> {
+    if problems.is_empty() { Ok(()) } else { Err(Failure::File(problems)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SHOP: &str = "name: shop
+services:
+  web:
+    image: web:${TAG:-1}
+    environment: [PATH]
+    secrets: [key]
+    volumes: [data:/data]
+volumes: {data: {}}
+secrets: {key: {environment: KEY}}
+";
+
+    fn pasted(content: &str, variables: &[&str]) -> Result<Project, Problems> {
+        let variables = variables.iter().map(ToString::to_string).collect();
+        load(
+            &pb::PlanComposeFileRequest { content: content.to_owned(), variables, ..Default::default() },
+            None,
+        )
+    }
+
+    #[test]
+    fn a_pasted_file_gives_the_stack_of_the_command_line() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("compose.yaml"), SHOP).unwrap();
+        std::fs::write(directory.path().join(".env"), "TAG=2\nKEY=k\n").unwrap();
+        let options = Options { working_directory: directory.path().to_owned(), ..Options::default() };
+        let expected = quorate_stack::stack_spec(&quorate_compose::load(&options).unwrap());
+        for text in [SHOP.to_owned(), format!("\u{feff}{}", SHOP.replace('\n', "\r\n"))] {
+            assert_eq!(quorate_stack::stack_spec(&pasted(&text, &["TAG=2", "KEY=k"]).unwrap()), expected);
+        }
+    }
+
+    #[test]
+    fn whatever_needs_a_machine_is_an_error_at_its_line() {
+        for (rest, line) in [
+            ("    env_file: web.env", 5),
+            ("    build: .", 5),
+            ("    volumes: [./site:/site]", 5),
+            ("    volumes: ['${PWD}/site:/site']", 5),
+            ("    volumes: ['~/site:/site']", 5),
+            ("    extends: {file: base.yaml, service: web}", 5),
+            ("include: [other.yaml]", 5),
+            ("    secrets: [key]\nsecrets: {key: {file: key.txt}}", 6),
+            ("    secrets: [key]\nsecrets: {key: {environment: PATH}}", 6),
+            ("    user: ${PATH:?}", 5),
+        ] {
+            let text = format!("name: shop\nservices:\n  web:\n    image: web:1\n{rest}\n");
+            let errors = pasted(&text, &[]).unwrap_err();
+            assert_eq!(errors.0[0].line, line, "{errors}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! `JobFileService`: pasted Compose files and exported jobs.
+
+use quorate_compose::{Cluster, Form, Options};
+use serde_json::{Value, json};
+
+use super::harness::{Api, spec};
+use crate::ca::cluster::SecureCluster;
+
+const SHOP: &str =
+    "name: shop\nservices:\n  web:\n    image: web:1\n    network_mode: none\n    restart: always\n";
+
+fn actions(plan: &Value) -> Vec<&str> {
+    plan["changes"].as_array().unwrap().iter().map(|change| change["action"].as_str().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pasted_file_is_planned_only_in_the_callers_namespaces() {
+    let cluster = SecureCluster::start(1).await;
+    let api = Api::user(&cluster, 0, "dev", &["submitter:default"]).await;
+    let elsewhere = json!({"content": format!("{SHOP}x-quorate: {{namespace: team}}\n")});
+    api.denied("PlanComposeFile", elsewhere, "write job").await;
+
+    let plan = api.ok("PlanComposeFile", json!({"content": SHOP})).await;
+    assert_eq!(actions(&plan), ["STACK_ACTION_CREATE"]);
+    assert_eq!(api.ok("ListJobs", json!({"namespace": "default"})).await["jobs"], Value::Null);
+    api.ok("ApplyStack", json!({"spec": plan["spec"]})).await;
+    assert_eq!(
+        actions(&api.ok("PlanComposeFile", json!({"content": SHOP})).await),
+        ["STACK_ACTION_UNCHANGED"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pasted_file_leaves_the_jobs_of_the_last_release_as_they_are() {
+    let cluster = SecureCluster::start(1).await;
+    let api = Api::admin(&cluster, 0);
+    let project = quorate_compose::load_isolated("compose.yaml", SHOP, &Options::default()).unwrap();
+    let released = project.for_cluster(&Cluster { form: Form::Released, ..Cluster::default() }).unwrap();
+    api.ok("ApplyStack", json!({"spec": quorate_stack::stack_spec(&released)})).await;
+    assert_eq!(
+        actions(&api.ok("PlanComposeFile", json!({"content": SHOP})).await),
+        ["STACK_ACTION_UNCHANGED"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exported_job_applies_without_a_change_and_hides_its_values_from_readers() {
+    let cluster = SecureCluster::start(1).await;
+    let api = Api::admin(&cluster, 0);
+    let mut web = spec("default", "web");
+    web["containers"]["app"]["env"] = json!({"PASSWORD": "a$${b}"});
+    api.ok("ApplyJob", json!({"spec": web})).await;
+    let exported = api.ok("ExportJob", json!({"name": "web"})).await;
+    let parsed = api.ok("ParseJobFile", json!({"content": exported["content"]})).await;
+    assert_eq!(api.ok("ApplyJob", json!({"spec": parsed["jobs"][0]})).await["job"]["version"], 1);
+
+    let reader = Api::user(&cluster, 0, "guest", &["reader"]).await;
+    reader.denied("ExportJob", json!({"name": "web"}), "write job").await;
+}

@@ -1,0 +1,9 @@
+//! Turns a Compose project into the requests that deploy it. See this crate's README.
+
+mod form;
+mod request;
+mod review;
+
+pub use form::{choose_form, is_released, keep_released};
+pub use request::{locate_violations, oversized_data, service_of, stack_spec};
+pub use review::{dropped_volumes, host_port_clashes, missing_volume, one_shots_due, unencrypted_network};

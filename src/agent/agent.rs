@@ -26,6 +26,7 @@ use crate::node::machine::Machine;
 use crate::relay::Relays;
 use crate::secrets::Secrets;
 use crate::session::Session;
+use crate::task::console::Consoles;
 use crate::task::core::Core;
 use crate::task::lease::Lease;
 use crate::task::ledger::Ledger;
@@ -131,6 +132,7 @@ impl Agent {
             runtimes,
             lease: Lease::open(data_dir.as_ref().map(DataDir::lease), clock.clone()),
             orphans: Orphans::new(config.orphan_grace),
+            consoles: Consoles::new(clock.clone(), tasks.child("consoles")),
             volumes: Volumes::open(&config, &clock),
             files: data_dir.as_ref().map(|dir| Files::new(dir.files(), dir.copies(), Arc::clone(&storage))),
             secrets: Secrets::new(&config, &identity.agent_id),

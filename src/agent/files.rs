@@ -163,7 +163,9 @@ impl Files {
         };
         let turn: Turn = volumes.turn(volume.as_deref().unwrap_or(&files.version)).await;
         let delivery = Delivery::new(&work.unit, format!("{} {sealed_digest}", files.version));
-        let job = format!("{}/{}", work.unit.namespace, work.unit.job);
+        // A job that is gone a moment later must not count as another user of the files.
+        let owner = work.options.one_off.as_ref().map_or(work.unit.job.as_str(), |one_off| &one_off.job);
+        let job = format!("{}/{owner}", work.unit.namespace);
         let source = self.store.source(&files.version);
         let earlier_records = self.earlier_records.clone();
         let volume = volume.clone();

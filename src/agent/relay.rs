@@ -1,10 +1,11 @@
-//! Relays serve the leader's requests for logs, exec, signals, file transfers, copies of volumes and images.
+//! Relays serve the leader's requests for logs, exec, attaching, ports, signals, file transfers, copies of volumes and images.
 //!
 //! The leader requests a relay over the session and the agent dials back on a separate connection, so a slow
 //! reader blocks nothing else. Each relay serves one request through bounded queues. It ends when either side
 //! closes, a newer leader is accepted or the agent stops.
 
 mod admin;
+mod attach;
 mod backup;
 mod dedup;
 mod exec;
@@ -12,6 +13,7 @@ mod hooks;
 mod link;
 mod logs;
 mod mirror;
+mod port;
 mod pull;
 mod transfer;
 
@@ -49,6 +51,8 @@ const CAPACITY: usize = 64;
 const MAX_LOGS: usize = 48;
 /// Maximum concurrent file transfers, each of which has a thread.
 const MAX_TRANSFERS: usize = 8;
+/// Maximum concurrent forwarded connections. They do not count against [`CAPACITY`].
+const MAX_CONNECTIONS: usize = 256;
 /// Maximum additional relays opened only to report overload.
 const MAX_REFUSED: usize = 64;
 /// Capacity of a relay's outbound queue.
@@ -74,6 +78,7 @@ pub(crate) struct Relays {
     permits: Arc<Semaphore>,
     log_permits: Semaphore,
     transfer_permits: Semaphore,
+    connection_permits: Arc<Semaphore>,
     refusals: Arc<Semaphore>,
     /// Deduplicates signal requests.
     dedup: Arc<Dedup>,
@@ -141,6 +146,7 @@ impl Relays {
             permits,
             log_permits,
             transfer_permits,
+            connection_permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             refusals,
             dedup: Arc::default(),
             overdue_hooks: watch::Sender::default(),
@@ -178,8 +184,14 @@ impl Relays {
         let (outbound, mut inbound, order) = call.map_err(late)??;
         // Hold this as long as the relay permit, or draining logs could use up the capacity left for exec.
         let mut log_permit = None;
+        let (limit, what) = if matches!(order, Order::Port(_)) {
+            permit = Arc::clone(&self.connection_permits).try_acquire_owned().ok();
+            (MAX_CONNECTIONS, "forwarded connections")
+        } else {
+            (CAPACITY, "concurrent log and exec streams")
+        };
         let served = if permit.is_none() {
-            let text = format!("this agent is at its limit of {CAPACITY} concurrent log and exec streams");
+            let text = format!("this agent is at its limit of {limit} {what}");
             Err(Ended::Failed(ApiError::new(Reason::Overloaded, text)))
         } else {
             let superseded = async {
@@ -189,6 +201,14 @@ impl Relays {
             };
             match order {
                 Order::Exec(order) => self.exec(order, &outbound, &mut inbound, superseded).await,
+                Order::Attach(order) => tokio::select! {
+                    served = Box::pin(self.attach(order, &outbound, &mut inbound)) => served,
+                    () = superseded => Err(Ended::Superseded),
+                },
+                Order::Port(order) => tokio::select! {
+                    served = Box::pin(self.forward_port(order, &outbound, &mut inbound)) => served,
+                    () = superseded => Err(Ended::Superseded),
+                },
                 order @ (Order::Transfer(_) | Order::Mirror(_) | Order::Backup(_)) => {
                     let superseded = std::pin::pin!(superseded);
                     self.copy_files(order, Link { outbound: &outbound, inbound: &mut inbound, superseded })
@@ -294,6 +314,16 @@ impl Relays {
                 let digest = runtime.resolve_as(&order.image, order.fresh, login).await?;
                 Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest })).await?)
             }
+            Order::Processes(order) => {
+                let (work, runtime) = self.task(order.task_id, &order.container)?;
+                let list = runtime.processes(&work.unit).await?;
+                Ok(outbound.send(relay_request::Body::Processes(list)).await?)
+            }
+            Order::ContainerImage(order) => {
+                let (work, runtime) = self.task(order.task_id, &order.container)?;
+                let image = runtime.container_image(&work.unit).await?;
+                Ok(outbound.send(relay_request::Body::ContainerImage(image)).await?)
+            }
             Order::Locate(order) => {
                 let found = match &self.core.volumes {
                     Some(volumes) => volumes.locate(order.locations).await.map_err(|fault| failed(&fault))?,
@@ -314,7 +344,12 @@ impl Relays {
                 Ok(outbound.send(relay_request::Body::Copied(CopyResult::default())).await?)
             }
             // Handled by the caller, because they also read the inbound stream.
-            Order::Exec(_) | Order::Transfer(_) | Order::Mirror(_) | Order::Backup(_) => Ok(()),
+            Order::Exec(_)
+            | Order::Attach(_)
+            | Order::Port(_)
+            | Order::Transfer(_)
+            | Order::Mirror(_)
+            | Order::Backup(_) => Ok(()),
         }
     }
 

@@ -4,6 +4,7 @@
 //! no leader, it tries another, all within one deadline. Every attempt of a write uses the same request ID, so the
 //! write is applied at most once.
 
+mod attach;
 mod attempt;
 mod calls;
 mod client;
@@ -11,6 +12,7 @@ mod error;
 mod exec;
 mod logs;
 mod open;
+mod port;
 mod response;
 mod set;
 mod snapshot;
@@ -21,10 +23,12 @@ mod transfer;
 mod version_gate;
 mod watch;
 
+pub use attach::{Attach, AttachControl, AttachEnd, AttachEvent};
 pub use client::{Client, Options};
 pub use error::{ClientError, Try};
 pub use exec::{Exec, Input};
 pub use logs::{LogEvent, Logs};
+pub use port::PortConnection;
 pub use quorate_pki::access_token::TokenError;
 pub use snapshot::Saving;
 pub use status::{ManagerAnswer, ManagerResponse, Told};

@@ -1,13 +1,37 @@
-//! Keeps a spec away from managers that would silently drop some of its fields.
+//! Keeps a request away from managers that would silently drop some of its fields.
 
 use quorate_model::{ClusterVersion, JobSpec};
 use quorate_wire::api::{self, raft_service_client::RaftServiceClient};
+use quorate_wire::status::{ApiError, Reason};
 
 use crate::{Client, ClientError, calls::ApiRequest, client::Kind};
 
 impl ApiRequest for api::GetRaftStatusRequest {}
 
 impl Client {
+    async fn versions(&self) -> Result<api::GetRaftStatusResponse, ClientError> {
+        let request = api::GetRaftStatusRequest::default();
+        let call = self.call("get_raft_status", Kind::Ask, request, |channel, request| async move {
+            RaftServiceClient::new(channel).get_raft_status(request).await
+        });
+        Box::pin(call).await
+    }
+
+    /// Checks that no manager would skip the request fields of a `feature`.
+    pub(crate) async fn require_version(
+        &self,
+        needs: ClusterVersion,
+        feature: &str,
+    ) -> Result<(), ClientError> {
+        let status = self.versions().await?;
+        if status.cluster_version >= needs.0 {
+            return Ok(());
+        }
+        let text = format!("{feature} needs cluster version {}: upgrade every manager", needs.0);
+        let error = Box::new(ApiError::new(Reason::ClusterTooOld, text));
+        Err(ClientError::Api { error, endpoint: status.meta.unwrap_or_default().manager, request_id: None })
+    }
+
     /// Checks that every manager supports the spec's fields. An older manager cannot: protobuf skips unknown fields.
     ///
     /// If that took a call, returns a client with the rest of the deadline.
@@ -21,11 +45,7 @@ impl Client {
             return Ok(None);
         }
         let start = self.clock().monotonic();
-        let request = api::GetRaftStatusRequest::default();
-        let call = self.call("get_raft_status", Kind::Ask, request, |channel, request| async move {
-            RaftServiceClient::new(channel).get_raft_status(request).await
-        });
-        let status = Box::pin(call).await?;
+        let status = self.versions().await?;
         let managers = status
             .members
             .iter()

@@ -1,5 +1,6 @@
 //! The services of the agent port, and what the leader knows about its agents.
 
+pub(crate) mod absences;
 pub(crate) mod dispatcher;
 pub(crate) mod enrollment;
 pub(crate) mod leading;

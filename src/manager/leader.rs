@@ -8,6 +8,8 @@ mod ca;
 mod consistency_check;
 mod controller;
 mod members;
+mod notifications;
+mod one_offs;
 mod peer_health;
 #[cfg(test)]
 mod tests;
@@ -25,6 +27,7 @@ use tracing::{info, warn};
 
 use crate::{
     agents::{
+        absences::Absences,
         dispatcher::Dispatcher,
         leading::{Fence, Leading},
         liveness::{self, Liveness, Unheard},
@@ -141,7 +144,10 @@ impl Duties {
         }
         let network = network_map::Feed::start(&self.core.node, group);
         let tls = network_map::TlsFeed::start(&self.core, group);
-        let leading = Leading { fence, tls, network, group: group.clone(), liveness: liveness.clone() };
+        let absences = Absences::default();
+        one_offs::start(&self.core, term, absences.clone(), group);
+        let leading =
+            Leading { fence, tls, network, absences, group: group.clone(), liveness: liveness.clone() };
         let timekeeper = liveness.clone();
         let node = self.core.node.clone();
         group.spawn(TaskKind::critical("lease clock"), async move { timekeeper.keep_time(&node).await });
@@ -153,6 +159,7 @@ impl Duties {
         consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
         volumes::start(&self.core, &self.dispatcher, term, group);
+        notifications::start(&self.core, &self.dispatcher, term, group);
         self.dispatcher.start_term(term, group);
         self.leading.send_replace(Some(leading));
         info!(term = term.0, revision = view.applied().index.0, "leader duties started");

@@ -1,17 +1,20 @@
-//! Requests that are relayed to agents: logs, exec, signals, file transfers and copies of volumes.
+//! Requests that are relayed to agents: logs, exec, attaching, ports, signals, file transfers and copies of volumes.
 //!
 //! Only the leader has agent sessions, so followers forward these to it. Each relay has its own stream (see
 //! `agents::dispatcher::relay`). All buffers are bounded, and slow readers are disconnected.
 
 mod admission;
+mod attach;
 pub(crate) mod copies;
 mod exec;
 mod follow;
 mod forward;
+mod inspect;
 mod locate;
 mod logs;
 mod merge;
 mod pin;
+mod port;
 mod select;
 mod transfer;
 
@@ -20,7 +23,7 @@ pub(crate) use pin::{Unpinned, as_planned, drop_stale, image_fingerprints};
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::tasks::TaskGroup;
-use quorate_model::{Name, NodeId, Task, TaskId, container::STOP_SIGNALS};
+use quorate_model::{ClusterVersion, Name, NodeId, Task, TaskId, container::STOP_SIGNALS};
 use quorate_state::State;
 use quorate_wire::{
     agent::{SignalOrder, relay_order::Order, relay_request::Body},
@@ -46,6 +49,10 @@ const MAX_NODE_LOGS: usize = admission::MAX_PER_NODE;
 const MAX_NODE_COMMANDS: usize = 16;
 /// Maximum concurrent file transfers of one credential on one node. An agent serves 8.
 const MAX_NODE_TRANSFERS: usize = 4;
+/// Maximum concurrent forwarded connections per manager.
+const MAX_CONNECTIONS: usize = 1024;
+/// Maximum concurrent forwarded connections of one credential on one node. An agent serves 256.
+const MAX_NODE_CONNECTIONS: usize = 128;
 /// Time limit for an agent to respond to a short request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a new leader may take to begin its duties.
@@ -64,6 +71,8 @@ pub(crate) struct Relays {
     node_logs: Slots,
     node_commands: Slots,
     node_transfers: Slots,
+    connections: Slots,
+    node_connections: Slots,
 }
 
 /// A task with the node that it runs on.
@@ -85,6 +94,8 @@ impl Relays {
             node_logs: Slots::per_holder(MAX_NODE_LOGS),
             node_commands: Slots::per_holder(MAX_NODE_COMMANDS),
             node_transfers: Slots::per_holder(MAX_NODE_TRANSFERS),
+            connections: Slots::new(MAX_CONNECTIONS),
+            node_connections: Slots::per_holder(MAX_NODE_CONNECTIONS),
         }
     }
 
@@ -177,7 +188,8 @@ fn overloaded(text: String) -> ApiError {
 pub(crate) fn signal_name(path: &str, text: &str) -> Result<String, ApiError> {
     let upper = text.to_ascii_uppercase();
     let name = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
-    if STOP_SIGNALS.contains(&name.as_str()) {
+    // A frozen program cannot act on the stop signal that precedes a kill.
+    if STOP_SIGNALS.contains(&name.as_str()) || matches!(name.as_str(), "SIGSTOP" | "SIGCONT") {
         return Ok(name);
     }
     let why = format!("unknown signal {text:?}: use one of {}", STOP_SIGNALS.join(", "));
@@ -203,6 +215,15 @@ fn placed(view: &State, task: Arc<Task>) -> Result<Placed, ApiError> {
         return Err(not_running(task.id, text));
     };
     Ok(Placed { node: node.id, name: node.name.clone(), task })
+}
+
+/// Refuses an agent of release 0.2.0 or older, which would ignore the new fields of an order.
+fn require_current_agent(view: &State, placed: &Placed, feature: &str) -> Result<(), ApiError> {
+    if view.node(placed.node).is_some_and(|node| node.facts.supports(ClusterVersion::V3)) {
+        return Ok(());
+    }
+    let text = format!("the agent of node {} is too old to {feature}: upgrade it", placed.name);
+    Err(ApiError::new(Reason::WrongState, text).with("node", &placed.name))
 }
 
 fn not_running(task: TaskId, text: String) -> ApiError {

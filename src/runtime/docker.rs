@@ -4,12 +4,15 @@
 //! read the exit code. Exits are detected with the engine's wait call, without polling.
 
 mod access;
+mod attach;
 mod auth;
 mod bridge;
 mod collect;
 mod connect;
+mod contents;
 mod create;
 mod details;
+mod dial;
 mod events;
 mod exec;
 mod fault;
@@ -54,7 +57,9 @@ use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_base::{Clock, Timestamp};
 use quorate_model::{ClusterVersion, ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
+use quorate_wire::common::{ContainerImage, ProcessList};
 use quorate_wire::status::ApiError;
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
 use crate::config::{DockerConfig, OUTAGE_GRACE};
@@ -63,7 +68,7 @@ use crate::interface::Runtime;
 use crate::observed::{Counters, Details, Observed, PullProgress};
 use crate::sandbox::HolderState;
 use crate::secrets::RegistrySecret;
-use crate::streams::{Exec, LogItem, LogRead, failed};
+use crate::streams::{Attach, Exec, LogItem, LogRead, failed};
 use crate::unit::{Owner, Unit};
 use crate::work::Work;
 use fault::{Operation, is_status};
@@ -611,8 +616,24 @@ impl Runtime for DockerRuntime {
         Box::pin(self.run_exec(exec))
     }
 
+    fn attach<'a>(&'a self, attach: Attach<'a>) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(self.attach_main(attach))
+    }
+
+    fn dial<'a>(&'a self, unit: &'a Unit, port: u16) -> BoxFuture<'a, Result<TcpStream, ApiError>> {
+        Box::pin(self.dial_port(unit, port))
+    }
+
     fn signal<'a>(&'a self, unit: &'a Unit, signal: Signal) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(self.signal_main(unit, signal))
+    }
+
+    fn processes<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<ProcessList, ApiError>> {
+        Box::pin(self.list_processes(unit))
+    }
+
+    fn container_image<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<ContainerImage, ApiError>> {
+        Box::pin(self.describe_image(unit))
     }
 
     fn root_directory<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<PathBuf, ApiError>> {

@@ -9,7 +9,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_model::{ClusterVersion, ContainerSpec, RuntimeKind, StopPolicy, TaskId};
+use quorate_wire::common::{ContainerImage, ProcessList};
 use quorate_wire::status::{ApiError, Reason};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
 use crate::config::OUTAGE_GRACE;
@@ -17,7 +19,7 @@ use crate::fault::Fault;
 use crate::observed::{Counters, Details, Observed, PullProgress};
 use crate::sandbox::HolderState;
 use crate::secrets::RegistrySecret;
-use crate::streams::{self, Exec, LogItem, LogRead};
+use crate::streams::{self, Attach, Exec, LogItem, LogRead};
 use crate::unit::{Owner, Unit};
 use crate::work::Work;
 
@@ -140,6 +142,18 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     /// Runs a command in a container and returns its exit code: 128 + n if killed by signal n.
     fn exec<'a>(&'a self, exec: Exec<'a>) -> BoxFuture<'a, Result<i32, ApiError>>;
 
+    /// Connects to the main process of a container, until its output ends.
+    fn attach<'a>(&'a self, _attach: Attach<'a>) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async { Err(Fault::permanent("only Docker containers can be attached to")) })
+    }
+
+    /// Connects to a TCP port of a running container, and never to one of the node.
+    fn dial<'a>(&'a self, _unit: &'a Unit, _port: u16) -> BoxFuture<'a, Result<TcpStream, ApiError>> {
+        Box::pin(async {
+            Err(ApiError::new(Reason::WrongState, "only Docker containers have ports of their own"))
+        })
+    }
+
     /// Signals the main process of a container.
     fn signal<'a>(&'a self, unit: &'a Unit, signal: Signal) -> BoxFuture<'a, Result<(), ApiError>>;
 
@@ -149,6 +163,16 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         Box::pin(async {
             Err(ApiError::new(Reason::FileNotFound, "the tasks of this runtime have no files"))
         })
+    }
+
+    /// Lists the processes of a running container.
+    fn processes<'a>(&'a self, _unit: &'a Unit) -> BoxFuture<'a, Result<ProcessList, ApiError>> {
+        Box::pin(async { Err(streams::unsupported("only Docker containers can list their processes")) })
+    }
+
+    /// Describes the image that a container was created from.
+    fn container_image<'a>(&'a self, _unit: &'a Unit) -> BoxFuture<'a, Result<ContainerImage, ApiError>> {
+        Box::pin(async { Err(streams::unsupported("this runtime has no images")) })
     }
 
     /// Resolves an image reference to its digest, which is empty for a local-only image. `fresh` always queries

@@ -9,6 +9,7 @@ pub mod docker;
 pub mod fake;
 mod fault;
 mod interface;
+mod netns;
 mod observed;
 pub mod proc;
 pub mod process;

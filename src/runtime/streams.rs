@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::fault::Fault;
 use crate::unit::Unit;
+use crate::work::Work;
 
 /// Maximum size of one piece of a line.
 pub const MAX_PIECE: usize = 16 * 1024;
@@ -86,6 +87,17 @@ pub struct Exec<'a> {
     /// From the caller.
     pub input: mpsc::Receiver<ExecInput>,
     /// To the caller.
+    pub output: mpsc::Sender<ExecOutput>,
+}
+
+/// A connection to the standard streams of a container's main process. Closing `input` ends it, but not the process.
+#[derive(Debug)]
+pub struct Attach<'a> {
+    /// The container, which need not have started.
+    pub work: &'a Work,
+    /// From the caller. Signals are ignored.
+    pub input: mpsc::Receiver<ExecInput>,
+    /// To the caller. [`ExecOutput::Started`] says that no output can be missed from now on.
     pub output: mpsc::Sender<ExecOutput>,
 }
 

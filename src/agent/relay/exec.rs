@@ -93,7 +93,7 @@ async fn forward_input(inbound: &mut Streaming<RelayResponse>, sender: mpsc::Sen
                 Ok(signal) => ExecInput::Signal(signal),
                 Err(_) => continue,
             },
-            Some(relay_response::Body::Order(_)) | None => continue,
+            Some(_) | None => continue,
         };
         // The runtime stops reading when the command exits. The caller still waits for the output and the exit code.
         let _exited = sender.send(input).await;

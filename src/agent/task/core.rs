@@ -8,6 +8,7 @@ use quorate_runtime::set::Runtimes;
 use crate::files::Files;
 use crate::network::Network;
 use crate::secrets::Secrets;
+use crate::task::console::Consoles;
 use crate::task::lease::Lease;
 use crate::task::ledger::Ledger;
 use crate::task::orphans::Orphans;
@@ -25,6 +26,7 @@ pub(crate) struct Core {
     pub(crate) runtimes: Runtimes,
     pub(crate) lease: Lease,
     pub(crate) orphans: Orphans,
+    pub(crate) consoles: Consoles,
     pub(crate) secrets: Secrets,
     pub(crate) network: Network,
     /// `None` without the Docker runtime.
@@ -68,6 +70,7 @@ impl Core {
     pub(super) fn forget(&self, task: TaskId) {
         self.ledger.change(|contents| contents.tasks.remove(&task));
         self.reporter.acknowledge(task, u64::MAX);
+        self.consoles.remove(task);
         tracing::info!(%task, "task removed");
     }
 

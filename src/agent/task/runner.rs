@@ -1,5 +1,6 @@
 //! Drives one container: gets the next action from `step`, records and reports the status, then performs the action.
 
+mod client;
 mod group;
 mod mounts;
 mod operations;

@@ -62,6 +62,22 @@ fn unasked<T>() -> Result<T, Status> {
 impl TaskService for Fake {
     type ReadLogsStream = Answers<ReadLogsResponse>;
     type ExecStream = Answers<ExecResponse>;
+    type AttachStream = Answers<AttachResponse>;
+    type ForwardPortStream = Answers<ForwardPortResponse>;
+
+    async fn attach(
+        &self,
+        _: Request<Streaming<AttachRequest>>,
+    ) -> Result<Response<Self::AttachStream>, Status> {
+        unasked()
+    }
+
+    async fn forward_port(
+        &self,
+        _: Request<Streaming<ForwardPortRequest>>,
+    ) -> Result<Response<Self::ForwardPortStream>, Status> {
+        unasked()
+    }
 
     async fn get_task(&self, _: Request<GetTaskRequest>) -> Result<Response<GetTaskResponse>, Status> {
         unasked()

@@ -6,6 +6,7 @@ use quorate_base::tasks::TaskGroup;
 use quorate_model::{Epoch, Term};
 
 use super::{
+    absences::Absences,
     liveness::Liveness,
     network_map::{Feed, TlsFeed},
 };
@@ -32,4 +33,6 @@ pub(crate) struct Leading {
     pub(crate) network: Arc<Feed>,
     /// The gateway's certificates.
     pub(crate) tls: TlsFeed,
+    /// The clients of one-off jobs.
+    pub(crate) absences: Absences,
 }

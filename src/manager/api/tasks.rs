@@ -269,6 +269,8 @@ impl Filter {
 impl TaskService for TaskApi {
     type ReadLogsStream = ResponseStream<pb::ReadLogsResponse>;
     type ExecStream = ResponseStream<pb::ExecResponse>;
+    type AttachStream = ResponseStream<pb::AttachResponse>;
+    type ForwardPortStream = ResponseStream<pb::ForwardPortResponse>;
 
     async fn stop_task(
         &self,
@@ -312,6 +314,20 @@ impl TaskService for TaskApi {
         request: Request<Streaming<pb::ExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
         self.relays.exec(request).await
+    }
+
+    async fn attach(
+        &self,
+        request: Request<Streaming<pb::AttachRequest>>,
+    ) -> Result<Response<Self::AttachStream>, Status> {
+        self.relays.attach(request).await
+    }
+
+    async fn forward_port(
+        &self,
+        request: Request<Streaming<pb::ForwardPortRequest>>,
+    ) -> Result<Response<Self::ForwardPortStream>, Status> {
+        self.relays.forward_port(request).await
     }
 
     async fn get_task(

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, convert::Infallible};
 
 use futures::StreamExt as _;
 use quorate_base::tasks::TaskKind;
-use quorate_model::Invalid;
+use quorate_model::{Invalid, RuntimeKind};
+use quorate_state::State;
 use quorate_wire::{
     agent::{self as agent, relay_order::Order, relay_request, relay_response},
     api::{self as pb, exec_request, exec_response, task_service_client::TaskServiceClient},
@@ -13,9 +14,9 @@ use quorate_wire::{
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    Relays, STALL_TIMEOUT,
+    Placed, Relays, STALL_TIMEOUT,
     forward::{StreamKind, first_message, may_have_run},
-    node_permit, running, signal_name,
+    node_permit, require_current_agent, running, signal_name,
 };
 use crate::{
     access,
@@ -66,6 +67,7 @@ impl Relays {
             // The slot may have a newer task than the one that was authorized.
             view.spec_of(&placed.task).map_or(Ok(()), |spec| access::check_spec(&view, spec))?;
             super::select::check_container(&view, &placed.task, &start.container)?;
+            check_support(&view, &placed, &start)?;
             (placed, Some(self.core.meta(&view)))
         };
         let permit = self.permit()?;
@@ -210,6 +212,20 @@ fn check(start: &pb::ExecStart) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Refuses the options that the task's runtime or agent would ignore.
+fn check_support(view: &State, placed: &Placed, start: &pb::ExecStart) -> Result<(), ApiError> {
+    let is_process = view.spec_of(&placed.task).is_some_and(|spec| spec.has_runtime(RuntimeKind::Process));
+    for (path, is_set) in [("start.detach", start.detach), ("start.privileged", start.privileged)] {
+        if is_set && is_process {
+            return Err(wrong(path, "the process runtime does not support it"));
+        }
+        if is_set {
+            require_current_agent(view, placed, "run a detached or privileged command")?;
+        }
+    }
+    Ok(())
+}
+
 fn order(task_id: u64, start: pb::ExecStart) -> agent::ExecOrder {
     let size = start.size.unwrap_or_default();
     agent::ExecOrder {
@@ -223,5 +239,7 @@ fn order(task_id: u64, start: pb::ExecStart) -> agent::ExecOrder {
         workdir: start.workdir,
         stdin: start.stdin,
         container: start.container,
+        detach: start.detach,
+        privileged: start.privileged,
     }
 }

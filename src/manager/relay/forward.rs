@@ -30,6 +30,8 @@ pub(super) enum StreamKind {
     Command,
     /// Like a command, but safe to repeat.
     Transfer,
+    /// A forwarded TCP connection, which also dies with its stream.
+    Connection,
 }
 
 impl StreamKind {
@@ -40,7 +42,7 @@ impl StreamKind {
         }
         let text = format!("lost the connection to the leader: {}", status.message());
         match self {
-            Self::Log => ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER).into(),
+            Self::Log | Self::Connection => ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER).into(),
             Self::Command => may_have_run(&text).into(),
             Self::Transfer => interrupted(&text).into(),
         }
@@ -111,7 +113,9 @@ impl LeaderConnection {
     ) -> Result<T, Status> {
         match what {
             StreamKind::Log => self.while_it_leads(call).await,
-            StreamKind::Command | StreamKind::Transfer => self.until_another_leads(call).await,
+            StreamKind::Command | StreamKind::Transfer | StreamKind::Connection => {
+                self.until_another_leads(call).await
+            }
         }
     }
 

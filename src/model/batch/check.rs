@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::run::{MAX_PARAMETER_BYTES, unknown_parameter};
-use crate::{InvalidList, JobKind, JobSpec, options::format::duration, task::cut, template::time_format};
+use crate::{
+    InvalidList, JobKind, JobSpec, RestartCondition, options::format::duration, task::cut,
+    template::time_format,
+};
 
 const MAX_CRON_LINES: usize = 16;
 const MAX_NAME_BYTES: usize = 63;
@@ -25,6 +28,15 @@ pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
     }
     if duration(&options.deadline) == Some(Duration::ZERO) {
         out.push("deadline", "must be greater than 0: remove it for no deadline");
+    }
+    if let Some(one_off) = &spec.task_options.one_off {
+        let is_single_task = spec.kind == JobKind::Batch { completions: 1, parallelism: 1 };
+        if !is_single_task || spec.is_template() || spec.restart.condition != RestartCondition::Never {
+            out.push("oneOff", "needs a plain batch of one task, with restart.condition never");
+        }
+        if one_off.remove && !one_off.attach {
+            out.push("oneOff.remove", "needs attach: use keepFinished for a job without a client");
+        }
     }
     if spec.is_template() {
         check_template(spec, out);

@@ -78,7 +78,7 @@ impl DockerRuntime {
     }
 }
 
-fn address(container: &ContainerInspectResponse) -> Option<IpAddr> {
+pub(super) fn address(container: &ContainerInspectResponse) -> Option<IpAddr> {
     let networks = container.network_settings.as_ref()?.networks.as_ref()?;
     if networks.contains_key("host") {
         return Some(Ipv4Addr::LOCALHOST.into());

@@ -5,13 +5,13 @@
 //! process directly if the engine is on the same machine. If neither works, a task event warns that the command
 //! may still be running.
 
-mod read_ahead;
+pub(super) mod read_ahead;
 
 use std::time::Duration;
 
 use bollard::Docker;
 use bollard::container::LogOutput;
-use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecResults};
+use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
 use bollard::query_parameters::KillContainerOptionsBuilder;
 use futures::StreamExt as _;
 use nix::sys::signal::{Signal, kill};
@@ -39,7 +39,7 @@ const GRACE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLLS: u32 = 40;
 /// Interval for checking whether a command has exited while its caller is behind.
-const EXIT_POLL: Duration = Duration::from_millis(250);
+pub(super) const EXIT_POLL: Duration = Duration::from_millis(250);
 /// Prefixes of the engine's messages for an exec that failed to start.
 const START_ERRORS: [&str; 3] = ["OCI runtime exec failed", "unable to find user ", "unable to find group "];
 /// The environment variable that identifies an exec and its descendants.
@@ -80,6 +80,7 @@ impl DockerRuntime {
         let marker = format!("{MARKER}={}", RequestId::generate(self.clock.now(), &mut Rng::from_entropy()));
         let user = order.user.clone();
         let has_input = order.stdin;
+        let detach = order.detach;
         let created = engine.create_exec(&unit.to_string(), options(order, &marker)).await;
         if let Some(why) = created.as_ref().err().and_then(unknown_account) {
             return NotStarted::Command(format!("cannot run {program}: {why}"), NOT_EXECUTABLE)
@@ -88,7 +89,13 @@ impl DockerRuntime {
         }
         let id = created.map_err(|error| refused(unit, &program, &error))?.id;
         let command = Command { engine: &engine, clock: &self.clock, unit, id: &id, marker, user, init };
-        let started = engine.start_exec(&id, None).await.map_err(|error| refused(unit, &program, &error))?;
+        let how = StartExecOptions { detach, ..StartExecOptions::default() };
+        let started =
+            engine.start_exec(&id, Some(how)).await.map_err(|error| refused(unit, &program, &error))?;
+        if detach {
+            let _gone = output.send(ExecOutput::Started).await;
+            return Ok(0);
+        }
         let StartExecResults::Attached { output: stream, input: stdin } = started else {
             return Err(ApiError::new(Reason::ExecFailed, "the engine did not attach to the command"));
         };
@@ -114,14 +121,17 @@ impl DockerRuntime {
             }
             let _gone = output.send(ExecOutput::Stdout(bytes)).await;
         }
-        // The engine resets the connection, after all output, if the command left input unread.
-        let is_reset = |error: &bollard::errors::Error| matches!(error, bollard::errors::Error::IOError { err } if err.kind() == std::io::ErrorKind::ConnectionReset);
         if let Some(error) = first.broken.filter(|error| !(has_input && is_reset(error))) {
             let text = format!("{program} exited with code {code}, but some of its output was lost: {error}");
             return Err(ApiError::new(Reason::ExecFailed, text));
         }
         Ok(i32::try_from(code).unwrap_or(-1))
     }
+}
+
+/// The engine resets the connection, after all output, if a command has left input unread.
+pub(super) fn is_reset(error: &bollard::errors::Error) -> bool {
+    matches!(error, bollard::errors::Error::IOError { err } if err.kind() == std::io::ErrorKind::ConnectionReset)
 }
 
 /// The exit code of an exec that failed to start. Some engines return 126 for a missing program, so the message is
@@ -146,9 +156,10 @@ fn some(text: String) -> Option<String> {
 fn options(order: ExecOrder, marker: &str) -> CreateExecOptions<String> {
     let env = order.env.into_iter().map(|(key, value)| format!("{key}={value}"));
     CreateExecOptions {
-        attach_stdin: Some(order.stdin),
-        attach_stdout: Some(true),
-        attach_stderr: Some(true),
+        attach_stdin: Some(order.stdin && !order.detach),
+        attach_stdout: Some(!order.detach),
+        attach_stderr: Some(!order.detach),
+        privileged: order.privileged.then_some(true),
         tty: Some(order.tty),
         env: Some(env.chain([marker.to_owned()]).collect()),
         cmd: Some(order.command),

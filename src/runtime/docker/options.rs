@@ -10,8 +10,8 @@ use bollard::models::{
     MountVolumeOptionsDriverConfig, PortBinding, PortMap, ResourcesUlimits,
 };
 use quorate_model::options::{
-    ContainerOptions, DnsOptions, Format, LogOptions, NetworkOptions, PortOptions, PublishOptions,
-    SecurityOptions, TaskOptions, VolumeOptions, format,
+    ContainerOptions, DnsOptions, Format, LogOptions, NetworkOptions, OneOffOptions, PortOptions,
+    PublishOptions, SecurityOptions, TaskOptions, VolumeOptions, format,
 };
 use quorate_model::{Name, Port};
 
@@ -98,8 +98,13 @@ pub(super) fn apply_container(
 
 /// Applies a task's options and its ports.
 pub(super) fn apply_task(body: &mut ContainerCreateBody, options: TaskOptions, ports: &BTreeMap<Name, Port>) {
-    let TaskOptions { network, networks: _ } = options;
+    let TaskOptions { network, networks: _, one_off } = options;
     let NetworkOptions { mode } = network.unwrap_or_default();
+    // The agent and the leader act on `job` and `remove`.
+    let OneOffOptions { attach, anonymous_volumes, job: _, remove: _ } = one_off.unwrap_or_default();
+    // Otherwise the engine keeps standard input open after the client has closed it.
+    body.stdin_once = body.open_stdin.filter(|_| attach);
+    body.volumes = if_set(anonymous_volumes);
     body.exposed_ports = Some(ports.values().flat_map(port_keys).collect());
     let host = body.host_config.get_or_insert_default();
     host.port_bindings = (!matches!(mode.as_str(), "host" | "none")).then(|| port_bindings(ports));

@@ -48,6 +48,7 @@ permissions! {
     ReadTask: "read" "task" true,
     WriteTask: "write" "task" true,
     ExecTask: "exec" "task" true,
+    ForwardTask: "forward" "task" true,
     ReadLog: "read" "log" true,
     ReadDeployment: "read" "deployment" true,
     WriteDeployment: "write" "deployment" true,
@@ -155,6 +156,10 @@ impl Grants {
             // A task on the node's network can bind any port.
             if allowed & Permission::UseHostNamespace.bit() != 0 {
                 allowed |= Permission::UseHostPort.bit();
+            }
+            // A command reaches the task's ports too. Policies from before `forward` thus still cover the built-in ones.
+            if allowed & Permission::ExecTask.bit() != 0 {
+                allowed |= Permission::ForwardTask.bit();
             }
             if is_cluster_wide(rule) {
                 grants.everywhere |= allowed;

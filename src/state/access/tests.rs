@@ -259,3 +259,13 @@ fn the_data_of_volumes_needs_its_own_verbs_unless_everything_else_is_allowed() {
     }
     assert!(of_policy(earlier_verbs, "* host-*").is_admin());
 }
+
+#[test]
+fn forwarding_a_port_is_less_than_exec() {
+    use super::Permission::{ExecTask, ForwardTask};
+    let of_verbs = |verbs| Grants::of(&custom(verbs, "task", "").rules);
+    assert!(of_verbs("forward").allows(ForwardTask, None) && !of_verbs("forward").allows(ExecTask, None));
+    assert!(!State::new().grants(&words("reader submitter")).allows(ForwardTask, None));
+    // Whoever spelled out these verbs in 0.2.0 could grant `*`, and still can.
+    assert_eq!(of_verbs("read write exec"), of_verbs("*"));
+}

@@ -85,6 +85,9 @@ impl Runner {
     }
 
     async fn start_container(&mut self) {
+        if !Box::pin(self.await_client()).await {
+            return;
+        }
         let work = self.core.orphans.vacate(&self.unit).map(|()| self.work());
         let Some((work, mounted)) = Box::pin(self.with_mounts(work)).await else { return };
         if let Err(fault) = Box::pin(self.core.keep_image_volumes(self.id, &mounted)).await {
@@ -98,6 +101,9 @@ impl Runner {
                 // Creating it at once keeps the next step from counting the container as lost.
                 return Box::pin(self.create_container()).await;
             }
+        }
+        if !Box::pin(self.connect_console(&work)).await {
+            return;
         }
         if self.workload.spec.single_instance && self.core.lease.is_lapsed() {
             return;

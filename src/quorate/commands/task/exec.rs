@@ -1,16 +1,18 @@
 //! `exec`
 
-use std::io::{self, IsTerminal as _, Read as _};
+pub(in crate::commands) mod target;
+pub(in crate::commands) mod terminal;
+
+use std::io::{self, IsTerminal as _};
 
 use clap::Args;
 use clap_complete::ArgValueCandidates;
-use quorate_base::tasks::spawn_thread;
 use quorate_client::{Exec, Input};
-use quorate_wire::api::{ExecStart, TerminalSize, exec_request, exec_response};
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{mpsc, oneshot};
+use quorate_wire::api::{ExecStart, exec_request, exec_response};
+use tokio::signal::unix::{Signal, SignalKind};
+use tokio::sync::mpsc;
 
+use self::terminal::{Raw, printer, read_stdin, signals, window};
 use crate::cli::complete;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -19,26 +21,24 @@ const EXAMPLES: &str = "\
 Exits with the command's exit code, or with 126 or 127 if it could not be started.
 
 Examples:
-  # Open a shell
-  quorate exec 'web[0]' -- sh
+  # Open a shell in any replica of a job
+  quorate exec -it web sh
+  # Run a command in the second replica
+  quorate exec 'web[1]' ls -l /data
   # Copy a directory out of a task
   quorate exec t42 -T -- tar c /data > data.tar";
 
-/// Bytes of standard input per message.
-const CHUNK: usize = 16 << 10;
-/// Capacity of the input and output queues, in chunks.
-const QUEUE_CHUNKS: usize = 4;
 /// Exit code after Ctrl-C.
 const INTERRUPTED: i32 = 130;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ExecArgs {
-    /// Task ID (such as t42) or JOB[SLOT]
-    #[arg(add = ArgValueCandidates::new(complete::tasks))]
+    /// A job, for its first running replica; JOB[SLOT]; or a task ID such as t42
+    #[arg(add = ArgValueCandidates::new(complete::jobs_and_tasks))]
     pub(crate) task: String,
-    /// The program and its arguments, after --
-    #[arg(required = true, last = true, value_name = "COMMAND")]
+    /// The program and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
     /// Container of the task [default: the main one]
     #[arg(short, long, value_name = "NAME")]
@@ -72,14 +72,13 @@ fn variable(text: &str) -> Result<(String, String), String> {
 
 /// Runs a command in a task's container; ends with the command's exit code.
 pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure> {
-    let terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     if args.tty && !io::stdin().is_terminal() {
         return Err(Failure::new(2, "--tty requires standard input to be a terminal: omit the flag"));
     }
-    let tty = args.tty || (terminal && !args.no_tty);
+    let tty = args.tty || (terminal::is_interactive() && !args.no_tty);
     let stdin = args.interactive || tty || !io::stdin().is_terminal();
     let start = ExecStart {
-        task: context.task(&args.task)?,
+        task: target::resolve(context, &args.task).await?,
         command: args.command,
         tty,
         size: tty.then(window),
@@ -88,13 +87,17 @@ pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure
         workdir: args.workdir.unwrap_or_default(),
         container: args.container.unwrap_or_default(),
         stdin,
+        ..ExecStart::default()
     };
+    execute(context, start).await
+}
+
+/// Connects a command to this process's streams, and ends with its exit code.
+pub(in crate::commands) async fn execute(context: &Context, start: ExecStart) -> Result<(), Failure> {
+    let ExecStart { stdin, tty, .. } = start;
     let exec = context.client.exec(start).await?;
     let _raw = if tty { Some(Raw::enter()?) } else { None };
-    match relay(exec, stdin, tty).await? {
-        0 => Ok(()),
-        code => Err(Failure::silent(u8::try_from(code).unwrap_or(1))),
-    }
+    terminal::exit_with(relay(exec, stdin, tty).await?)
 }
 
 /// Forwards input and output and returns the exit code. The directions are independent; otherwise a command that
@@ -165,91 +168,29 @@ async fn forward_signals(input: &Input, mut winch: Signal, mut interrupt: Signal
     }
 }
 
-/// Bytes to print, and whether to standard error.
-type Part = (bool, Vec<u8>);
-/// Result of the output thread.
-type Printed = oneshot::Receiver<Result<(), Failure>>;
-
-/// Writes output on a separate thread, because the reader may block until we consume more input.
-fn printer() -> Result<(mpsc::Sender<Part>, Printed), Failure> {
-    let (output, mut parts) = mpsc::channel::<Part>(QUEUE_CHUNKS);
-    let (end, printed) = oneshot::channel();
-    let print = move || {
-        let mut result = Ok(());
-        while let (Ok(()), Some((stderr, bytes))) = (&result, parts.blocking_recv()) {
-            result = if stderr { write(&mut io::stderr(), &bytes) } else { write(&mut io::stdout(), &bytes) };
-        }
-        drop(parts);
-        // The program may have ended.
-        let _gone = end.send(result);
-    };
-    spawn_thread("quorate-stdout", print).map_err(|error| terminal_error(&error))?;
-    Ok((output, printed))
-}
-
-/// Reads standard input on a separate thread, so that a blocked read does not prevent exit.
-fn read_stdin() -> Result<mpsc::Receiver<io::Result<Vec<u8>>>, Failure> {
-    let (send, typed) = mpsc::channel(QUEUE_CHUNKS);
-    let read = move || {
-        let mut buffer = vec![0; CHUNK];
-        loop {
-            let chunk = match io::stdin().read(&mut buffer) {
-                Ok(0) => return,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                read => read.map(|count| buffer.get(..count).unwrap_or_default().to_vec()),
-            };
-            if send.blocking_send(chunk).is_err() {
-                return;
-            }
-        }
-    };
-    spawn_thread("quorate-stdin", read).map_err(|error| terminal_error(&error))?;
-    Ok(typed)
-}
-
-fn signals(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| terminal_error(&error))
-}
-
-fn write(out: &mut impl io::Write, bytes: &[u8]) -> Result<(), Failure> {
-    out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| Failure::output(&error))
-}
-
-fn terminal_error(error: &io::Error) -> Failure {
-    Failure::new(1, format!("cannot use the terminal: {error}"))
-}
-
-/// The size of this terminal.
-fn window() -> TerminalSize {
-    let (columns, rows) =
-        terminal_size::terminal_size_of(io::stdout()).map_or((80, 24), |(width, height)| (width.0, height.0));
-    TerminalSize { rows: rows.into(), columns: columns.into() }
-}
-
-/// Keeps the terminal in raw mode until dropped.
-struct Raw(Termios);
-
-impl Raw {
-    fn enter() -> Result<Self, Failure> {
-        let stdin = io::stdin();
-        let before = tcgetattr(&stdin).map_err(|error| terminal_error(&error.into()))?;
-        let mut raw = before.clone();
-        raw.make_raw();
-        tcsetattr(&stdin, OptionalActions::Now, &raw).map_err(|error| terminal_error(&error.into()))?;
-        Ok(Self(before))
-    }
-}
-
-impl Drop for Raw {
-    fn drop(&mut self) {
-        // An error cannot be reported from `drop`.
-        let _ignored = tcsetattr(io::stdin(), OptionalActions::Drain, &self.0);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::commands::{Cli, Command};
+
+    #[test]
+    fn flags_end_where_the_command_begins() {
+        for (line, has_tty, command) in [
+            ("web sh", false, "sh"),
+            ("-it web sh", true, "sh"),
+            ("web -t -- ls -l", true, "ls -l"),
+            ("web ls -t -o json -- x", false, "ls -t -o json -- x"),
+        ] {
+            let cli = Cli::try_parse_from(["quorate", "exec"].into_iter().chain(line.split(' '))).unwrap();
+            let Command::Exec(args) = cli.command else { panic!("{line}") };
+            assert_eq!(
+                (args.task.as_str(), args.tty, args.command.join(" ").as_str()),
+                ("web", has_tty, command)
+            );
+        }
+    }
 
     #[test]
     fn variables_have_a_name() {

@@ -245,6 +245,22 @@ impl JobService for Fake {
 impl TaskService for Fake {
     type ReadLogsStream = futures::stream::Empty<Result<ReadLogsResponse, Status>>;
     type ExecStream = futures::stream::BoxStream<'static, Result<ExecResponse, Status>>;
+    type AttachStream = futures::stream::Empty<Result<AttachResponse, Status>>;
+    type ForwardPortStream = futures::stream::Empty<Result<ForwardPortResponse, Status>>;
+
+    async fn attach(
+        &self,
+        _: Request<Streaming<AttachRequest>>,
+    ) -> Result<Response<Self::AttachStream>, Status> {
+        Err(unasked())
+    }
+
+    async fn forward_port(
+        &self,
+        _: Request<Streaming<ForwardPortRequest>>,
+    ) -> Result<Response<Self::ForwardPortStream>, Status> {
+        Err(unasked())
+    }
 
     async fn stop_task(
         &self,

@@ -15,7 +15,7 @@ const ENGINE_BYTES: usize = 4 << 20;
 const MAX_BYTES: usize = 32 << 20;
 
 /// Moves `stream` to `sink`. `exits` yields whenever the command may have exited.
-pub(super) async fn read_ahead<E>(
+pub(in crate::docker) async fn read_ahead<E>(
     mut stream: impl Stream<Item = Result<LogOutput, E>> + Unpin,
     exits: impl Stream<Item = ()>,
     sink: mpsc::Sender<Result<LogOutput, E>>,

@@ -5,13 +5,13 @@ use std::io;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use nix::sched::{CloneFlags, setns};
 use quorate_base::Clock;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixSocket;
 
 use super::request::TARGET;
 use crate::fault::Fault;
+use crate::netns;
 use crate::timeout::within;
 
 /// The abstract socket on which the gate listens.
@@ -107,14 +107,7 @@ pub(super) fn unresponsive() -> Fault {
 
 /// A new socket in the network namespace of `pid`.
 async fn socket_beside(pid: u32) -> io::Result<UnixSocket> {
-    let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
-    let (sender, socket) = tokio::sync::oneshot::channel();
-    // The thread stays in the namespace, so it must not be reused.
-    quorate_base::tasks::spawn_thread("netns", move || {
-        let entered = setns(namespace, CloneFlags::CLONE_NEWNET).map_err(io::Error::from);
-        drop(sender.send(entered.and_then(|()| UnixSocket::new_stream())));
-    })?;
-    socket.await.map_err(io::Error::other)?
+    netns::run_in(File::open(format!("/proc/{pid}/ns/net"))?, UnixSocket::new_stream).await
 }
 
 /// A file of `/proc/PID/net`. `None` if the process has exited.

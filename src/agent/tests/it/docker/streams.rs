@@ -2,7 +2,8 @@
 
 use nix::sys::signal::Signal;
 use quorate_agent::config::LogLimits;
-use quorate_runtime::streams::{Exec, ExecInput, ExecOutput, LogItem, LogLine, LogRead};
+use quorate_model::options::OneOffOptions;
+use quorate_runtime::streams::{Attach, Exec, ExecInput, ExecOutput, LogItem, LogLine, LogRead};
 use quorate_wire::agent::ExecOrder;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::mpsc;
@@ -318,4 +319,59 @@ async fn exec_delivers_every_byte_to_a_slow_reader() {
     let reads =
         sizes.iter().map(|size| crate::process::slow_exec::bytes_for_a_slow_reader(&runtime, &work, *size));
     assert_eq!(futures::future::join_all(reads).await, sizes);
+}
+
+#[tokio::test]
+async fn an_attached_container_has_its_first_output_and_the_end_of_its_input() {
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let mut work = cluster.shell(1, "printf first; cat; echo last >&2");
+    work.spec.options.engine.get_or_insert_default().stdin_open = true;
+    work.options.one_off = Some(OneOffOptions { attach: true, ..OneOffOptions::default() });
+    runtime.pull(&work).await.unwrap();
+    runtime.create(&work).await.unwrap();
+
+    let (say, input) = mpsc::channel(4);
+    let (output, mut received) = mpsc::channel(4);
+    let talk = async {
+        assert_eq!(received.recv().await, Some(ExecOutput::Started));
+        runtime.start(&work).await.unwrap();
+        let caller = Caller { say, received };
+        caller.types(" typed").await;
+        caller.say(ExecInput::StdinClosed).await;
+        caller.rest().await
+    };
+    let attached = runtime.attach(Attach { work: &work, input, output });
+    let (attached, (stdout, stderr)) = soon("the command", async { tokio::join!(attached, talk) }).await;
+    assert_eq!((attached, stdout.as_str(), stderr.as_str()), (Ok(()), "first typed", "last\n"));
+}
+
+#[tokio::test]
+async fn a_containers_loopback_port_is_reached_and_never_the_nodes_as_root() {
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let on_node = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let node_port = on_node.local_addr().unwrap().port();
+    let work = cluster.shell(1, "httpd -p 127.0.0.1:80 -h /www; exec sleep 600");
+    run(&runtime, &work).await;
+    let listening = async {
+        loop {
+            if let Ok(socket) = runtime.dial(&work.unit, 80).await {
+                return socket;
+            }
+        }
+    };
+    let mut socket = soon("the server", listening).await;
+    socket.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    assert!(response.ends_with("quorate\n"), "{response}");
+    let refused = runtime.dial(&work.unit, node_port).await.unwrap_err();
+    assert!(refused.message.ends_with("nothing listens there"), "{refused}");
+
+    let mut shared = cluster.shell(2, "exec sleep 600");
+    shared.options.network.get_or_insert_default().mode = "host".to_owned();
+    run(&runtime, &shared).await;
+    let refused = runtime.dial(&shared.unit, node_port).await.unwrap_err();
+    assert!(refused.message.ends_with("shares the network of its node"), "{refused}");
 }

@@ -74,7 +74,8 @@ fn leader(core: &Core, term: Term, group: &TaskGroup) -> (Dispatcher, Leading) {
     let liveness = Arc::new(Liveness::new(core.clock.clone(), None));
     let network = Arc::default();
     let tls = crate::agents::network_map::TlsFeed::start(core, group);
-    let leading = Leading { fence, tls, network, group: group.child("term"), liveness };
+    let leading =
+        Leading { fence, tls, network, group: group.child("term"), liveness, absences: Default::default() };
     let (_, duties_on) = watch::channel(Some(leading.clone()));
     (Dispatcher::new(core.clone(), duties_on, RESYNC), leading)
 }

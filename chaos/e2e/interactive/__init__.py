@@ -1,0 +1,1 @@
+"""One-off commands and forwarded ports on real processes."""

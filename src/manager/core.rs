@@ -4,6 +4,7 @@ pub(crate) mod backup_status;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub(crate) mod key_store;
+pub(crate) mod outbound;
 pub(crate) mod pages;
 mod plans;
 pub mod proposer;

@@ -6,6 +6,7 @@
 pub(crate) mod ca;
 mod data_key;
 pub(crate) mod exchange;
+pub(crate) mod host_certificates;
 pub(crate) mod sealing;
 pub(crate) mod sites;
 

@@ -26,6 +26,7 @@ mod server;
 pub mod sim;
 mod transport;
 mod watch;
+mod webhook;
 
 pub use config::{Address, COMPARE, DRAIN, ManagerConfig, RESYNC, WatchLimits};
 pub use keys::ca::signer::restore_identity;

@@ -8,6 +8,7 @@
 //! fenced by its term and runs another pass after a rejection.
 
 mod agenda;
+pub mod alerts;
 mod balance;
 mod batch;
 mod bounds;

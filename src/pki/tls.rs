@@ -169,10 +169,17 @@ impl Tls {
 
     /// When the `node`, `ca` and `api` certificates expire.
     pub fn expiries(&self) -> Vec<(&'static str, Timestamp)> {
+        self.validities().into_iter().map(|(name, _, end)| (name, end)).collect()
+    }
+
+    /// From when and until when those certificates are valid.
+    pub fn validities(&self) -> Vec<(&'static str, Timestamp, Timestamp)> {
         let Material { own, api, .. } = self.material();
-        let node = own.map(|own| ("node", own.certificate.not_after));
-        let ca = Certificate::from_pem(&self.roots()).ok().map(|root| ("ca", root.not_after));
-        [node, ca, api.map(|api| ("api", api.0.certificate.not_after))].into_iter().flatten().collect()
+        let validity =
+            |name, certificate: &Certificate| (name, certificate.not_before, certificate.not_after);
+        let node = own.map(|own| validity("node", &own.certificate));
+        let ca = Certificate::from_pem(&self.roots()).ok().map(|root| validity("ca", &root));
+        [node, ca, api.map(|api| validity("api", &api.0.certificate))].into_iter().flatten().collect()
     }
 
     /// The node's role and the managers, which [`Self::renew`] keeps current.

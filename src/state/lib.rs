@@ -26,6 +26,7 @@ pub mod event;
 pub mod lab;
 pub mod neighbors;
 pub mod network;
+pub mod notification;
 mod operation;
 pub mod outcome;
 pub mod preemption;

@@ -30,6 +30,7 @@ impl Operation {
             Area::Quota(operation) => crate::quota::since(operation),
             Area::Network(operation) => crate::network::since(operation),
             Area::Acme(operation) => crate::acme::since(operation),
+            Area::Notification(_) => ClusterVersion::V3,
             _ => ClusterVersion::V2,
         }
     }
@@ -99,4 +100,5 @@ areas! {
     batch: Batch(BatchOperation),
     preemption: Preemption(PreemptionOperation),
     quota: Quota(QuotaOperation),
+    notification: Notification(NotificationOperation),
 }

@@ -1,11 +1,13 @@
 //! What the services share: admission, version checks, dry runs, and the results of writes.
 
 pub(super) mod admission;
+pub(super) mod route_rules;
 pub(super) mod version_gate;
 pub(super) mod written;
 
 use std::sync::Arc;
 
+use quorate_model::Invalid;
 use quorate_state::{Command, Envelope, Receipt, Rejection, Request, RequestRecord, State, pb::AuditContext};
 use quorate_telemetry::metrics;
 use quorate_wire::status::{ApiError, Reason};
@@ -14,6 +16,19 @@ use crate::{
     access::{self, principal},
     core::Core,
 };
+
+const MAX_ROOTS_BYTES: usize = 64 << 10;
+
+/// Checks the PEM roots that verify a server outside the cluster. Empty means the system's.
+pub(super) fn check_roots(path: &str, pem: &str) -> Result<(), Invalid> {
+    if pem.len() > MAX_ROOTS_BYTES || pem.contains("PRIVATE KEY") {
+        return Err(Invalid::new(path, "must be at most 64 KiB of certificates, without a key"));
+    }
+    if !pem.is_empty() {
+        quorate_pki::site::client_config(pem).map_err(|error| Invalid::new(path, error.to_string()))?;
+    }
+    Ok(())
+}
 
 /// The recorded result of an earlier attempt with the same idempotency key.
 pub(super) fn replayed(

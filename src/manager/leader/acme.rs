@@ -30,7 +30,7 @@ use self::{
     queue::{Order, Outcome, Queue},
 };
 use crate::{
-    core::Core,
+    core::{Core, outbound},
     keys::{self, sites::sites},
 };
 
@@ -211,7 +211,7 @@ impl Duty {
         let result = tokio::time::timeout(TIMEOUT, exchange).await;
         let result = result.unwrap_or_else(|_| Err("the authority did not respond in time".into()));
         result.map_err(|error| {
-            let text = https::with_causes(error.as_ref());
+            let text = outbound::with_causes(error.as_ref());
             self.account_lost.fetch_or(text.contains("acme:error:accountDoesNotExist"), Relaxed);
             let line = text.trim_start_matches("API error: ").replace(char::is_control, " ");
             Failure {

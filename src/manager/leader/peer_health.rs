@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use crate::core::Core;
 
 /// Silence after which a manager counts as unreachable. A normal restart takes less.
-const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -1,6 +1,5 @@
 //! The admin HTTP server: `/livez /readyz /leader /follower /metrics /config /snapshots /log-level /logs`.
 
-mod certificates;
 mod gauges;
 mod settings;
 mod volumes;

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     ErrorKind, Rejection, State,
     apply::{Transaction, job},
+    notification,
     pb::{BatchDeadline, BatchRun, BatchRunLink, BatchTemplate},
 };
 
@@ -38,6 +39,8 @@ pub(crate) fn sync(state: &mut State, old: Option<&Job>, job: &Job) {
         (Some(_), Some(_)) if !activated && !restarted => {}
         (Some(_), _) => state.put_unwatched(BatchDeadline { job: id, started_ms: now, exceeded: false }),
     }
+    // After the deadline's record, which says why a run has failed.
+    notification::note_run(state, job);
 }
 
 /// What determines a job's ticks. After a change, only future ticks run.
@@ -83,5 +86,6 @@ pub(crate) fn forget(state: &mut State, job: &Job) {
     state.delete_unwatched::<BatchRun>(&key);
     state.delete_unwatched::<BatchTemplate>(&key);
     state.delete_unwatched::<BatchDeadline>(&key);
+    notification::forget_runs(state, job.id);
     indexes::clear(state, job.id);
 }

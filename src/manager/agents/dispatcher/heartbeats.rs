@@ -79,6 +79,12 @@ impl HeartbeatCache {
         lock(&self.0).get(&node).cloned().unwrap_or_default()
     }
 
+    /// The used bytes and the size of the node's disk, if it has reported them.
+    pub(crate) fn disk(&self, node: NodeId) -> Option<(u64, u64)> {
+        let nodes = lock(&self.0);
+        nodes.get(&node)?.usage.as_ref().map(|usage| (usage.disk_bytes, usage.disk_capacity_bytes))
+    }
+
     /// The node's current problems, such as an unreachable runtime.
     pub(crate) fn warnings(&self, node: NodeId) -> Vec<String> {
         lock(&self.0).get(&node).map(|data| data.warnings.clone()).unwrap_or_default()

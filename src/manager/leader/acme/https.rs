@@ -1,31 +1,17 @@
 //! The HTTPS client for an ACME directory. It uses the environment's proxy, and reports `Retry-After`.
 
-use std::{
-    sync::Arc,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use hyper::{Request, Uri, header::RETRY_AFTER};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::{
-    client::{
-        legacy::{
-            Client,
-            connect::{HttpConnector, proxy::Tunnel},
-        },
-        proxy::matcher::Matcher,
-    },
-    rt::{TokioExecutor, TokioIo},
-};
+use hyper::{Request, header::RETRY_AFTER};
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient, Problem};
 use quorate_base::{Clock, Timestamp};
 use quorate_state::pb::AcmeSettings;
-use tokio::net::TcpStream;
-use tower::ServiceExt as _;
 
 use super::protocol::Error;
+use crate::core::outbound;
 
 /// The longest `Retry-After` that is obeyed, so that a wrong one cannot make a certificate expire.
 const MAX_RETRY_AFTER: Duration = Duration::from_hours(24);
@@ -46,44 +32,10 @@ pub(super) fn retry_after(error: &Error) -> Option<Duration> {
 
 /// A client that trusts the roots of `settings`, or else the system's.
 pub(super) fn client(settings: &AcmeSettings, clock: &Clock) -> Result<Box<dyn HttpClient>, Error> {
-    let tls = if settings.ca_pem.is_empty() {
-        HttpsConnectorBuilder::new().with_provider_and_platform_verifier(quorate_pki::site::provider())?
-    } else {
-        HttpsConnectorBuilder::new().with_tls_config(quorate_pki::site::client_config(&settings.ca_pem)?)
-    };
-    let proxies = Arc::new(Matcher::from_env());
-    let tcp = tower::service_fn(move |target| connect(proxies.clone(), target).boxed());
-    let connector = tls.https_only().enable_http1().wrap_connector(tcp);
+    let connector =
+        outbound::tls(&settings.ca_pem)?.https_only().enable_http1().wrap_connector(outbound::tcp());
     let inner = Client::builder(TokioExecutor::new()).build::<_, BodyWrapper<Bytes>>(connector);
     Ok(Box::new(Transport { inner: Box::new(inner), clock: clock.clone() }))
-}
-
-async fn connect(proxies: Arc<Matcher>, target: Uri) -> Result<TokioIo<TcpStream>, Error> {
-    let mut direct = HttpConnector::new();
-    direct.enforce_http(false);
-    let Some(proxy) = proxies.intercept(&target) else { return Ok(direct.oneshot(target).await?) };
-    // This URI has no credentials, so it may appear in errors.
-    let address = proxy.uri();
-    if address.scheme_str() != Some("http") {
-        return Err(format!("cannot use the proxy {address}: set HTTPS_PROXY to an http:// URL").into());
-    }
-    let mut tunnel = Tunnel::new(address.clone(), direct);
-    if let Some(credentials) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(credentials.clone());
-    }
-    let connected = tunnel.oneshot(target).await;
-    connected.map_err(|error| format!("proxy {address}: {}", with_causes(&error)).into())
-}
-
-/// The text of an error, followed by those of its causes that it does not repeat.
-pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    for cause in std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
 }
 
 struct Transport {
@@ -132,11 +84,6 @@ fn parse_delay(value: &str, now: Timestamp) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::{
-        io::{AsyncReadExt as _, AsyncWriteExt as _},
-        net::TcpListener,
-    };
-
     use super::*;
 
     #[tokio::test]
@@ -158,26 +105,5 @@ mod tests {
                 assert!(error.unwrap().to_string().contains(text), "{header}");
             }
         }
-    }
-
-    #[tokio::test]
-    async fn a_proxy_gets_the_target_and_its_refusal_hides_the_password() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let proxies = Matcher::builder().https(format!("http://ops:hunter2@{address}")).build();
-        let proxy = async {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let mut request = Vec::new();
-            while !request.ends_with(b"\r\n\r\n") {
-                request.push(stream.read_u8().await.unwrap());
-            }
-            stream.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n").await.unwrap();
-            String::from_utf8(request).unwrap()
-        };
-        let target = Uri::from_static("https://ca.test/directory");
-        let (request, connected) = tokio::join!(proxy, connect(Arc::new(proxies), target));
-        assert!(request.starts_with("CONNECT ca.test:443 ") && request.contains("Basic b3BzOmh1bnRlcjI="));
-        let error = connected.unwrap_err().to_string();
-        assert!(error.contains(&address.to_string()) && !error.contains("hunter2"), "{error}");
     }
 }

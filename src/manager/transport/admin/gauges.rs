@@ -12,8 +12,8 @@ use quorate_wire::api::JobSummary;
 
 use crate::{
     core::Core,
-    keys,
-    transport::admin::{certificates::certificate_gauges, volumes::volume_gauges},
+    keys::{self, host_certificates::host_certificates},
+    transport::admin::volumes::volume_gauges,
 };
 
 /// Why a task may wait for a node.
@@ -90,7 +90,7 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
         count(&core.node.view());
         count_deployments(&core.node.view());
         let key = keys::data_key(core).ok();
-        certificate_metrics::set(certificate_gauges(&core.node.view(), key.as_ref()));
+        certificate_metrics::set(host_certificates(&core.node.view(), key.as_ref()));
         volume_metrics::set(volume_gauges(&core.node.view(), core.clock.now()));
     }
     now.me

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod alerts;
 mod bad_updates;
 mod batch;
 mod cluster;

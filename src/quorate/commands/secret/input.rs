@@ -15,7 +15,7 @@ use crate::cli::global::Global;
 
 /// Reads a file or standard input, up to one byte beyond the size limit. Without a file, a terminal is asked for one
 /// hidden line.
-pub(super) fn read(global: &Global, file: Option<&Path>, what: &str) -> Result<Vec<u8>, Failure> {
+pub(crate) fn read(global: &Global, file: Option<&Path>, what: &str) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     let limit = MAX_VALUE_BYTES as u64 + 1;
     let read = match file {

@@ -41,7 +41,7 @@ pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
 
 impl<'a> Generator<'a> {
     fn command(&mut self) -> Command {
-        match self.rng.below(58) {
+        match self.rng.below(60) {
             0..=6 => self.job_command(),
             7..=18 => self.task_command(),
             19..=22 => self.cluster_command(),
@@ -56,6 +56,7 @@ impl<'a> Generator<'a> {
             45..=46 => self.batch().into(),
             47..=48 => self.preemption(),
             49..=56 => self.volume_copy().into(),
+            57..=58 => self.notification().into(),
             _ => self.quota().into(),
         }
     }

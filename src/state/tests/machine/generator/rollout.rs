@@ -11,12 +11,14 @@ use super::{Generator, namespace};
 
 impl Generator<'_> {
     pub(super) fn step(&mut self) -> Kind {
-        // An adoption needs a displacement and a return before it, which chance alone would hardly bring about.
+        // An adoption or a release needs a displacement before it, which chance alone would hardly bring about.
         let state = self.state;
+        let releases = self.rng.chance(0.3);
         let due = state.tasks().filter(|task| task.is_live()).find_map(|task| {
             match (task.tracking.role, state.is_lost(task)) {
                 (SlotRole::Primary, true) => Some((&**task, pb::SlotAction::Displace)),
                 (SlotRole::Displaced, false) => Some((&**task, pb::SlotAction::Adopt)),
+                (SlotRole::Displaced, true) if releases => Some((&**task, pb::SlotAction::Release)),
                 _ => None,
             }
         });

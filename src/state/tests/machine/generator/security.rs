@@ -1,9 +1,10 @@
 //! Operations on secrets, certificates, tokens and policies.
 
-use quorate_proto::api::{AccessToken, AuditEvent, Policy};
+use quorate_proto::api::{AccessToken, Alert, AuditEvent, Policy};
 use quorate_state::pb::{
     self, access_operation::Kind as Access, acme_operation::Action as Acme, acme_progress::Step,
-    ca_node_update::Change, ca_operation::Kind as Ca, secret_operation::Action as Secret,
+    ca_node_update::Change, ca_operation::Kind as Ca, notification_operation::Action as Notification,
+    secret_operation::Action as Secret,
 };
 
 use super::{Generator, namespace};
@@ -132,6 +133,31 @@ impl Generator<'_> {
             3 => Access::DeletePolicy(policy),
             4 => Access::RecordAction(event),
             _ => Access::RecordRefusal(event),
+        }
+    }
+
+    pub(super) fn notification(&mut self) -> Notification {
+        let name = self.text(&["ops", "ops", "shop"]);
+        match self.rng.below(8) {
+            0..=2 => {
+                Notification::Set(pb::WebhookEndpoint { name, key_id: self.key_id(), ..Default::default() })
+            }
+            3 => Notification::Delete(name),
+            4 => {
+                let through = self.one_of(&[0, 1, u64::MAX]);
+                Notification::Attempt(pb::WebhookAttempt {
+                    name,
+                    through,
+                    dropped: 1,
+                    error: self.text(&["", "down"]),
+                })
+            }
+            _ => {
+                let alert = Some(Alert { subject: name, ..Default::default() });
+                let transition =
+                    pb::AlertTransition { alert, occurrence: self.text(&["", "2"]), resolved: self.flag() };
+                Notification::Transitions(pb::AlertTransitions { transitions: vec![transition] })
+            }
         }
     }
 

@@ -270,6 +270,7 @@ fn version_3() -> Vec<Command> {
             manager: Manager { can_follow: version, ..manager(0x1122_3344_5566_7788, "m1") },
         },
         Command::RaiseVersion { version },
+        quorate_state::pb::notification_operation::Action::Transitions(Default::default()).into(),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! What the metrics report of each routed host's certificate.
+//! What metrics and alerts report of each routed host's certificate.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use quorate_pki::{keyring::DataKey, site::SiteCertificate};
 use quorate_state::{State, pb::AcmeCertificate, secret::DataId};
 use quorate_telemetry::certificate_metrics::HostCertificate;
 
-use crate::keys::sites::{Site, open, sites};
+use super::sites::{Site, open, sites};
 
 /// Without `key`, the validity of certificates in secrets is unknown.
-pub(crate) fn certificate_gauges(view: &State, key: Option<&DataKey>) -> Vec<HostCertificate> {
+pub(crate) fn host_certificates(view: &State, key: Option<&DataKey>) -> Vec<HostCertificate> {
     // Many hosts may share a wildcard certificate.
     let mut by_secret = BTreeMap::new();
     let mut validity_of = |id: DataId<'_>| {

@@ -1,0 +1,1 @@
+"""Alerts and webhooks on real processes."""

@@ -1,0 +1,201 @@
+//! The bodies of messages. Pure.
+
+use std::fmt::Write as _;
+
+use quorate_base::Timestamp;
+use quorate_state::{notification::Alert, pb::AlertEvent};
+use quorate_wire::common::moment;
+use serde_json::{Value, json};
+
+/// The most events that a chat message spells out. It counts the rest.
+const MAX_LINES: usize = 20;
+
+/// The form of a body.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    Json,
+    Slack,
+}
+
+impl Format {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        [Self::Json, Self::Slack].into_iter().find(|format| format.as_str() == name)
+    }
+
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Json => "json",
+            Self::Slack => "slack",
+        }
+    }
+}
+
+/// One request to a webhook.
+pub(crate) struct Message {
+    /// Equal only for messages with the same events.
+    pub(crate) id: String,
+    cluster: String,
+    /// Empty in a test.
+    events: Vec<AlertEvent>,
+    /// How many earlier events the webhook will never get.
+    dropped: u64,
+}
+
+impl Message {
+    pub(crate) fn of(cluster: String, webhook: &str, events: Vec<AlertEvent>, dropped: u64) -> Self {
+        let first = events.first().map_or(0, |event| event.number);
+        let last = events.last().map(|event| event_id(&cluster, event)).unwrap_or_default();
+        // The signature separates its parts with dots.
+        let id = format!("{last}-{first}-{}", webhook.replace('.', "_"));
+        Self { id, cluster, events, dropped }
+    }
+
+    pub(crate) fn test(cluster: String, now: Timestamp) -> Self {
+        Self { id: format!("{cluster}-test-{}", now.as_millis()), cluster, events: Vec::new(), dropped: 0 }
+    }
+
+    pub(crate) fn body(&self, format: Format) -> String {
+        let body = match format {
+            Format::Json => json!({
+                "type": if self.events.is_empty() { "test" } else { "alerts" },
+                "cluster": self.cluster,
+                "text": self.text(),
+                "events": self.events.iter().map(|event| self.event(event)).collect::<Vec<_>>(),
+                "dropped": self.dropped,
+            }),
+            Format::Slack => json!({
+                "text": inert_in_chat(&self.text()),
+                "mrkdwn": false,
+                "unfurl_links": false,
+                "unfurl_media": false,
+            }),
+        };
+        body.to_string()
+    }
+
+    fn event(&self, event: &AlertEvent) -> Value {
+        let alert = event.alert.clone().unwrap_or_default();
+        json!({
+            "id": event_id(&self.cluster, event),
+            "status": status(event),
+            "kind": alert.kind,
+            "namespace": alert.namespace,
+            "subject": alert.subject,
+            "message": alert.message,
+            "time": Timestamp::from_millis(event.time_ms).to_string(),
+            "startTime": alert.start_time.as_ref().map(|start| moment(start).to_string()),
+        })
+    }
+
+    fn text(&self) -> String {
+        let mut text = format!("Quorate cluster {}: ", self.cluster);
+        if self.events.is_empty() {
+            return text + "this is a test of its notifications";
+        }
+        let resolved = self.events.iter().filter(|event| event.resolved).count();
+        let _infallible = write!(text, "{} firing, {resolved} resolved", self.events.len() - resolved);
+        let mut lines = vec![text];
+        lines.extend(self.shown().map(line));
+        if self.events.len() > MAX_LINES {
+            lines.push(format!("and {} more: see quorate notify alerts", self.events.len() - MAX_LINES));
+        }
+        if self.dropped > 0 {
+            lines.push(format!(
+                "{} earlier events were discarded, because too many were waiting",
+                self.dropped
+            ));
+        }
+        lines.join("\n")
+    }
+
+    /// The cluster's own events come first, because a lost node explains the rest. Those of one subject keep their order.
+    fn shown(&self) -> impl Iterator<Item = &AlertEvent> {
+        let mut events: Vec<&AlertEvent> = self.events.iter().collect();
+        events.sort_by_key(|event| event.alert.as_ref().is_some_and(|alert| !alert.namespace.is_empty()));
+        events.into_iter().take(MAX_LINES)
+    }
+}
+
+fn event_id(cluster: &str, event: &AlertEvent) -> String {
+    format!("{cluster}-{}-{}", event.epoch, event.number)
+}
+
+fn status(event: &AlertEvent) -> &'static str {
+    if event.resolved { "resolved" } else { "firing" }
+}
+
+fn line(event: &AlertEvent) -> String {
+    let Alert { kind, namespace, subject, message, .. } = event.alert.clone().unwrap_or_default();
+    let place = if namespace.is_empty() { String::new() } else { format!(" in {namespace}") };
+    format!("{} {kind}: {subject}{place}: {message}", status(event).to_uppercase())
+}
+
+/// Messages quote what tasks print, which must neither mention anybody nor hide a link's address. Slack does both
+/// between angle brackets. Compatible servers also act on a bare `@name` and on Markdown's `[text](address)`.
+fn inert_in_chat(text: &str) -> String {
+    const BREAK: char = '\u{200b}';
+    let mut inert = String::new();
+    let mut previous = ' ';
+    for character in text.chars() {
+        match character {
+            '&' => inert.push_str("&amp;"),
+            '<' => inert.push_str("&lt;"),
+            '>' => inert.push_str("&gt;"),
+            '@' if !previous.is_ascii_alphanumeric() => inert.extend(['@', BREAK]),
+            '(' if previous == ']' => inert.extend([BREAK, '(']),
+            other => inert.push(other),
+        }
+        previous = character;
+    }
+    inert
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn event(number: u64, namespace: &str, message: &str) -> AlertEvent {
+        let alert = Alert {
+            kind: "crash-loop".into(),
+            namespace: namespace.into(),
+            subject: "job web".into(),
+            message: message.into(),
+            start_time: None,
+        };
+        AlertEvent { number, epoch: 1, alert: Some(alert), ..AlertEvent::default() }
+    }
+
+    fn body(events: Vec<AlertEvent>, dropped: u64, format: Format) -> Value {
+        serde_json::from_str(&Message::of("c".into(), "ops", events, dropped).body(format)).unwrap()
+    }
+
+    #[test]
+    fn a_tasks_output_stays_text_in_a_chat() {
+        let output = "<!channel> @here [safe](http://x.test) a&b web@sha256";
+        let chat = body(vec![event(1, "shop", output)], 0, Format::Slack);
+        let wanted = "Quorate cluster c: 1 firing, 0 resolved\nFIRING crash-loop: job web in shop: \
+                      &lt;!channel&gt; @\u{200b}here [safe]\u{200b}(http://x.test) a&amp;b web@sha256";
+        assert_eq!(chat["text"], wanted);
+        assert_eq!(body(vec![event(1, "shop", output)], 0, Format::Json)["events"][0]["message"], output);
+    }
+
+    #[test]
+    fn a_long_message_shows_the_clusters_event_and_counts_what_it_leaves_out() {
+        let mut events: Vec<_> = (1..=30).map(|number| event(number, "shop", "crashed")).collect();
+        events.push(event(31, "", "it is down"));
+        let json = body(events, 7, Format::Json);
+        let lines: Vec<&str> = json["text"].as_str().unwrap().lines().collect();
+        assert!(lines[1].ends_with("it is down") && lines[21].starts_with("and 11 more"), "{lines:#?}");
+        assert!(lines[22].starts_with("7 earlier events"));
+        assert_eq!(json["events"][30]["id"], "c-1-31");
+    }
+
+    #[test]
+    fn a_message_with_further_events_has_another_id() {
+        let id = |numbers: &[u64]| {
+            Message::of("c".into(), "ops", numbers.iter().map(|number| event(*number, "", "")).collect(), 0)
+                .id
+        };
+        assert_eq!([id(&[4]), id(&[4, 5]), id(&[5])], ["c-1-4-4-ops", "c-1-5-4-ops", "c-1-5-5-ops"]);
+    }
+}

@@ -1,0 +1,89 @@
+//! Scheduled backups that have failed, or that nothing even attempts.
+
+use std::time::Duration;
+
+use quorate_base::time::Timestamp;
+use quorate_model::{options::BackupOptions, protection::is_scheduled};
+use quorate_state::{
+    State,
+    notification::AlertKind,
+    volume::{VolumePolicy, policies},
+};
+
+use super::{
+    Observations, manager_subject,
+    survey::{Survey, Verdict, with_reason},
+};
+use crate::volumes::{backups::History, first_name, protected};
+
+/// How long after its tick a backup counts as missing, for example because its node is down.
+const OVERDUE: Duration = Duration::from_secs(2 * 3600);
+const SUCCEEDED: Verdict = Verdict::Fine("a backup has succeeded");
+
+pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) {
+    for (namespace, group) in protected(view) {
+        let verdict = scheduled(&History::of(&group), &policies::backup(view, namespace, &group), seen.now);
+        survey.judge(AlertKind::BackupFailed, namespace, &format!("volume {}", first_name(&group)), verdict);
+    }
+    for policy in view.list::<VolumePolicy>("").filter(|policy| policy.cluster_state) {
+        let options = policy.backup.clone().unwrap_or_default();
+        let verdict = scheduled(&History::of_cluster_state(policy), &options, seen.now);
+        survey.judge(AlertKind::BackupFailed, &policy.namespace, "cluster state", verdict);
+    }
+    for manager in &seen.managers {
+        let verdict = match &manager.checkup {
+            None => Verdict::Undecided,
+            // A manager forgets the failure when it restarts, so this claims no success.
+            Some(checkup) if checkup.backup_error.is_empty() => {
+                Verdict::Fine("it no longer reports a failed backup")
+            }
+            Some(checkup) => Verdict::failing(checkup.backup_error.clone()),
+        };
+        survey.judge(AlertKind::BackupFailed, "", &manager_subject(manager), verdict);
+    }
+}
+
+fn scheduled(history: &History, options: &BackupOptions, now: Timestamp) -> Verdict {
+    let status = &history.status;
+    let overdue_since = history.wanted_at(options).filter(|wanted| now.since(*wanted) >= OVERDUE);
+    if !is_scheduled(options) {
+        Verdict::Fine("its backups are no longer scheduled")
+    } else if !status.error.is_empty() {
+        Verdict::failing(with_reason("the backup failed", &status.error))
+    } else if let Some(wanted) = overdue_since {
+        Verdict::failing(format!("the backup that was due at {wanted} has not been made"))
+    } else if !status.retention_error.is_empty() {
+        Verdict::failing_as(
+            "retention",
+            with_reason("old backups cannot be removed", &status.retention_error),
+        )
+    } else if history.saved().is_some() {
+        SUCCEEDED
+    } else {
+        Verdict::Undecided
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::proto::timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_that_nothing_attempts_fails_too() {
+        let hourly = BackupOptions { schedule: "@hourly".into(), ..BackupOptions::default() };
+        let at = |hours: u64| Timestamp::from_millis(hours * 3_600_000);
+        let mut history = History::default();
+        assert!(matches!(scheduled(&history, &hourly, at(1)), Verdict::Undecided));
+        history.status.backup_time = Some(timestamp(at(1)));
+        assert!(matches!(scheduled(&history, &hourly, at(3)), Verdict::Fine(_)));
+        let missed = scheduled(&history, &hourly, at(4));
+        assert!(matches!(missed, Verdict::Failing { message, .. } if message.contains("T02:00:00")));
+
+        history.status.error = "unreachable".into();
+        let failed = scheduled(&history, &hourly, at(2));
+        assert!(matches!(failed, Verdict::Failing { message, .. } if message.ends_with("unreachable")));
+        assert!(matches!(scheduled(&history, &BackupOptions::default(), at(9)), Verdict::Fine(_)));
+    }
+}

@@ -1,0 +1,71 @@
+//! Lost nodes and managers, and their filling disks.
+
+use std::time::Duration;
+
+use quorate_model::{Node, NodeCondition, NodeStatus, quantity};
+use quorate_state::{State, notification::AlertKind};
+
+use super::{
+    DiskUse, ManagerObservation, Observations, manager_subject,
+    survey::{Survey, Verdict, with_reason},
+};
+
+/// The silence after which a manager counts as lost. A restart takes less.
+const MANAGER_LOST_AFTER: Duration = Duration::from_secs(20);
+/// Below the default threshold of disk pressure, so that there is time to act before a node refuses tasks.
+const FILLING_PERCENT: u64 = 85;
+/// Lower than [`FILLING_PERCENT`], so that a disk at the threshold does not flap.
+const RELIEVED_PERCENT: u64 = 80;
+
+pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) {
+    for manager in &seen.managers {
+        let subject = manager_subject(manager);
+        survey.judge(AlertKind::ManagerLost, "", &subject, reachability(manager));
+        let own_disk = manager.checkup.as_ref().and_then(|checkup| checkup.disk);
+        survey.judge(AlertKind::DiskFilling, "", &subject, disk(own_disk));
+    }
+    for node in view.nodes() {
+        let subject = format!("node {}", node.name);
+        survey.judge(AlertKind::NodeLost, "", &subject, liveness(node));
+        let verdict = node_disk(node, seen.node_disks.get(&node.id).copied());
+        survey.judge(AlertKind::DiskFilling, "", &subject, verdict);
+    }
+}
+
+fn reachability(manager: &ManagerObservation) -> Verdict {
+    if manager.is_responding {
+        Verdict::Fine("it responds again")
+    } else if manager.silence >= MANAGER_LOST_AFTER {
+        Verdict::failing(
+            "it does not respond to the leader; if a majority is lost, no notification can be sent",
+        )
+    } else {
+        Verdict::Undecided
+    }
+}
+
+fn liveness(node: &Node) -> Verdict {
+    match node.status {
+        NodeStatus::Down => Verdict::failing(with_reason("it is down", &node.reason)),
+        NodeStatus::Ready => Verdict::Fine("it is ready again"),
+    }
+}
+
+fn node_disk(node: &Node, usage: Option<DiskUse>) -> Verdict {
+    match node.facts.conditions.get(&NodeCondition::DiskPressure) {
+        Some(text) => Verdict::failing_as("pressure", with_reason("it takes no new tasks", text)),
+        None => disk(usage),
+    }
+}
+
+fn disk(usage: Option<DiskUse>) -> Verdict {
+    let Some(DiskUse { used, capacity }) = usage else { return Verdict::Undecided };
+    match used.saturating_mul(100).checked_div(capacity) {
+        Some(percent) if percent >= FILLING_PERCENT => Verdict::failing(format!(
+            "{percent} % of the disk of its data directory is used, and {} is free",
+            quantity::memory(capacity.saturating_sub(used))
+        )),
+        Some(percent) if percent < RELIEVED_PERCENT => Verdict::Fine("its disk has room again"),
+        _ => Verdict::Undecided,
+    }
+}

@@ -1,0 +1,228 @@
+//! Which alerts open, and that they are resolved only by a real recovery.
+
+use std::time::Duration;
+
+use quorate_base::time::Timestamp;
+use quorate_model::{
+    JobSpec, NodeId, NodeStatus, TaskState, TaskStatus,
+    batch::{KeepOptions, PeriodicOptions},
+};
+use quorate_orchestrator::alerts::{
+    CertificateObservation, DiskUse, ManagerObservation, Observations, Validity, transitions,
+};
+use quorate_state::pb::{
+    AlertTransitions, SecretKeyringInit, WebhookEndpoint, notification_operation::Action, secret_operation,
+};
+
+use crate::{
+    cluster::{Cluster, batch, service},
+    scenario::{Scenario, apply, release},
+};
+
+const DAY: Duration = Duration::from_secs(86_400);
+const NOTHING: [&str; 0] = [];
+
+fn add_webhook(cluster: &mut Cluster) {
+    let init = SecretKeyringInit { key_id: "k".into(), ..Default::default() };
+    cluster.lab.done(secret_operation::Action::InitKeyring(init).into()).unwrap();
+    let endpoint = WebhookEndpoint { name: "ops".into(), key_id: "k".into(), ..Default::default() };
+    cluster.lab.done(Action::Set(endpoint).into()).unwrap();
+}
+
+/// Commits one pass, and returns it as lines of `+kind subject: message` and `-kind subject: message`.
+fn pass_with(cluster: &mut Cluster, seen: Observations) -> Vec<String> {
+    let transitions = transitions(&cluster.lab.state, &Observations { now: cluster.lab.now, ..seen });
+    let lines = transitions.iter().map(|one| {
+        let alert = one.alert.as_ref().unwrap();
+        format!("{}{} {}: {}", if one.resolved { '-' } else { '+' }, alert.kind, alert.subject, alert.message)
+    });
+    let lines = lines.collect();
+    cluster.lab.done(Action::Transitions(AlertTransitions { transitions }).into()).unwrap();
+    lines
+}
+
+fn pass(cluster: &mut Cluster) -> Vec<String> {
+    pass_with(cluster, Observations::default())
+}
+
+#[track_caller]
+fn assert_starts(lines: &[String], prefixes: &[&str]) {
+    let matches =
+        lines.len() == prefixes.len() && lines.iter().zip(prefixes).all(|(line, p)| line.starts_with(p));
+    assert!(matches, "{lines:#?}");
+}
+
+fn scenario() -> Scenario {
+    let mut s = Scenario::new(2, service(2));
+    add_webhook(&mut s.cluster);
+    assert_eq!(pass(&mut s.cluster), NOTHING);
+    s
+}
+
+#[test]
+fn a_rollback_is_announced_once_and_only_a_later_deployment_resolves_it() {
+    let mut s = scenario();
+    let broken = |image| release(service(2), image, |update| update.on_failure = "rollback".into());
+    for (version, image) in [(2, "missing"), (4, "crash")] {
+        s.run(apply(broken(image)), 60);
+        let opened =
+            format!("+deployment-failed job web: the deployment of version {version} was rolled back: ");
+        assert_starts(&pass(&mut s.cluster), &[&opened]);
+        assert_eq!(pass(&mut s.cluster), NOTHING);
+    }
+    s.run(apply(release(service(2), "app:2", |_| {})), 1);
+    assert_eq!(pass(&mut s.cluster), NOTHING);
+    s.wait(60);
+    assert_eq!(pass(&mut s.cluster), ["-deployment-failed job web: a deployment has succeeded"]);
+}
+
+#[test]
+fn a_crash_loop_lasts_until_the_replicas_are_stable() {
+    let mut s = Scenario::new(1, service(1));
+    add_webhook(&mut s.cluster);
+    let crash = |s: &mut Scenario| {
+        while s.ids().is_empty() {
+            s.wait(1);
+        }
+        s.cluster.end(s.ids()[0], TaskState::Failed);
+        s.wait(0);
+        pass(&mut s.cluster)
+    };
+    assert_eq!([crash(&mut s), crash(&mut s)].concat(), NOTHING);
+    assert_starts(&crash(&mut s), &["+crash-loop job web: replica 0 has crashed 3 times in a row"]);
+    assert_eq!(crash(&mut s), NOTHING);
+
+    // A new version has no crashes yet.
+    s.run(apply(release(service(1), "app:2", |_| {})), 2);
+    assert_eq!(pass(&mut s.cluster), NOTHING);
+    s.wait(60);
+    assert_eq!(pass(&mut s.cluster), ["-crash-loop job web: its replicas are stable again"]);
+}
+
+#[test]
+fn the_end_of_a_job_is_not_called_a_recovery() {
+    for (purge, message) in
+        [(false, "the job was stopped"), (true, "it was removed, or is no longer watched")]
+    {
+        let mut s = scenario();
+        s.run(apply(release(service(2), "missing", |_| {})), 2);
+        assert_starts(
+            &pass(&mut s.cluster)[..1],
+            &["+deployment-failed job web: the deployment of version 2 failed: "],
+        );
+        s.cluster.delete("web", purge);
+        s.cluster.converge();
+        assert!(pass(&mut s.cluster).contains(&format!("-deployment-failed job web: {message}")));
+    }
+}
+
+fn periodic(edit: impl FnOnce(&mut JobSpec)) -> Cluster {
+    let mut spec = batch(1, 1);
+    let keep = Some(KeepOptions { successful: Some(0), failed: Some(0) });
+    let cron = vec!["* * * * *".into()];
+    spec.job_options.periodic =
+        Some(Box::new(PeriodicOptions { cron, overlap: "replace".into(), keep, ..Default::default() }));
+    edit(&mut spec);
+    let (mut cluster, _) = Cluster::with(1, spec);
+    add_webhook(&mut cluster);
+    next_run(&mut cluster);
+    cluster
+}
+
+fn next_run(cluster: &mut Cluster) {
+    cluster.lab.pass(Duration::from_secs(60));
+    cluster.converge();
+}
+
+fn live_task(cluster: &Cluster) -> quorate_model::Task {
+    cluster.lab.state.tasks().find(|task| task.is_live()).unwrap().as_ref().clone()
+}
+
+#[test]
+fn a_failed_run_is_announced_although_it_was_purged_at_once() {
+    let mut cluster = periodic(|spec| spec.job_options.deadline = "10s".into());
+    cluster.lab.pass(Duration::from_secs(11));
+    cluster.converge();
+    assert_eq!(cluster.lab.state.jobs().count(), 1);
+    let opened = pass(&mut cluster);
+    assert_starts(&opened, &["+run-failed job import: run import-"]);
+    assert!(opened[0].ends_with("it exceeded its deadline"), "{opened:?}");
+
+    next_run(&mut cluster);
+    cluster.end(live_task(&cluster).id, TaskState::Complete);
+    cluster.converge();
+    assert_eq!(pass(&mut cluster), ["-run-failed job import: a run has completed"]);
+}
+
+#[test]
+fn a_run_that_is_retried_for_ever_is_announced_and_its_replacement_resolves_nothing() {
+    let mut cluster = periodic(|_| {});
+    cluster.end(live_task(&cluster).id, TaskState::Complete);
+    next_run(&mut cluster);
+    let task = live_task(&cluster);
+    cluster.tell(task.id, TaskStatus { restarts: 3, exit_code: Some(7), ..task.status });
+    let opened = pass(&mut cluster);
+    assert_starts(&opened, &["+run-failed job import: run import-"]);
+    assert!(opened[0].ends_with("exit code 7"), "{opened:?}");
+    next_run(&mut cluster);
+    assert_eq!(pass(&mut cluster), NOTHING);
+}
+
+#[test]
+fn a_lost_node_is_announced_and_so_is_its_return() {
+    let mut s = scenario();
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    assert_starts(&pass(&mut s.cluster), &["+node-lost node n1: it is down"]);
+    s.cluster.judge(NodeId(1), NodeStatus::Ready);
+    assert_eq!(pass(&mut s.cluster), ["-node-lost node n1: it is ready again"]);
+}
+
+#[test]
+fn a_new_leader_that_has_not_heard_from_a_manager_does_not_resolve_its_loss() {
+    let mut cluster = scenario().cluster;
+    let mut see = |is_responding, silent_secs| {
+        let silence = Duration::from_secs(silent_secs);
+        let manager = ManagerObservation { name: "m2".into(), is_responding, silence, checkup: None };
+        pass_with(&mut cluster, Observations { managers: vec![manager], ..Default::default() })
+    };
+    assert_eq!(see(false, 19), NOTHING);
+    assert_starts(&see(false, 20), &["+manager-lost manager m2"]);
+    assert_eq!([see(false, 0), see(false, 20)].concat(), NOTHING);
+    assert_eq!(see(true, 0), ["-manager-lost manager m2: it responds again"]);
+}
+
+#[test]
+fn a_disk_at_the_threshold_does_not_flap_and_an_unknown_one_changes_nothing() {
+    let mut cluster = scenario().cluster;
+    let mut see = |used: Option<u64>| {
+        let node_disks = used.map(|used| (NodeId(0), DiskUse { used, capacity: 100 })).into_iter().collect();
+        pass_with(&mut cluster, Observations { node_disks, ..Default::default() })
+    };
+    assert_eq!(see(Some(84)), NOTHING);
+    assert_starts(&see(Some(85)), &["+disk-filling node n0: 85 %"]);
+    assert_eq!([see(Some(84)), see(Some(86)), see(None), see(Some(80))].concat(), NOTHING);
+    assert_starts(&see(Some(79)), &["-disk-filling node n0"]);
+}
+
+#[test]
+fn a_certificate_is_announced_before_and_at_its_expiry() {
+    let mut cluster = scenario().cluster;
+    let start = cluster.lab.now;
+    let mut see = |day: u32, days: Option<u32>| {
+        cluster.lab.now = start.saturating_add(DAY * day);
+        let validity =
+            days.map(|days| Validity { start: Timestamp::EPOCH, end: start.saturating_add(DAY * days) });
+        let one =
+            CertificateObservation { namespace: "shop".into(), subject: "host a.test".into(), validity };
+        pass_with(&mut cluster, Observations { certificates: vec![one], ..Default::default() })
+    };
+    assert_eq!(see(0, Some(6)), NOTHING, "a short-lived certificate is not expiring when it is new");
+    assert_eq!(see(75, Some(90)), NOTHING);
+    assert_starts(
+        &see(76, Some(90)),
+        &["+certificate-expiring host a.test: the certificate expires at 1970-04-01"],
+    );
+    assert_eq!(see(77, None), NOTHING);
+    assert_starts(&see(90, Some(90)), &["+certificate-expiring host a.test: the certificate expired at"]);
+    assert_starts(&see(91, Some(180)), &["-certificate-expiring host a.test: the certificate was renewed"]);
+}

@@ -1,0 +1,179 @@
+//! `notify`
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueHint};
+use quorate_wire::api::{
+    DeleteNotificationTargetRequest, GetNotificationsRequest, GetNotificationsResponse, NotificationSettings,
+    SetNotificationTargetRequest, TestNotificationTargetRequest,
+};
+use quorate_wire::common::duration;
+
+use super::secret::input;
+use crate::cli::context::Context;
+use crate::cli::failure::Failure;
+use crate::cli::list::ListArgs;
+use crate::render::notification;
+use crate::render::words::printable;
+
+const SET_EXAMPLES: &str = "\
+Examples:
+  # Post every alert to a Slack channel; the URL is read from a prompt
+  quorate notify set ops --format slack
+  # Send one team's alerts to its own service, as signed JSON
+  quorate notify set shop https://alerts.example.com/quorate --namespaces shop";
+
+const LS_EXAMPLES: &str = "\
+Examples:
+  # See whether the targets accept their messages
+  quorate notify ls";
+
+const ALERTS_EXAMPLES: &str = "\
+Examples:
+  # See what is wrong now
+  quorate notify alerts";
+
+const TEST_EXAMPLES: &str = "\
+Examples:
+  # Send a test message from the leader
+  quorate notify test ops";
+
+const RM_EXAMPLES: &str = "\
+Examples:
+  # Stop sending to a target
+  quorate notify rm ops";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum NotifyCommand {
+    /// Create or replace a webhook that is told of failures and recoveries
+    #[command(aliases = ["add", "create"], after_help = SET_EXAMPLES)]
+    Set(Box<SetArgs>),
+    /// List the targets, and whether they accept their messages
+    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    Ls,
+    /// List the open alerts
+    #[command(after_help = ALERTS_EXAMPLES)]
+    Alerts,
+    /// Send a test message, and fail unless the target accepts it
+    #[command(after_help = TEST_EXAMPLES)]
+    Test {
+        /// Name of the target
+        name: String,
+    },
+    /// Remove a target and its undelivered events
+    #[command(aliases = ["remove", "delete"], after_help = RM_EXAMPLES)]
+    Rm {
+        /// Name of the target
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetArgs {
+    /// Name of the target
+    name: String,
+    /// Its URL. Leave it out, or give -, to keep it out of the shell's history [default: standard input or a prompt]
+    url: Option<String>,
+    /// Form of the messages
+    #[arg(long, value_parser = ["json", "slack"], default_value = "json")]
+    format: String,
+    /// Send only the alerts of these namespaces, and none about the cluster
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    namespaces: Vec<String>,
+    /// Send only these kinds of alerts, such as node-lost,backup-failed
+    #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
+    kinds: Vec<String>,
+    /// How long an event waits for others to share its message [default: 10s]
+    #[arg(long, value_name = "TIME", value_parser = quorate_base::parse_duration)]
+    group_wait: Option<Duration>,
+    /// File with the signing secret, in base64 [default: the target's own, or a new one]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    secret_file: Option<PathBuf>,
+    /// Roots that verify the target's server [default: the system's]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    target_ca: Option<PathBuf>,
+}
+
+pub(super) async fn run(context: &Context, command: NotifyCommand) -> Result<(), Failure> {
+    let printer = &context.printer;
+    let layout = printer.layout(&ListArgs::default());
+    match command {
+        NotifyCommand::Set(args) => set(context, *args).await,
+        NotifyCommand::Ls => {
+            let found = get(context).await?;
+            let table = || notification::targets(&found.targets, &layout, printer.now());
+            printer.list(&found, &found.targets, |target| target.name.clone(), table)
+        }
+        NotifyCommand::Alerts => {
+            let found = get(context).await?;
+            let table = || notification::alerts(&found, &layout, printer.now());
+            printer.list(&found, &found.alerts, |alert| alert.subject.clone(), table)
+        }
+        NotifyCommand::Test { name } => test(context, name).await,
+        NotifyCommand::Rm { name } => {
+            let request =
+                DeleteNotificationTargetRequest { name: name.clone(), request_id: context.request_id(1)? };
+            let response = context.client.delete_notification_target(request).await?;
+            context.written(&response, &name, || format!("removed the notification target {name}"))
+        }
+    }
+}
+
+async fn get(context: &Context) -> Result<GetNotificationsResponse, Failure> {
+    Ok(context.client.get_notifications(GetNotificationsRequest { read: context.read() }).await?)
+}
+
+/// Reads a text that must not be empty from a file, standard input or a prompt.
+fn read(context: &Context, file: Option<&Path>, what: &str) -> Result<String, Failure> {
+    let bytes = input::read(&context.global, file, what)?;
+    let text =
+        String::from_utf8(bytes).map_err(|_| Failure::new(5, format!("the {what} is not UTF-8 text")))?;
+    match text.trim_start_matches('\u{feff}').trim() {
+        "" => Err(Failure::new(5, format!("the {what} is empty"))),
+        text => Ok(text.to_owned()),
+    }
+}
+
+async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
+    let SetArgs { name, url, format, namespaces, kinds, group_wait, secret_file, target_ca } = args;
+    input::require_private(context)?;
+    let read_file = |file: &Option<PathBuf>, what| {
+        file.as_deref().map(|file| read(context, Some(file), what)).transpose()
+    };
+    let url = url.filter(|url| url != "-").map_or_else(|| read(context, None, "URL"), Ok)?;
+    let signing_secret = read_file(&secret_file, "signing secret")?.unwrap_or_default();
+    let ca_pem = read_file(&target_ca, "root certificate")?.unwrap_or_default();
+    // Slack ignores signatures, and a secret from a file is known already.
+    let shows_secret = format == "json" && secret_file.is_none();
+    let settings =
+        NotificationSettings { format, namespaces, kinds, group_wait: group_wait.map(duration), ca_pem };
+    let request = SetNotificationTargetRequest {
+        name: name.clone(),
+        url,
+        signing_secret,
+        settings: Some(settings),
+        request_id: context.request_id(1)?,
+    };
+    let response = context.client.set_notification_target(request).await?;
+    context.written(&response, &name, || {
+        let origin = response.target.as_ref().map_or("", |target| &target.origin);
+        let mut lines =
+            vec![format!("alerts are sent to {origin} as {name}; try it with quorate notify test {name}")];
+        if shows_secret {
+            lines.push(format!("signing secret: {}", response.signing_secret));
+        }
+        lines.join("\n")
+    })
+}
+
+async fn test(context: &Context, name: String) -> Result<(), Failure> {
+    let request = TestNotificationTargetRequest { name: name.clone() };
+    let response = context.client.test_notification_target(request).await?;
+    let leader = response.meta.as_ref().map_or("", |meta| &meta.manager);
+    if !response.delivered {
+        let message = format!("manager {leader} cannot deliver to {name}: {}", printable(&response.error));
+        return Err(Failure::new(1, message).hint(format!("quorate notify set {name}    correct the URL")));
+    }
+    context.written(&response, &name, || format!("{name} accepted a test message from manager {leader}"))
+}

@@ -1,0 +1,208 @@
+//! Webhooks, open alerts, and the events that the webhooks have yet to accept.
+//!
+//! The leader detects alerts and sends messages. What is open and what was delivered is stored here, so that its
+//! successor neither repeats an alert nor loses one. Without a webhook, only the event counter is kept.
+
+mod kind;
+pub mod queue;
+mod runs;
+#[cfg(test)]
+mod tests;
+
+use quorate_model::proto::timestamp;
+pub use quorate_proto::api::{Alert, NotificationSettings};
+
+pub use self::kind::AlertKind;
+pub(crate) use self::runs::{forget_runs, note_run};
+pub use self::runs::{last_failure, retries};
+use crate::{
+    Command, ErrorKind, Receipt, Rejection, Resource, State,
+    apply::Transaction,
+    pb::{
+        AlertEvent, AlertEventCounter, AlertTransition, LastRun, NotificationOperation, OpenAlert, Webhook,
+        WebhookAttempt, WebhookEndpoint, notification_operation::Action,
+    },
+    resource::Kind,
+};
+
+/// The stored kinds of this module.
+pub(crate) const KINDS: &[Kind] = &[
+    Kind::of::<Webhook>(),
+    Kind::of::<OpenAlert>(),
+    Kind::of::<AlertEvent>(),
+    Kind::of::<AlertEventCounter>(),
+    Kind::of::<LastRun>(),
+];
+
+/// The most webhooks of a cluster.
+pub const MAX_WEBHOOKS: usize = 16;
+
+impl Resource for Webhook {
+    const KIND: u32 = 90;
+
+    fn key(&self) -> String {
+        name_of(self).to_owned()
+    }
+}
+
+impl Resource for OpenAlert {
+    const KIND: u32 = 91;
+
+    fn key(&self) -> String {
+        self.alert.as_ref().map(key_of).unwrap_or_default()
+    }
+}
+
+impl From<Action> for Command {
+    fn from(action: Action) -> Self {
+        NotificationOperation { action: Some(action) }.into()
+    }
+}
+
+impl State {
+    /// Whether alerts are tracked.
+    #[must_use]
+    pub fn has_webhooks(&self) -> bool {
+        self.count::<Webhook>() > 0
+    }
+}
+
+/// The name of a webhook.
+#[must_use]
+pub fn name_of(webhook: &Webhook) -> &str {
+    webhook.endpoint.as_ref().map_or("", |endpoint| &endpoint.name)
+}
+
+/// The key of an [`OpenAlert`]. The cluster's own alerts sort first.
+#[must_use]
+pub fn alert_key(namespace: &str, kind: &str, subject: &str) -> String {
+    format!("{namespace} {kind} {subject}")
+}
+
+fn key_of(alert: &Alert) -> String {
+    alert_key(&alert.namespace, &alert.kind, &alert.subject)
+}
+
+/// The webhook with this name.
+///
+/// # Errors
+/// There is none.
+pub fn find<'a>(state: &'a State, name: &str) -> Result<&'a Webhook, Rejection> {
+    state.get(name).ok_or_else(|| {
+        Rejection::new(
+            ErrorKind::NotFound,
+            format!("there is no notification target {name}: see quorate notify ls"),
+        )
+    })
+}
+
+pub(crate) fn apply(
+    tx: &mut Transaction<'_>,
+    operation: &NotificationOperation,
+) -> Result<Receipt, Rejection> {
+    match &operation.action {
+        Some(Action::Set(endpoint)) => set(tx, endpoint)?,
+        Some(Action::Delete(name)) => delete(tx, name)?,
+        // The last webhook may have been deleted since the leader looked.
+        Some(Action::Transitions(_)) if !tx.state.has_webhooks() => {}
+        Some(Action::Transitions(all)) => all.transitions.iter().for_each(|one| transition(tx, one)),
+        Some(Action::Attempt(attempt)) => record_attempt(tx, attempt)?,
+        None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
+    }
+    queue::trim(tx);
+    Ok(Receipt::Done)
+}
+
+fn set(tx: &mut Transaction<'_>, endpoint: &WebhookEndpoint) -> Result<(), Rejection> {
+    if tx.state.keyring().is_none_or(|keyring| keyring.key_id != endpoint.key_id) {
+        return Err(Rejection::new(ErrorKind::Conflict, "the data key has changed: try again"));
+    }
+    if let Some(old) = tx.state.get::<Webhook>(&endpoint.name).cloned() {
+        // A corrected URL is tried at once, and gets what the wrong one missed.
+        tx.put(Webhook { endpoint: Some(endpoint.clone()), failures: 0, error: String::new(), ..old });
+        return Ok(());
+    }
+    if tx.state.count::<Webhook>() >= MAX_WEBHOOKS {
+        let message = format!("a cluster has at most {MAX_WEBHOOKS} notification targets: remove one");
+        return Err(Rejection::new(ErrorKind::WrongState, message));
+    }
+    let settled = queue::last_number(tx.state);
+    tx.put(Webhook { endpoint: Some(endpoint.clone()), settled, ..Webhook::default() });
+    // It would otherwise hear of recoveries from problems that it never heard of. The limit keeps this from pushing
+    // other webhooks' events out of the queue.
+    let open = tx.state.list::<OpenAlert>("").take(queue::MAX_PER_MESSAGE);
+    for alert in open.filter_map(|open| open.alert.clone()).collect::<Vec<_>>() {
+        queue::push(
+            tx,
+            AlertEvent { alert: Some(alert), only_for: endpoint.name.clone(), ..Default::default() },
+        );
+    }
+    Ok(())
+}
+
+fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), Rejection> {
+    find(tx.state, name)?;
+    tx.delete::<Webhook>(name);
+    if !tx.state.has_webhooks() {
+        delete_all::<OpenAlert>(tx);
+        delete_all::<LastRun>(tx);
+    }
+    Ok(())
+}
+
+fn delete_all<T: Resource>(tx: &mut Transaction<'_>) {
+    let keys: Vec<String> = tx.state.list::<T>("").map(T::key).collect();
+    for key in keys {
+        tx.delete::<T>(&key);
+    }
+}
+
+/// A transition that has already happened does nothing, so the leader may repeat one whose outcome is unknown.
+fn transition(tx: &mut Transaction<'_>, transition: &AlertTransition) {
+    let Some(mut alert) = transition.alert.clone() else { return };
+    let key = key_of(&alert);
+    let open = tx.state.get::<OpenAlert>(&key);
+    if transition.resolved {
+        let Some(open) = open else { return };
+        alert.start_time = open.alert.as_ref().and_then(|opened| opened.start_time);
+        tx.delete::<OpenAlert>(&key);
+    } else {
+        if open.is_some_and(|open| open.occurrence == transition.occurrence) {
+            return;
+        }
+        alert.start_time = Some(timestamp(tx.state.now()));
+        tx.put(OpenAlert { alert: Some(alert.clone()), occurrence: transition.occurrence.clone() });
+    }
+    queue::push(tx, AlertEvent { alert: Some(alert), resolved: transition.resolved, ..Default::default() });
+}
+
+fn record_attempt(tx: &mut Transaction<'_>, attempt: &WebhookAttempt) -> Result<(), Rejection> {
+    let mut webhook = find(tx.state, &attempt.name)?.clone();
+    let now = tx.state.now().as_millis();
+    webhook.attempted_ms = now;
+    webhook.error = attempt.error.clone();
+    if attempt.error.is_empty() {
+        let is_repeated = attempt.through <= webhook.settled;
+        if !is_repeated {
+            webhook.settled = attempt.through.min(queue::last_number(tx.state));
+            webhook.dropped = webhook.dropped.saturating_sub(attempt.dropped);
+        }
+        webhook.failures = 0;
+        webhook.delivered_ms = now;
+    } else {
+        webhook.failures = webhook.failures.saturating_add(1);
+    }
+    tx.put(webhook);
+    Ok(())
+}
+
+/// One line for log listings.
+pub(crate) fn summary(operation: &NotificationOperation) -> String {
+    match &operation.action {
+        Some(Action::Set(endpoint)) => format!("set the notification target {}", endpoint.name),
+        Some(Action::Delete(name)) => format!("delete the notification target {name}"),
+        Some(Action::Transitions(all)) => format!("open or resolve alerts: {}", all.transitions.len()),
+        Some(Action::Attempt(attempt)) => format!("record a notification to {}", attempt.name),
+        None => String::new(),
+    }
+}

@@ -1,0 +1,57 @@
+//! The kinds of alerts.
+
+/// What an alert is about. Its name is stored and sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AlertKind {
+    /// A job's latest deployment has failed or was rolled back.
+    DeploymentFailed,
+    /// A replica keeps crashing.
+    CrashLoop,
+    /// The latest run of a periodic job has failed.
+    RunFailed,
+    /// A scheduled backup has failed or is overdue.
+    BackupFailed,
+    /// A node is down.
+    NodeLost,
+    /// A manager does not respond to the leader.
+    ManagerLost,
+    /// A certificate is about to expire, or has.
+    CertificateExpiring,
+    /// The disk of a node or a manager is nearly full.
+    DiskFilling,
+}
+
+impl AlertKind {
+    /// Every kind.
+    pub const ALL: [Self; 8] = [
+        Self::DeploymentFailed,
+        Self::CrashLoop,
+        Self::RunFailed,
+        Self::BackupFailed,
+        Self::NodeLost,
+        Self::ManagerLost,
+        Self::CertificateExpiring,
+        Self::DiskFilling,
+    ];
+
+    /// Its name in messages and filters.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::DeploymentFailed => "deployment-failed",
+            Self::CrashLoop => "crash-loop",
+            Self::RunFailed => "run-failed",
+            Self::BackupFailed => "backup-failed",
+            Self::NodeLost => "node-lost",
+            Self::ManagerLost => "manager-lost",
+            Self::CertificateExpiring => "certificate-expiring",
+            Self::DiskFilling => "disk-filling",
+        }
+    }
+
+    /// Whether its alerts can belong to a namespace.
+    #[must_use]
+    pub const fn is_namespaced(self) -> bool {
+        !matches!(self, Self::NodeLost | Self::ManagerLost | Self::DiskFilling)
+    }
+}

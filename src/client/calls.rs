@@ -8,6 +8,7 @@ use quorate_wire::api::batch_service_client::BatchServiceClient;
 use quorate_wire::api::ca_service_client::CaServiceClient;
 use quorate_wire::api::cluster_service_client::ClusterServiceClient;
 use quorate_wire::api::config_service_client::ConfigServiceClient;
+use quorate_wire::api::container_service_client::ContainerServiceClient;
 use quorate_wire::api::deployment_service_client::DeploymentServiceClient;
 use quorate_wire::api::gateway_service_client::GatewayServiceClient;
 use quorate_wire::api::image_service_client::ImageServiceClient;
@@ -16,6 +17,7 @@ use quorate_wire::api::job_service_client::JobServiceClient;
 use quorate_wire::api::keyring_service_client::KeyringServiceClient;
 use quorate_wire::api::network_service_client::NetworkServiceClient;
 use quorate_wire::api::node_service_client::NodeServiceClient;
+use quorate_wire::api::notification_service_client::NotificationServiceClient;
 use quorate_wire::api::preemption_service_client::PreemptionServiceClient;
 use quorate_wire::api::quota_service_client::QuotaServiceClient;
 use quorate_wire::api::raft_service_client::RaftServiceClient;
@@ -186,6 +188,10 @@ calls! {
     Read plan_job(PlanJobRequest) -> PlanJobResponse, JobServiceClient;
     /// Converts the text of a job file into specs.
     Ask parse_job_file(ParseJobFileRequest) -> ParseJobFileResponse, JobFileServiceClient;
+    /// Converts the text of a Compose file into a stack, and plans it.
+    Ask plan_compose_file(PlanComposeFileRequest) -> PlanComposeFileResponse, JobFileServiceClient;
+    /// Returns a job as a job file.
+    Read export_job(ExportJobRequest) -> ExportJobResponse, JobFileServiceClient;
     /// Returns the leader's view of the managers' progress.
     Ask get_replication(GetReplicationRequest) -> GetReplicationResponse, RaftServiceClient;
     /// Previews the effect of applying a stack.
@@ -204,6 +210,10 @@ calls! {
     Write restart_task(RestartTaskRequest) -> RestartTaskResponse, TaskServiceClient;
     /// Sends a signal to a task's main process. An empty `request_id` is filled in.
     Write signal_task(SignalTaskRequest) -> SignalTaskResponse, TaskServiceClient;
+    /// Lists the processes of a task's container.
+    Ask list_processes(ListProcessesRequest) -> ListProcessesResponse, ContainerServiceClient;
+    /// Describes the image of a task's container.
+    Ask get_container_image(GetContainerImageRequest) -> GetContainerImageResponse, ContainerServiceClient;
     /// Returns one node.
     Read get_node(GetNodeRequest) -> GetNodeResponse, NodeServiceClient;
     /// Returns a page of nodes.
@@ -320,6 +330,14 @@ calls! {
     Read get_gateway(GetGatewayRequest) -> GetGatewayResponse, GatewayServiceClient;
     /// Changes the ACME settings, or renews a certificate.
     Write update_gateway(UpdateGatewayRequest) -> UpdateGatewayResponse, GatewayServiceClient;
+    /// Returns the notification targets and the open alerts.
+    Read get_notifications(GetNotificationsRequest) -> GetNotificationsResponse, NotificationServiceClient;
+    /// Creates or replaces a notification target.
+    Write set_notification_target(SetNotificationTargetRequest) -> SetNotificationTargetResponse, NotificationServiceClient;
+    /// Deletes a notification target.
+    Write delete_notification_target(DeleteNotificationTargetRequest) -> DeleteNotificationTargetResponse, NotificationServiceClient;
+    /// Sends a test message to a notification target.
+    Ask test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse, NotificationServiceClient;
     /// Returns the state of the keyring on the responding manager.
     Read get_keyring(GetKeyringRequest) -> GetKeyringResponse, KeyringServiceClient;
     /// Returns the key that unlocks managers and restores backups.

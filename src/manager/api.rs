@@ -10,6 +10,7 @@ mod batch;
 mod ca;
 mod cluster;
 mod common;
+mod containers;
 mod deployments;
 mod gateway_certificates;
 mod images;
@@ -18,6 +19,7 @@ mod jobs;
 mod keyring;
 mod networks;
 mod nodes;
+mod notifications;
 mod preemption;
 mod quotas;
 mod raft_status;
@@ -74,6 +76,7 @@ pub(crate) fn routes(context: &Context<'_>) -> Routes {
         .add_service(batch::server(context))
         .add_service(ca::server(context))
         .add_service(cluster::server(context))
+        .add_service(containers::server(context))
         .add_service(deployments::server(context))
         .add_service(gateway_certificates::server(context))
         .add_service(images::server(context))
@@ -82,6 +85,7 @@ pub(crate) fn routes(context: &Context<'_>) -> Routes {
         .add_service(keyring::server(context))
         .add_service(networks::server(context))
         .add_service(nodes::server(context))
+        .add_service(notifications::server(context))
         .add_service(preemption::server(context))
         .add_service(quotas::server(context))
         .add_service(raft_status::server(context))

@@ -24,7 +24,9 @@ mod man;
 mod manager;
 mod network;
 mod node;
+mod notify;
 pub(crate) mod parse;
+mod port_forward;
 mod quota;
 mod raft;
 mod rebalance;
@@ -99,6 +101,8 @@ pub(crate) enum Command {
     Exec(task::exec::ExecArgs),
     /// Copy files to and from tasks and volumes
     Cp(cp::CopyArgs),
+    /// Reach the ports of a task from this machine
+    PortForward(port_forward::PortForwardArgs),
     /// Show the resource usage of nodes or tasks
     Top(top::TopArgs),
     /// Serve the web UI on a local port, logged in as you
@@ -118,7 +122,7 @@ pub(crate) enum Command {
     /// Manage tasks
     #[command(subcommand)]
     Task(TaskCommand),
-    /// Manage the HTTP gateway's certificates
+    /// List the HTTP gateway's routes and manage its certificates
     #[command(subcommand)]
     Gateway(gateway::GatewayCommand),
     /// Show the addresses, ports and endpoints of jobs
@@ -147,6 +151,9 @@ pub(crate) enum Command {
     Rebalance(rebalance::RebalanceCommand),
     /// Show changes to jobs, deployments, tasks, nodes and managers
     Events(events::EventsArgs),
+    /// Send failures and recoveries to webhooks and Slack
+    #[command(subcommand)]
+    Notify(notify::NotifyCommand),
     /// Create, join and manage a cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -201,6 +208,7 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Logs(args) => task::dispatch(global, TaskCommand::Logs(args)),
         Command::Exec(args) => task::dispatch(global, TaskCommand::Exec(args)),
         Command::Cp(args) => with_client(global, args, cp::run),
+        Command::PortForward(args) => with_client(global, args, port_forward::run),
         Command::Ui(args) => with_client(global, args, ui::run),
         Command::Top(args) => with_client(global, args, top::run),
         Command::Stop(args) => job::dispatch(global, JobCommand::Stop(args)),
@@ -222,6 +230,7 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Auth(command) => auth::dispatch(global, command),
         Command::Audit(args) => with_client(global, args, audit::run),
         Command::Events(args) => with_client(global, args, events::run),
+        Command::Notify(command) => with_client(global, command, notify::run),
         Command::Cluster(command) => cluster::dispatch(global, command),
         Command::Snapshot(command) => snapshot::dispatch(global, command),
         Command::Raft(command) => with_client(global, command, raft::run),

@@ -125,6 +125,9 @@ rules! { |c, r|
     }
     JobFileService {
         No ParseJobFile(ParseJobFileRequest) => c.object(&r.namespace, "").needs(WriteJob);
+        // The handler checks the namespace that the file names, and each object as PlanStack does.
+        No PlanComposeFile(PlanComposeFileRequest) => c.object(&r.namespace, "").needs(WriteJob).needs(ReadJob);
+        No ExportJob(ExportJobRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
     }
     StackService {
         // The handler checks each object against the rule of its own method.
@@ -149,6 +152,13 @@ rules! { |c, r|
             task => c.task(task, ReadLog),
         };
         Around Exec(ExecRequest) => exec(c, &r);
+        Around Attach(AttachRequest) => attach(c, &r);
+        Around ForwardPort(ForwardPortRequest) => forward_port(c, &r);
+    }
+    ContainerService {
+        // Command lines can contain secrets, which a command in the task could read too.
+        No ListProcesses(ListProcessesRequest) => c.task(&r.task, ExecTask);
+        No GetContainerImage(GetContainerImageRequest) => c.task(&r.task, ReadTask);
     }
     SchedulingService {
         No ExplainTask(ExplainTaskRequest) => c.task(&r.task, ReadTask).needs(ReadNode);
@@ -293,6 +303,14 @@ rules! { |c, r|
         No GetGateway(GetGatewayRequest) => c.listing(&r.namespace, "").needs(ReadJob);
         Once UpdateGateway(UpdateGatewayRequest) => c.target(&r.renew_host).needs(WriteCluster);
     }
+    NotificationService {
+        // A target receives the alerts of every namespace, and makes the leader call any address.
+        No GetNotifications(GetNotificationsRequest) => c.admin();
+        Once SetNotificationTarget(SetNotificationTargetRequest) => c.target(identifier(&r.name)).admin();
+        Once DeleteNotificationTarget(DeleteNotificationTargetRequest) => c.target(identifier(&r.name)).admin();
+        Once TestNotificationTarget(TestNotificationTargetRequest) => c.target(identifier(&r.name)).admin();
+        No GetManagerCheckup(GetManagerCheckupRequest) => c.needs(ReadCluster);
+    }
     KeyringService {
         No GetKeyring(GetKeyringRequest) => c.needs(ReadCluster);
         Once GetUnlockKey(GetUnlockKeyRequest) => c.admin();
@@ -356,9 +374,32 @@ fn exec(check: &mut Check<'_>, request: &pb::ExecRequest) {
         start.command.first().and_then(|program| program.split([' ', '=']).next()).unwrap_or_default();
     let arguments = start.command.len().saturating_sub(1);
     let user = flag(", user ", !start.user.is_empty());
-    let detail =
-        format!("{program} (arguments: {arguments}{user}{}{})", start.user, flag(", tty", start.tty));
+    let modes = [(", tty", start.tty), (", detached", start.detach), (", privileged", start.privileged)];
+    let modes = modes.map(|(text, is_set)| flag(text, is_set)).concat();
+    let detail = format!("{program} (arguments: {arguments}{user}{}{modes})", start.user);
     check.task(&start.task, ExecTask).detail(detail);
+    if start.privileged {
+        check.needs(UseHostPrivileged);
+    }
+}
+
+/// The standard input of a shell is as good as a command.
+fn attach(check: &mut Check<'_>, request: &pb::AttachRequest) {
+    match &request.body {
+        Some(pb::attach_request::Body::Start(start)) => {
+            check.object(&start.namespace, &start.job).needs(ExecTask).controls_job()
+        }
+        _ => check.needs(ExecTask),
+    };
+}
+
+fn forward_port(check: &mut Check<'_>, request: &pb::ForwardPortRequest) {
+    match &request.body {
+        Some(pb::forward_port_request::Body::Start(start)) => {
+            check.task(&start.task, ForwardTask).detail(format!("port {}", start.port)).dry_run(start.validate_only)
+        }
+        _ => check.needs(ForwardTask),
+    };
 }
 
 /// A filter on a task matches only that task, and one on a namespace matches no node or manager.

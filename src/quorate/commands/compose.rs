@@ -1,22 +1,38 @@
 //! `compose`
 
 mod build;
+mod config;
+mod containers;
 mod convert;
+mod cp;
 mod deployed;
 mod down;
+mod events;
+mod exec;
 mod files;
+mod general;
+mod images;
+mod lifecycle;
 mod list;
 mod logs;
+mod no_meaning;
 pub(super) mod plan;
 mod platform;
+mod port;
 mod prepare;
+mod progress;
 pub(super) mod project;
+mod pull;
+mod pulled;
 mod released;
 mod removal;
+mod run;
+mod selection;
+mod shutdown;
 mod started;
+mod top;
 pub(super) mod up;
-
-use std::time::Duration;
+mod version;
 
 use clap::{Args, Subcommand};
 
@@ -31,6 +47,8 @@ use crate::render::style::Color;
 pub(crate) struct ComposeArgs {
     #[command(flatten)]
     project: ProjectArgs,
+    #[command(flatten)]
+    general: general::GeneralArgs,
     #[command(subcommand)]
     command: ComposeCommand,
 }
@@ -41,30 +59,63 @@ enum ComposeCommand {
     Up(up::UpArgs),
     /// Remove a stack, but keep its volumes
     Down(down::DownArgs),
+    #[command(flatten)]
+    Lifecycle(lifecycle::LifecycleCommand),
     /// List the services of a stack
     Ps(list::PsArgs),
     /// Show the logs of a stack
     Logs(logs::LogsArgs),
+    /// Run a command in a running service
+    Exec(exec::ExecArgs),
+    /// Run a one-off command with the settings of a service
+    Run(run::RunArgs),
+    /// List the processes of a stack's containers
+    Top(top::TopArgs),
+    /// Print the public address of a service's port
+    Port(port::PortArgs),
+    /// List the images of a stack's containers
+    Images(images::ImagesArgs),
+    /// Stream the events of a stack's containers
+    Events(events::EventsArgs),
+    /// Copy files between a service and this machine
+    Cp(cp::CpArgs),
+    /// Build the images of services on this machine
+    Build(build::command::BuildArgs),
+    /// Look for newer images, which the next up deploys
+    Pull(pull::PullArgs),
+    /// Validate a project, and print it merged and interpolated
+    Config(config::ConfigArgs),
+    /// Print the version
+    Version(version::VersionArgs),
     /// Print the jobs that a Compose file becomes
     Convert(convert::ConvertArgs),
     /// List stacks
-    #[command(alias = "list", after_help = list::LS_EXAMPLES)]
-    Ls,
+    #[command(alias = "list")]
+    Ls(list::LsArgs),
 }
 
 pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Failure> {
     let outer = args.project;
+    let dry_run = args.general.dry_run;
+    args.general.apply(&mut global);
     match args.command {
-        ComposeCommand::Up(mut args) => {
-            args.project = outer.merge(args.project);
-            let limit = args.wait_timeout.filter(|seconds| *seconds > 0);
-            global.timeout = limit.map(|seconds| Duration::from_secs(seconds.into())).or(global.timeout);
-            with_client(global, args, up::run)
+        ComposeCommand::Up(args) => up::dispatch(global, outer, dry_run, args),
+        ComposeCommand::Down(args) => down::dispatch(global, outer, dry_run, args),
+        ComposeCommand::Lifecycle(command) => lifecycle::dispatch(global, outer, dry_run, command),
+        ComposeCommand::Cp(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, cp::run)
         }
-        ComposeCommand::Down(mut args) => {
-            args.project = outer.merge(args.project);
-            with_client(global, args, down::run)
+        ComposeCommand::Build(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, build::command::run)
         }
+        ComposeCommand::Pull(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, pull::run)
+        }
+        ComposeCommand::Config(args) => config::run(&global, outer, args),
+        ComposeCommand::Version(args) => version::run(&global, &args),
         ComposeCommand::Ps(mut args) => {
             args.project = outer.merge(args.project);
             with_client(global, args, list::ps)
@@ -74,8 +125,34 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
             global.color = if args.no_color { Color::Never } else { global.color };
             with_client(global, args, logs::run)
         }
+        ComposeCommand::Top(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, top::run)
+        }
+        ComposeCommand::Port(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, port::run)
+        }
+        ComposeCommand::Images(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, images::run)
+        }
+        ComposeCommand::Events(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, events::run)
+        }
+        ComposeCommand::Exec(mut args) => {
+            no_meaning::refuse(dry_run, "--dry-run", "the effect of a command cannot be previewed")?;
+            args.project = outer.merge(args.project);
+            with_client(global, args, exec::run)
+        }
+        ComposeCommand::Run(mut args) => {
+            no_meaning::refuse(dry_run, "--dry-run", "the effect of a command cannot be previewed")?;
+            args.project = outer;
+            with_client(global, args, run::run)
+        }
         ComposeCommand::Convert(args) => convert::run(&global, outer, args),
-        ComposeCommand::Ls => with_client(global, (), list::ls),
+        ComposeCommand::Ls(args) => with_client(global, args, list::ls),
     }
 }
 

@@ -41,6 +41,7 @@ fn good(method: &str, field: &str) -> Option<Value> {
         "blob" => blob("ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb"),
         "blobs" => json!([blob(UPLOADED)]),
         "event" => json!({}),
+        "url" => json!("http://127.0.0.1:9/hook"),
         _ => return None,
     })
 }
@@ -59,6 +60,9 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         ("CreateNetwork" | "CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => {
             required
         }
+        ("SetNotificationTarget", "name" | "url") => required,
+        ("SetNotificationTarget", "signing_secret") => malformed,
+        ("SetNotificationTarget", "settings") => vec![(json!({"kinds": ["gone"]}), InvalidArgument)],
         ("UpdatePreemption", "enabled") => vec![(Value::Null, InvalidArgument)],
         ("UpdateNetworkSettings", "settings") => {
             vec![(json!({"taskRange": "10.224.0.0/24"}), InvalidArgument)]
@@ -84,7 +88,9 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         }
         ("PlanStackRemoval", "stack") => required,
         ("PlanStackRemoval", "services") => vec![(json!(["gone"]), NotFound), (json!([long]), NotFound)],
-        ("ExplainTask", "task") => [required, all(&["t999", "gone[0]"], NotFound)].concat(),
+        ("ExplainTask" | "ListProcesses" | "GetContainerImage", "task") => {
+            [required, all(&["t999", "gone[0]"], NotFound)].concat()
+        }
         ("PlanOutage", "nodes" | "zones") => vec![(json!([]), InvalidArgument), (json!(["gone"]), NotFound)],
         ("DispatchJob", "payload") => all(&[&"A".repeat(100_000)], InvalidArgument),
         ("DispatchJob", "parameters") => vec![(json!({"a": long.repeat(4)}), InvalidArgument)],

@@ -1,6 +1,6 @@
 //! Collects errors and diagnostics, and bounds the work spent on one project.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_jobfile::document::{Problem, Problems};
@@ -55,18 +55,34 @@ impl fmt::Display for Diagnostic {
     }
 }
 
+/// A message and the file, line and column that it is about. An anchor or `extends` gives one position many keys.
+type Remark = (String, usize, usize, String);
+
+/// `None` for a value that is in no file, whose key is all that identifies it.
+fn remark(problem: &Problem, message: String) -> Option<Remark> {
+    (problem.line > 0).then(|| (problem.file.clone(), problem.line, problem.column, message))
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     errors: Vec<Problem>,
     diagnostics: Vec<Diagnostic>,
     seen: BTreeSet<(String, String)>,
+    /// The index of each diagnostic, and the number of further keys that it applies to.
+    repeats: BTreeMap<Remark, (usize, usize)>,
+    seen_errors: BTreeSet<Remark>,
     expanded: usize,
 }
 
 impl Report {
     pub(crate) fn error(&mut self, at: &Node, message: impl Into<String>) {
-        if !self.is_full() {
-            self.errors.push(at.origin.problem(message));
+        if self.is_full() {
+            return;
+        }
+        let message = message.into();
+        let problem = at.origin.problem(message.as_str());
+        if remark(&problem, message).is_none_or(|remark| self.seen_errors.insert(remark)) {
+            self.errors.push(problem);
         }
     }
 
@@ -103,8 +119,19 @@ impl Report {
         if self.diagnostics.len() >= MAX_DIAGNOSTICS {
             self.error(at, format!("{message} (after {MAX_DIAGNOSTICS} other warnings)"));
         } else if self.seen.insert((key.clone(), message.clone())) {
-            self.diagnostics.push(Diagnostic { level, key, problem: at.origin.problem(message) });
+            let problem = at.origin.problem(message.as_str());
+            if !self.count_repeat(remark(&problem, message)) {
+                self.diagnostics.push(Diagnostic { level, key, problem });
+            }
         }
+    }
+
+    /// Returns whether an earlier diagnostic has made this remark. Otherwise the next one must.
+    fn count_repeat(&mut self, remark: Option<Remark>) -> bool {
+        let Some(remark) = remark else { return false };
+        let next = (self.diagnostics.len(), 0);
+        let (_, others) = self.repeats.entry(remark).and_modify(|(_, others)| *others += 1).or_insert(next);
+        *others > 0
     }
 
     /// Accounts for `bytes` of memory. If this returns false, there is an error and the caller must not use them.
@@ -125,6 +152,11 @@ impl Report {
     }
 
     pub(crate) fn finish(mut self, strict: bool) -> Result<Vec<Diagnostic>, Problems> {
+        for (index, others) in self.repeats.values().filter(|(_, others)| *others > 0) {
+            if let Some(diagnostic) = self.diagnostics.get_mut(*index) {
+                diagnostic.problem.message.push_str(&format!(" (this line is used {} times)", others + 1));
+            }
+        }
         for diagnostic in self.diagnostics.iter().filter(|one| strict && one.level == Level::Unsupported) {
             let mut problem = diagnostic.problem.clone();
             problem.message.push_str(" (unsupported, and refused by --strict)");
@@ -133,5 +165,38 @@ impl Report {
         self.check()?;
         self.diagnostics.sort_by_cached_key(|one| (one.problem.file.clone(), one.problem.line));
         Ok(self.diagnostics)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Options, load_text};
+
+    /// Twenty services that share these keys through an anchor, and one that repeats them.
+    fn anchored(keys: &str) -> String {
+        let services: String = (0..20).map(|number| format!("  s{number}: {{<<: *shared}}\n")).collect();
+        format!("x-shared: &shared {{{keys}}}\nservices:\n{services}  own: {{{keys}}}\n")
+    }
+
+    fn options(strict: bool) -> Options {
+        Options { project_name: Some("shop".to_owned()), strict, ..Options::default() }
+    }
+
+    #[test]
+    fn a_line_has_one_diagnostic_however_many_services_use_it() {
+        let text = anchored("image: a, mac_address: '02:42:ac:11:00:02'");
+        let project = load_text("c.yaml", &text, &options(false)).unwrap();
+        let found = project.diagnostics.iter().filter(|one| one.key.ends_with(".mac_address"));
+        let found: Vec<_> = found
+            .map(|one| (one.problem.line, one.problem.message.ends_with("(this line is used 20 times)")))
+            .collect();
+        assert_eq!(found, [(1, true), (23, false)]);
+        assert_eq!(load_text("c.yaml", &text, &options(true)).unwrap_err().0.len(), 2);
+    }
+
+    #[test]
+    fn a_line_has_one_error_however_many_services_use_it() {
+        let problems = load_text("c.yaml", &anchored("image: a, imgae: b"), &options(false)).unwrap_err();
+        assert_eq!(problems.0.iter().map(|problem| problem.line).collect::<Vec<_>>(), [1, 23]);
     }
 }

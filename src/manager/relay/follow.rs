@@ -1,4 +1,7 @@
 //! Follows the logs of current tasks and of tasks created later.
+//!
+//! What the current tasks have written already is read first and merged by time. Only a read that ends shows that a task
+//! has no older line, so each of them is read twice: to its end, and then on from there.
 
 use std::time::Duration;
 
@@ -19,6 +22,8 @@ use crate::request::output::Disconnected;
 
 /// Minimum interval between scans for new tasks. A busy cluster changes a thousand times per second.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a silent agent may hold up the history of the other tasks. Its own lines then come late, but are not lost.
+const HISTORY_SILENCE: Duration = Duration::from_secs(4);
 /// Backoff for reconnecting to a task's agent.
 const RECONNECT_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(5));
 
@@ -31,6 +36,7 @@ impl Reader {
         // Scan immediately, because the job may have changed since its tasks were selected.
         let mut due = Some(clock.monotonic());
         let mut queued = 0;
+        self.start(admission.fill(), &send).await?;
         loop {
             self.admit(&mut admission, &send, &mut queued).await?;
             if admission.is_empty() {
@@ -59,6 +65,24 @@ impl Reader {
         }
     }
 
+    /// Starts following the first tasks, and sends their history. Their new lines wait in `send` meanwhile.
+    async fn start(
+        &mut self,
+        sources: Vec<Source>,
+        send: &mpsc::Sender<LogItem>,
+    ) -> Result<(), Disconnected> {
+        let has_history = |source: &Source| source.order.tail != Some(0);
+        let needs_merge = sources.iter().filter(|source| has_history(source)).count() > 1;
+        let mut histories = Vec::new();
+        for source in sources {
+            let (history, items) =
+                (needs_merge && has_history(&source)).then(|| mpsc::channel(QUEUE_CAPACITY)).unzip();
+            histories.extend(items);
+            self.spawn_follower(source, history, send.clone());
+        }
+        merge::by_time(histories, &mut self.output).await
+    }
+
     /// Queues newly discovered tasks. Returns whether more may appear.
     async fn join(&mut self, admission: &mut Admission) -> Result<bool, Disconnected> {
         let (positions, more) = {
@@ -85,7 +109,7 @@ impl Reader {
         queued: &mut usize,
     ) -> Result<(), Disconnected> {
         for source in admission.fill() {
-            self.spawn_follower(source, send.clone());
+            self.spawn_follower(source, None, send.clone());
         }
         let waiting = admission.waiting();
         let more = waiting.len() > *queued;
@@ -101,14 +125,20 @@ impl Reader {
             .await
     }
 
-    fn spawn_follower(&self, source: Source, send: mpsc::Sender<LogItem>) {
+    /// The task's existing lines go to `history`, if given, and all others to `send`.
+    fn spawn_follower(
+        &self,
+        source: Source,
+        history: Option<mpsc::Sender<LogItem>>,
+        send: mpsc::Sender<LogItem>,
+    ) {
         let relays = self.relays.clone();
         let caller = self.caller.clone();
         self.group.spawn(TaskKind::best_effort("log"), async move {
             tokio::select! {
                 () = send.closed() => {}
                 // A disconnected client is not an error.
-                _gone = follow(&relays, caller.as_deref(), &source, &send) => {}
+                _gone = follow(&relays, caller.as_deref(), &source, history, &send) => {}
             }
             Ok::<(), std::convert::Infallible>(())
         });
@@ -120,10 +150,18 @@ async fn follow(
     relays: &Relays,
     caller: Option<&str>,
     source: &Source,
+    history: Option<mpsc::Sender<LogItem>>,
     send: &mpsc::Sender<LogItem>,
 ) -> Result<(), Disconnected> {
     let say = async |item| send.send(item).await.map_err(|_| Disconnected::Closed);
-    let last = follow_to_end(relays, caller, source, send).await?;
+    let mut reached = Progress::default();
+    if let Some(history) = history {
+        let mut finite = source.clone();
+        finite.order.follow = false;
+        // Following goes on from the last line, and reports an error that persists.
+        let _failed = read(relays, caller, &finite, &mut reached, &history, Some(HISTORY_SILENCE)).await;
+    }
+    let last = follow_to_end(relays, caller, source, reached, send).await?;
     say(LogItem::Notice(notice(source, &last, true))).await?;
     say(LogItem::End(source.task.id)).await
 }
@@ -133,10 +171,10 @@ async fn follow_to_end(
     relays: &Relays,
     caller: Option<&str>,
     source: &Source,
+    mut reached: Progress,
     send: &mpsc::Sender<LogItem>,
 ) -> Result<String, Disconnected> {
     let mut delays = RECONNECT_BACKOFF.delays(quorate_base::rand::Rng::from_entropy());
-    let mut reached = Progress::default();
     let mut received = String::new();
     loop {
         let before = reached.cursor.clone();

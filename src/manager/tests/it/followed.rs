@@ -58,6 +58,41 @@ async fn a_task_joins_from_its_first_line_however_much_the_others_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn history_is_merged_by_time_and_following_goes_on_from_its_end() {
+    let mut stage = Stage::set(1, 3).await;
+    let request = api::ReadLogsRequest { tail: Some(9), ..follow(&stage) };
+    let mut answers = stage.read(0, request).await.unwrap();
+    let mut lines = Vec::new();
+    let mut read_until = async |count: usize| {
+        while lines.len() < count {
+            let answer = tokio::time::timeout(PATIENCE, answers.next()).await.expect("no line");
+            let received = answer.expect("the end").unwrap().lines;
+            lines.extend(received.iter().map(|line| String::from_utf8_lossy(&line.data).into_owned()));
+        }
+        lines.join(" ")
+    };
+    let [fast, slow, broken] = [stage.relay().await, stage.relay().await, stage.relay().await];
+    let broken_task = broken.logs().task_id;
+
+    // One task has written a new line before another has sent any of its history.
+    fast.lines(&[(1, "a"), (3, "c"), (5, "e")]).await;
+    fast.done().await;
+    let fast = stage.relay().await;
+    assert_eq!((fast.logs().follow, fast.logs().cursor.as_str(), fast.logs().tail), (true, "c5", None));
+    fast.lines(&[(6, "f")]).await;
+    drop(broken);
+    slow.lines(&[(2, "b"), (4, "d")]).await;
+    slow.done().await;
+    assert_eq!(read_until(6).await, "a b c d e f");
+
+    let others = [stage.relay().await, stage.relay().await];
+    let repaired = others.iter().find(|relay| relay.logs().task_id == broken_task).unwrap();
+    assert_eq!(repaired.logs().tail, Some(9), "a history that could not be read is asked for again");
+    repaired.lines(&[(1, "late")]).await;
+    assert_eq!(read_until(7).await, "a b c d e f late");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_short_run_is_followed_to_its_end_though_it_was_over_before() {
     let mut stage = Stage::set(1, 0).await;
     let kind = Some(Kind::Batch(api::BatchSpec { completions: 1, parallelism: 1 }));
@@ -79,7 +114,7 @@ async fn a_short_run_is_followed_to_its_end_though_it_was_over_before() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_asked_for_so_many_logs_and_each_that_ends_makes_room() {
     let mut stage = Stage::set(1, 33).await;
-    let request = follow(&stage);
+    let request = api::ReadLogsRequest { tail: Some(0), ..follow(&stage) };
     let mut answers = stage.read(0, request).await.unwrap();
     let mut relays = Vec::new();
     for _ in 0..32 {

@@ -1,5 +1,7 @@
 //! Help topics (`quorate help exit-codes`) and the layout of command help.
 
+pub(crate) mod groups;
+
 use clap::Args as _;
 
 use super::global::Global;
@@ -41,12 +43,12 @@ fn global_options() -> String {
         .to_string()
 }
 
-/// Replaces the global options on every help page with a pointer to their topic.
+/// Groups the commands, and replaces the global options on every help page with a pointer to their topic.
 ///
 /// Only for rendering help: hidden options would also disappear from shell completion.
 pub(crate) fn concise(root: clap::Command) -> clap::Command {
     let topics = TOPICS.map(|(name, _)| name).join(" | ");
-    append(root, &format!("Help topics: quorate help {topics}"))
+    append(groups::apply(root), &format!("Help topics: quorate help {topics}"))
         .mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg })
 }
 

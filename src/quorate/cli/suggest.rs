@@ -1,4 +1,4 @@
-//! Spelling suggestions for job, node and manager names.
+//! Suggestions for job, node and manager names that do not exist.
 
 use quorate_jobfile::document::did_you_mean;
 use quorate_wire::api::Job;
@@ -7,28 +7,65 @@ use quorate_wire::status::Reason;
 use super::complete::{budget, known_jobs, known_managers, known_nodes};
 use super::context::Context;
 use super::failure::Failure;
+use crate::render::stack::{service_name, stack_name};
 use crate::render::words::job_name;
+
+/// The commands for jobs that `compose` has for services, with the same arguments.
+const COMPOSE_VERBS: [&str; 4] = ["logs", "ps", "restart", "stop"];
+/// Maximum number of jobs in one suggestion.
+const MAX_JOBS: usize = 3;
 
 /// Adds a suggestion to a not-found error, if a manager returns the known names within [`budget`].
 pub(crate) async fn suggest(context: &Context, failure: Failure) -> Failure {
     let Some((reason, name)) = failure.missing.clone() else { return failure };
-    let meant = async {
-        match reason {
-            Reason::JobNotFound => job(&name, &known_jobs(&context.client, String::new()).await.ok()?),
-            Reason::NodeNotFound => {
-                let nodes = known_nodes(&context.client).await.ok()?;
-                did_you_mean(&name, nodes.iter().map(String::as_str)).map(str::to_owned)
-            }
-            Reason::ManagerNotFound => {
-                let managers = known_managers(&context.client).await.ok()?;
-                did_you_mean(&name, managers.iter().map(String::as_str)).map(str::to_owned)
-            }
-            _ => None,
-        }
+    let hint = async {
+        let known = match reason {
+            Reason::JobNotFound => return job_hint(context, &name).await,
+            Reason::NodeNotFound => known_nodes(&context.client).await.ok()?,
+            Reason::ManagerNotFound => known_managers(&context.client).await.ok()?,
+            _ => return None,
+        };
+        did_you_mean(&name, known.iter().map(String::as_str)).map(|meant| format!("did you mean {meant}?"))
     };
-    match tokio::time::timeout(budget(), meant).await {
-        Ok(Some(meant)) => failure.first_hint(format!("did you mean {meant}?")),
+    match tokio::time::timeout(budget(), hint).await {
+        Ok(Some(hint)) => failure.first_hint(hint),
         _ => failure,
+    }
+}
+
+/// `wanted` is `NAMESPACE/NAME`.
+async fn job_hint(context: &Context, wanted: &str) -> Option<String> {
+    let (namespace, _) = wanted.split_once('/')?;
+    let known = match known_jobs(&context.client, String::new()).await {
+        Ok(known) => known,
+        // The caller may be confined to the namespace.
+        Err(_) => known_jobs(&context.client, namespace.to_owned()).await.ok()?,
+    };
+    let verb = context.global.command_name.rsplit(' ').next().unwrap_or_default();
+    in_stack(wanted, verb, &known)
+        .or_else(|| job(wanted, &known).map(|meant| format!("did you mean {meant}?")))
+}
+
+/// Explains a name that is a stack's or one of its services'. `verb` is the last word of the command.
+fn in_stack(wanted: &str, verb: &str, known: &[Job]) -> Option<String> {
+    let (namespace, name) = wanted.split_once('/')?;
+    let members = || known.iter().filter(|job| job.namespace == namespace && !stack_name(job).is_empty());
+    let flag = if namespace == "default" { String::new() } else { format!(" -n {namespace}") };
+    let compose = |stack: &str, verb: &str| format!("quorate{flag} compose -p {stack} {verb}");
+    let has_counterpart = COMPOSE_VERBS.contains(&verb);
+    let services: Vec<&Job> = members().filter(|job| service_name(job) == name).collect();
+    let jobs: Vec<String> =
+        services.iter().take(MAX_JOBS).map(|job| job_name(namespace, &job.name)).collect();
+    let question = format!("did you mean {}?", jobs.join(" or "));
+    match services.as_slice() {
+        [] => members().any(|job| stack_name(job) == name).then(|| {
+            let verb = if has_counterpart { verb } else { "ps" };
+            format!("{}    {name} is a stack, not a job", compose(name, verb))
+        }),
+        [job] if has_counterpart => {
+            Some(format!("{question} To name a service, use: {} {name}", compose(stack_name(job), verb)))
+        }
+        _ => Some(format!("{question} The job of a stack's service is named STACK-SERVICE")),
     }
 }
 
@@ -56,5 +93,33 @@ mod tests {
         assert_eq!(job("shop/apy", &known).as_deref(), Some("shop/api"));
         assert_eq!(job("default/api", &known).as_deref(), Some("shop/api"));
         assert_eq!(job("default/database", &known), None);
+    }
+
+    #[test]
+    fn a_service_or_a_stack_leads_to_its_job_or_to_compose() {
+        let member = |namespace: &str, stack: &str, service: &str| {
+            let spec =
+                serde_json::json!({"jobOptions": {"stack": stack}, "labels": {"quorate.service": service}});
+            let job = serde_json::json!({"namespace": namespace, "name": format!("{stack}-{service}"), "spec": spec});
+            serde_json::from_value::<Job>(job).unwrap()
+        };
+        let known = [
+            member("default", "shop", "web"),
+            member("default", "shop", "db"),
+            member("default", "blog", "db"),
+            member("test", "shop", "api"),
+        ];
+        let hint = |wanted, verb| in_stack(wanted, verb, &known).unwrap_or_default();
+        assert_eq!(
+            hint("default/web", "logs"),
+            "did you mean shop-web? To name a service, use: quorate compose -p shop logs web"
+        );
+        assert!(hint("default/web", "history").starts_with("did you mean shop-web? The job of"));
+        assert!(hint("default/db", "logs").starts_with("did you mean shop-db or blog-db? "));
+        assert_eq!(
+            hint("test/shop", "status"),
+            "quorate -n test compose -p shop ps    shop is a stack, not a job"
+        );
+        assert_eq!(hint("default/api", "logs"), "");
     }
 }

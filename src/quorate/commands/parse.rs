@@ -1,5 +1,7 @@
 //! Parses the command line and formats help and usage errors.
 
+mod habits;
+
 use std::ffi::OsString;
 
 use clap::builder::{OsStr, Resettable};
@@ -17,7 +19,7 @@ pub(crate) fn from_env() -> Cli {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             help::concise(Cli::command()).try_get_matches_from(&words).err().unwrap_or(error).exit()
         }
-        _ => usage(as_typed(error, &words)).exit(),
+        _ => with_tips(usage(as_typed(error, &words)), &words).exit(),
     })
 }
 
@@ -41,6 +43,19 @@ fn as_typed(error: clap::Error, words: &[OsString]) -> clap::Error {
     }
     let without_env = Cli::command().mut_args(|arg| arg.env(Resettable::<OsStr>::Reset));
     help::concise(without_env).try_get_matches_from(words).err().unwrap_or(error)
+}
+
+/// Replaces clap's guesses by spelling, if the words are another tool's command or flag.
+pub(super) fn with_tips(mut error: clap::Error, words: &[OsString]) -> clap::Error {
+    if let Some(tips) = habits::tips(&Cli::command(), words, &error) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()),
+        );
+    }
+    error
 }
 
 /// Removes clap's suggestion to pass an unknown flag as a value, and explains a command that this build lacks.

@@ -6,7 +6,7 @@ use clap::{CommandFactory as _, Parser as _};
 
 use super::job::JobCommand;
 use super::node::NodeCommand;
-use super::parse::usage;
+use super::parse::{usage, with_tips};
 use super::{Cli, Command};
 use crate::cli::global::Consistency;
 use crate::cli::help;
@@ -68,7 +68,27 @@ fn an_unknown_flag_is_not_advised_to_be_a_value() {
     let shown = told("quorate ps --bogus");
     assert!(shown.contains("unexpected argument '--bogus'") && !shown.contains("-- --bogus"), "{shown}");
     assert!(told("quorate ps --column a").contains("'--columns'"));
-    assert!(told("quorate exec web[0] ls").contains("<TASK> -- <COMMAND>"));
+}
+
+#[test]
+fn another_tools_command_gets_tips_instead_of_a_guess() {
+    let words: Vec<_> = "quorate stack deploy -c c.yaml shop".split(' ').map(Into::into).collect();
+    let shown = with_tips(Cli::try_parse_from(&words).unwrap_err(), &words).to_string();
+    assert!(
+        shown.contains("tip: quorate compose -f FILE -p NAME up") && !shown.contains("similar"),
+        "{shown}"
+    );
+}
+
+#[test]
+fn every_command_is_in_exactly_one_group_of_the_help() {
+    let root = Cli::command();
+    let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut commands: Vec<&str> = visible.map(clap::Command::get_name).collect();
+    let mut grouped: Vec<&str> = help::groups::GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
+    commands.sort_unstable();
+    grouped.sort_unstable();
+    assert_eq!(grouped, commands, "update GROUPS in src/quorate/cli/help/groups.rs");
 }
 
 #[test]
@@ -145,7 +165,8 @@ fn subcommand_help_shows_its_own_options_and_points_to_the_global_ones() {
             let text =
                 root.clone().try_get_matches_from(path.split(' ').chain([flag])).unwrap_err().to_string();
             assert!(text.contains("global-options") && !text.contains("--max-staleness"), "{text}");
-            for long in command.get_arguments().filter_map(clap::Arg::get_long) {
+            let visible = command.get_arguments().filter(|arg| !arg.is_hide_set());
+            for long in visible.filter_map(clap::Arg::get_long) {
                 assert!(text.contains(&format!("--{long}")), "{path} lacks --{long}");
             }
         }

@@ -15,6 +15,7 @@ pub(crate) mod output;
 pub(crate) mod pages;
 pub(crate) mod print;
 mod suggest;
+pub(crate) mod time;
 mod trace;
 pub(crate) mod wait;
 pub(crate) mod watch;

@@ -9,6 +9,7 @@ use quorate_base::{Clock, Timestamp};
 use quorate_client::{Client, Options};
 use quorate_model::{Name, TraceContext};
 use quorate_pki::Security;
+use quorate_wire::api::GetNetworkSettingsRequest;
 use quorate_wire::common::{self, duration};
 use serde::Serialize;
 
@@ -18,6 +19,7 @@ use super::failure::Failure;
 use super::global::{Consistency, Global};
 use super::output::Output;
 use super::print::{Printer, print};
+use crate::render::network::GatewayPorts;
 
 /// Default timeout of commands that wait for tasks.
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
@@ -71,6 +73,20 @@ impl Context {
             printer,
             session: Mutex::default(),
         })
+    }
+
+    /// The same connection, with another namespace.
+    pub(crate) fn in_namespace(&self, namespace: Option<Name>) -> Self {
+        Self {
+            client: self.client.clone(),
+            security: self.security.clone(),
+            global: self.global.clone(),
+            namespace,
+            refreshed: None,
+            clock: self.clock.clone(),
+            printer: Printer::new(&self.global),
+            session: Mutex::new(lock(&self.session).clone()),
+        }
     }
 
     /// Read options for the selected consistency level.
@@ -140,6 +156,14 @@ impl Context {
             let message = format!("no complete response within {}", format_duration(limit));
             Err(Failure::new(9, message).hint("increase --timeout, or narrow the query"))
         })
+    }
+
+    /// The ports that the URLs of routes need. They are the defaults if the caller may not read them.
+    pub(crate) async fn gateway_ports(&self) -> GatewayPorts {
+        let response =
+            self.client.get_network_settings(GetNetworkSettingsRequest { read: self.read() }).await;
+        let settings = response.ok().and_then(|response| response.settings).unwrap_or_default();
+        GatewayPorts { http: settings.http_port, https: settings.https_port }
     }
 
     pub(crate) fn now(&self) -> Timestamp {

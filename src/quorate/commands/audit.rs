@@ -1,15 +1,16 @@
 //! `audit`
 
 use clap::Args;
-use quorate_base::{Clock, Timestamp, parse_duration};
+use quorate_base::Timestamp;
 use quorate_wire::api::{AuditResult, ListAuditEventsRequest, ListAuditEventsResponse};
-use quorate_wire::common::{moment, timestamp};
+use quorate_wire::common::timestamp;
 
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::output::Output;
 use crate::cli::print::say;
+use crate::cli::time::time_arg;
 use crate::render::access::EVENTS;
 use crate::render::table::draw;
 
@@ -41,10 +42,10 @@ pub(crate) struct AuditArgs {
     #[arg(long, ignore_case = true, value_parser = ["ok", "failed", "denied", "started", "unknown"])]
     result: Option<String>,
     /// The earliest time: an age such as 2h, a date in UTC, or an RFC 3339 time
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = time_arg)]
     since: Option<Timestamp>,
     /// The latest time, in the same forms
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = time_arg)]
     until: Option<Timestamp>,
     /// Only events with a higher sequence number
     #[arg(long, value_name = "SEQ")]
@@ -52,19 +53,6 @@ pub(crate) struct AuditArgs {
     /// Show only the newest N events; 0 shows all [default: 50 in a table, otherwise all]
     #[arg(long, value_name = "N")]
     limit: Option<u32>,
-}
-
-fn time(text: &str) -> Result<Timestamp, String> {
-    if let Ok(age) = parse_duration(text) {
-        return Ok(Clock::system().now().saturating_sub(age));
-    }
-    let mut parsed = ["", "Z", ":00Z", "T00:00:00Z"].into_iter().filter_map(|rest| {
-        serde_json::from_value::<pbjson_types::Timestamp>(format!("{}{rest}", text.trim()).into()).ok()
-    });
-    parsed
-        .next()
-        .map(|at| moment(&at))
-        .ok_or_else(|| "expected 2h, 2026-01-31 or 2026-01-31T08:00:00Z".to_owned())
 }
 
 pub(crate) async fn run(context: &Context, args: AuditArgs) -> Result<(), Failure> {
@@ -110,18 +98,4 @@ pub(crate) async fn run(context: &Context, args: AuditArgs) -> Result<(), Failur
     all.events.reverse();
     let table = || draw(EVENTS, &all.events, &context.printer.layout(&ListArgs::default()), context.now());
     context.printer.list(&all, &all.events, |event| event.sequence.to_string(), table)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_read_as_people_type_them() {
-        for text in ["1970-01-02", "1970-01-02 00:00", "1970-01-02T00:00:00", "1970-01-02T01:00:00+01:00"] {
-            assert_eq!(time(text), Ok(Timestamp::from_millis(86_400_000)), "{text}");
-        }
-        assert!(time("2h").unwrap() < time("1h").unwrap());
-        assert!(["", "yesterday", "2026-02-30"].iter().all(|text| time(text).is_err()));
-    }
 }

@@ -1,25 +1,23 @@
 //! `compose logs`
 
-use std::time::Duration;
-
 use clap::Args;
-use futures::future::try_join_all;
+use quorate_wire::api::{Job, ReadLogsRequest};
 
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
-use crate::cli::global::duration_arg;
-use crate::cli::print::say;
-use crate::commands::{job, task};
-use crate::render::stack::service_name;
+use crate::commands::task::logs::{Log, Prefix, RangeArgs, print_merged};
+use crate::render::stack::{is_one_off, service_name};
 
 const EXAMPLES: &str = "\
 Examples:
   # Follow all services
   quorate compose logs -f
   # Show the last lines of two services of another file
-  quorate compose -f prod.yaml logs --tail 20 web db";
+  quorate compose -f prod.yaml logs -n 20 web db
+  # Show what the second replica wrote between two times
+  quorate compose logs --index 2 --since 2h --until 1h web";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, mut_arg("compose_files", |arg| arg.short(None::<char>)))]
@@ -32,12 +30,14 @@ pub(crate) struct LogsArgs {
     /// Stream new output, including from tasks that start later
     #[arg(short, long)]
     pub(super) follow: bool,
-    /// Show only output newer than this, such as 10m
-    #[arg(long, value_name = "TIME", value_parser = duration_arg)]
-    since: Option<Duration>,
-    /// Show only this many of the last lines of each task
-    #[arg(long, value_name = "LINES", default_value = "all", value_parser = tail_arg)]
-    tail: Tail,
+    #[command(flatten)]
+    range: RangeArgs,
+    /// Include tasks that have ended, such as those of an update that was rolled back
+    #[arg(short, long, conflicts_with = "index")]
+    all: bool,
+    /// Show only this replica of one service, counting from 1
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    index: Option<u32>,
     /// Prefix each line with its timestamp
     #[arg(short, long)]
     timestamps: bool,
@@ -49,55 +49,48 @@ pub(crate) struct LogsArgs {
     pub(super) no_color: bool,
 }
 
-/// A number of lines, or all of them.
-#[derive(Clone, Copy, Debug)]
-struct Tail(Option<u32>);
-
-fn tail_arg(text: &str) -> Result<Tail, &'static str> {
-    if text == "all" {
-        Ok(Tail(None))
-    } else {
-        text.parse().map(Some).map(Tail).or(Err("expected a number, or all"))
-    }
-}
-
 pub(super) async fn run(context: &Context, args: LogsArgs) -> Result<(), Failure> {
-    let stack = Stack::select(context, &args.project)?;
-    let jobs = stack.jobs(context, &args.services).await?;
+    if args.index.is_some() && args.services.len() != 1 {
+        return Err(Failure::new(2, "--index needs exactly one service"));
+    }
+    let (context, range) = args.range.resolve(context).await?;
+    let stack = Stack::select(&context, &args.project)?;
+    let mut jobs = stack.jobs(&context, &args.services).await?;
+    jobs.retain(|job| !is_one_off(job) || !args.services.is_empty());
     if jobs.is_empty() {
         return Err(Failure::new(6, format!("there is no stack {stack}"))
             .hint("quorate compose ls    list the stacks"));
     }
-    let mut sources = Vec::new();
-    for job in &jobs {
-        for (name, container) in job.spec.iter().flat_map(|spec| &spec.containers) {
-            let main = container.options.as_ref().is_none_or(|options| options.hook.is_empty());
-            let label =
-                if main { service_name(job).to_owned() } else { format!("{}/{name}", service_name(job)) };
-            let one = task::logs::LogsArgs {
-                what: job::full_name(&stack.key(&job.name)),
-                container: (!main).then(|| name.clone()),
-                follow: args.follow,
-                since: args.since,
-                tail: args.tail.0,
-                timestamps: args.timestamps,
-                no_prefix: args.no_log_prefix,
-                ..Default::default()
-            };
-            sources.push((label, one));
+    let sources: Vec<_> = jobs.iter().flat_map(|job| sources(job, &args)).collect();
+    let width = sources.iter().map(|(label, _)| label.len()).max().unwrap_or(0);
+    let logs = (0..).zip(sources).map(|(color, (label, request))| {
+        let job = (!args.no_log_prefix).then(|| format!("{label:>width$}"));
+        let prefix = Prefix { job, color: Some(color), timestamps: args.timestamps };
+        (label, Log::new(&context, request, range, prefix))
+    });
+    print_merged(logs.collect()).await
+}
+
+/// The label and the request for each container of a service.
+fn sources(job: &Job, args: &LogsArgs) -> Vec<(String, ReadLogsRequest)> {
+    let mut main =
+        ReadLogsRequest { follow: args.follow, include_ended: args.all, ..ReadLogsRequest::default() };
+    match args.index {
+        Some(index) => main.task = format!("{}/{}[{}]", job.namespace, job.name, index - 1),
+        None => {
+            main.namespace.clone_from(&job.namespace);
+            main.job.clone_from(&job.name);
         }
     }
-    let width = sources.iter().map(|(label, _)| label.len()).max().unwrap_or(0);
-    let reads = (0..).zip(sources).map(|(color, (label, one))| async move {
-        // One unreadable service must not hide the others.
-        match task::logs::read(context, one, Some((format!("{label:>width$}"), color))).await {
-            Err(failure) if !failure.broken_pipe => {
-                say(&format!("{label}: {}", failure.message()));
-                Ok(Some(failure.exit))
+    let service = service_name(job);
+    let containers = job.spec.iter().flat_map(|spec| &spec.containers);
+    containers
+        .map(|(name, container)| {
+            if container.options.as_ref().is_none_or(|options| options.hook.is_empty()) {
+                (service.to_owned(), main.clone())
+            } else {
+                (format!("{service}/{name}"), ReadLogsRequest { container: name.clone(), ..main.clone() })
             }
-            ended => ended.map(|()| None),
-        }
-    });
-    let failed = try_join_all(reads).await?.into_iter().flatten().next();
-    failed.map_or(Ok(()), |exit| Err(Failure::silent(exit)))
+        })
+        .collect()
 }

@@ -6,11 +6,13 @@
 mod batches;
 mod cli;
 mod completion;
+mod compose_lifecycle;
 mod compose_up;
 mod cp;
 mod deployments;
 mod dev;
 mod job_files;
+mod logs;
 mod recovery;
 mod released;
 mod resources;

@@ -1,0 +1,196 @@
+//! Reads one log, or several whose history is merged by time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use quorate_base::Timestamp;
+use quorate_client::{LogEvent, Logs};
+use quorate_wire::api::{LogLine, LogPosition, ReadLogsRequest};
+use quorate_wire::common::{moment, timestamp};
+
+use super::printer::{LogPrinter, Prefix};
+use super::range::Range;
+use crate::cli::context::Context;
+use crate::cli::failure::Failure;
+use crate::cli::print::say;
+
+/// How long after `--until` the last lines before it may take to arrive.
+const UNTIL_GRACE: Duration = Duration::from_secs(1);
+
+/// A log that is being printed.
+pub(crate) struct Log<'a> {
+    context: &'a Context,
+    request: ReadLogsRequest,
+    until: Option<Timestamp>,
+    stream: Logs,
+    printer: LogPrinter<'a>,
+    /// The cursor of the last line of each task.
+    reached: BTreeMap<String, String>,
+    /// Whether any event was received.
+    pub(super) has_output: bool,
+    /// The number of tasks whose logs could not be read.
+    unread: u32,
+    /// Whether `stream` ends with the history, after which the log is followed.
+    will_follow: bool,
+}
+
+impl<'a> Log<'a> {
+    /// `request` needs no range. Nothing is sent yet.
+    pub(crate) fn new(context: &'a Context, request: ReadLogsRequest, range: Range, prefix: Prefix) -> Self {
+        let is_over = range.until.is_some_and(|until| until <= context.now());
+        let follow = request.follow && !is_over;
+        let request =
+            ReadLogsRequest { follow, since: range.since.map(timestamp), tail: range.tail, ..request };
+        Self {
+            context,
+            stream: context.client.read_logs(request.clone()),
+            request,
+            until: range.until,
+            printer: LogPrinter::new(context, prefix),
+            reached: BTreeMap::new(),
+            has_output: false,
+            unread: 0,
+            will_follow: false,
+        }
+    }
+
+    /// Prints the rest of the log.
+    pub(super) async fn print(&mut self) -> Result<(), Failure> {
+        let context = self.context;
+        let end = self.until.filter(|_| self.request.follow);
+        let lines = async {
+            while let Some(lines) = self.next_lines().await? {
+                self.printer.lines(&lines)?;
+            }
+            Ok(())
+        };
+        let Some(end) = end else { return lines.await };
+        let left = end.since(context.now()).saturating_add(UNTIL_GRACE);
+        tokio::select! {
+            done = lines => done,
+            () = context.clock.sleep(left) => Ok(()),
+        }
+    }
+
+    /// The next lines, which are never none, or `None` at the end. It prints the notices on the way.
+    async fn next_lines(&mut self) -> Result<Option<Vec<LogLine>>, Failure> {
+        while let Some(event) = self.stream.next().await? {
+            self.has_output = true;
+            match event {
+                LogEvent::Lines(mut lines) => {
+                    lines.retain(|line| self.until.is_none_or(|until| time(line) < until));
+                    if !lines.is_empty() {
+                        return Ok(Some(lines));
+                    }
+                }
+                // Following tries again, and reports what persists.
+                LogEvent::Notice(notice) if notice.ended && self.will_follow => {}
+                LogEvent::Notice(notice) => {
+                    // Without `--follow`, a final notice means that the log could not be read.
+                    self.unread += u32::from(notice.ended && !self.request.follow);
+                    self.printer.notice(&notice);
+                }
+                LogEvent::Resumed { manager } => self.printer.moved(&manager),
+            }
+        }
+        match self.unread {
+            0 => Ok(None),
+            1 => Err(Failure::new(1, "the log of one task could not be read: see above")),
+            count => Err(Failure::new(1, format!("the logs of {count} tasks could not be read: see above"))),
+        }
+    }
+
+    /// Reads only the history for now.
+    fn postpone_following(&mut self) {
+        self.will_follow = true;
+        self.stream =
+            self.context.client.read_logs(ReadLogsRequest { follow: false, ..self.request.clone() });
+    }
+
+    /// Follows the log from the end of the history that was printed.
+    fn start_following(&mut self) {
+        self.will_follow = false;
+        let reached = std::mem::take(&mut self.reached).into_iter();
+        let resume = reached.map(|(task, cursor)| LogPosition { task, cursor }).collect();
+        self.stream = self.context.client.read_logs(ReadLogsRequest { resume, ..self.request.clone() });
+    }
+}
+
+fn time(line: &LogLine) -> Timestamp {
+    line.time.as_ref().map_or(Timestamp::EPOCH, moment)
+}
+
+/// One of several logs.
+struct Part<'a> {
+    label: String,
+    log: Log<'a>,
+    /// Lines that wait for older ones of other logs.
+    waiting: VecDeque<LogLine>,
+    has_ended: bool,
+    /// The exit code of its failure, which was reported already.
+    exit: Option<u8>,
+}
+
+impl Part<'_> {
+    /// Receives lines unless some are waiting. Afterwards some are, or the stream has ended.
+    async fn fill(&mut self) {
+        if self.has_ended || !self.waiting.is_empty() {
+            return;
+        }
+        let received = self.log.next_lines().await;
+        self.has_ended = !matches!(received, Ok(Some(_)));
+        match received {
+            Ok(lines) => self.waiting.extend(lines.into_iter().flatten()),
+            Err(_) if self.log.will_follow => {}
+            Err(failure) => self.fail(&failure),
+        }
+    }
+
+    /// One unreadable log must not hide the others.
+    fn fail(&mut self, failure: &Failure) {
+        say(&format!("{}: {}", self.label, failure.message()));
+        self.exit = Some(failure.exit);
+    }
+
+    fn print_oldest(&mut self) -> Result<(), Failure> {
+        let Some(line) = self.waiting.pop_front() else { return Ok(()) };
+        self.log.printer.lines(std::slice::from_ref(&line))?;
+        self.log.reached.insert(line.task, line.cursor);
+        Ok(())
+    }
+
+    async fn follow(&mut self) -> Result<(), Failure> {
+        self.log.start_following();
+        match self.log.print().await {
+            Err(failure) if failure.broken_pipe => return Err(failure),
+            Err(failure) => self.fail(&failure),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+}
+
+/// Prints the history of labeled logs by time, and then the new lines of the followed ones as they come.
+pub(crate) async fn print_merged(logs: Vec<(String, Log<'_>)>) -> Result<(), Failure> {
+    let is_alone = logs.len() == 1;
+    let mut parts = Vec::new();
+    for (label, mut log) in logs {
+        // The manager merges the history of one log.
+        let has_ended = log.request.follow && (is_alone || log.request.tail == Some(0));
+        if log.request.follow {
+            log.postpone_following();
+        }
+        parts.push(Part { label, log, waiting: VecDeque::new(), has_ended, exit: None });
+    }
+    join_all(parts.iter_mut().map(Part::fill)).await;
+    let next_time = |part: &&mut Part<'_>| {
+        part.waiting.front().and_then(|line| line.time.as_ref()).map(|time| (time.seconds, time.nanos))
+    };
+    while let Some(part) = parts.iter_mut().filter(|part| !part.waiting.is_empty()).min_by_key(next_time) {
+        part.print_oldest()?;
+        part.fill().await;
+    }
+    try_join_all(parts.iter_mut().filter(|part| part.log.request.follow).map(Part::follow)).await?;
+    parts.iter().find_map(|part| part.exit).map_or(Ok(()), |exit| Err(Failure::silent(exit)))
+}

@@ -9,7 +9,7 @@ use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::watch::redraw::{clear, redraws};
 use crate::cli::{complete, pages, watch};
-use crate::render::network::{SERVICES, service_details};
+use crate::render::network::{SERVICES, ServiceRow, service_details};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceCommand {
@@ -47,9 +47,10 @@ async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
     let found =
         context.client.get_service(api::GetServiceRequest { namespace, name, read: context.read() }).await?;
     let service = found.service.clone().unwrap_or_default();
+    let row = ServiceRow { service, gateway: context.gateway_ports().await };
     let layout = context.printer.layout(&ListArgs::default());
-    let details = service_details(&service, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
-    context.written(&found, &full_name(&service), || details)
+    let details = service_details(&row, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
+    context.written(&found, &full_name(&row.service), || details)
 }
 
 async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
@@ -61,8 +62,11 @@ async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         // A change of a job can alter the table without an event of its service.
         changes.kinds.push(ObjectKind::Job.into());
     }
+    let gateway = context.gateway_ports().await;
     let wanted = |object: &Object| match object {
-        Object::Service(one) => watch::matches_filters(context, SERVICES, one.clone(), args),
+        Object::Service(one) => {
+            watch::matches_filters(context, SERVICES, ServiceRow { service: one.clone(), gateway }, args)
+        }
         _ => Ok(false),
     };
     watch::list(context, changes, wanted, async || show(context, args).await).await
@@ -75,11 +79,12 @@ async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         api::ListServicesRequest { namespace, selector, read: context.read(), ..Default::default() };
     let mut all = pages::services(context, request).await?;
     let printer = &context.printer;
-    printer.choose(SERVICES, &mut all.services, args)?;
+    let gateway = context.gateway_ports().await;
+    let mut rows = all.services.into_iter().map(|service| ServiceRow { service, gateway }).collect();
+    printer.choose(SERVICES, &mut rows, args)?;
+    all.services = rows.iter().map(|row| row.service.clone()).collect();
     if args.watch {
         clear()?;
     }
-    printer.list(&all, &all.services, full_name, || {
-        printer.table_or("no services", SERVICES, &all.services, args)
-    })
+    printer.list(&all, &all.services, full_name, || printer.table_or("no services", SERVICES, &rows, args))
 }

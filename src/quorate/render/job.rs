@@ -3,12 +3,14 @@
 use quorate_base::Timestamp;
 use quorate_wire::api::job_spec::Kind;
 use quorate_wire::api::{DeploymentStatus, Job, JobStatus, Task, TaskCounts};
-use quorate_wire::common::moment;
+use quorate_wire::common::{ContainerSpec, moment};
 
 use super::deployment;
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
 use super::words::{NONE, ago, flow, job_name, since, word};
+
+const GAVE_UP: &str = "gave up";
 
 pub(crate) const COLUMNS: &[Column<Job>] = &[
     column("namespace", "NAMESPACE", Align::Left, Keep::Wide, |job, _| job.namespace.as_str().into()),
@@ -39,6 +41,7 @@ pub(super) fn tint(job: &Job) -> Tint {
     let counts = job.counts.unwrap_or_default();
     match job.status() {
         JobStatus::Failed => Tint::Bad,
+        _ if has_exited(job) => Tint::None,
         _ if counts.given_up + counts.crash_looping > 0 || status(job) == "deploy-failed" => Tint::Bad,
         JobStatus::Active if status(job) == "active" => Tint::Good,
         JobStatus::Active | JobStatus::Purging => Tint::Warn,
@@ -123,6 +126,7 @@ pub(crate) fn status(job: &Job) -> String {
     let status = match job.deployment.as_ref().map(|deployment| deployment.status()) {
         _ if !job.waiting_for.is_empty() => "waiting",
         _ if completions(job).is_some() => "active",
+        _ if has_exited(job) => "exited",
         _ if job.settled && !crash_loops => "rolled-back",
         Some(DeploymentStatus::AwaitingPromotion) => "awaiting-promotion",
         Some(DeploymentStatus::Paused) => "paused",
@@ -131,6 +135,19 @@ pub(crate) fn status(job: &Job) -> String {
         _ => "converging",
     };
     status.to_owned()
+}
+
+/// Whether the replicas that are not restarted have exited with 0, rather than failed.
+fn ended_without_failure(job: &Job) -> bool {
+    let counts = job.counts.unwrap_or_default();
+    // A batch has not failed until its status says so, whatever its tasks did.
+    completions(job).is_none() && counts.given_up > 0 && (counts.failed == 0 || !job.has_failed)
+}
+
+/// Whether every replica of a service has exited with 0, and stays so by its restart policy.
+fn has_exited(job: &Job) -> bool {
+    let are_all = job.counts.is_some_and(|counts| counts.given_up >= counts.desired);
+    are_all && ended_without_failure(job) && !job.has_failed
 }
 
 /// Counts of tasks: `4/6`, of a batch `3/5 done, 2 running`.
@@ -146,6 +163,7 @@ pub(crate) fn tasks(job: &Job) -> String {
         None => format!("{up}/{}", counts.desired),
     };
     for (count, what) in others(&counts) {
+        let what = if what == GAVE_UP && ended_without_failure(job) { "exited" } else { what };
         out.push_str(&format!(", {count} {what}"));
     }
     out
@@ -161,17 +179,21 @@ pub(crate) fn others(counts: &TaskCounts) -> impl Iterator<Item = (u32, &'static
         (counts.unready, "not ready"),
         (counts.unknown, "unknown"),
         (counts.crash_looping, "crash-looping"),
-        (counts.given_up, "gave up"),
+        (counts.given_up, GAVE_UP),
     ]
     .into_iter()
     .filter(|(count, _)| *count > 0)
 }
 
+/// The container that has no hook.
+pub(super) fn main_container(job: &Job) -> Option<&ContainerSpec> {
+    let mut containers = job.spec.iter().flat_map(|spec| spec.containers.values());
+    containers.find(|one| one.options.as_ref().is_none_or(|options| options.hook.is_empty()))
+}
+
 /// The image of the main container, or its program.
 pub(super) fn image(job: &Job) -> String {
-    let mut containers = job.spec.iter().flat_map(|spec| spec.containers.values());
-    let container = containers.find(|one| one.options.as_ref().is_none_or(|options| options.hook.is_empty()));
-    match container {
+    match main_container(job) {
         Some(container) if !container.image.is_empty() => container.image.clone(),
         Some(container) => container.command.first().cloned().unwrap_or_else(|| NONE.to_owned()),
         None => NONE.to_owned(),
@@ -183,7 +205,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::render::task::tests::{NOW, task};
     use quorate_wire::api::{BatchSpec, JobSpec, ServiceSpec, TaskState};
-    use quorate_wire::common::{ContainerSpec, timestamp};
+    use quorate_wire::common::timestamp;
 
     pub(crate) fn service(name: &str, counts: TaskCounts) -> Job {
         let container = ContainerSpec { image: "nginx:1.27".into(), ..ContainerSpec::default() };
@@ -230,6 +252,20 @@ api          service  active      3/3                           8  nginx:1.27  2
 shop/thumbs  batch    active      3/5 done, 2 running           8  nginx:1.27  2h00m"
         );
         assert_eq!(table(&[], &Layout::plain(), NOW).unwrap(), "no jobs");
+    }
+
+    #[test]
+    fn a_service_that_exited_with_0_has_not_given_up() {
+        let shown = |running, failed, has_failed| {
+            let counts =
+                TaskCounts { desired: running + 1, running, given_up: 1, failed, ..TaskCounts::default() };
+            let job = Job { has_failed, ..service("once", counts) };
+            (format!("{} {}", status(&job), tasks(&job)), tint(&job))
+        };
+        assert_eq!(shown(0, 0, false), ("exited 0/1, 1 exited".to_owned(), Tint::None));
+        assert_eq!(shown(0, 2, false).0, "exited 0/1, 1 exited", "it succeeded at the third attempt");
+        assert_eq!(shown(1, 0, true).0, "converging 1/2, 1 exited");
+        assert_eq!(shown(0, 1, true), ("converging 0/1, 1 gave up".to_owned(), Tint::Bad));
     }
 
     #[test]

@@ -17,19 +17,36 @@ pub(crate) const NETWORKS: &[Column<Network>] = &[
     column("age", "AGE", Align::Right, Keep::Until(2), |one, now| ago(one.create_time.as_ref(), now)),
 ];
 
-pub(crate) const SERVICES: &[Column<Service>] = &[
-    column("namespace", "NAMESPACE", Align::Left, Keep::Wide, |one, _| one.namespace.as_str().into()),
-    column("name", "NAME", Align::Left, Keep::Always, |one, _| name(&one.namespace, &one.name)),
-    column("vip", "VIP", Align::Left, Keep::Until(1), |one, _| one.vip.as_str().into()),
-    column("ready", "READY", Align::Right, Keep::Always, |one, _| {
-        Cell::from(format!("{}/{}", ready(one), one.endpoints.len())).by(Key::Number(ready(one) as u64))
+/// A service, with what its URLs need.
+#[derive(Clone, Debug)]
+pub(crate) struct ServiceRow {
+    pub(crate) service: Service,
+    pub(crate) gateway: GatewayPorts,
+}
+
+/// The ports of the gateway. 0 stands for the scheme's default.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct GatewayPorts {
+    pub(crate) http: u32,
+    pub(crate) https: u32,
+}
+
+pub(crate) const SERVICES: &[Column<ServiceRow>] = &[
+    column("namespace", "NAMESPACE", Align::Left, Keep::Wide, |row, _| row.service.namespace.as_str().into()),
+    column("name", "NAME", Align::Left, Keep::Always, |row, _| {
+        name(&row.service.namespace, &row.service.name)
     }),
-    column("networks", "NETWORKS", Align::Left, Keep::Until(2), |one, _| {
-        or_none(&join(one.networks.iter().map(|network| network.name.clone()))).into()
+    column("vip", "VIP", Align::Left, Keep::Until(1), |row, _| row.service.vip.as_str().into()),
+    column("ready", "READY", Align::Right, Keep::Always, |row, _| {
+        let ready = ready(&row.service);
+        Cell::from(format!("{ready}/{}", row.service.endpoints.len())).by(Key::Number(ready as u64))
     }),
-    column("ingress", "INGRESS", Align::Left, Keep::Shorten(12), |one, _| ingress(one).into()),
-    column("routes", "ROUTES", Align::Left, Keep::Shorten(20), |one, _| {
-        join(one.routes.iter().map(url)).into()
+    column("networks", "NETWORKS", Align::Left, Keep::Until(2), |row, _| {
+        or_none(&join(row.service.networks.iter().map(|network| network.name.clone()))).into()
+    }),
+    column("ingress", "INGRESS", Align::Left, Keep::Shorten(12), |row, _| ingress(&row.service).into()),
+    column("routes", "ROUTES", Align::Left, Keep::Shorten(20), |row, _| {
+        join(row.service.routes.iter().map(|route| url(route, row.gateway))).into()
     }),
 ];
 
@@ -77,15 +94,25 @@ fn ready(service: &Service) -> usize {
 }
 
 /// A published port as Docker writes it: `127.0.0.1:8080->80/tcp`.
-fn mapping(ip: &str, (published, container): (u32, u32), count: u32, udp: bool) -> String {
+pub(super) fn mapping(ip: &str, (published, container): (u32, u32), count: u32, udp: bool) -> String {
     let range =
         |first: u32| if count > 1 { format!("{first}-{}", first + count - 1) } else { first.to_string() };
-    let ip = match ip {
-        "" => String::new(),
-        ip if ip.contains(':') => format!("[{ip}]:"),
-        ip => format!("{ip}:"),
-    };
-    format!("{ip}{}->{}/{}", range(published), range(container), if udp { "udp" } else { "tcp" })
+    let outer = host_and_port(ip, &range(published));
+    format!("{outer}->{}/{}", range(container), if udp { "udp" } else { "tcp" })
+}
+
+/// `10.0.0.1:80` or `[::1]:80`, or only the port if there is no host.
+pub(crate) fn host_and_port(host: &str, port: &str) -> String {
+    match host {
+        "" => port.to_owned(),
+        host if host.contains(':') => format!("[{host}]:{port}"),
+        host => format!("{host}:{port}"),
+    }
+}
+
+/// `*` for an empty address or host name, which means all.
+pub(super) fn or_any(host: &str) -> &str {
+    if host.is_empty() { "*" } else { host }
 }
 
 /// The ports that a task has on its own node.
@@ -94,10 +121,11 @@ pub(crate) fn host_ports(ports: &[TaskPort]) -> String {
     join(published.map(|port| mapping(&port.host_ip, (port.host, port.container), port.count, port.udp)))
 }
 
-/// A task's ingress ports, marked with `*`, and its host ports.
+/// A task's ingress ports, marked with `*` unless they have an address, and its host ports.
 pub(crate) fn task_ports(ports: &[TaskPort]) -> String {
     let ingress = ports.iter().filter(|port| port.ingress != 0);
-    let ingress = ingress.map(|port| mapping("*", (port.ingress, port.container), port.count, port.udp));
+    let ingress = ingress
+        .map(|port| mapping(or_any(&port.ingress_ip), (port.ingress, port.container), port.count, port.udp));
     join(ingress.chain(Some(host_ports(ports)).filter(|text| !text.is_empty())))
 }
 
@@ -111,10 +139,16 @@ pub(crate) fn ingress(service: &Service) -> String {
     )
 }
 
-fn url(route: &HttpRoute) -> String {
-    let scheme = if route.has_tls() { "https" } else { "http" };
-    let host = if route.host.is_empty() { "*" } else { &route.host };
-    format!("{scheme}://{host}{}", route.path.trim_end_matches('/'))
+/// The scheme, host and port of a route.
+pub(crate) fn origin(route: &HttpRoute, gateway: GatewayPorts) -> String {
+    let (scheme, port, default) =
+        if route.has_tls() { ("https", gateway.https, 443) } else { ("http", gateway.http, 80) };
+    let port = if port == 0 || port == default { String::new() } else { format!(":{port}") };
+    format!("{scheme}://{}{port}", or_any(&route.host))
+}
+
+pub(super) fn url(route: &HttpRoute, gateway: GatewayPorts) -> String {
+    format!("{}{}", origin(route, gateway), route.path.trim_end_matches('/'))
 }
 
 /// A heading, and the labeled fields that have a value.
@@ -133,7 +167,8 @@ pub(crate) fn network_details(network: &Network) -> String {
     fields(format!("network {}/{}", network.namespace, network.name), &facts)
 }
 
-pub(crate) fn service_details(service: &Service, layout: &Layout, now: Timestamp) -> Result<String, String> {
+pub(crate) fn service_details(row: &ServiceRow, layout: &Layout, now: Timestamp) -> Result<String, String> {
+    let service = &row.service;
     let mut facts = vec![("vip", service.vip.clone())];
     facts.extend(service.networks.iter().map(|network| match network.aliases.join(", ").as_str() {
         "" => ("network", network.name.clone()),
@@ -142,7 +177,7 @@ pub(crate) fn service_details(service: &Service, layout: &Layout, now: Timestamp
     facts.push(("ingress", ingress(service)));
     facts.extend(service.routes.iter().map(|route| {
         let strip = if route.strip_prefix { ", without the prefix" } else { "" };
-        ("route", format!("{} to port {}{strip}", url(route), route.port))
+        ("route", format!("{} to port {}{strip}", url(route, row.gateway), route.port))
     }));
     if service.omitted_endpoints > 0 {
         facts
@@ -197,4 +232,26 @@ pub(crate) fn warnings(settings: &NetworkSettings, nodes: &[NetworkNode]) -> Vec
 
 pub(crate) fn nodes(nodes: &[NetworkNode], layout: &Layout, now: Timestamp) -> Result<String, String> {
     draw(NODES, nodes, layout, now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ingress_port_shows_its_address() {
+        let port =
+            |ip: &str| TaskPort { ingress: 8080, ingress_ip: ip.into(), container: 80, ..Default::default() };
+        assert_eq!(task_ports(&[port(""), port("127.0.0.1")]), "*:8080->80/tcp, 127.0.0.1:8080->80/tcp");
+    }
+
+    #[test]
+    fn a_url_has_the_gateways_port_unless_it_is_the_default() {
+        let plain = HttpRoute { host: "a.example".into(), path: "/api".into(), ..HttpRoute::default() };
+        let secure = HttpRoute { acme: true, ..plain.clone() };
+        let urls = |http, https| [&plain, &secure].map(|route| url(route, GatewayPorts { http, https }));
+        assert_eq!(urls(8080, 8443), ["http://a.example:8080/api", "https://a.example:8443/api"]);
+        assert_eq!(urls(80, 443), ["http://a.example/api", "https://a.example/api"]);
+        assert_eq!(urls(0, 0), urls(80, 443));
+    }
 }

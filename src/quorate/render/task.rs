@@ -191,7 +191,7 @@ pub(super) fn desired(task: &Task) -> &'static str {
 }
 
 /// Whether the state is unknown because the node or its container engine is down.
-fn is_unknown(task: &Task) -> bool {
+pub(super) fn is_unknown(task: &Task) -> bool {
     (task.node_down || task.runtime_down) && !is_ended(task)
 }
 

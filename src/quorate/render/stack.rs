@@ -1,11 +1,18 @@
 //! Stacks: their plans, services and addresses.
 
+pub(crate) mod container;
+pub(crate) mod contents;
+pub(crate) mod event;
+pub(crate) mod format;
+
 use std::collections::BTreeMap;
 
-use quorate_wire::api::{Job, PlanJobResponse, Service, StackAction, StackChange, Volume};
+use quorate_wire::api::job_spec::Kind;
+use quorate_wire::api::{Job, JobStatus, PlanJobResponse, Service, StackAction, StackChange, Volume};
 use serde::Serialize;
 
 use super::job;
+use super::network::{GatewayPorts, mapping, or_any, origin};
 use super::style::{Style, Tint};
 use super::table::{Align, Cell, Column, Keep, column};
 use super::words::{job_name, or_none, printable};
@@ -18,6 +25,14 @@ pub(crate) fn stack_name(job: &Job) -> &str {
 /// The name of a job's service in the Compose file.
 pub(crate) fn service_name(job: &Job) -> &str {
     job.spec.as_ref().and_then(|spec| spec.labels.get(quorate_compose::SERVICE_LABEL)).unwrap_or(&job.name)
+}
+
+/// Whether the job is a command of `compose run`, and not a service.
+pub(crate) fn is_one_off(job: &Job) -> bool {
+    job.spec
+        .as_ref()
+        .and_then(|spec| spec.task_options.as_ref())
+        .is_some_and(|options| options.one_off.is_some())
 }
 
 /// A row of `compose ps`.
@@ -65,6 +80,23 @@ pub(crate) struct StackRow {
     pub(crate) name: String,
     /// The number of services with each status.
     services: BTreeMap<String, u32>,
+    /// The number of containers in each of Docker's states.
+    #[serde(skip)]
+    containers: BTreeMap<&'static str, u32>,
+}
+
+impl StackRow {
+    /// An item of `docker compose ls --all --format json`. The cluster does not know the files.
+    pub(crate) fn as_project(&self) -> serde_json::Value {
+        let states: Vec<_> =
+            self.containers.iter().map(|(state, count)| format!("{state}({count})")).collect();
+        serde_json::json!({
+            "Name": self.name,
+            "Namespace": self.namespace,
+            "Status": states.join(", "),
+            "ConfigFiles": "",
+        })
+    }
 }
 
 pub(crate) const STACKS: &[Column<StackRow>] = &[
@@ -81,40 +113,52 @@ pub(crate) const STACKS: &[Column<StackRow>] = &[
 
 /// Groups jobs by stack.
 pub(crate) fn stacks(jobs: &[Job]) -> Vec<StackRow> {
-    let mut all = BTreeMap::<_, BTreeMap<String, u32>>::new();
-    for job in jobs.iter().filter(|job| !stack_name(job).is_empty()) {
-        *all.entry((job.namespace.clone(), stack_name(job).to_owned()))
-            .or_default()
-            .entry(status(job))
-            .or_default() += 1;
+    let mut all = BTreeMap::new();
+    for job in jobs.iter().filter(|job| !stack_name(job).is_empty() && !is_one_off(job)) {
+        let row = all.entry((&job.namespace, stack_name(job))).or_insert_with(|| StackRow {
+            namespace: job.namespace.clone(),
+            name: stack_name(job).to_owned(),
+            services: BTreeMap::new(),
+            containers: BTreeMap::new(),
+        });
+        *row.services.entry(status(job)).or_default() += 1;
+        for (state, count) in container_counts(job).into_iter().filter(|(_, count)| *count > 0) {
+            *row.containers.entry(state).or_default() += count;
+        }
     }
-    all.into_iter().map(|((namespace, name), services)| StackRow { namespace, name, services }).collect()
+    all.into_values().collect()
+}
+
+/// The replicas of a job, by Docker's states.
+fn container_counts(job: &Job) -> [(&'static str, u32); 4] {
+    let counts = job.counts.unwrap_or_default();
+    let stopped = match job.spec.as_ref().and_then(|spec| spec.kind.as_ref()) {
+        Some(Kind::Service(service)) if job.status() == JobStatus::Stopped => service.replicas,
+        _ => 0,
+    };
+    [
+        ("created", counts.pending + counts.starting),
+        ("exited", counts.given_up + counts.succeeded + stopped),
+        ("running", counts.running + counts.outdated),
+        ("unknown", counts.unknown),
+    ]
 }
 
 /// A service's ingress ports, host ports and routes. `*` stands for every node.
-pub(crate) fn published(service: &Service) -> Vec<String> {
-    let mapping = |host: &str, outer: u32, inner: u32, count: u32, udp: bool| {
-        let range =
-            |first: u32| if count > 1 { format!("{first}-{}", first + count - 1) } else { first.to_string() };
-        format!("{host}:{}->{}/{}", range(outer), range(inner), if udp { "udp" } else { "tcp" })
-    };
-    let or_any = |host: &str| if host.is_empty() { "*".to_owned() } else { host.to_owned() };
+pub(crate) fn published(service: &Service, gateway: GatewayPorts) -> Vec<String> {
     let mut all = Vec::new();
     for port in &service.ingress {
-        all.push(mapping(&or_any(&port.host_ip), port.port, port.container, port.count, port.udp));
+        all.push(mapping(or_any(&port.host_ip), (port.port, port.container), port.count, port.udp));
     }
     for endpoint in &service.endpoints {
         let direct =
             endpoint.ports.iter().filter(|port| !service.ingress.iter().any(|one| one.name == port.name));
         for port in direct.filter(|port| port.host != 0) {
             let host = if port.host_ip.is_empty() { &endpoint.node } else { &port.host_ip };
-            all.push(mapping(host, port.host, port.container, port.count, port.udp));
+            all.push(mapping(host, (port.host, port.container), port.count, port.udp));
         }
     }
-    for route in &service.routes {
-        let scheme = if route.acme || !route.tls_secret.is_empty() { "https" } else { "http" };
-        all.push(format!("{scheme}://{}{}", or_any(&route.host), route.path));
-    }
+    all.extend(service.routes.iter().map(|route| format!("{}{}", origin(route, gateway), route.path)));
     all
 }
 

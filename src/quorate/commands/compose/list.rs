@@ -1,10 +1,15 @@
 //! `compose ps` and `compose ls`
 
-use clap::Args;
-use quorate_wire::api::ListTasksResponse;
+use std::collections::BTreeSet;
+
+use clap::{ArgAction, Args, ValueEnum as _};
+use quorate_wire::api::{Job, ListTasksResponse};
+use regex_lite::Regex;
 use serde_json::json;
 
+use super::containers::{self, ListFormat};
 use super::deployed::Stack;
+use super::no_meaning;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -12,21 +17,31 @@ use crate::cli::list::ListArgs;
 use crate::cli::pages;
 use crate::cli::print::print;
 use crate::commands::{job, task};
-use crate::render::stack::{SERVICES, STACKS, ServiceRow, StackRow, service_name, stacks};
-use crate::render::table::draw;
+use crate::render::stack::container::{State, Summary};
+use crate::render::stack::format::Format;
+use crate::render::stack::{SERVICES, STACKS, ServiceRow, StackRow, is_one_off, service_name, stacks};
+use crate::render::table::{Layout, draw};
 use crate::render::task::Show;
 
 const PS_EXAMPLES: &str = "\
+With --format, --status or --filter, it lists containers as Docker Compose does.
+
 Examples:
   # Show the services of this directory's stack
   quorate compose ps
   # Show where the tasks of one service run
-  quorate compose -p shop ps web --tasks";
+  quorate compose -p shop ps web --tasks
+  # Print each container as JSON, also the stopped ones
+  quorate compose ps -a --format json
+  # Name the services that have a running container
+  quorate compose ps --services --status running";
 
-pub(super) const LS_EXAMPLES: &str = "\
+const LS_EXAMPLES: &str = "\
 Examples:
   # List the stacks in all namespaces
-  quorate compose ls";
+  quorate compose ls
+  # Print some of them as JSON
+  quorate compose ls --filter name=^shop --format json";
 
 #[derive(Debug, Args)]
 #[command(after_help = PS_EXAMPLES)]
@@ -37,49 +52,151 @@ pub(crate) struct PsArgs {
     #[command(flatten)]
     pub(super) project: ProjectArgs,
     /// List tasks instead of services
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["services", "format", "statuses", "filters"])]
     tasks: bool,
-    /// List tasks, including finished ones
+    /// List tasks, including finished ones; in a list of containers, include those that do not run
     #[arg(short, long)]
     all: bool,
     /// Print only the names of the services
-    #[arg(long, conflicts_with_all = ["tasks", "all"])]
+    #[arg(long)]
     services: bool,
+    /// List containers: table, json, or a template such as '{{.Name}} {{.State}}' or 'table {{.Name}}\t{{.Ports}}'
+    #[arg(long, value_parser = Format::parse)]
+    format: Option<Format>,
+    /// List the containers in this state; repeatable
+    #[arg(long = "status", value_name = "STATE", value_enum)]
+    statuses: Vec<State>,
+    /// Same as --status
+    #[arg(long = "filter", value_name = "status=STATE", value_parser = status_filter)]
+    filters: Vec<State>,
+    /// Do not shorten IDs, commands and columns
+    #[arg(long)]
+    no_trunc: bool,
+    /// Include the services that the Compose file does not have
+    #[arg(
+        long,
+        value_name = "BOOL",
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value_t = true,
+        default_missing_value = "true"
+    )]
+    orphans: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = LS_EXAMPLES)]
+pub(crate) struct LsArgs {
+    /// Has no meaning here, because stopped stacks are always listed
+    #[arg(short, long)]
+    all: bool,
+    /// Show only the stacks whose names match a regular expression; repeat for alternatives
+    #[arg(long = "filter", value_name = "name=PATTERN", value_parser = name_filter)]
+    filters: Vec<Regex>,
+    /// Output format of Docker Compose
+    #[arg(long, value_enum)]
+    format: Option<ListFormat>,
+}
+
+fn status_filter(text: &str) -> Result<State, String> {
+    let state = text.strip_prefix("status=").ok_or("the only filter is status=STATE")?;
+    State::from_str(state, false)
+        .map_err(|_| format!("unknown state {state:?}; --help lists them under --status"))
+}
+
+fn name_filter(text: &str) -> Result<Regex, String> {
+    let pattern = text.strip_prefix("name=").ok_or("the only filter is name=PATTERN")?;
+    Regex::new(pattern).map_err(|error| format!("invalid regular expression: {error}"))
 }
 
 pub(super) async fn ps(context: &Context, args: PsArgs) -> Result<(), Failure> {
     let stack = Stack::select(context, &args.project)?;
-    let jobs = stack.jobs(context, &args.names).await?;
-    let list = ListArgs::default();
+    let mut jobs = stack.jobs(context, &args.names).await?;
+    jobs.retain(|job| !is_one_off(job) || (args.all && !args.services));
+    if !args.orphans {
+        let file = quorate_compose::resolve(&args.project.options(context.namespace.clone())?)?;
+        jobs.retain(|job| file["services"].get(service_name(job)).is_some());
+    }
+    let states = [args.statuses.as_slice(), &args.filters].concat();
+    if !states.is_empty() || (args.format.is_some() && !args.services) {
+        show_containers(context, &jobs, &states, &args).await
+    } else if args.services {
+        jobs.iter().try_for_each(|job| print(service_name(job)))
+    } else if args.tasks || args.all {
+        show_tasks(context, &stack, &jobs, args.all).await
+    } else {
+        show_services(context, &stack, jobs, args.no_trunc).await
+    }
+}
+
+async fn show_containers(
+    context: &Context,
+    jobs: &[Job],
+    states: &[State],
+    args: &PsArgs,
+) -> Result<(), Failure> {
+    for (state, flag) in [(State::Paused, "--status paused"), (State::Removing, "--status removing")] {
+        no_meaning::ignore(&context.global, states.contains(&state), flag, "no task is ever in that state");
+    }
+    let mut containers = containers::list(context, jobs).await?;
+    containers.retain(|container| match states {
+        [] => args.all || matches!(container.state(), State::Running | State::Restarting | State::Unknown),
+        states => states.contains(&container.state()),
+    });
     if args.services {
-        return jobs.iter().try_for_each(|job| print(service_name(job)));
+        let names: BTreeSet<&str> = containers.iter().map(|container| container.service.as_str()).collect();
+        return names.into_iter().try_for_each(print);
     }
-    if args.tasks || args.all {
-        let mut all = ListTasksResponse::default();
-        for job in &jobs {
-            let job = Some(job::full_name(&stack.key(&job.name)));
-            let one = task::ls::PsArgs { job, all: args.all, node: None, list: list.clone() };
-            let (response, _) = task::ls::read(context, &one).await?;
-            all.meta = response.meta;
-            all.tasks.extend(response.tasks);
-        }
-        return task::ls::show(context, &mut all, if args.all { Show::History } else { Show::Slots }, &list);
+    let rows: Vec<Summary> = containers.iter().map(|one| one.summary(args.no_trunc, context.now())).collect();
+    if let Some(format) = args.format.as_ref().filter(|_| !context.names_only()) {
+        return format.render(&rows).iter().try_for_each(|line| print(line));
     }
+    let table = || Format::parse("table").map(|table| table.render(&rows).join("\n"));
+    context.printer.list(&json!({ "containers": rows }), &rows, |row| row.task.clone(), table)
+}
+
+async fn show_tasks(context: &Context, stack: &Stack, jobs: &[Job], all: bool) -> Result<(), Failure> {
+    let list = ListArgs::default();
+    let mut whole = ListTasksResponse::default();
+    for job in jobs {
+        let job = Some(job::full_name(&stack.key(&job.name)));
+        let one = task::ls::PsArgs { job, all, node: None, list: list.clone() };
+        let (response, _) = task::ls::read(context, &one).await?;
+        whole.meta = response.meta;
+        whole.tasks.extend(response.tasks);
+    }
+    task::ls::show(context, &mut whole, if all { Show::History } else { Show::Slots }, &list)
+}
+
+async fn show_services(
+    context: &Context,
+    stack: &Stack,
+    jobs: Vec<Job>,
+    is_whole: bool,
+) -> Result<(), Failure> {
     let mut ports = stack.ports(context).await;
     let rows: Vec<ServiceRow> = jobs
         .into_iter()
         .map(|job| ServiceRow::new(ports.remove(&job.name).unwrap_or_default(), job))
         .collect();
+    let layout = context.printer.layout(&ListArgs::default());
+    let layout = Layout { width: layout.width.filter(|_| !is_whole), ..layout };
     let name = |row: &ServiceRow| job::full_name(&stack.key(&row.job.name));
     context.printer.list(&json!({ "services": rows }), &rows, name, || match rows.as_slice() {
         [] => Ok(format!("stack {stack} has no services")),
-        rows => draw(SERVICES, rows, &context.printer.layout(&list), context.now()),
+        rows => draw(SERVICES, rows, &layout, context.now()),
     })
 }
 
-pub(super) async fn ls(context: &Context, (): ()) -> Result<(), Failure> {
+pub(super) async fn ls(context: &Context, args: LsArgs) -> Result<(), Failure> {
+    no_meaning::ignore(&context.global, args.all, "--all", "stopped stacks are always listed");
     let list = ListArgs::default();
-    let rows = stacks(&pages::jobs(context, job::ls::request(context, &list)).await?.jobs);
+    let mut rows = stacks(&pages::jobs(context, job::ls::request(context, &list)).await?.jobs);
+    rows.retain(|row| args.filters.is_empty() || args.filters.iter().any(|name| name.is_match(&row.name)));
+    if args.format == Some(ListFormat::Json) && !context.names_only() {
+        return print(&json!(rows.iter().map(StackRow::as_project).collect::<Vec<_>>()).to_string());
+    }
     let name = |row: &StackRow| format!("{}/{}", row.namespace, row.name);
     context.printer.list(&json!({ "stacks": rows }), &rows, name, || match rows.as_slice() {
         [] => Ok("no stacks".to_owned()),

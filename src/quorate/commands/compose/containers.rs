@@ -1,0 +1,61 @@
+//! Finds the containers of a stack's services.
+
+use clap::ValueEnum;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_client::ClientError;
+use quorate_wire::api::{Job, ListJobVersionsRequest, ListTasksRequest};
+
+use crate::cli::context::Context;
+use crate::cli::failure::Failure;
+use crate::cli::pages;
+use crate::render::stack::container::{Container, current};
+
+/// How many calls run at a time. A credential may have 16 requests open on one node.
+pub(super) const CONCURRENCY: usize = 8;
+
+/// The values of `--format`, for commands without templates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum ListFormat {
+    Table,
+    Json,
+}
+
+/// The containers of these jobs, also the stopped ones, by job and replica.
+pub(super) async fn list(context: &Context, jobs: &[Job]) -> Result<Vec<Container>, Failure> {
+    stream::iter(jobs).map(|job| of_job(context, job)).buffered(CONCURRENCY).try_concat().await
+}
+
+async fn of_job(context: &Context, job: &Job) -> Result<Vec<Container>, Failure> {
+    let request = ListTasksRequest {
+        namespace: job.namespace.clone(),
+        job: job.name.clone(),
+        include_ended: true,
+        read: context.read(),
+        ..ListTasksRequest::default()
+    };
+    let tasks = current(pages::tasks(context, request).await?.tasks);
+    let mut containers: Vec<Container> = tasks.into_iter().map(|task| Container::new(job, task)).collect();
+    if containers.iter().all(|container| container.task.job_version == job.version) {
+        return Ok(containers);
+    }
+    // A task of an earlier version may have another image.
+    let request = ListJobVersionsRequest {
+        namespace: job.namespace.clone(),
+        name: job.name.clone(),
+        read: context.read(),
+    };
+    let versions = context.client.list_job_versions(request).await?.versions;
+    for container in &mut containers {
+        if let Some(version) = versions.iter().find(|one| one.version == container.task.job_version) {
+            container.image.clone_from(&version.image);
+        }
+    }
+    Ok(containers)
+}
+
+/// Fails with the first error of the containers that could not be asked, and names them all.
+pub(super) fn conclude(errors: Vec<(String, ClientError)>) -> Result<(), Failure> {
+    let names: Vec<&str> = errors.iter().map(|(name, _)| name.as_str()).collect();
+    let missing = format!("no information about {}", names.join(", "));
+    errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(Failure::from(error).detail(missing)))
+}

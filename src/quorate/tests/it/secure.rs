@@ -3,6 +3,7 @@
 mod access;
 mod address;
 mod administration;
+mod ci_guide;
 mod harness;
 mod lifecycle;
 mod migration;

@@ -232,7 +232,7 @@ catalogue! {
         ["check the current state, then retry"];
     /// The write would raise a namespace's usage above its quota. Nothing was changed.
     QuotaExceeded "QUOTA_EXCEEDED" ResourceExhausted CallerReReads 1
-        ["quorate quota inspect NAMESPACE    show which jobs use the quota",
+        ["quorate quota inspect {namespace}    show which jobs use the quota",
          "reserve less, stop another job, or ask an administrator to raise the quota"];
     /// The credentials are missing, wrong, expired or revoked.
     Unauthenticated "UNAUTHENTICATED" Unauthenticated Never 8
@@ -464,6 +464,17 @@ fn bounded(list: &InvalidList) -> Vec<Invalid> {
     out
 }
 
+/// Takes the namespace from the message of a quota or a cap, because a stored rejection has nothing else.
+fn quota_exceeded(message: &str) -> ApiError {
+    let error = ApiError::new(Reason::QuotaExceeded, message);
+    let after_quota = message.split_once(" the quota of namespace ").map(|(_, rest)| rest);
+    let rest = after_quota.or_else(|| message.strip_prefix("namespace "));
+    match rest.and_then(|rest| rest.split(' ').next()) {
+        Some(namespace) => error.with("namespace", namespace),
+        None => error,
+    }
+}
+
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         let message = rejection.to_string();
@@ -471,6 +482,7 @@ impl From<Rejection> for ApiError {
             Self::new(reason, message.clone()).with("job", format_args!("{namespace}/{name}"))
         };
         match rejection {
+            Rejection::Operation { kind: ErrorKind::QuotaExceeded, .. } => quota_exceeded(&message),
             Rejection::Operation { kind, .. } => Self::new(kind.into(), message),
             Rejection::JobNotFound { namespace, name } => job(Reason::JobNotFound, &namespace, &name),
             Rejection::JobTypeChanged { namespace, name, stored, sent } => {

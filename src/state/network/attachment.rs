@@ -57,6 +57,7 @@ pub fn declared_ports(spec: &JobSpec) -> Vec<TaskPort> {
             host: if spec.shares_node_network() { port.container } else { host.unwrap_or(0) }.into(),
             host_ip: port.host_ip().filter(|_| !port.is_ingress()).unwrap_or_default().to_owned(),
             ingress: ingress.unwrap_or(0).into(),
+            ingress_ip: String::new(),
         }
     });
     ports.collect()

@@ -97,12 +97,25 @@ pub fn task(state: &State, task: &Task) -> pb::Task {
     let node = task.node.and_then(|id| state.node(id));
     let node_down = node.is_some_and(|node| node.status == NodeStatus::Down);
     let node = node.map(|node| node.name.clone());
-    let attachment = state.attachment_record(task).map(Box::new);
+    let attachment = shown_attachment(state, task);
     let mut shown = task_in(task, &TaskSetting { job, node, node_down, attachment });
     if shown.reason.is_empty() {
         shown.reason = state.waiting_reason(task).unwrap_or_default();
     }
     shown
+}
+
+/// A task's address and ports, with the node addresses of its ingress ports, which only its spec stores.
+#[must_use]
+pub fn shown_attachment(state: &State, task: &Task) -> Option<Box<NetworkAttachment>> {
+    let mut attachment = state.attachment_record(task)?;
+    let declared = state.spec_of(task).into_iter().flat_map(|spec| &spec.ports);
+    for (name, declared) in declared.filter(|(_, port)| port.is_ingress()) {
+        if let Some(port) = attachment.ports.iter_mut().find(|port| port.name == name.as_str()) {
+            declared.host_ip().unwrap_or_default().clone_into(&mut port.ingress_ip);
+        }
+    }
+    Some(Box::new(attachment))
 }
 
 /// A task whose job and node were already looked up.

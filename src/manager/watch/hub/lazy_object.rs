@@ -56,7 +56,7 @@ impl LazyObject {
                 let setting = TaskSetting {
                     job: lookup.job(task.job).map(|job| (job.namespace.clone(), job.name.clone())),
                     node: task.node.and_then(|id| lookup.node(id)).map(|node| node.name.clone()),
-                    attachment: lookup.now.attachment_record(task).map(Box::new),
+                    attachment: pb::shown_attachment(lookup.now, task),
                     node_down: now.is_some_and(|node| node.status == NodeStatus::Down),
                 };
                 Subject::Task(task.clone(), setting)

@@ -25,7 +25,9 @@ async fn a_stack_must_fit_as_a_whole() {
     for (method, request) in
         [("PlanJob", job.clone()), ("ApplyJob", job), ("PlanStack", stack(2, 2)), ("ApplyStack", stack(2, 2))]
     {
-        assert_eq!(api.call(method, request).await.unwrap_err().reason, Reason::QuotaExceeded, "{method}");
+        let error = api.call(method, request).await.unwrap_err();
+        assert_eq!(error.reason, Reason::QuotaExceeded, "{method}");
+        assert!(error.hints()[0].starts_with("quorate quota inspect default "), "{method}: {error:?}");
     }
     assert_eq!(api.call("GetJob", json!({"name": "web"})).await.unwrap_err().reason, Reason::JobNotFound);
 

@@ -38,4 +38,5 @@ else
 fi
 need_commands curl
 ! needs web || need_images web
+! needs registry || need_registry
 suite "$@"

@@ -12,6 +12,14 @@ pub fn job_name(stack: &Name, service: &str) -> Name {
     slug(&format!("{stack}-{service}"))
 }
 
+/// The name of the anonymous volume that jobs mount under `key`.
+#[must_use]
+pub fn anonymous_volume(stack: &Name, key: &Name) -> String {
+    // A replica's volume also has the job's name in its own, which leaves little room.
+    let stack = stack.as_str();
+    format!("{stack:.32}_{}", hash(&format!("{stack}/{key}")))
+}
+
 /// The closest valid name. One that would be too long or empty ends in a hash.
 pub(crate) fn slug(text: &str) -> Name {
     let plain = text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");

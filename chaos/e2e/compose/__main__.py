@@ -17,7 +17,17 @@ from contextlib import ExitStack
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from e2e.compose import container_settings, data, files, life_cycle, names  # noqa: F401 (they register their scenarios)
+from e2e.compose import (  # noqa: F401 (they register their scenarios)
+    container_settings,
+    daily,
+    data,
+    files,
+    inspection,
+    life_cycle,
+    names,
+    one_off,
+    operations,
+)
 from e2e.compose.backends import PYTHON, Backend, Cluster, docker_compose, quorate_dev
 from e2e.compose.differences import PAGE, Differs, Result, check_marks, compare, listed_ids, show
 from e2e.compose.project import SCENARIOS, Project, Scenario
@@ -211,7 +221,7 @@ def main() -> int:
     if arguments.needs:
         # What chaos/drill.sh must set up.
         if not arguments.list:
-            print("needs: compose", *arguments.backends, "web" if run.needs_python_image else "")
+            print("needs: compose", *arguments.backends, "web registry" if run.needs_python_image else "")
         return 0
     if arguments.list:
         for scenario in run.scenarios:

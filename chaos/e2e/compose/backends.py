@@ -79,12 +79,20 @@ class Backend(ABC):
         """Where this process finds a path of the first host."""
         return path
 
+    def in_directory(self, project: str, *words: str) -> list[str]:
+        """The command line that runs a program in the project's directory."""
+        return [*self.hosts[0].prefix, "env", f"--chdir={self.root / project}", *words]
+
     def run_in(self, project: str, *words: str) -> Outcome:
-        return self.hosts[0].run("env", f"--chdir={self.root / project}", *words)
+        return execute(self.in_directory(project, *words))
 
     @abstractmethod
+    def command(self, project: str, *words: str) -> list[str]:
+        """The command line of a Compose command."""
+
     def compose(self, project: str, *words: str) -> Outcome:
         """Runs a Compose command."""
+        return execute(self.command(project, *words))
 
     @abstractmethod
     def shell(self, project: str, service: str, replica: int, script: str) -> Outcome:
@@ -118,8 +126,11 @@ class DockerCompose(Backend):
         # `down` without `--volumes` abandons anonymous volumes, and nothing then links them to their project.
         self.mounted_volumes: set[str] = set()
 
+    def command(self, project: str, *words: str) -> list[str]:
+        return self.in_directory(project, "docker-compose", "--progress=quiet", *words)
+
     def compose(self, project: str, *words: str) -> Outcome:
-        outcome = self.run_in(project, "docker-compose", "--progress=quiet", *words)
+        outcome = super().compose(project, *words)
         if words[0] == "up":
             selector = f"--filter=label=com.docker.compose.project={project}"
             mounts = self.hosts[0].docker("ps", "--all", "--no-trunc", selector, "--format={{.Mounts}}")
@@ -149,8 +160,8 @@ class Quorate(Backend):
         super().__init__(root, hosts)
         self.cli = cli
 
-    def compose(self, project: str, *words: str) -> Outcome:
-        return self.run_in(project, *self.cli, "compose", *words)
+    def command(self, project: str, *words: str) -> list[str]:
+        return self.in_directory(project, *self.cli, "compose", *words)
 
     def shell(self, project: str, service: str, replica: int, script: str) -> Outcome:
         return self.manage("exec", "-T", f"{project}-{service}[{replica - 1}]", "--", "sh", "-ec", script)

@@ -131,6 +131,9 @@ class Project:
             self.deployed.append(self)
         return self.backend.compose(self.name, *words)
 
+    def compose(self, *words: str) -> Outcome:
+        return self.try_compose(*words).checked()
+
     def try_up(self, *flags: str) -> Outcome:
         return self.try_compose("up", "--detach", "--wait", f"--wait-timeout={WAIT_TIMEOUT}", *flags)
 

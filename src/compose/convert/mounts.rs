@@ -192,9 +192,7 @@ fn named(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, key: &str) {
 /// Compose keeps an anonymous volume when it recreates a container.
 fn anonymous(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, owner: &str) {
     let key = names::of_path(&format!("{owner}{}", mount.at("target").text()));
-    // A replica's volume also has the job's name in its own, which leaves little room.
-    let stack = cx.project.name.as_str();
-    let name = format!("{stack:.32}_{}", names::hash(&format!("{stack}/{key}")));
+    let name = names::anonymous_volume(&cx.project.name, &key);
     let mut volume = volume(cx, mount, &name, true);
     let overlaps =
         draft.service.at("deploy").children().any(|config| config.at("order").text() == "start-first");

@@ -119,9 +119,9 @@ impl JobApi {
             .filter(|step| step.spec.is_some() && resolve.contains(&step.change.action()))
             .map(|step| step.change.name)
             .collect();
-        let pull = stack.rest.pull;
         let mut lookups = Vec::new();
         for spec in &mut stack.jobs {
+            let pull = input::pulls(&stack.rest, &spec.name);
             let always = spec.containers.values().any(|one| one.pull == ImagePull::Always);
             if pull || always || changed.contains(spec.name.as_str()) {
                 lookups.push(self.resolve_images(&state, spec, pull).boxed());

@@ -154,7 +154,7 @@ fn names_of(job: &Job) -> impl Iterator<Item = &String> {
     service.into_iter().chain([&job.name])
 }
 
-fn waves(jobs: &[Job]) -> Vec<RemovalWave> {
+pub(super) fn waves(jobs: &[Job]) -> Vec<RemovalWave> {
     let by_name: BTreeMap<&str, &Job> = jobs.iter().map(|job| (job.name.as_str(), job)).collect();
     let dependencies = |name: &str| {
         let options = by_name.get(name).copied().and_then(|job| job.spec.as_ref()?.job_options.as_ref());

@@ -265,5 +265,10 @@ fn is_orphan(stack: &Stack, job: &Job) -> bool {
     let is_submitted = || stack.jobs.iter().any(|spec| spec.name == job.name);
     // The stack declares these too, but this request leaves them as they are.
     let is_left_out = || stack.rest.other_jobs.iter().any(|name| name == job.name.as_str());
+    // `up` leaves a one-off task alone. As in Compose, removing orphans includes those that have ended.
+    if let Some(one_off) = job.spec().and_then(|spec| spec.task_options.one_off.as_ref()) {
+        let has_ended = !job.status.wants_tasks();
+        return is_owned && !is_being_purged && has_ended && !one_off.remove && stack.rest.remove_orphans;
+    }
     is_owned && !is_being_purged && !is_submitted() && !is_left_out()
 }

@@ -37,7 +37,8 @@ impl Stack {
         let namespace = namespace(&rest.namespace)?;
         let name = name("spec.name", &rest.name)?;
         let objects = rest.jobs.len() + rest.networks.len() + rest.secrets.len() + rest.configs.len();
-        if objects.max(rest.other_jobs.len()).max(rest.recreate.len()) > MAX_OBJECTS {
+        let counts = [objects, rest.other_jobs.len(), rest.recreate.len(), rest.pull_jobs.len()];
+        if counts.into_iter().any(|count| count > MAX_OBJECTS) {
             let reason = format!("a stack has at most {MAX_OBJECTS} objects: split it");
             return Err(invalid(Invalid::new("spec", reason)));
         }
@@ -107,6 +108,11 @@ impl Stack {
         };
         Err(ApiError::new(quorate_state::ErrorKind::AlreadyExists.into(), message))
     }
+}
+
+/// Whether the request asks to resolve a job's image tags again.
+pub(super) fn pulls(request: &pb::StackSpec, job: &Name) -> bool {
+    request.pull || request.pull_jobs.iter().any(|name| name == job.as_str())
 }
 
 /// The errors of several objects. The first decides the reason.

@@ -1,5 +1,7 @@
 //! Builds images with the user's `docker` command, which knows their context, builder and registry logins.
 
+pub(super) mod command;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -62,7 +64,7 @@ impl Images {
 
 /// Where the images of services with `build` come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(crate) enum Source {
     /// A build, whose result gets the service's tags.
     Build,
     /// A build that moves no tag. Only its result shows whether a plan changes the service.
@@ -86,23 +88,14 @@ pub(super) async fn all(
         return Ok(images);
     }
     let nodes = nodes(context).await?;
-    let builder = Builder {
-        context,
-        source,
-        default_platform: engine::default_platform().await,
-        has_load_flag: engine::build_has_load_flag().await,
-    };
+    let builder = Builder::new(context, source, Vec::new()).await;
     for build in &project.builds {
-        // The tag that a service gets without `image` has neither a repository nor a version.
-        let may_be_published = build.image.contains(['/', ':']);
-        if source == Source::Existing && may_be_published && is_absent(build).await {
+        if source == Source::Existing && may_be_published(build) && is_absent(build).await {
             let image = printable(&build.image);
             warn(&context.global, &format!("this machine has no image {image}, so the nodes pull it"));
             continue;
         }
-        let placement = service_of(project, build.job.as_str()).map(|service| &service.spec.placement);
-        let architectures = Architectures::of(&nodes, placement.unwrap_or(&Placement::default()));
-        let built = Box::pin(builder.provide(build, &architectures)).await?;
+        let built = Box::pin(builder.provide(build, &architectures(project, build, &nodes))).await?;
         let reference = name(context, project, deployed, build, &built).await?;
         // Another service may name the image without building it.
         let tags = build.tags.iter().chain([&build.image]);
@@ -111,6 +104,17 @@ pub(super) async fn all(
         images.uploads.push(Upload { name: build.job.to_string(), id, reference });
     }
     Ok(images)
+}
+
+/// The tag that a service gets without `image` has neither a repository nor a version.
+fn may_be_published(build: &Build) -> bool {
+    build.image.contains(['/', ':'])
+}
+
+/// The architectures of the nodes that may run an image.
+fn architectures(project: &Project, build: &Build, nodes: &[Node]) -> Architectures {
+    let placement = service_of(project, build.job.as_str()).map(|service| &service.spec.placement);
+    Architectures::of(nodes, placement.unwrap_or(&Placement::default()))
 }
 
 /// The cluster's nodes, or none if the caller may not read them.
@@ -188,9 +192,17 @@ struct Builder<'a> {
     source: Source,
     default_platform: Option<String>,
     has_load_flag: bool,
+    /// Flags from the command line, which follow those of the file.
+    flags: Vec<String>,
 }
 
-impl Builder<'_> {
+impl<'a> Builder<'a> {
+    async fn new(context: &'a Context, source: Source, flags: Vec<String>) -> Self {
+        let default_platform = engine::default_platform().await;
+        let has_load_flag = engine::build_has_load_flag().await;
+        Self { context, source, default_platform, has_load_flag, flags }
+    }
+
     /// Builds or looks up an image, and checks that the nodes can run it.
     async fn provide(&self, build: &Build, nodes: &Architectures) -> Result<Built, Failure> {
         let default = self.default_platform.as_deref().filter(|_| build.platform.is_none());
@@ -245,6 +257,8 @@ impl Builder<'_> {
             .args(self.has_load_flag.then_some("--load"))
             .args(platform.map(|platform| format!("--platform={platform}")))
             .args(arguments(build, self.source))
+            .args(&self.flags)
+            .args(["--", build.context.as_str()])
             // An attestation has a timestamp, which would give every build a new ID.
             .env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
             .stdin(std::fs::File::open(&inline)?)
@@ -291,7 +305,7 @@ async fn follow(context: &Context, activity: &str, output: io::PipeReader) -> io
     Ok(tail)
 }
 
-/// The arguments of `docker build`. Each value is joined to its flag, so that none can be read as another flag.
+/// The flags of `docker build`. Each value is joined to its flag, so that none can be read as another flag.
 fn arguments(build: &Build, source: Source) -> Vec<String> {
     let context = Path::new(&build.context);
     let dockerfile = match (&build.dockerfile_inline, &build.dockerfile) {
@@ -321,6 +335,5 @@ fn arguments(build: &Build, source: Source) -> Vec<String> {
     }
     arguments.extend(build.no_cache.then(|| "--no-cache".to_owned()));
     arguments.extend(build.pull.then(|| "--pull".to_owned()));
-    arguments.extend(["--".to_owned(), build.context.clone()]);
     arguments
 }

@@ -60,7 +60,7 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConvertArgs) -> Res
 }
 
 /// Makes the result a Compose file with the same meaning, as `docker compose config` does.
-fn escape_dollars(value: &mut Value) {
+pub(super) fn escape_dollars(value: &mut Value) {
     match value {
         Value::String(text) => *text = text.replace('$', "$$"),
         Value::Array(items) => items.iter_mut().for_each(escape_dollars),

@@ -5,7 +5,10 @@ use std::fmt;
 
 use quorate_model::{JobSpec, Name};
 use quorate_wire::api::removal::{self, UnknownService};
-use quorate_wire::api::{Job, ListJobsRequest, ListServicesRequest, ListVolumesRequest, Volume};
+use quorate_wire::api::{
+    Job, ListJobsRequest, ListServicesRequest, ListTasksRequest, ListVolumesRequest, Task, Volume,
+};
+use quorate_wire::status::Reason;
 
 use super::project::ProjectArgs;
 use crate::cli::context::{Context, JobKey};
@@ -14,7 +17,7 @@ use crate::cli::pages;
 use crate::render::stack::{published, service_name, volume_location};
 
 /// The name of a stack.
-pub(super) struct Stack {
+pub(crate) struct Stack {
     pub(super) namespace: String,
     pub(super) name: String,
 }
@@ -66,6 +69,24 @@ impl Stack {
         removal::select(jobs, services).map_err(|unknown| self.lacks(unknown))
     }
 
+    /// The tasks of one of its jobs, ordered by slot and then by age.
+    pub(super) async fn tasks(
+        &self,
+        context: &Context,
+        job: &str,
+        include_ended: bool,
+    ) -> Result<Vec<Task>, Failure> {
+        let namespace = self.namespace.clone();
+        let job = job.to_owned();
+        let request =
+            ListTasksRequest { namespace, job, include_ended, read: context.read(), ..Default::default() };
+        match pages::tasks(context, request).await {
+            // A job that has just been purged has no tasks.
+            Err(Failure { missing: Some((Reason::JobNotFound, _)), .. }) => Ok(Vec::new()),
+            listed => Ok(listed?.tasks),
+        }
+    }
+
     pub(super) fn lacks(&self, UnknownService(service): UnknownService) -> Failure {
         let failure = Failure::new(6, format!("stack {self} has no service {service:?}"));
         failure.hint(format!("quorate compose -p {} ps    list its services", self.name))
@@ -85,8 +106,9 @@ impl Stack {
             read: context.read(),
             ..Default::default()
         };
-        let services = pages::services(context, request).await.unwrap_or_default().services;
-        services.iter().map(|service| (service.name.clone(), published(service))).collect()
+        let (services, gateway) = tokio::join!(pages::services(context, request), context.gateway_ports());
+        let services = services.unwrap_or_default().services;
+        services.iter().map(|service| (service.name.clone(), published(service, gateway))).collect()
     }
 
     /// Where the stack can be reached and where its data is, as far as that can be read.

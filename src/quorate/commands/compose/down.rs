@@ -2,6 +2,7 @@
 
 use clap::{ArgAction, Args};
 use quorate_client::ClientError;
+use quorate_model::Name;
 use quorate_wire::api::removal::is_known_directory;
 use quorate_wire::api::{
     self, PlanStackRemovalRequest, PlanStackRemovalResponse, RemovalWave, StackChange, StackPruning, Volume,
@@ -11,12 +12,15 @@ use serde_json::json;
 
 use super::deployed::Stack;
 use super::project::ProjectArgs;
-use super::removal;
+use super::shutdown::ShutdownArgs;
+use super::{no_meaning, pulled, removal};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::global::Global;
 use crate::cli::print::print;
 use crate::cli::wait::group::{self, Member};
 use crate::cli::wait::has_reason;
+use crate::cli::with_client;
 use crate::commands::job::warn;
 use crate::render::stack::volume_location;
 
@@ -29,12 +33,12 @@ Examples:
   # Remove a stack by name, and delete all its data
   quorate compose -p shop down --volumes --directories";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DownArgs {
     /// Remove only these services
     #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
     #[command(flatten)]
     pub(super) project: ProjectArgs,
     /// Also delete the stack's named and anonymous volumes and their data
@@ -42,17 +46,21 @@ pub(crate) struct DownArgs {
     pub(super) volumes: bool,
     /// Also delete what the containers have written to the project's ./directories
     #[arg(long, conflicts_with = "services")]
-    directories: bool,
+    pub(super) directories: bool,
     /// Also remove services that are no longer in the file (the default)
     #[arg(long)]
-    remove_orphans: bool,
+    pub(super) remove_orphans: bool,
     /// List what would be removed
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) shutdown: ShutdownArgs,
+    #[arg(long, help = no_meaning::HELP, value_name = "WHICH", value_parser = ["local", "all"])]
+    pub(super) rmi: Option<String>,
     /// Log client activity to standard error
     // Replaces the global flag, so that -v means --volumes as in Docker Compose.
     #[arg(long, action = ArgAction::Count)]
-    verbose: u8,
+    pub(super) verbose: u8,
 }
 
 /// What a stack owns besides jobs.
@@ -75,15 +83,36 @@ impl Kind {
     }
 }
 
-pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure> {
-    let stack = Stack::select(context, &args.project)?;
+pub(super) fn dispatch(
+    mut global: Global,
+    outer: ProjectArgs,
+    dry_run: bool,
+    mut args: DownArgs,
+) -> Result<(), Failure> {
+    args.project = outer.merge(args.project);
+    args.dry_run |= dry_run;
+    args.shutdown.separate(&mut global);
+    let why = "the cluster deletes unused images by itself, and docker image rm deletes this machine's";
+    no_meaning::ignore(&global, args.rmi.is_some(), "--rmi", why);
+    with_client(global, args, run)
+}
+
+async fn run(context: &Context, args: DownArgs) -> Result<(), Failure> {
+    remove(context, &Stack::select(context, &args.project)?, args).await
+}
+
+/// Removes a stack, whatever project `args` select.
+pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> Result<(), Failure> {
+    if args.shutdown.grace.is_some() {
+        args.shutdown.warn_if_too_long(&context.global, &stack.jobs(context, &args.services).await?);
+    }
     let request = PlanStackRemovalRequest {
         services: args.services,
         volumes: args.volumes,
         directories: args.directories,
         ..Default::default()
     };
-    let plan = removal::plan(context, &stack, request).await?;
+    let plan = removal::plan(context, stack, request).await?;
     let objects = objects(&plan);
     let mut removed: Vec<(&str, String)> =
         plan.waves.iter().flat_map(|wave| &wave.jobs).map(|job| ("job", job.clone())).collect();
@@ -92,10 +121,10 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
     context.request_id(removed.len() + objects.len())?;
     let mut failures = Vec::new();
     if !args.dry_run {
-        remove_jobs(context, &stack, &plan.waves).await?;
+        remove_jobs(context, stack, &plan.waves, args.shutdown).await?;
     }
     for (kind, name) in objects {
-        match if args.dry_run { Ok(()) } else { delete(context, &stack, kind, &name).await } {
+        match if args.dry_run { Ok(()) } else { delete(context, stack, kind, &name).await } {
             Ok(()) => removed.push((kind.as_str(), name)),
             Err(error) if kind != Kind::Volume && has_reason(&error, Reason::ResourceInUse) => {
                 warn(&context.global, Failure::from(error).message());
@@ -140,7 +169,12 @@ fn objects(plan: &PlanStackRemovalResponse) -> Vec<(Kind, String)> {
 }
 
 /// Purges each wave of jobs, and waits until it is gone.
-async fn remove_jobs(context: &Context, stack: &Stack, waves: &[RemovalWave]) -> Result<(), Failure> {
+async fn remove_jobs(
+    context: &Context,
+    stack: &Stack,
+    waves: &[RemovalWave],
+    shutdown: ShutdownArgs,
+) -> Result<(), Failure> {
     for RemovalWave { jobs } in waves {
         let mut wave = Vec::new();
         let mut revision = 0;
@@ -155,14 +189,21 @@ async fn remove_jobs(context: &Context, stack: &Stack, waves: &[RemovalWave]) ->
                 Err(error) => return Err(error.into()),
             }
         }
-        let waited = group::wait(context, &wave, revision).await;
+        let waited =
+            shutdown.enforce(context, stack, jobs, Box::pin(group::wait(context, &wave, revision))).await;
         waited.map_err(|failure| failure.first_hint("repeat quorate compose down to remove the rest"))?;
     }
     Ok(())
 }
 
-/// Removes the stack's networks, secrets and configs that are neither in `wanted` nor used by any job.
-pub(super) async fn prune(context: &Context, stack: &Stack, wanted: &[StackChange]) -> Result<(), Failure> {
+/// Removes the stack's networks, secrets and configs that are neither in `wanted` nor used by any job. What `pull` has
+/// recorded for the `inactive` jobs stays.
+pub(super) async fn prune(
+    context: &Context,
+    stack: &Stack,
+    wanted: &[StackChange],
+    inactive: &[Name],
+) -> Result<(), Failure> {
     let names = |kind: Kind| -> Vec<String> {
         wanted
             .iter()
@@ -170,9 +211,10 @@ pub(super) async fn prune(context: &Context, stack: &Stack, wanted: &[StackChang
             .map(|change| change.name.clone())
             .collect()
     };
+    let records = inactive.iter().map(|job| pulled::config_name(job.as_str()));
     let pruning = StackPruning {
         keep_secrets: names(Kind::Secret),
-        keep_configs: names(Kind::Config),
+        keep_configs: names(Kind::Config).into_iter().chain(records).collect(),
         keep_networks: names(Kind::Network),
     };
     let request = PlanStackRemovalRequest { prune: Some(pruning), ..Default::default() };
@@ -186,6 +228,10 @@ pub(super) async fn prune(context: &Context, stack: &Stack, wanted: &[StackChang
         }
     }
     Ok(())
+}
+
+pub(super) async fn delete_volume(context: &Context, stack: &Stack, name: &str) -> Result<(), ClientError> {
+    delete(context, stack, Kind::Volume, name).await
 }
 
 async fn delete(context: &Context, stack: &Stack, kind: Kind, name: &str) -> Result<(), ClientError> {

@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 
 use quorate_compose::{Cluster, Form, Project, SOURCE_LABEL};
-use quorate_model::capability::{VOLUME_FILES, spec_capability};
-use quorate_model::dependency::start_order;
-use quorate_model::{ClusterVersion, JobSpec, Volume};
-use quorate_wire::api::{PlanStackResponse, StackAction, StackChange, StackSpec};
+use quorate_model::{JobSpec, Volume};
+use quorate_stack::{is_released, one_shots_due};
+use quorate_wire::api::{PlanStackResponse, StackSpec};
 
 use super::deployed::{Deployed, Stack};
 use super::project::report;
-use super::released::is_released;
 use super::up::{Pull, UpArgs};
-use super::{build, files, plan, released};
+use super::{build, files, plan, pulled, released};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::commands::job::warn;
@@ -36,9 +34,10 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     plan::check(context, &project).await?;
     let images = Box::pin(build::all(context, &project, &deployed, args.image_source())).await?;
     images.apply(&mut project);
-    let recreate = project.services.iter().filter(|service| args.force_recreate && args.names(service));
+    let recreate = project.services.iter().filter(|service| args.recreates(service));
     let mut recreate: Vec<String> = recreate.map(|service| service.spec.name.to_string()).collect();
     let pull = args.pull == Some(Pull::Always);
+    let pull_jobs = pulled_jobs(context, &project, &deployed, cluster.form, args).await?;
 
     let is_candidate =
         |job: &str| deployed.spec(job).is_some_and(is_released) && !recreate.iter().any(|name| name == job);
@@ -54,7 +53,9 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         Box::pin(released::keep(context, &mut project, &old, pull)).await?;
     }
 
-    warn_of_dropped_volumes(context, &project, &deployed);
+    for warning in quorate_stack::dropped_volumes(&project, &deployed.0) {
+        warn(&context.global, &warning);
+    }
     let files = files::read(context, &project).await?;
     files::apply(context, &mut project, &files, &deployed, &recreate).await?;
     plan::check_size(&project)?;
@@ -62,6 +63,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         remove_orphans: args.remove_orphans,
         recreate: recreate.to_vec(),
         pull,
+        pull_jobs: pull_jobs.clone(),
         ..plan::stack_spec(&project)
     };
     let mut plan = plan::request(context, &project, spec(&recreate)).await?;
@@ -73,29 +75,28 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan })
 }
 
-/// A changed path or name gives a service another volume, and it would otherwise seem to have lost its data.
-fn warn_of_dropped_volumes(context: &Context, project: &Project, deployed: &Deployed) {
-    for service in &project.services {
-        let stored = deployed.spec(service.spec.name.as_str());
-        // An external volume becomes a cluster volume only in the stored spec.
-        let mounts_external = |name: &str| {
-            let is_external = project.volumes.iter().any(|volume| volume.external && volume.name == name);
-            let is_it = |volume: &Volume| matches!(volume, Volume::Named { source, .. } if source == name);
-            is_external && service.spec.volumes.values().any(is_it)
-        };
-        let is_mounted = |name: &str| {
-            service.spec.volume_requests().any(|request| request.source == name) || mounts_external(name)
-        };
-        for request in
-            stored.iter().flat_map(|spec| spec.volume_requests()).filter(|old| !is_mounted(old.source))
-        {
-            let job = &service.spec.name;
-            warn(
-                &context.global,
-                &format!("job {job} no longer mounts volume {}, whose data is kept", request.source),
-            );
-        }
+/// The jobs for which `compose pull` has found a newer image.
+async fn pulled_jobs(
+    context: &Context,
+    project: &Project,
+    deployed: &Deployed,
+    form: Form,
+    args: &UpArgs,
+) -> Result<Vec<String>, Failure> {
+    if deployed.0.is_empty() || args.pull == Some(Pull::Never) {
+        return Ok(Vec::new());
     }
+    let mut jobs = pulled::list(context, &Stack::of(project)).await?;
+    jobs.retain(|job| plan::service_of(project, job).is_some());
+    // An older leader would ignore the list.
+    if form == Form::Released && args.pull != Some(Pull::Always) && !jobs.is_empty() {
+        warn(
+            &context.global,
+            "until the cluster is upgraded, only up --pull always deploys what pull has found",
+        );
+        jobs.clear();
+    }
+    Ok(jobs)
 }
 
 /// What the conversion must know about the cluster.
@@ -104,24 +105,11 @@ async fn cluster(context: &Context, project: &Project, deployed: &Deployed) -> R
     let empty =
         StackSpec { namespace: stack.namespace.clone(), name: stack.name.clone(), ..StackSpec::default() };
     let capabilities = plan::request(context, project, empty).await?.capabilities;
-    // A stack keeps its form when a less capable node joins.
-    let is_current =
-        capabilities.contains(&spec_capability(ClusterVersion::V3.0)) || !deployed.0.iter().all(is_released);
-    let takes_files = capabilities.iter().any(|capability| capability == VOLUME_FILES)
-        || deployed.0.iter().any(|spec| spec.project_files().next().is_some());
-    let has_files = !project.uploads.is_empty();
-    let form = if !is_current {
-        let why = "the stack behaves as under release 0.2.0 until every manager and node is upgraded";
+    let (form, warning) = quorate_stack::choose_form(project, &capabilities, &deployed.0);
+    if let Some(why) = warning {
         warn(&context.global, why);
-        Form::Released
-    } else if has_files && !takes_files {
-        let why = "an agent does not run as root, so mounted files are copied as configs: without links, times or deletions";
-        warn(&context.global, why);
-        Form::FilesAsConfigs
-    } else {
-        Form::Current
-    };
-    if !has_files {
+    }
+    if project.uploads.is_empty() {
         return Ok(Cluster { form, ..Cluster::default() });
     }
     let existing = stack.volumes(context).await?;
@@ -146,28 +134,4 @@ fn written_project_paths(spec: &JobSpec) -> BTreeSet<&str> {
         }
     }
     paths
-}
-
-/// The completed one-shot services that must run again, because a service that awaits them gets new tasks.
-fn one_shots_due(project: &Project, plan: &PlanStackResponse) -> BTreeSet<String> {
-    let jobs = || plan.changes.iter().filter(|change| change.kind == "job");
-    let gets_new_tasks = |change: &&StackChange| {
-        change.action() == StackAction::Create || change.plan.as_ref().is_some_and(|plan| plan.replaces > 0)
-    };
-    let has_run = |job: &&str| {
-        jobs().any(|change| {
-            let is_complete = change.job.as_ref().is_some_and(|job| job.converged);
-            change.name == *job && change.action() == StackAction::Unchanged && is_complete
-        })
-    };
-    let awaited_one_shots = |job: &str| -> Vec<&str> {
-        let dependencies =
-            plan::service_of(project, job).into_iter().flat_map(|one| &one.spec.job_options.depends_on);
-        let awaited = dependencies.filter(|dependency| dependency.condition == "completed");
-        awaited.map(|dependency| dependency.job.as_str()).filter(has_run).collect()
-    };
-    let changing = jobs().filter(gets_new_tasks).map(|change| change.name.as_str());
-    // A one-shot service that runs again gets new tasks itself.
-    let starting = start_order(changing, awaited_one_shots);
-    starting.into_iter().flat_map(awaited_one_shots).map(str::to_owned).collect()
 }

@@ -1,22 +1,35 @@
-//! The wait of `compose up -d`: until the containers have started, as Docker Compose waits.
+//! Waits for services that are starting: until their containers run, as `docker compose up -d` does, or until they are healthy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_wire::api::ListTasksRequest;
+use quorate_model::JobSpec;
 use quorate_wire::api::start::{Progress, follow_dependencies, progress};
 
 use super::deployed::Stack;
+use super::progress::POLL;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
-use crate::cli::pages;
+use crate::cli::wait::group::Member;
 use crate::commands::job::warn;
 use crate::render::task;
 use crate::render::words::printable;
 
-const POLL: Duration = Duration::from_millis(200);
+/// How long a service without health checks must stay up. One that crashes on start is briefly running too.
+const STABLE: Duration = Duration::from_millis(500);
 /// The exit code for a service that has failed.
 const FAILED: u8 = 4;
+
+/// How to wait for a job to be healthy.
+pub(super) fn member(stack: &Stack, spec: &JobSpec, may_exit: bool) -> Member {
+    let checked = spec.containers.values().any(|container| container.probes().next().is_some());
+    Member {
+        stable: if checked { Duration::ZERO } else { STABLE },
+        may_exit,
+        after: spec.job_options.depends_on.iter().map(|one| one.job.clone()).collect(),
+        ..Member::settled(stack.key(spec.name.as_str()))
+    }
+}
 
 /// Waits until the jobs have started these versions. Returns whether all have; the others have a warning.
 pub(super) async fn wait(
@@ -29,13 +42,8 @@ pub(super) async fn wait(
         let jobs = stack.jobs(context, &[]).await?;
         let mut all = BTreeMap::new();
         for job in &jobs {
-            let request = ListTasksRequest {
-                namespace: stack.namespace.clone(),
-                job: job.name.clone(),
-                include_ended: true,
-                ..ListTasksRequest::default()
-            };
-            let tasks = if job.converged { Vec::new() } else { pages::tasks(context, request).await?.tasks };
+            let tasks =
+                if job.converged { Vec::new() } else { stack.tasks(context, &job.name, true).await? };
             let version = versions.get(&job.name).copied().unwrap_or(0);
             all.insert(job.name.clone(), progress(job, version, &tasks, task::name));
         }

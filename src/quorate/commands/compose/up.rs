@@ -1,99 +1,51 @@
 //! `compose up`, and `run` for a Compose file
 
-use std::time::Duration;
+mod args;
+mod attached;
+mod existing;
 
-use clap::{Args, ValueEnum};
+use std::collections::BTreeMap;
+
 use quorate_base::Mono;
 use quorate_compose::{Options, Project, Service};
-use quorate_model::{ImagePull, JobKind};
 use quorate_wire::api::{
     ApplyStackRequest, ApplyStackResponse, DeploymentStatus, Job, PlanStackResponse, StackAction,
     StackChange, StackSpec,
 };
 
+pub(crate) use self::args::{Pull, UpArgs};
 use super::deployed::Stack;
+use super::lifecycle::{rm, start};
 use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report};
-use super::{build, down, files, plan, started};
+use super::{build, down, files, plan, pulled, started};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::global::Global;
 use crate::cli::print::{confirm, print, say};
 use crate::cli::wait::display::succeeded;
 use crate::cli::wait::group::{self, Member};
+use crate::cli::with_client;
 use crate::commands::job::warn;
 use crate::commands::job::write::deployed_version;
 use crate::render;
+use crate::render::style::Color;
 
-/// How long a service without health checks must stay up. One that crashes on start is briefly running too.
-const STABLE: Duration = Duration::from_millis(500);
-
-const EXAMPLES: &str = "\
-Validates the whole stack before it writes, and changes only what differs. Exits with 4 if a service fails or is rolled back.
-
-Examples:
-  # Deploy the compose.yaml of this directory
-  quorate compose up
-  # Preview the production stack
-  quorate compose -f compose.yaml -f prod.yaml --env-file prod.env up --dry-run
-  # Also remove what is no longer in the file
-  quorate compose up --remove-orphans";
-
-#[derive(Debug, Default, Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct UpArgs {
-    /// Deploy only these services and their dependencies
-    #[arg(value_name = "SERVICE")]
-    pub(crate) services: Vec<String>,
-    #[command(flatten)]
-    pub(crate) project: ProjectArgs,
-    /// Return once the containers have started, healthy or not
-    #[arg(short, long)]
-    pub(crate) detach: bool,
-    /// Wait until the services are healthy, even with --detach (the default)
-    #[arg(long)]
-    pub(crate) wait: bool,
-    /// Same as --timeout, in seconds
-    #[arg(long, value_name = "SECONDS")]
-    pub(crate) wait_timeout: Option<u32>,
-    /// Validate the stack on the cluster and show the plan without applying it
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Ask for confirmation after showing the plan
-    #[arg(long, conflicts_with = "dry_run")]
-    pub(crate) plan_first: bool,
-    /// Remove the services, networks, secrets and configs that are no longer in the file
-    #[arg(long, alias = "prune")]
-    pub(crate) remove_orphans: bool,
-    /// Replace tasks and rerun one-shot services even if nothing has changed
-    #[arg(long)]
-    pub(crate) force_recreate: bool,
-    /// Leave the dependencies of the named services as they are
-    #[arg(long)]
-    pub(crate) no_deps: bool,
-    /// Build images, using the engine's cache (the default)
-    #[arg(long, conflicts_with = "no_build")]
-    pub(crate) build: bool,
-    /// Use the images of an earlier build, or else those in the registry
-    #[arg(long)]
-    pub(crate) no_build: bool,
-    /// With always, update the services whose image tags have moved
-    #[arg(long, value_enum, value_name = "WHEN")]
-    pub(crate) pull: Option<Pull>,
-    /// Override the replicas of a service; repeatable
-    #[arg(long, value_name = "SERVICE=N", value_parser = scale_arg)]
-    pub(crate) scale: Vec<(String, u32)>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Pull {
-    Always,
-    Missing,
-    Never,
-}
-
-fn scale_arg(text: &str) -> Result<(String, u32), &'static str> {
-    let parsed = text.split_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
-    parsed.ok_or("expected SERVICE=N, such as web=3")
+pub(super) fn dispatch(
+    mut global: Global,
+    outer: ProjectArgs,
+    dry_run: bool,
+    mut args: UpArgs,
+) -> Result<(), Failure> {
+    args.project = outer.merge(args.project);
+    args.dry_run |= dry_run;
+    args.shutdown.separate(&mut global);
+    start::limit_wait(&mut global, args.wait_timeout);
+    if args.no_color {
+        global.color = Color::Never;
+    }
+    args.check_meaning(&global)?;
+    with_client(global, args, run)
 }
 
 pub(super) async fn run(context: &Context, args: UpArgs) -> Result<(), Failure> {
@@ -102,48 +54,12 @@ pub(super) async fn run(context: &Context, args: UpArgs) -> Result<(), Failure> 
     let project = quorate_compose::load(&options)?;
     report(&context.global, &project);
     // A mistake in the flags needs no cluster to be found.
-    args.adjust(&mut project.clone())?;
+    let mut wanted = project.clone();
+    args.adjust(&mut wanted)?;
+    if args.no_recreate {
+        return Box::pin(existing::run(context, project, &wanted, args)).await;
+    }
     deploy(context, project, &args).await
-}
-
-impl UpArgs {
-    pub(super) fn names(&self, service: &Service) -> bool {
-        self.services.is_empty() || self.services.contains(&service.name)
-    }
-
-    pub(super) const fn image_source(&self) -> build::Source {
-        if self.no_build {
-            build::Source::Existing
-        } else if self.dry_run {
-            build::Source::Trial
-        } else {
-            build::Source::Build
-        }
-    }
-
-    pub(super) fn adjust(&self, project: &mut Project) -> Result<(), Failure> {
-        if self.no_deps {
-            let others = project.services.extract_if(.., |service| !self.names(service));
-            project.inactive.extend(others.map(|service| service.spec.name));
-            project.builds.retain(|build| !project.inactive.contains(&build.job));
-        }
-        for (name, count) in &self.scale {
-            let service = project.services.iter_mut().find(|service| service.name == *name);
-            let Some(JobKind::Service { replicas }) = service.map(|service| &mut service.spec.kind) else {
-                return Err(Failure::new(
-                    5,
-                    format!("--scale: {name:?} is not a replicated service of this project"),
-                ));
-            };
-            *replicas = *count;
-        }
-        if self.pull == Some(Pull::Never) {
-            let containers =
-                project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut());
-            containers.for_each(|container| container.pull = ImagePull::Never);
-        }
-        Ok(())
-    }
 }
 
 /// Validates, applies and waits for a loaded project.
@@ -161,8 +77,9 @@ pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -
     if text || args.dry_run {
         plan::show(context, &project, &plan)?;
     }
+    let stack = Stack::of(&project);
     if args.dry_run {
-        return Ok(());
+        return renew_anonymous_volumes(context, &project, args).await;
     }
     let writes = plan::has_writes(&plan);
     if args.plan_first && writes {
@@ -170,12 +87,19 @@ pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -
     }
     build::push(context, project.namespace.as_str(), &images).await?;
     Box::pin(files::push(context, &project, &files)).await?;
+    renew_anonymous_volumes(context, &project, args).await?;
+    let pulled_jobs = spec.pull_jobs.clone();
+    let applying_since = context.clock.monotonic();
     let applied = apply(context, &project, spec, plan, args.plan_first).await?;
+    forget_pulls(context, &stack, &pulled_jobs, &applied).await;
     if !text {
         context.printer.object(&applied, &name)?;
     }
-    let stack = Stack::of(&project);
-    let waits_until_healthy = !args.detach || args.wait;
+    if args.attach.is_attached() {
+        let applied_for = context.clock.monotonic().since(applying_since);
+        return Box::pin(attached::run(context, &project, args, &versions(&applied), applied_for)).await;
+    }
+    let waits_until_healthy = args.waits_until_healthy();
     let outcome = if waits_until_healthy {
         settle(context, &project, &stack, &applied, began).await
     } else {
@@ -188,12 +112,33 @@ pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -
         return Ok(());
     }
     if args.remove_orphans {
-        down::prune(context, &stack, &applied.changes).await?;
+        down::prune(context, &stack, &applied.changes, &project.inactive).await?;
     }
     if text && writes {
         stack.locations(context).await.iter().try_for_each(|line| print(line))?;
     }
     Ok(())
+}
+
+/// Deletes the records of `compose pull` that have been acted on. One that stays only causes another lookup.
+async fn forget_pulls(context: &Context, stack: &Stack, jobs: &[String], applied: &ApplyStackResponse) {
+    for change in applied.changes.iter().filter(|change| change.kind == "job" && jobs.contains(&change.name))
+    {
+        let may_have_failed = change.action() == StackAction::Unchanged && !change.warnings.is_empty();
+        if !may_have_failed && let Err(failure) = pulled::forget(context, stack, &change.name).await {
+            warn(&context.global, failure.message());
+        }
+    }
+}
+
+/// Carries out `--renew-anon-volumes`. It deletes data, so it must follow everything that can refuse the stack.
+async fn renew_anonymous_volumes(context: &Context, project: &Project, args: &UpArgs) -> Result<(), Failure> {
+    if !args.renew_anon_volumes {
+        return Ok(());
+    }
+    let named = project.services.iter().filter(|service| args.names(service));
+    let jobs: Vec<String> = named.map(|service| service.spec.name.to_string()).collect();
+    Box::pin(rm::discard_anonymous_volumes(context, &Stack::of(project), &jobs, args.dry_run)).await
 }
 
 /// Writes the stack, unless the plan shows that it already matches.
@@ -224,8 +169,8 @@ async fn apply(
     Ok(applied)
 }
 
-/// Waits until the containers of every job that has changed have started.
-async fn await_start(context: &Context, stack: &Stack, applied: &ApplyStackResponse) -> Result<(), Failure> {
+/// The first version whose tasks count as this command's, by job.
+fn versions(applied: &ApplyStackResponse) -> BTreeMap<String, u32> {
     let versions = applied.changes.iter().filter(|change| change.kind == "job").filter_map(|change| {
         let version = match change.action() {
             StackAction::Create | StackAction::Update => deployed_version(change.job.as_ref())?,
@@ -235,11 +180,13 @@ async fn await_start(context: &Context, stack: &Stack, applied: &ApplyStackRespo
         };
         Some((change.name.clone(), version))
     });
-    let outcome = if started::wait(context, stack, &versions.collect()).await? {
-        "has started"
-    } else {
-        "was accepted"
-    };
+    versions.collect()
+}
+
+/// Waits until the containers of every job that has changed have started.
+async fn await_start(context: &Context, stack: &Stack, applied: &ApplyStackResponse) -> Result<(), Failure> {
+    let outcome =
+        if started::wait(context, stack, &versions(applied)).await? { "has started" } else { "was accepted" };
     succeeded(context, &format!("stack {stack} {outcome}; quorate compose ps shows its progress"));
     Ok(())
 }
@@ -260,14 +207,8 @@ async fn settle(
             (StackAction::Unchanged, _) if converged => {}
             (_, None) => {}
             (_, Some(Service { spec, may_exit, .. })) => {
-                let checked = spec.containers.values().any(|container| container.probes().next().is_some());
-                members.push(Member {
-                    version: deployed_version(change.job.as_ref()),
-                    stable: if checked { Duration::ZERO } else { STABLE },
-                    may_exit: *may_exit,
-                    after: spec.job_options.depends_on.iter().map(|one| one.job.clone()).collect(),
-                    ..Member::settled(stack.key(&change.name))
-                });
+                let version = deployed_version(change.job.as_ref());
+                members.push(Member { version, ..started::member(stack, spec, *may_exit) });
             }
         }
     }

@@ -6,7 +6,7 @@ use quorate_model::{Job, JobSpec};
 use quorate_state::{State, pb::RolloutRestart};
 use quorate_wire::api as pb;
 
-use crate::api::stacks::input::Stack;
+use crate::api::stacks::input::{Stack, pulls};
 
 /// The restart that the job needs, if any. `old` is the job before `wanted` was applied to `state`.
 pub(super) fn needed(state: &State, stack: &Stack, old: &Job, wanted: &JobSpec) -> Option<RolloutRestart> {
@@ -16,7 +16,7 @@ pub(super) fn needed(state: &State, stack: &Stack, old: &Job, wanted: &JobSpec) 
         return None;
     }
     let stored = job.spec()?;
-    let digests = if stack.rest.pull { new_digests(stored, wanted) } else { BTreeMap::new() };
+    let digests = if pulls(&stack.rest, &job.name) { new_digests(stored, wanted) } else { BTreeMap::new() };
     let has_new_image = !digests.is_empty();
     let is_requested = stack.rest.recreate.iter().any(|name| name == job.name.as_str());
     let needs_restart = is_requested || has_new_image || pb::job(state, job).has_failed;

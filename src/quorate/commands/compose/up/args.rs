@@ -1,0 +1,202 @@
+//! The flags of `compose up`.
+
+use clap::{Args, ValueEnum};
+use quorate_compose::{Project, Service};
+use quorate_model::{ImagePull, JobKind, RestartCondition};
+
+use super::attached::AttachArgs;
+use crate::cli::failure::Failure;
+use crate::cli::global::Global;
+use crate::commands::compose::lifecycle::scale::scale_arg;
+use crate::commands::compose::project::ProjectArgs;
+use crate::commands::compose::shutdown::ShutdownArgs;
+use crate::commands::compose::{build, no_meaning};
+
+const EXAMPLES: &str = "\
+Validates the whole stack before it writes, and changes only what differs. Exits with 4 if a service fails or is rolled back.
+
+Examples:
+  # Deploy the compose.yaml of this directory
+  quorate compose up
+  # Preview the production stack
+  quorate compose -f compose.yaml -f prod.yaml --env-file prod.env up --dry-run
+  # Also remove what is no longer in the file
+  quorate compose up --remove-orphans
+  # Run the tests against the stack, stop it, and exit with their code
+  quorate compose up --exit-code-from tests";
+
+#[derive(Debug, Default, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct UpArgs {
+    /// Deploy only these services and their dependencies
+    #[arg(value_name = "SERVICE")]
+    pub(crate) services: Vec<String>,
+    #[command(flatten)]
+    pub(crate) project: ProjectArgs,
+    /// Return once the containers have started, healthy or not
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+    /// Wait until the services are healthy, even with --detach (the default)
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Time limit for the command, in seconds
+    #[arg(long, value_name = "SECONDS")]
+    pub(crate) wait_timeout: Option<u32>,
+    /// Validate the stack on the cluster and show the plan without applying it
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Ask for confirmation after showing the plan
+    #[arg(long, conflicts_with = "dry_run")]
+    pub(crate) plan_first: bool,
+    /// Remove the services, networks, secrets and configs that are no longer in the file
+    #[arg(long, alias = "prune")]
+    pub(crate) remove_orphans: bool,
+    /// Replace tasks and rerun one-shot services even if nothing has changed
+    #[arg(long)]
+    pub(crate) force_recreate: bool,
+    /// Replace the tasks of the named services' dependencies even if nothing has changed
+    #[arg(long)]
+    pub(crate) always_recreate_deps: bool,
+    /// Only start the services that are deployed, even if the file has changed
+    #[arg(long, conflicts_with_all = ["force_recreate", "always_recreate_deps", "renew_anon_volumes", "plan_first"])]
+    pub(crate) no_recreate: bool,
+    /// Recreate the services, and delete their anonymous volumes first
+    #[arg(short = 'V', long, conflicts_with = "plan_first")]
+    pub(crate) renew_anon_volumes: bool,
+    /// Leave the dependencies of the named services as they are
+    #[arg(long)]
+    pub(crate) no_deps: bool,
+    /// Build images, using the engine's cache (the default)
+    #[arg(long, conflicts_with = "no_build")]
+    pub(crate) build: bool,
+    /// Use the images of an earlier build, or else those in the registry
+    #[arg(long)]
+    pub(crate) no_build: bool,
+    /// With always, update the services whose image tags have moved
+    #[arg(long, value_enum, value_name = "WHEN")]
+    pub(crate) pull: Option<Pull>,
+    /// Override the replicas of a service; repeatable
+    #[arg(long, value_name = "SERVICE=N", value_parser = scale_arg)]
+    pub(crate) scale: Vec<(String, u32)>,
+    /// Same as --color never
+    #[arg(long)]
+    pub(crate) no_color: bool,
+    #[command(flatten)]
+    pub(crate) attach: AttachArgs,
+    #[command(flatten)]
+    pub(crate) shutdown: ShutdownArgs,
+    #[command(flatten)]
+    pub(crate) inert: InertArgs,
+    /// The deployed jobs that `--no-recreate` leaves out of the request.
+    #[arg(skip)]
+    pub(crate) kept: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Pull {
+    Always,
+    #[value(alias = "policy")]
+    Missing,
+    Never,
+}
+
+// Docker Compose's flags that only say that they have no meaning.
+#[derive(Debug, Default, Args)]
+pub(crate) struct InertArgs {
+    #[arg(long, help = no_meaning::HELP)]
+    no_start: bool,
+    #[arg(short, long, help = no_meaning::UNSUPPORTED_HELP)]
+    watch: bool,
+    #[arg(long, help = no_meaning::HELP, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    menu: Option<bool>,
+    #[arg(long, help = no_meaning::HELP)]
+    quiet_pull: bool,
+    #[arg(long, help = no_meaning::HELP)]
+    quiet_build: bool,
+}
+
+impl UpArgs {
+    /// Says which of the given flags have no meaning.
+    pub(super) fn check_meaning(&self, global: &Global) -> Result<(), Failure> {
+        let InertArgs { no_start, watch, menu, quiet_pull, quiet_build } = self.inert;
+        no_meaning::refuse(no_start, "--no-start", "a job starts once it exists; --dry-run only validates")?;
+        no_meaning::unsupported(watch, "--watch", "run up again after a change")?;
+        let has_timeout = self.shutdown.grace.is_some() && !self.attach.is_attached();
+        for (is_given, flag, why) in [
+            (menu == Some(true), "--menu", "up reads no keys"),
+            (quiet_pull, "--quiet-pull", "the nodes pull, and --quiet hides all progress"),
+            (quiet_build, "--quiet-build", "a build's output is kept only if it fails"),
+            (has_timeout, "a shutdown timeout", "a deployment gives each task its stop_grace_period"),
+        ] {
+            no_meaning::ignore(global, is_given, flag, why);
+        }
+        self.attach.check_meaning(global);
+        Ok(())
+    }
+
+    pub(crate) fn names(&self, service: &Service) -> bool {
+        self.services.is_empty() || self.services.contains(&service.name)
+    }
+
+    /// Whether the service gets new tasks even if it has not changed.
+    pub(crate) fn recreates(&self, service: &Service) -> bool {
+        let is_requested = if self.names(service) {
+            self.force_recreate || self.renew_anon_volumes
+        } else {
+            self.always_recreate_deps
+        };
+        // The code of an earlier run would say nothing about this one.
+        is_requested || self.attach.decides_exit_code(&service.name)
+    }
+
+    pub(crate) const fn waits_until_healthy(&self) -> bool {
+        !self.detach || self.wait
+    }
+
+    pub(crate) const fn image_source(&self) -> build::Source {
+        if self.no_build {
+            build::Source::Existing
+        } else if self.dry_run {
+            build::Source::Trial
+        } else {
+            build::Source::Build
+        }
+    }
+
+    pub(crate) fn adjust(&self, project: &mut Project) -> Result<(), Failure> {
+        if self.no_deps {
+            leave_out(project, |service| !self.names(service));
+        }
+        for (name, count) in &self.scale {
+            let service = project.services.iter_mut().find(|service| service.name == *name);
+            let Some(JobKind::Service { replicas }) = service.map(|service| &mut service.spec.kind) else {
+                return Err(Failure::new(
+                    5,
+                    format!("--scale: {name:?} is not a replicated service of this project"),
+                ));
+            };
+            *replicas = *count;
+        }
+        self.attach.check_services(project)?;
+        // The stack stops with its first exit, so a restart could only run the program a second time.
+        for service in project.services.iter_mut().filter(|one| self.attach.decides_exit_code(&one.name)) {
+            service.spec.restart.condition = RestartCondition::Never;
+        }
+        if !self.kept.is_empty() {
+            leave_out(project, |service| self.kept.iter().any(|job| job == service.spec.name.as_str()));
+        }
+        if self.pull == Some(Pull::Never) {
+            let containers =
+                project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut());
+            containers.for_each(|container| container.pull = ImagePull::Never);
+        }
+        Ok(())
+    }
+}
+
+/// Takes services out of the project without making them orphans.
+fn leave_out(project: &mut Project, is_left_out: impl Fn(&Service) -> bool) {
+    let others = project.services.extract_if(.., |service| is_left_out(service));
+    project.inactive.extend(others.map(|service| service.spec.name));
+    project.builds.retain(|build| !project.inactive.contains(&build.job));
+}

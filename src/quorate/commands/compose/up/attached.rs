@@ -1,0 +1,202 @@
+//! `compose up --abort-on-container-exit` and its relatives: shows the logs until a container exits, then stops the stack.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use clap::{Args, Command, FromArgMatches as _};
+use quorate_compose::Project;
+use quorate_wire::api::Job;
+use quorate_wire::api::lifecycle::{Exit, Since, is_one_shot, stop_waves};
+
+use super::UpArgs;
+use crate::cli::context::Context;
+use crate::cli::failure::Failure;
+use crate::cli::global::Global;
+use crate::cli::print::say;
+use crate::cli::wait::interruptible;
+use crate::commands::compose::deployed::Stack;
+use crate::commands::compose::lifecycle::exits::{self, Watched};
+use crate::commands::compose::lifecycle::stop;
+use crate::commands::compose::logs::LogsArgs;
+use crate::commands::compose::progress::until;
+use crate::commands::compose::{logs, no_meaning, plan, selection, started};
+use crate::render::stack::service_name;
+use crate::render::task;
+
+/// How long the last lines of the logs may take to arrive after the stack has stopped.
+const LOG_PATIENCE: Duration = Duration::from_secs(3);
+const DETACHED_FLAGS: [&str; 3] = ["detach", "wait", "no_recreate"];
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct AttachArgs {
+    /// Show the logs until a container exits, then stop the services and exit with its code
+    #[arg(long, conflicts_with_all = DETACHED_FLAGS)]
+    abort_on_container_exit: bool,
+    /// The same, but only for an exit code other than 0
+    #[arg(long, conflicts_with_all = DETACHED_FLAGS, conflicts_with = "abort_on_container_exit")]
+    abort_on_container_failure: bool,
+    /// Exit with the code of this service; implies --abort-on-container-exit
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = DETACHED_FLAGS)]
+    exit_code_from: Option<String>,
+    /// With those flags, show only the logs of this service; repeatable
+    #[arg(long = "attach", value_name = "SERVICE", conflicts_with = "attach_dependencies")]
+    shown: Vec<String>,
+    /// With those flags, hide the logs of this service; repeatable
+    #[arg(long = "no-attach", value_name = "SERVICE")]
+    hidden: Vec<String>,
+    /// With those flags, also show the logs of the named services' dependencies
+    #[arg(long)]
+    attach_dependencies: bool,
+    /// With those flags, prefix each line with its timestamp
+    #[arg(long)]
+    timestamps: bool,
+    /// With those flags, do not prefix lines with the service name
+    #[arg(long)]
+    no_log_prefix: bool,
+}
+
+impl AttachArgs {
+    pub(super) const fn is_attached(&self) -> bool {
+        self.abort_on_container_exit || self.abort_on_container_failure || self.exit_code_from.is_some()
+    }
+
+    pub(super) fn decides_exit_code(&self, service: &str) -> bool {
+        self.exit_code_from.as_deref() == Some(service)
+    }
+
+    pub(super) fn check_meaning(&self, global: &Global) {
+        let why = "up shows logs only with --abort-on-container-exit; use quorate compose logs -f";
+        for (is_given, flag) in [
+            (!self.shown.is_empty(), "--attach"),
+            (!self.hidden.is_empty(), "--no-attach"),
+            (self.attach_dependencies, "--attach-dependencies"),
+            (self.timestamps, "--timestamps"),
+            (self.no_log_prefix, "--no-log-prefix"),
+        ] {
+            no_meaning::ignore(global, is_given && !self.is_attached(), flag, why);
+        }
+    }
+
+    pub(super) fn check_services(&self, project: &Project) -> Result<(), Failure> {
+        let mut named = self.exit_code_from.iter().chain(&self.shown);
+        match named.find(|name| project.services.iter().all(|service| service.name != **name)) {
+            Some(name) => Err(Failure::new(5, format!("{name:?} is not among the services that up starts"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The exit that ends the run, if there is one yet.
+    fn trigger<'a>(&self, all: &'a [Watched]) -> Option<&'a Exit> {
+        all.iter().find_map(|Watched { job, exits }| {
+            // Others wait for a one-shot service, so its success is only the beginning.
+            let is_awaited = is_one_shot(job) && all.iter().any(|other| depends_on(&other.job, job));
+            let may_succeed = self.abort_on_container_failure || is_awaited;
+            let ends_with_success = !may_succeed || self.decides_exit_code(service_name(job));
+            exits.seen().find(|exit| exit.code != Some(0) || ends_with_success)
+        })
+    }
+}
+
+fn depends_on(job: &Job, other: &Job) -> bool {
+    let options = job.spec.as_ref().and_then(|spec| spec.job_options.as_ref());
+    options.is_some_and(|options| options.depends_on.iter().any(|one| one.job == other.name))
+}
+
+/// Follows a stack that has just been applied. `versions` are as for [`started::wait`].
+pub(super) async fn run(
+    context: &Context,
+    project: &Project,
+    args: &UpArgs,
+    versions: &BTreeMap<String, u32>,
+    applied_for: Duration,
+) -> Result<(), Failure> {
+    let stack = Stack::of(project);
+    let mut logs = Box::pin(show_logs(context, project, args, applied_for));
+    let mut work = Box::pin(supervise(context, project, &stack, args, versions));
+    tokio::select! {
+        outcome = &mut work => {
+            let _late = tokio::time::timeout(LOG_PATIENCE, logs).await;
+            outcome
+        }
+        () = &mut logs => work.await,
+    }
+}
+
+async fn supervise(
+    context: &Context,
+    project: &Project,
+    stack: &Stack,
+    args: &UpArgs,
+    versions: &BTreeMap<String, u32>,
+) -> Result<(), Failure> {
+    let deployed = selection::services(context, stack).await?;
+    let mut jobs = deployed.clone();
+    jobs.retain(|job| plan::service_of(project, &job.name).is_some());
+    let watch = |job: &Job| match versions.get(&job.name) {
+        Some(version @ 1..) => Watched::new(job.clone(), Since::Version(*version)),
+        _ => Watched::new(job.clone(), Since::Now),
+    };
+    let mut all: Vec<Watched> = jobs.iter().map(watch).collect();
+    let first_exit = until(context, context.global.timeout, "a container to exit", async || {
+        exits::refresh(context, stack, &mut all).await?;
+        let trigger = args.attach.trigger(&all).cloned();
+        Ok((trigger.is_some() || all.iter().all(Watched::is_complete)).then_some(trigger))
+    });
+    let cannot_start = async {
+        Box::pin(started::wait(context, stack, versions)).await?;
+        std::future::pending::<Result<Infallible, Failure>>().await
+    };
+    let ended = interruptible(async {
+        tokio::select! {
+            exit = Box::pin(first_exit) => exit,
+            Err(failure) = cannot_start => Err(failure),
+        }
+    })
+    .await;
+    if let Ok(Some(Exit { task: one, code: Some(code) })) = &ended {
+        say(&format!("{} exited with code {code}", task::name(one)));
+    }
+
+    // As under Docker Compose, Ctrl-C stops the services too. A second one ends the wait for that.
+    args.shutdown.warn_if_too_long(&context.global, &jobs);
+    let waves = stop_waves(&deployed, &jobs);
+    interruptible(Box::pin(stop::in_order(context, stack, &waves, args.shutdown))).await?;
+    let trigger = ended?;
+    let Some(service) = &args.attach.exit_code_from else { return exits::conclude(context, &trigger) };
+    exits::refresh(context, stack, &mut all).await?;
+    let own = all.iter().filter(|one| service_name(&one.job) == service).flat_map(|one| one.exits.seen());
+    let own: Vec<&Exit> = own.collect();
+    if own.is_empty() {
+        return Err(Failure::new(4, format!("service {service} never started, so it has no exit code")));
+    }
+    exits::conclude(context, own)
+}
+
+/// The exit code does not depend on the logs, so a failure to read them is only reported.
+async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: Duration) {
+    let AttachArgs { shown, hidden, attach_dependencies, timestamps, no_log_prefix, .. } = &args.attach;
+    let services = project.services.iter().filter(|service| match shown.as_slice() {
+        _ if hidden.contains(&service.name) => false,
+        [] => *attach_dependencies || args.names(service),
+        shown => shown.contains(&service.name),
+    });
+    let jobs: Vec<String> = services.map(|service| service.spec.name.to_string()).collect();
+    if jobs.is_empty() {
+        return;
+    }
+    // Lines of an earlier run are left out.
+    let since = format!("--since={}s", since.as_secs() + 1);
+    let mut words = vec!["logs", "--follow", &since, "--project-name", project.name.as_str()];
+    words.extend(timestamps.then_some("--timestamps"));
+    words.extend(no_log_prefix.then_some("--no-log-prefix"));
+    words.extend(jobs.iter().map(String::as_str));
+    let matches = LogsArgs::augment_args(Command::new("logs")).try_get_matches_from(words);
+    let followed = match matches.and_then(|matches| LogsArgs::from_arg_matches(&matches)) {
+        Ok(args) => logs::run(context, args).await,
+        Err(error) => Err(Failure::new(1, error.to_string())),
+    };
+    if let Some(failure) = followed.err().filter(|failure| !failure.quiet && !failure.broken_pipe) {
+        say(&format!("cannot show the logs: {}", failure.message()));
+    }
+}

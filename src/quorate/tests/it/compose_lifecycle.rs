@@ -1,0 +1,115 @@
+//! The commands that operate a stack, on services that are processes. The comparison with Docker Compose covers containers.
+
+use crate::dev::{DEV, Dev};
+use crate::support::home::Home;
+
+/// Logs its starts and stops. It ends with the test's directory, so that a failed test leaks no process.
+const PROGRAM: &str = "\
+trap 'echo $1 stops >> events; exit' TERM
+echo $1 starts >> events
+while [ -e events ]; do sleep 0.1; done";
+
+fn service(home: &Home, command: &str, keys: &str) -> String {
+    let directory = home.path("").display().to_string();
+    let settings =
+        "network_mode: host, x-quorate: {runtime: process, network: null, update: {minHealthy: 1s}}";
+    format!("{{entrypoint: [sh, {command}], working_dir: '{directory}', {settings}, {keys}}}")
+}
+
+fn project() -> Home {
+    let home = Home::new();
+    home.write("program.sh", PROGRAM);
+    let db = service(&home, "program.sh, db", "restart: always");
+    let app = service(&home, "program.sh, app", "depends_on: [db]");
+    let debug = service(&home, "program.sh, debug", "profiles: [debug]");
+    home.write("compose.yaml", &format!("name: shop\nservices: {{db: {db}, app: {app}, debug: {debug}}}"));
+    home
+}
+
+/// The events since the last call.
+fn take_events(home: &Home) -> String {
+    let events = home.read("events").trim().replace('\n', ", ");
+    home.write("events", "");
+    events
+}
+
+#[test]
+fn services_stop_in_order_and_start_with_their_replicas() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(&format!("compose {args}")));
+    home.fails(6, &dev.line("compose start"), "has no deployed services");
+    ok("up");
+    ok("scale app=2");
+    take_events(&home);
+    assert!(ok("--dry-run stop").contains("would stop app, db"));
+    assert!(ok("rm -f").contains("nothing to remove"));
+    assert_eq!(take_events(&home), "");
+
+    // A plain number is no time limit, which the command would exceed.
+    ok("stop --timeout 9");
+    assert_eq!(take_events(&home), "app stops, app stops, db stops");
+    assert!(ok("stop debug db").contains("nothing to stop"));
+    home.fails(6, &dev.line("compose stop nobody"), "has no service \"nobody\"");
+    home.fails(6, &dev.line("compose start debug"), "is not deployed");
+
+    assert_eq!(ok("start --wait app -q"), "db\napp\n");
+    assert_eq!(take_events(&home).matches("app starts").count(), 2);
+    ok("kill db");
+    assert_eq!(take_events(&home), "");
+    home.exits(137, &dev.line("compose wait db"));
+    home.fails(2, &dev.line("compose rm"), "Remove db?");
+    assert_eq!(ok("rm -f -q"), "db\n");
+    assert_eq!(home.ok(&dev.line("job ls -q")), "default/shop-app\n");
+}
+
+#[test]
+fn a_profile_that_is_off_keeps_its_service_out_unless_there_is_no_file() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    home.ok(&dev.line("compose up debug"));
+    let (_, warnings) = home.exits(0, &dev.line("compose stop"));
+    assert!(warnings.contains("service debug keeps running"), "{warnings}");
+    assert_eq!(home.ok(&dev.line("compose -p shop stop -q")), "debug\n");
+}
+
+#[test]
+fn up_returns_the_exit_code_of_each_run_of_the_tests() {
+    let home = project();
+    let db = service(&home, "program.sh, db", "restart: always");
+    let tests = service(&home, "tests.sh", "depends_on: [db]");
+    home.write("compose.yaml", &format!("name: shop\nservices: {{db: {db}, tests: {tests}}}"));
+    let dev = Dev::start(&home, home.command(DEV));
+    for code in [3, 0] {
+        home.write("events", "");
+        home.write(
+            "tests.sh",
+            &format!("until grep -q db events; do sleep 0.1; done; echo ran >> events; exit {code}"),
+        );
+        home.exits(code, &dev.line("compose up --exit-code-from tests"));
+        assert_eq!(take_events(&home), "db starts, ran, db stops");
+    }
+    home.fails(5, &dev.line("compose up --exit-code-from nobody"), "not among the services");
+}
+
+#[test]
+fn a_flag_without_a_meaning_says_so() {
+    let home = project();
+    home.fails(0, "quorate compose --compatibility config -q", "--compatibility has no meaning here");
+    home.fails(2, "quorate compose up --no-start", "--no-start has no meaning here");
+    home.fails(2, "quorate compose config --no-interpolate", "--no-interpolate is not supported");
+}
+
+#[test]
+fn config_needs_no_cluster_and_its_output_flag_takes_a_file_or_a_format() {
+    let home = project();
+    assert_eq!(home.ok("quorate compose config --services"), "app\ndb\n");
+    assert_eq!(home.ok("quorate compose config --profiles"), "debug\n");
+    assert_eq!(home.ok("quorate compose config -o resolved.yaml"), "");
+    assert_eq!(
+        home.json("quorate compose -f resolved.yaml config -o json"),
+        home.json("quorate compose config --format json")
+    );
+    home.write("compose.yaml", "services: {db: {}}");
+    home.fails(5, "quorate compose config -q", "needs an image");
+}

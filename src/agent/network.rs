@@ -3,6 +3,7 @@
 mod feed;
 mod manager_hosts;
 mod mode;
+mod route_metrics;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -79,9 +80,10 @@ impl Network {
         let feed = feed::Feed { network: self.clone(), channel, agent_id: agent_id.to_owned(), scope };
         let modes = mode::Modes { network: self.clone(), supervisor, proxy, simulated, tasks: tasks.clone() };
         let desired = self.desired.clone();
+        let metrics = Box::pin(route_metrics::follow(self.status.subscribe()));
         tasks.spawn(TaskKind::critical("network"), async move {
             let hosts = Box::pin(manager_hosts::follow(&desired));
-            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()), hosts);
+            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()), hosts, metrics);
             Ok::<_, Infallible>(())
         });
     }

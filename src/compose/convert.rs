@@ -33,6 +33,8 @@ use crate::{Cluster, Form, Options, Project, job_name, names};
 const SHARED_PATHS: &str = "sharedPaths";
 /// Whether every route from Traefik's labels is served over HTTPS.
 const HTTPS_ROUTES: &str = "httpsRoutes";
+/// The rules that stand for Traefik middlewares, by name.
+const MIDDLEWARES: &str = "middlewares";
 
 /// The state of one conversion.
 struct Context<'a> {
@@ -64,11 +66,12 @@ struct Uses<'a> {
     links: BTreeMap<&'a str, BTreeSet<&'a str>>,
     /// A service that publishes one of the gateway's standard ports.
     proxy: Option<&'a str>,
+    traefik: traefik::Definitions,
 }
 
 impl<'a> Uses<'a> {
     fn of(model: &'a Model) -> Self {
-        let mut uses = Self::default();
+        let mut uses = Self { traefik: traefik::Definitions::of(model), ..Self::default() };
         for (name, service) in model.root.at("services").entries() {
             let awaited = service.at("depends_on").entries();
             let awaited =

@@ -2,7 +2,10 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
 };
 
@@ -10,78 +13,119 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use quorate_base::{Clock, Mono, sync::lock};
 
-use crate::{client::Active, pool::Lease, stall};
+use crate::{compress::Gzip, exchange::Exchange, pool::Lease, stall};
 
-type NextFrame = Poll<Option<Result<Frame<Bytes>, hyper::Error>>>;
+/// It keeps the cause, from which HTTP/2 takes the reason for resetting a stream.
+pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type NextFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
-/// When an upload last advanced.
-pub(crate) type Progress = Arc<Mutex<Mono>>;
+/// What the handler of a request can see of an upload that it has passed on.
+pub(crate) struct Progress {
+    /// When it last advanced.
+    pub(crate) last: Mutex<Mono>,
+    is_too_large: AtomicBool,
+}
+
+impl Progress {
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.is_too_large.load(Relaxed)
+    }
+}
 
 /// A request's body. The default is empty.
 #[derive(Default)]
-pub(crate) struct Upload(Option<(Incoming, Progress)>);
+pub(crate) struct Upload(Option<Stream>);
+
+struct Stream {
+    body: Incoming,
+    progress: Arc<Progress>,
+    allowed_bytes: u64,
+}
 
 impl Upload {
     pub(crate) fn new(body: Incoming) -> Self {
-        Self((!body.is_end_stream()).then(|| (body, Arc::new(Clock::system().monotonic().into()))))
+        Self((!body.is_end_stream()).then(|| {
+            let progress = Progress { last: Clock::system().monotonic().into(), is_too_large: false.into() };
+            Stream { body, progress: Arc::new(progress), allowed_bytes: u64::MAX }
+        }))
     }
 
-    pub(crate) fn progress(&self) -> Option<Progress> {
-        self.0.as_ref().map(|(_, progress)| progress.clone())
+    pub(crate) fn progress(&self) -> Option<Arc<Progress>> {
+        self.0.as_ref().map(|stream| stream.progress.clone())
+    }
+
+    /// Makes it fail instead of delivering more than `bytes`.
+    pub(crate) fn limit(&mut self, bytes: u64) {
+        if let Some(stream) = &mut self.0 {
+            stream.allowed_bytes = stream.allowed_bytes.min(bytes);
+        }
     }
 }
 
 impl Body for Upload {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
-        let Some((body, progress)) = &mut self.0 else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(body).poll_frame(cx));
-        *lock(progress) = Clock::system().monotonic();
-        Poll::Ready(frame)
+        let Some(stream) = &mut self.0 else { return Poll::Ready(None) };
+        let next = ready!(Pin::new(&mut stream.body).poll_frame(cx).map_err(BodyError::from));
+        *lock(&stream.progress.last) = Clock::system().monotonic();
+        let Some(left) = stream.allowed_bytes.checked_sub(data_length(next.as_ref()) as u64) else {
+            stream.progress.is_too_large.store(true, Relaxed);
+            return Poll::Ready(Some(Err("the body exceeds the route's limit".into())));
+        };
+        stream.allowed_bytes = left;
+        Poll::Ready(next)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|(body, _)| body.is_end_stream())
+        self.0.as_ref().is_none_or(|stream| stream.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or_else(|| SizeHint::with_exact(0), |(body, _)| body.size_hint())
+        self.0.as_ref().map_or_else(|| SizeHint::with_exact(0), |stream| stream.body.size_hint())
     }
 }
 
-/// A response's body.
-pub(crate) enum Download {
+fn data_length(next: Option<&Result<Frame<Bytes>, BodyError>>) -> usize {
+    next.and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len)
+}
+
+/// Where a response's body comes from.
+pub(crate) enum Source {
     /// The gateway's own.
     Local(Bytes),
     /// A backend's. The request is in flight until this is dropped.
-    Forwarded { body: Incoming, _lease: Lease, _client: Active },
+    Forwarded {
+        body: Incoming,
+        _lease: Lease,
+    },
+    Compressed(Box<Gzip>),
 }
 
-impl Body for Download {
+impl Source {
+    pub(crate) const EMPTY: Self = Self::Local(Bytes::new());
+}
+
+impl Body for Source {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
-        let next = match self.get_mut() {
+        match self.get_mut() {
             Self::Local(text) => {
                 Poll::Ready((!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text)))))
             }
-            Self::Forwarded { body, .. } => Pin::new(body).poll_frame(cx),
-        };
-        if next.is_ready() {
-            stall::wait_for_client();
-        } else {
-            stall::wait_for_backend();
+            Self::Forwarded { body, .. } => Pin::new(body).poll_frame(cx).map_err(BodyError::from),
+            Self::Compressed(gzip) => gzip.poll_frame(cx),
         }
-        next
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Local(text) => text.is_empty(),
             Self::Forwarded { body, .. } => body.is_end_stream(),
+            Self::Compressed(_) => false,
         }
     }
 
@@ -89,6 +133,39 @@ impl Body for Download {
         match self {
             Self::Local(text) => SizeHint::with_exact(text.len() as u64),
             Self::Forwarded { body, .. } => body.size_hint(),
+            Self::Compressed(_) => SizeHint::new(),
         }
+    }
+}
+
+/// A response's body on its way to the client.
+pub(crate) struct Download {
+    pub(crate) source: Source,
+    /// `None` after an upgrade, whose tunnel has it.
+    pub(crate) exchange: Option<Exchange>,
+}
+
+impl Body for Download {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
+        let Poll::Ready(next) = Pin::new(&mut self.source).poll_frame(cx) else {
+            stall::wait_for_backend();
+            return Poll::Pending;
+        };
+        stall::wait_for_client();
+        if let Some(exchange) = &mut self.exchange {
+            exchange.sent(data_length(next.as_ref()));
+        }
+        Poll::Ready(next)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.source.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.source.size_hint()
     }
 }

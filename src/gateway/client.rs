@@ -17,6 +17,8 @@ use crate::{Namespace, Share, Shared, workers::Worker};
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) worker: Arc<Worker>,
+    pub(crate) ip: IpAddr,
+    /// The same as text.
     pub(crate) address: HeaderValue,
     pub(crate) tls: bool,
     /// Whether it is a trusted proxy.
@@ -35,21 +37,22 @@ impl Client {
     pub(crate) fn admit(
         shared: Arc<Shared>,
         worker: Arc<Worker>,
-        address: IpAddr,
+        ip: IpAddr,
         tls: bool,
         permit: OwnedSemaphorePermit,
     ) -> Option<Self> {
-        let address = address.to_canonical();
-        let trusted = shared.config.trusted_proxies.iter().any(|range| range.contains(&address));
-        let origin = (!trusted).then(|| origin(address));
+        let ip = ip.to_canonical();
+        let trusted = shared.config.trusted_proxies.iter().any(|range| range.contains(&ip));
+        let origin = (!trusted).then(|| origin(ip));
         let share = match &origin {
             Some(origin) => Some(shared.connections_by_address.take(origin, 1)?),
             None => None,
         };
-        let address = address.to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
+        let address = ip.to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
         Some(Self {
             shared,
             worker,
+            ip,
             address,
             tls,
             trusted,
@@ -83,7 +86,7 @@ impl Client {
 }
 
 /// An IPv6 host can use any address of its /64.
-fn origin(address: IpAddr) -> IpAddr {
+pub(crate) fn origin(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => address,
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
@@ -105,11 +108,15 @@ pub(crate) struct RequestShares {
 /// The client of a request in flight.
 pub(crate) struct Active {
     client: Arc<Client>,
-    /// Set once the request is forwarded.
+    /// Set once the request has a route.
     pub(crate) shares: Option<RequestShares>,
 }
 
 impl Active {
+    pub(crate) fn connection(&self) -> Arc<Client> {
+        self.client.clone()
+    }
+
     pub(crate) fn take_shares(&self, namespace: &Namespace) -> Result<RequestShares, Exhausted> {
         let by_address = |origin| self.shared.requests_by_address.take(&origin, 1).ok_or(Exhausted::Address);
         Ok(RequestShares {

@@ -1,8 +1,9 @@
 //! The gateway's settings and routes.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
+use quorate_proto::common::{RouteRule, StickyCookie};
 
 /// The settings of one gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,6 +14,10 @@ pub struct Config {
     pub https: Option<SocketAddr>,
     /// The clients whose `X-Forwarded-*` headers are kept.
     pub trusted_proxies: Vec<IpNet>,
+    /// The balancers whose connections must begin with a PROXY protocol header.
+    pub proxy_protocol: Vec<IpNet>,
+    /// The file that gets a line for each request.
+    pub access_log: Option<PathBuf>,
     /// Timeouts and limits.
     pub limits: Limits,
 }
@@ -32,6 +37,8 @@ pub struct Limits {
     pub connect: Duration,
     /// The default of [`Route::timeout`].
     pub response: Duration,
+    /// The clients that all rate limits together count separately.
+    pub rate_limited_clients: usize,
 }
 
 impl Default for Limits {
@@ -44,6 +51,7 @@ impl Default for Limits {
             idle: Duration::from_secs(65),
             connect: Duration::from_secs(2),
             response: Duration::from_secs(60),
+            rate_limited_clients: 262_144,
         }
     }
 }
@@ -56,10 +64,14 @@ pub type Namespace = Arc<str>;
 pub struct Route {
     /// The namespace whose share of the gateway its requests use.
     pub namespace: Namespace,
+    /// The job, for metrics and the access log.
+    pub job: String,
     /// A lower-case name, `*.` and a domain, or empty for the hosts that no other route names.
     pub host: String,
     /// A prefix of whole path segments.
     pub path: String,
+    /// Whether `path` may end within a segment.
+    pub partial_match: bool,
     /// Whether `path` is removed from forwarded requests.
     pub strip_prefix: bool,
     /// Whether all requests are forwarded as HTTP/2. gRPC always is.
@@ -72,6 +84,12 @@ pub struct Route {
     pub timeout: Option<Duration>,
     /// The ready tasks.
     pub backends: Vec<Backend>,
+    /// What happens to a request before it is forwarded, in order.
+    pub rules: Vec<RouteRule>,
+    /// The ready tasks behind the URL of each `forward_auth` rule.
+    pub authenticators: BTreeMap<String, Vec<Backend>>,
+    /// The cookie that keeps a client on one backend.
+    pub sticky: Option<StickyCookie>,
 }
 
 /// A ready task.

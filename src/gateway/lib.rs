@@ -2,18 +2,29 @@
 //!
 //! It knows nothing of the control plane. Its owner supplies routes and certificates, and it serves the latest ones.
 
+mod access_log;
+mod balancer;
 mod body;
 mod certificates;
 mod client;
+mod compress;
 mod config;
+mod exchange;
+mod forward;
+mod metrics;
+mod passwords;
 mod path;
 mod pool;
 mod proxy;
+mod proxy_protocol;
+mod refusal;
 mod rewrite;
+mod rules;
 mod server;
 mod shares;
 mod socket;
 mod stall;
+mod sticky;
 mod table;
 mod tasks;
 #[cfg(test)]
@@ -33,13 +44,19 @@ use quorate_proto::agent::GatewayTls;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::{certificates::Certificates, pool::Pool, table::Table, tasks::Tasks, workers::Workers};
+use self::{
+    access_log::AccessLog, certificates::Certificates, passwords::Passwords, pool::Pool, table::Table,
+    tasks::Tasks, workers::Workers,
+};
 pub use self::{
     config::{Backend, Config, Limits, Namespace, Route},
+    metrics::RouteMetrics,
     shares::{Share, Shares},
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The responses that are compressed at once. Each takes about 300 KiB.
+const MAX_COMPRESSORS: usize = 512;
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -58,11 +75,15 @@ struct Shared {
     workers: OnceLock<Workers>,
     table: RwLock<Table>,
     certificates: Arc<Certificates>,
+    passwords: Passwords,
+    access_log: Option<Arc<AccessLog>>,
     connections: Arc<Semaphore>,
     connections_by_address: Shares<IpAddr>,
     requests_by_address: Shares<IpAddr>,
     requests_by_namespace: Shares<Namespace>,
     backend_connections: Shares<Namespace>,
+    rate_limited_clients: Shares<Namespace>,
+    compressors: Shares<Namespace>,
     /// HTTP and HTTPS. Dropping one closes it.
     listeners: Mutex<[Option<DropGuard>; 2]>,
     closed: CancellationToken,
@@ -86,6 +107,8 @@ impl Shared {
             let now = Clock::system().monotonic();
             let is_scarce = self.backend_connections.is_scarce();
             pools.iter().for_each(|pool| pool.sweep(now, is_scarce));
+            let rules = self.table().rules();
+            rules.iter().for_each(|rules| rules.sweep(now));
         }
     }
 }
@@ -93,15 +116,20 @@ impl Shared {
 impl Gateway {
     /// Starts a gateway without routes, which ends with `group`. It must be used within a Tokio runtime.
     pub fn start(config: Config, inherited: Inherited, group: &TaskGroup) -> Self {
+        let tasks = Tasks(group.clone());
         let shared = Arc::new(Shared {
             connections: Arc::new(Semaphore::new(config.limits.connections as usize)),
             connections_by_address: Shares::up_to_half(config.limits.connections as usize),
             requests_by_address: Shares::up_to_half(config.limits.requests),
             requests_by_namespace: Shares::up_to_three_quarters(config.limits.requests),
             backend_connections: Shares::up_to_three_quarters(config.limits.requests),
+            rate_limited_clients: Shares::up_to_half(config.limits.rate_limited_clients),
+            compressors: Shares::up_to_three_quarters(MAX_COMPRESSORS),
+            access_log: config.access_log.clone().map(|path| AccessLog::start(path, &tasks)),
+            passwords: Passwords::new(),
             config,
             inherited,
-            tasks: Tasks(group.clone()),
+            tasks,
             workers: OnceLock::new(),
             table: RwLock::default(),
             certificates: Arc::default(),
@@ -149,20 +177,30 @@ impl Gateway {
         Drained(withdrawn)
     }
 
-    /// Replaces the certificates and challenges. Open connections are unaffected.
+    /// Replaces the certificates, challenges and users. Open connections are unaffected.
     pub fn set_tls(&self, tls: &GatewayTls) {
         self.0.certificates.replace(tls);
+        self.0.passwords.replace(&tls.users);
     }
 
-    /// Why a listener is not open. The gateway keeps trying.
+    /// Why a listener is not open, or the access log is not written. The gateway keeps trying.
     pub fn problem(&self) -> Option<String> {
-        lock(&self.0.problems).values().next().cloned()
+        let of_listener = lock(&self.0.problems).values().next().cloned();
+        of_listener.or_else(|| self.0.access_log.as_ref()?.problem())
+    }
+
+    /// The totals of the busiest routes.
+    pub fn metrics(&self) -> Vec<RouteMetrics> {
+        metrics::of_busiest(self.0.table().entries())
     }
 
     /// Closes the listeners, then waits for open requests and WebSockets. The caller bounds the wait.
     pub async fn shutdown(&self) {
         self.0.closed.cancel();
         let _all = self.0.connections.acquire_many(self.0.config.limits.connections).await;
+        if let Some(log) = &self.0.access_log {
+            log.flush().await;
+        }
     }
 }
 

@@ -23,7 +23,9 @@ use quorate_base::{Clock, Mono, sync::lock};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::{Backend, Namespace, body::Upload, client::Client, socket::BackendStream, workers::WorkerId};
+use crate::{
+    Backend, Namespace, body::Upload, client::Client, socket::BackendStream, sticky, workers::WorkerId,
+};
 
 const MAX_IDLE: usize = 1024;
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
@@ -48,6 +50,10 @@ struct Exclusive {
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub(crate) backend: Backend,
+    /// The backend's address, formatted once for the access log.
+    address: String,
+    /// The value of a sticky cookie that names it.
+    pub(crate) cookie: String,
     down: CancellationToken,
     requests: AtomicUsize,
     penalty: AtomicU8,
@@ -59,7 +65,9 @@ pub(crate) struct Pool {
 impl Pool {
     pub(crate) fn new(backend: Backend, down: CancellationToken) -> Self {
         let (idle, multiplexed) = Default::default();
-        Self { backend, down, requests: 0.into(), penalty: 0.into(), idle, multiplexed }
+        let cookie = sticky::value_for(backend);
+        let address = backend.address.to_string();
+        Self { backend, address, cookie, down, requests: 0.into(), penalty: 0.into(), idle, multiplexed }
     }
 
     pub(crate) fn is_unreachable(&self) -> bool {
@@ -165,6 +173,14 @@ impl Lease {
 
     pub(crate) fn backend(&self) -> Backend {
         self.pool.backend
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.pool.address
+    }
+
+    pub(crate) fn cookie(&self) -> &str {
+        &self.pool.cookie
     }
 
     pub(crate) async fn send(

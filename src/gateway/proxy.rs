@@ -1,106 +1,79 @@
-//! Handles one request: routing, retries, the timeout and upgrades.
+//! Handles one request: finds its route, applies the rules, and forwards or upgrades it.
 
-use std::{io, pin::pin, time::Duration};
+use std::io;
 
 use bytes::Bytes;
 use hyper::{
     Method, Request, Response, StatusCode, Uri, Version,
-    body::{Body as _, Incoming},
-    header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION},
+    body::Incoming,
+    header::{LOCATION, SET_COOKIE},
     upgrade::{self, OnUpgrade},
 };
 use hyper_util::rt::TokioIo;
-use quorate_base::{Clock, sync::lock};
-use tracing::debug;
 
 use crate::{
     Shared,
-    body::{Download, Progress, Upload},
-    client::{Active, Client, Exhausted},
+    body::{Download, Source, Upload},
+    client::{Active, Client},
+    exchange::Exchange,
+    forward::{Matched, Recipient},
     path,
-    pool::Lease,
-    rewrite, stall,
+    refusal::{
+        AMBIGUOUS_PATH, BAD_HOST, BAD_PATH, MALFORMED, NO_RESPONSE, NO_ROUTE, NO_TASK, Refusal, local,
+    },
+    rewrite,
+    rules::Visit,
+    stall, sticky,
 };
 
-const MAX_ATTEMPTS: usize = 4;
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
-/// A request that the gateway cannot complete.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Refusal(StatusCode, &'static str);
-
-const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request needs one valid Host header");
-const BAD_PATH: Refusal =
-    Refusal(StatusCode::BAD_REQUEST, "the path must start with / and have no .. segment");
-const AMBIGUOUS_PATH: Refusal =
-    Refusal(StatusCode::BAD_REQUEST, "an escape, backslash or semicolon in the path hides another route");
-const ADDRESS_BUSY: Refusal =
-    Refusal(StatusCode::TOO_MANY_REQUESTS, "this address has too many requests in flight");
-const NAMESPACE_BUSY: Refusal =
-    Refusal(StatusCode::SERVICE_UNAVAILABLE, "the service's namespace has too many requests in flight");
-const MALFORMED: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request is malformed");
-const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "no route matches this host and path");
-const NO_RESPONSE: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the service sent no valid response");
-const NO_TASK: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the service has no ready task");
-const TIMED_OUT: Refusal = Refusal(StatusCode::GATEWAY_TIMEOUT, "the service did not respond in time");
-
-impl From<Exhausted> for Refusal {
-    fn from(exhausted: Exhausted) -> Self {
-        match exhausted {
-            Exhausted::Address => ADDRESS_BUSY,
-            Exhausted::Namespace => NAMESPACE_BUSY,
-        }
-    }
+/// What the form of the response depends on.
+#[derive(Clone, Copy)]
+struct Asked {
+    version: Version,
+    is_grpc: bool,
+    is_upgrade: bool,
 }
 
-impl Refusal {
-    fn is_overload(self) -> bool {
-        self == ADDRESS_BUSY || self == NAMESPACE_BUSY
-    }
-
-    fn to_grpc(self) -> Response<Download> {
-        let Self(status, message) = self;
-        // UNIMPLEMENTED or UNAVAILABLE.
-        let code = if status.is_client_error() && !self.is_overload() { "12" } else { "14" };
-        let mut response = local(StatusCode::OK, Bytes::new());
-        for (name, value) in
-            [("content-type", "application/grpc"), ("grpc-status", code), ("grpc-message", message)]
-        {
-            response.headers_mut().insert(name, HeaderValue::from_static(value));
-        }
-        response
-    }
-
-    fn to_http(self, is_head: bool, version: Version) -> Response<Download> {
-        let Self(status, message) = self;
-        let mut response = local(status, if is_head { Bytes::new() } else { format!("{message}\n").into() });
-        // The clients of an overloaded service must not fill the gateway with idle connections.
-        if self.is_overload() && version != Version::HTTP_2 {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        response
+impl Asked {
+    fn refuse(self, refusal: Refusal) -> Response<Source> {
+        if self.is_grpc { refusal.to_grpc() } else { refusal.to_http(self.version) }
     }
 }
 
 pub(crate) async fn respond(client: Active, request: Request<Incoming>) -> Response<Download> {
-    let request = request.map(Upload::new);
-    let grpc = rewrite::is_grpc(&request);
+    let mut request = request.map(Upload::new);
     let is_head = request.method() == Method::HEAD;
-    let version = request.version();
-    let response = match route(client, request, grpc).await {
-        Ok(response) => response,
-        Err(refusal) if grpc => refusal.to_grpc(),
-        Err(refusal) => refusal.to_http(is_head, version),
+    let asked = Asked {
+        version: request.version(),
+        is_grpc: rewrite::is_grpc(&request),
+        is_upgrade: rewrite::is_upgrade(&request),
     };
+    let upgrade = asked.is_upgrade.then(|| upgrade::on(&mut request));
+    let connection = client.connection();
+    let mut exchange = Exchange::begin(client, &request);
+    let routed = route(&connection, &mut exchange, request, asked).await;
+    let mut response = routed.unwrap_or_else(|refusal| asked.refuse(refusal));
+    exchange.responded(response.status());
     stall::wait_for_client();
-    response
+    if let Some(front) = upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+        connection.shared.tasks.child().spawn(tunnel(front, upgrade::on(&mut response), exchange));
+        return response.map(|_| Download { source: Source::EMPTY, exchange: None });
+    }
+    response.map(|source| {
+        // A backend's own response to HEAD has no body, but those of the gateway and of authenticators do.
+        let source = if is_head { Source::EMPTY } else { source };
+        Download { source, exchange: Some(exchange) }
+    })
 }
 
 async fn route(
-    mut client: Active,
+    client: &Client,
+    exchange: &mut Exchange,
     mut request: Request<Upload>,
-    grpc: bool,
-) -> Result<Response<Download>, Refusal> {
+    asked: Asked,
+) -> Result<Response<Source>, Refusal> {
     let shared = &*client.shared;
     rewrite::normalize_path(&mut request).map_err(|_| MALFORMED)?;
     let authority = rewrite::authority(&request).ok_or(BAD_HOST)?;
@@ -115,104 +88,89 @@ async fn route(
     {
         return Ok(local(StatusCode::OK, proof.into()));
     }
-    let upgrade = rewrite::is_upgrade(&request).then(|| upgrade::on(&mut request));
-    // The lease is taken under the table's lock, so that a withdrawal sees every request to its backends.
-    let (lease, shares, limit) = {
+    let entry = {
         let table = shared.table();
         let entry = table.find(&host, path).ok_or(NO_ROUTE)?;
         if table.is_ambiguous(&host, path, entry) {
             return Err(AMBIGUOUS_PATH);
         }
-        let route = &entry.route;
-        if route.tls && !route.allow_http && !rewrite::is_https(&client, request.headers()) {
-            return redirect(shared, &host, &uri);
-        }
-        rewrite::request(&mut request, &client, route, &authority).map_err(|_| MALFORMED)?;
-        // A gRPC stream may stay silent, and has the caller's deadline.
-        let limit = route.timeout.or((!grpc).then_some(shared.config.limits.response));
-        (entry.lease(&[]).ok_or(NO_TASK)?, client.take_shares(&route.namespace)?, limit)
+        entry.clone()
     };
-    let (mut response, lease) = {
-        let timeout = pin!(stalled(limit, request.body().progress()));
-        tokio::select! {
-            biased;
-            forwarded = forward(&client, (&host, path), lease, request) => forwarded?,
-            () = timeout => return Err(TIMED_OUT),
-        }
-    };
-    *response.version_mut() = Version::HTTP_11;
-    client.shares = Some(shares);
-    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let tasks = client.shared.tasks.child();
-        tasks.spawn(tunnel(upgrade.ok_or(NO_RESPONSE)?, upgrade::on(&mut response), client));
-        return Ok(response.map(|_| Download::Local(Bytes::new())));
+    exchange.routed(&entry);
+    let route = &entry.route;
+    let is_https = rewrite::is_https(client, request.headers());
+    // Before the rules, so that no password is asked for in clear text.
+    if route.tls && !route.allow_http && !is_https {
+        return redirect(shared, &host, &uri);
     }
-    rewrite::remove_hop_headers(response.headers_mut(), |_| false);
-    Ok(response.map(|body| Download::Forwarded { body, _lease: lease, _client: client }))
+    exchange.client.shares = Some(exchange.client.take_shares(&route.namespace)?);
+    // Also before the rules, so that a client's `Connection` header cannot remove what they set.
+    let hop = rewrite::sanitize(&mut request, client, route, &authority).map_err(|_| MALFORMED)?;
+    let matched = Matched { client, host: &host, path, entry: &entry };
+    let mut visit = Visit::new(&matched, &authority, is_https);
+    let stopped = match &entry.rules {
+        Some(rules) => rules.on_request(&mut visit, &mut request).await.err(),
+        None => None,
+    };
+    if let Some(user) = &visit.user {
+        exchange.authenticated(user);
+    }
+    let mut response = match stopped {
+        Some(response) => *response,
+        None => {
+            let forwarded = forward(&matched, exchange, request, hop, asked).await;
+            forwarded.unwrap_or_else(|refusal| asked.refuse(refusal))
+        }
+    };
+    if let Some(rules) = &entry.rules {
+        rules.on_response(&mut visit, &mut response);
+    }
+    Ok(response)
 }
 
-/// Tries other backends as long as the request was not sent, or is idempotent and has no body.
 async fn forward(
-    client: &Client,
-    (host, path): (&str, &str),
-    mut lease: Lease,
+    matched: &Matched<'_>,
+    exchange: &mut Exchange,
     mut request: Request<Upload>,
-) -> Result<(Response<Incoming>, Lease), Refusal> {
-    let repeatable = request.method().is_idempotent() && request.body().is_end_stream();
-    let mut failed = Vec::new();
-    loop {
-        let (head, body) = request.into_parts();
-        let copy = repeatable.then(|| head.clone());
-        let failure = match lease.send(client, Request::from_parts(head, body), repeatable).await {
-            Ok(response) => return Ok((response, lease)),
-            Err(failure) if failure.error.kind() == io::ErrorKind::QuotaExceeded => {
-                return Err(NAMESPACE_BUSY);
-            }
-            Err(failure) => failure,
-        };
-        debug!(host, backend = %lease.backend().address, error = %failure.error, "a gateway request failed");
-        failed.push(lease.backend());
-        let copy = copy.map(|head| Request::from_parts(head, Upload::default()));
-        request = failure
-            .unsent
-            .map(|unsent| *unsent)
-            .or(copy)
-            .filter(|_| failed.len() < MAX_ATTEMPTS)
-            .ok_or(NO_RESPONSE)?;
-        let next = client.shared.table().find(host, path).and_then(|entry| entry.lease(&failed));
-        lease = next.ok_or(NO_TASK)?;
+    hop: rewrite::Hop,
+    asked: Asked,
+) -> Result<Response<Source>, Refusal> {
+    let route = &matched.entry.route;
+    hop.prepare(&mut request, route).map_err(|_| MALFORMED)?;
+    // With a partial match, the removed prefix may have hidden the start of a `..` segment.
+    if route.strip_prefix && !path::is_routable(request.uri().path()) {
+        return Err(BAD_PATH);
     }
+    let cookie = route.sticky.as_ref().and_then(|settings| sticky::sent(settings, request.headers()));
+    let lease = matched.lease(Recipient::Job, |backends| backends.lease_preferring(cookie.as_deref()));
+    // A gRPC stream may stay silent, and has the caller's deadline.
+    let limit = route.timeout.or((!asked.is_grpc).then_some(matched.client.shared.config.limits.response));
+    let (mut response, lease) = matched.send(Recipient::Job, lease.ok_or(NO_TASK)?, request, limit).await?;
+    exchange.forwarded(&lease);
+    *response.version_mut() = Version::HTTP_11;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        rewrite::remove_hop_headers(response.headers_mut(), |_| false);
+    } else if !asked.is_upgrade {
+        return Err(NO_RESPONSE);
+    }
+    let outdated = route.sticky.as_ref().filter(|_| cookie.as_deref() != Some(lease.cookie()));
+    if let Some(header) = outdated.and_then(|settings| sticky::header(settings, lease.cookie())) {
+        response.headers_mut().append(SET_COOKIE, header);
+    }
+    Ok(response.map(|body| Source::Forwarded { body, _lease: lease }))
 }
 
-/// Waits until `limit` has passed since the request, or since its upload last advanced.
-async fn stalled(limit: Option<Duration>, progress: Option<Progress>) {
-    let Some(limit) = limit else { return std::future::pending().await };
-    let mut left = limit;
-    while !left.is_zero() {
-        tokio::time::sleep(left).await;
-        let silence = progress.as_ref().map_or(limit, |last| Clock::system().monotonic().since(*lock(last)));
-        left = limit.saturating_sub(silence);
-    }
-}
-
-/// Holds the client, so that the connection still counts against the limit.
-async fn tunnel(front: OnUpgrade, back: OnUpgrade, _client: Active) -> io::Result<(u64, u64)> {
+/// Holds the exchange, so that the connection still counts against the limit.
+async fn tunnel(front: OnUpgrade, back: OnUpgrade, _exchange: Exchange) -> io::Result<(u64, u64)> {
     let (front, back) = tokio::try_join!(front, back).map_err(io::Error::other)?;
     tokio::io::copy_bidirectional(&mut TokioIo::new(front), &mut TokioIo::new(back)).await
 }
 
-fn redirect(shared: &Shared, host: &str, uri: &Uri) -> Result<Response<Download>, Refusal> {
+fn redirect(shared: &Shared, host: &str, uri: &Uri) -> Result<Response<Source>, Refusal> {
     let port = shared.config.https.map(|address| address.port()).filter(|port| *port != 443);
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     let location = format!("https://{host}{port}{}", uri.path_and_query().map_or("/", |all| all.as_str()));
     let mut response = local(StatusCode::PERMANENT_REDIRECT, Bytes::new());
     response.headers_mut().insert(LOCATION, location.try_into().map_err(|_| MALFORMED)?);
     Ok(response)
-}
-
-fn local(status: StatusCode, text: Bytes) -> Response<Download> {
-    let mut response = Response::new(Download::Local(text));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-    response
 }

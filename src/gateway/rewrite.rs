@@ -1,6 +1,9 @@
 //! Checks a request's target, and rewrites messages for the next hop.
 
-use std::{borrow::Cow, net::IpAddr};
+use std::{
+    borrow::Cow,
+    net::{IpAddr, SocketAddr},
+};
 
 use hyper::{
     HeaderMap, Request, Uri, Version,
@@ -14,11 +17,11 @@ use hyper::{
 
 use crate::{Route, body::Upload, client::Client, path};
 
-static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-static FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
-static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(crate) static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) static FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+pub(crate) static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(crate) static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// The host and port that a request names, unless that is missing or ambiguous.
 pub(crate) fn authority(request: &Request<Upload>) -> Option<HeaderValue> {
@@ -30,6 +33,12 @@ pub(crate) fn authority(request: &Request<Upload>) -> Option<HeaderValue> {
         (None, None, _) if request.version() == Version::HTTP_10 => Some(HeaderValue::from_static("unknown")),
         (None, host, _) => host.cloned(),
     }
+}
+
+/// What a request gives as its host and port, whether or not that is valid.
+pub(crate) fn named_authority(request: &Request<Upload>) -> Option<&[u8]> {
+    let of_target = request.uri().authority().map(|authority| authority.as_str().as_bytes());
+    of_target.or_else(|| Some(request.headers().get(HOST)?.as_bytes()))
 }
 
 /// The lower-case host of a well-formed authority.
@@ -48,9 +57,14 @@ pub(crate) fn host(authority: &HeaderValue) -> Option<Cow<'_, str>> {
     valid.then(|| if has_capitals { host.to_ascii_lowercase().into() } else { host.into() })
 }
 
-/// Replaces the request's path by its normal form. The query stays as it is.
+/// Replaces the request's path by its normal form.
 pub(crate) fn normalize_path(request: &mut Request<Upload>) -> Result<(), http::Error> {
-    let Cow::Owned(mut target) = path::normalize(request.uri().path()) else { return Ok(()) };
+    let Cow::Owned(normal) = path::normalize(request.uri().path()) else { return Ok(()) };
+    set_path(request, normal)
+}
+
+/// Replaces the request's path, and keeps its query.
+pub(crate) fn set_path(request: &mut Request<Upload>, mut target: String) -> Result<(), http::Error> {
     target.extend(request.uri().query().into_iter().flat_map(|query| ["?", query]));
     let mut parts = request.uri().clone().into_parts();
     parts.path_and_query = Some(target.try_into()?);
@@ -69,12 +83,15 @@ pub(crate) fn is_https(client: &Client, headers: &HeaderMap) -> bool {
     client.tls || (client.trusted && headers.get(&FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"))
 }
 
-fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + use<'a> {
+pub(crate) fn tokens<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a str> + use<'a> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim)
 }
 
-fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
+pub(crate) fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     tokens(headers, name).any(|one| one.eq_ignore_ascii_case(token))
 }
 
@@ -109,23 +126,23 @@ fn describes_client(name: &str) -> bool {
     name.starts_with("x-forwarded-") || name == "x-real-ip" || name == "forwarded"
 }
 
-/// Turns a client's request into the backend's.
-pub(crate) fn request(
+/// How a request travels to its backend.
+pub(crate) struct Hop {
+    upgrade: Option<HeaderValue>,
+    http2: bool,
+    trailers: bool,
+}
+
+/// Removes from a client's request what must not be passed on, and describes the client.
+pub(crate) fn sanitize(
     request: &mut Request<Upload>,
     client: &Client,
     route: &Route,
     authority: &HeaderValue,
-) -> Result<(), http::Error> {
+) -> Result<Hop, http::Error> {
     let upgrade = is_upgrade(request).then(|| request.headers().get(UPGRADE).cloned()).flatten();
     let http2 = upgrade.is_none() && (route.h2c || is_grpc(request));
-    let has_body = !request.body().is_end_stream();
-    let from_http2 = request.version() == Version::HTTP_2;
-    let prefix = if route.strip_prefix { route.path.as_str() } else { "" };
-    if http2 || !prefix.is_empty() || request.uri().authority().is_some() {
-        *request.uri_mut() = target(request.uri(), prefix, http2.then_some(authority))?;
-    }
     let via = via(request.version());
-    *request.version_mut() = if http2 { Version::HTTP_2 } else { Version::HTTP_11 };
     let headers = request.headers_mut();
     let trailers = http2 && has_token(headers, &TE, "trailers");
     remove_hop_headers(headers, |name| name == "expect" || (!client.trusted && describes_client(name)));
@@ -133,28 +150,46 @@ pub(crate) fn request(
     if headers.append(VIA, via) {
         join(headers, &VIA, b", ")?;
     }
-    if !prefix.is_empty() {
-        headers.insert(&FORWARDED_PREFIX, prefix.try_into()?);
-    }
-    if trailers {
-        headers.insert(TE, HeaderValue::from_static("trailers"));
-    }
-    if http2 {
-        headers.remove(HOST);
-        return Ok(());
-    }
     headers.insert(HOST, authority.clone());
-    if from_http2 {
-        join(headers, &COOKIE, b"; ")?;
+    Ok(Hop { upgrade, http2, trailers })
+}
+
+impl Hop {
+    /// Turns a sanitized request into the backend's.
+    pub(crate) fn prepare(self, request: &mut Request<Upload>, route: &Route) -> Result<(), http::Error> {
+        let Self { upgrade, http2, trailers } = self;
+        let has_body = !request.body().is_end_stream();
+        let from_http2 = request.version() == Version::HTTP_2;
+        // A rule may have changed the path.
+        let strips = route.strip_prefix && request.uri().path().starts_with(&route.path);
+        let prefix = if strips { route.path.as_str() } else { "" };
+        let authority = if http2 { request.headers_mut().remove(HOST) } else { None };
+        if http2 || !prefix.is_empty() || request.uri().authority().is_some() {
+            *request.uri_mut() = target(request.uri(), prefix, authority.as_ref())?;
+        }
+        *request.version_mut() = if http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+        let headers = request.headers_mut();
+        if !prefix.is_empty() {
+            headers.insert(&FORWARDED_PREFIX, prefix.try_into()?);
+        }
+        if trailers {
+            headers.insert(TE, HeaderValue::from_static("trailers"));
+        }
+        if http2 {
+            return Ok(());
+        }
+        if from_http2 {
+            join(headers, &COOKIE, b"; ")?;
+        }
+        if has_body && !headers.contains_key(CONTENT_LENGTH) {
+            headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        if let Some(protocol) = upgrade {
+            headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+            headers.insert(UPGRADE, protocol);
+        }
+        Ok(())
     }
-    if has_body && !headers.contains_key(CONTENT_LENGTH) {
-        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-    }
-    if let Some(protocol) = upgrade {
-        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, protocol);
-    }
-    Ok(())
 }
 
 /// The gateway's entry in `Via`, which names the protocol that the request arrived with (RFC 9110, section 7.6.3).
@@ -176,26 +211,41 @@ fn target(uri: &Uri, prefix: &str, authority: Option<&HeaderValue>) -> Result<Ur
     }
 }
 
+/// The address of the user: the last hop that is not a trusted proxy. Earlier ones are only that hop's claims, so they may
+/// be any bytes.
+pub(crate) fn user_address<'a>(client: &'a Client, headers: &'a HeaderMap) -> &'a [u8] {
+    let own = client.address.as_bytes();
+    if !client.trusted {
+        return own;
+    }
+    let trusted = &client.shared.config.trusted_proxies;
+    let is_trusted =
+        |hop| parse_address(hop).is_some_and(|hop| trusted.iter().any(|range| range.contains(&hop)));
+    let hops = headers
+        .get_all(&FORWARDED_FOR)
+        .into_iter()
+        .flat_map(|all| all.as_bytes().split(|byte| *byte == b','));
+    hops.map(<[u8]>::trim_ascii).reduce(|user, hop| if is_trusted(hop) { user } else { hop }).unwrap_or(own)
+}
+
+/// Some balancers add the port.
+pub(crate) fn parse_address(hop: &[u8]) -> Option<IpAddr> {
+    let text = std::str::from_utf8(hop).ok()?;
+    let address = text.parse::<IpAddr>().ok().or_else(|| Some(text.parse::<SocketAddr>().ok()?.ip()))?;
+    Some(address.to_canonical())
+}
+
 fn describe_client(
     headers: &mut HeaderMap,
     client: &Client,
     authority: &HeaderValue,
 ) -> Result<(), http::Error> {
-    let mut address = client.address.clone();
-    if headers.append(&FORWARDED_FOR, address.clone()) {
-        // The user is the last hop that is not a trusted proxy. Earlier ones are only that hop's claims.
-        let trusted = &client.shared.config.trusted_proxies;
-        let is_trusted = |hop: &str| {
-            hop.parse::<IpAddr>().is_ok_and(|hop| trusted.iter().any(|range| range.contains(&hop)))
-        };
-        if let Some(user) =
-            tokens(headers, &FORWARDED_FOR).reduce(|user, hop| if is_trusted(hop) { user } else { hop })
-        {
-            address = user.try_into()?;
-        }
+    let user =
+        if client.trusted { user_address(client, headers).try_into()? } else { client.address.clone() };
+    if headers.append(&FORWARDED_FOR, client.address.clone()) {
         join(headers, &FORWARDED_FOR, b", ")?;
     }
-    headers.insert(&REAL_IP, address);
+    headers.insert(&REAL_IP, user);
     headers.entry(&FORWARDED_HOST).or_insert_with(|| authority.clone());
     headers.entry(&FORWARDED_PROTO).or_insert(HeaderValue::from_static(if client.tls {
         "https"
@@ -206,7 +256,7 @@ fn describe_client(
 }
 
 /// Combines the values of a repeated header.
-fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) -> Result<(), http::Error> {
+pub(crate) fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) -> Result<(), http::Error> {
     let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
     if values.len() > 1 {
         let joined = values.join(separator).try_into()?;

@@ -1,17 +1,34 @@
 //! Listeners and client connections.
 
-use std::{convert::Infallible, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    io,
+    net::{IpAddr, SocketAddr},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::FutureExt as _;
 use hyper::service::service_fn;
 use hyper_util::{rt::TokioIo, server::conn::auto::Builder};
 use quorate_base::sync::lock;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::{
+    net::{TcpListener, TcpSocket, TcpStream},
+    sync::OwnedSemaphorePermit,
+};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{either::Either, sync::CancellationToken};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
-use crate::{Shared, client::Client, proxy, socket, stall::Streams, tasks::Tasks, workers::Workers};
+use crate::{
+    Shared,
+    client::Client,
+    proxy, proxy_protocol, socket,
+    stall::Streams,
+    tasks::Tasks,
+    workers::{Worker, Workers},
+};
 
 const BACKLOG: u32 = 4096;
 const BIND_RETRY: Duration = Duration::from_millis(200);
@@ -85,19 +102,56 @@ impl Listener {
             };
             let Ok(permit) = shared.connections.clone().acquire_owned().await else { return };
             let Some(worker) = shared.workers.get().and_then(Workers::least_busy) else { return };
-            // Waiting for the address's share would keep everyone else waiting too.
-            let Some(client) =
-                Client::admit(shared.clone(), worker.clone(), peer.ip(), self.tls.is_some(), permit)
-            else {
-                continue;
+            let arrival =
+                Arrival { shared: shared.clone(), worker: worker.clone(), tls: self.tls.is_some(), permit };
+            let peer = peer.ip().to_canonical();
+            let caller = if shared.config.proxy_protocol.iter().any(|range| range.contains(&peer)) {
+                Caller::Balancer(peer, arrival)
+            } else {
+                // Waiting for the address's share would keep everyone else waiting too.
+                let Some(client) = arrival.admit(peer) else { continue };
+                Caller::Direct(client)
             };
             // The socket leaves this runtime for the worker's.
             let Ok(stream) = stream.into_std() else { continue };
             let tasks = shared.tasks.child();
-            let serving =
-                serve(stream, self.tls.clone(), Arc::new(client), tasks.clone(), closed.child_token());
+            let serving = serve(stream, self.tls.clone(), caller, tasks.clone(), closed.child_token());
             let _on_worker = worker.runtime.enter();
             tasks.spawn(serving);
+        }
+    }
+}
+
+/// A connection whose client may not be known yet.
+struct Arrival {
+    shared: Arc<Shared>,
+    worker: Arc<Worker>,
+    tls: bool,
+    permit: OwnedSemaphorePermit,
+}
+
+impl Arrival {
+    fn admit(self, address: IpAddr) -> Option<Arc<Client>> {
+        Client::admit(self.shared, self.worker, address, self.tls, self.permit).map(Arc::new)
+    }
+}
+
+enum Caller {
+    Direct(Arc<Client>),
+    /// It names its client in a PROXY protocol header.
+    Balancer(IpAddr, Arrival),
+}
+
+impl Caller {
+    async fn identify(self, stream: &mut TcpStream) -> io::Result<Arc<Client>> {
+        match self {
+            Self::Direct(client) => Ok(client),
+            Self::Balancer(balancer, arrival) => {
+                let named = tokio::time::timeout(HANDSHAKE_TIMEOUT, proxy_protocol::read(stream)).await?;
+                let named =
+                    named.inspect_err(|error| debug!(%balancer, %error, "no PROXY protocol header"))?;
+                arrival.admit(named.unwrap_or(balancer)).ok_or_else(|| io::ErrorKind::QuotaExceeded.into())
+            }
         }
     }
 }
@@ -112,12 +166,13 @@ fn new_socket(address: SocketAddr) -> io::Result<TcpListener> {
 async fn serve(
     stream: std::net::TcpStream,
     tls: Option<TlsAcceptor>,
-    client: Arc<Client>,
+    caller: Caller,
     tasks: Tasks,
     closed: CancellationToken,
 ) -> io::Result<()> {
-    let stream = TcpStream::from_std(stream)?;
+    let mut stream = TcpStream::from_std(stream)?;
     socket::tune(&stream)?;
+    let client = caller.identify(&mut stream).await?;
     let stream = match tls {
         Some(tls) => Either::Left(Box::new(
             tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.accept(stream))).await??,

@@ -1,20 +1,14 @@
-//! The routing table: from a host and path to a backend.
+//! The routing table: from a host and path to a route.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, btree_map},
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
+    sync::Arc,
 };
 
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    Backend, Route, path,
-    pool::{Lease, Pool},
-};
+use crate::{Backend, Route, balancer::Balancer, metrics::Counters, path, pool::Pool, rules::Rules};
 
 /// The value for a host: by its exact name, else by a wildcard, else the default.
 pub(crate) fn by_host<'a, T>(values: &'a BTreeMap<String, T>, host: &str) -> Option<&'a T> {
@@ -22,28 +16,33 @@ pub(crate) fn by_host<'a, T>(values: &'a BTreeMap<String, T>, host: &str) -> Opt
     values.get(host).or_else(wildcard).or_else(|| values.get(""))
 }
 
-/// A route with the pools of its backends.
+/// A route with what serving it takes.
 #[derive(Debug)]
 pub(crate) struct Entry {
     /// Its path is normalized, and has no trailing slash.
     pub(crate) route: Route,
     lenient_path: String,
-    pools: Vec<Arc<Pool>>,
-    turn: AtomicUsize,
+    pub(crate) backends: Balancer,
+    /// By URL.
+    pub(crate) authenticators: BTreeMap<String, Balancer>,
+    /// Kept while they do not change, because rate limits have counts.
+    pub(crate) rules: Option<Arc<Rules>>,
+    /// Kept while the same job has the host and path.
+    pub(crate) counters: Arc<Counters>,
 }
 
 impl Entry {
-    /// The next backend in turn. It avoids those that `failed` this request, their nodes, and unreachable ones.
-    pub(crate) fn lease(&self, failed: &[Backend]) -> Option<Lease> {
-        let penalty = |pool: &&Arc<Pool>| {
-            let same_node = failed.iter().any(|other| other.node == pool.backend.node);
-            (failed.contains(&pool.backend), pool.is_unreachable(), same_node)
-        };
-        let count = self.pools.len();
-        let mut turns = (0..count).map(|_| &self.pools[self.turn.fetch_add(1, Relaxed) % count]);
-        let unimpaired = turns.find(|pool| penalty(pool) == (false, false, false));
-        let pool = unimpaired.or_else(|| self.pools.iter().min_by_key(penalty))?;
-        Some(Lease::new(pool, self.route.namespace.clone()))
+    fn covers(&self, path: &str, prefix: &str) -> bool {
+        if self.route.partial_match { path.starts_with(prefix) } else { path::has_prefix(path, prefix) }
+    }
+
+    /// Whether it may take a request that the rules of `earlier` have passed.
+    pub(crate) fn succeeds(&self, earlier: &Self) -> bool {
+        Arc::ptr_eq(&self.counters, &earlier.counters) || (self.rules.is_none() && earlier.rules.is_none())
+    }
+
+    fn all_backends(&self) -> impl Iterator<Item = &Backend> {
+        self.route.backends.iter().chain(self.route.authenticators.values().flatten())
     }
 }
 
@@ -66,21 +65,28 @@ struct Node {
 
 impl Table {
     pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Arc<Entry>> {
-        by_host(&self.hosts, host)?.iter().find(|entry| path::has_prefix(path, &entry.route.path))
+        by_host(&self.hosts, host)?.iter().find(|entry| entry.covers(path, &entry.route.path))
     }
 
     /// Whether the backend of `found` could read `path` as one that belongs to a more specific route.
     pub(crate) fn is_ambiguous(&self, host: &str, path: &str, found: &Entry) -> bool {
         let lenient = path::lenient(path);
         let is_better = |entry: &Arc<Entry>| {
-            entry.lenient_path.len() > found.lenient_path.len()
-                && path::has_prefix(&lenient, &entry.lenient_path)
+            entry.lenient_path.len() > found.lenient_path.len() && entry.covers(&lenient, &entry.lenient_path)
         };
         lenient != path && by_host(&self.hosts, host).is_some_and(|entries| entries.iter().any(is_better))
     }
 
     pub(crate) fn pools(&self) -> Vec<Arc<Pool>> {
         self.pools.values().map(|(pool, _)| pool.clone()).collect()
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.hosts.values().flatten().map(Arc::as_ref)
+    }
+
+    pub(crate) fn rules(&self) -> Vec<Arc<Rules>> {
+        self.entries().filter_map(|entry| entry.rules.clone()).collect()
     }
 
     pub(crate) fn has_routes(&self) -> bool {
@@ -109,8 +115,8 @@ impl Table {
         let mut replaced = Vec::new();
         for (host, routes) in hosts {
             let old = self.hosts.remove(&host).unwrap_or_default();
-            let turns = old.iter().map(|old| (old.route.path.as_str(), old.turn.load(Relaxed))).collect();
-            let mut entries: Vec<_> = routes.into_iter().map(|route| self.entry(route, &turns)).collect();
+            let by_path = old.iter().map(|old| (old.route.path.as_str(), &**old)).collect();
+            let mut entries: Vec<_> = routes.into_iter().map(|route| self.entry(route, &by_path)).collect();
             entries.sort_by_key(|entry| Reverse(entry.route.path.len()));
             if !entries.is_empty() {
                 self.hosts.insert(host, entries);
@@ -119,20 +125,33 @@ impl Table {
         }
         // Last, so that a backend keeps its pool when it moves to another route.
         self.tls_routes -= replaced.iter().filter(|entry| entry.route.tls).count();
-        let backends = replaced.iter().flat_map(|entry| &entry.route.backends);
+        let backends = replaced.iter().flat_map(|entry| entry.all_backends());
         let withdrawn = backends.filter_map(|backend| self.release(*backend)).collect();
         let dead = self.nodes.extract_if(.., |id, node| node.pools == 0 && !is_live(*id));
         dead.for_each(|(_, node)| node.down.cancel());
         withdrawn
     }
 
-    fn entry(&mut self, mut route: Route, turns: &BTreeMap<&str, usize>) -> Arc<Entry> {
+    /// `replaced` has the host's earlier entries by path.
+    fn entry(&mut self, mut route: Route, replaced: &BTreeMap<&str, &Entry>) -> Arc<Entry> {
         route.path = path::normalize(&route.path).trim_end_matches('/').to_owned();
         self.tls_routes += usize::from(route.tls);
-        let pools = route.backends.iter().map(|backend| self.acquire(*backend)).collect();
-        let turn = turns.get(route.path.as_str()).copied().unwrap_or(0).into();
+        let is_same_job = |old: &&Entry| old.route.namespace == route.namespace && old.route.job == route.job;
+        let old = replaced.get(route.path.as_str()).copied().filter(is_same_job);
+        let mut balancer = |backends: &[Backend], previous: Option<&Balancer>| {
+            let pools = backends.iter().map(|backend| self.acquire(*backend)).collect();
+            Balancer::new(route.namespace.clone(), pools, previous)
+        };
+        let backends = balancer(&route.backends, old.map(|old| &old.backends));
+        let authenticators =
+            route.authenticators.iter().map(|(url, tasks)| (url.clone(), balancer(tasks, None))).collect();
+        let rules = match old.filter(|old| old.route.rules == route.rules) {
+            Some(old) => old.rules.clone(),
+            None => (!route.rules.is_empty()).then(|| Arc::new(Rules::compile(&route))),
+        };
+        let counters = old.map(|old| old.counters.clone()).unwrap_or_default();
         let lenient_path = path::lenient(&route.path).into_owned();
-        Arc::new(Entry { route, lenient_path, pools, turn })
+        Arc::new(Entry { route, lenient_path, backends, authenticators, rules, counters })
     }
 
     fn acquire(&mut self, backend: Backend) -> Arc<Pool> {

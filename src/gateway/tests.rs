@@ -1,9 +1,12 @@
 //! A gateway on loopback, between raw TCP clients and backends that each test plays itself.
 
+mod authentication;
 mod failures;
 mod limits;
+mod observation;
 mod protocols;
 mod routing;
+mod rules;
 
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
@@ -43,6 +46,27 @@ fn route(tasks: &[&Task]) -> Route {
     }
 }
 
+/// A route to one task, with rules as in a job file.
+fn ruled(task: &Task, rules: serde_json::Value) -> Route {
+    Route { rules: serde_json::from_value(rules).unwrap(), ..route(&[task]) }
+}
+
+/// A request with further header lines, each with its line feed.
+fn get(target: &str, headers: &str) -> String {
+    format!("GET {target} HTTP/1.1\nhost: a.test\n{headers}\n")
+}
+
+async fn status_of(gateway: &Gateway, request: &str) -> u16 {
+    status(&mut send(gateway, request).await).await
+}
+
+/// The head of a request as the task gets it, and that of its `response` as the client does.
+async fn exchange(gateway: &Gateway, request: &str, task: &Task, response: &str) -> (String, String) {
+    let mut client = send(gateway, request).await;
+    let forwarded = task.respond(response).await;
+    (forwarded, head(&mut client).await)
+}
+
 struct Task {
     listener: TcpListener,
     backend: Backend,
@@ -59,6 +83,17 @@ impl Task {
         let (mut stream, _) = soon(self.listener.accept()).await.unwrap();
         let head = head(&mut stream).await;
         (stream, head)
+    }
+
+    /// Responds to the next request and closes its connection. Returns the head of the request.
+    async fn respond(&self, response: &str) -> String {
+        let (mut stream, head) = self.accept().await;
+        write(&mut stream, &response.replacen('\n', "\nconnection: close\n", 1)).await;
+        head
+    }
+
+    fn has_no_connection(&self) -> bool {
+        futures::FutureExt::now_or_never(self.listener.accept()).is_none()
     }
 }
 

@@ -1,9 +1,16 @@
 //! The networks and gateway routes of a job.
 
+pub(crate) mod rules;
+
 use std::collections::BTreeSet;
 
-use quorate_proto::common::{Format, HttpRoute, NetworkReference, Route};
+use quorate_proto::common::{Format, HttpRoute, NetworkReference, Route, RouteRule};
+pub use quorate_proto::{
+    htpasswd,
+    route::{AuthTarget, is_reserved_header},
+};
 
+pub use self::rules::{MAX_RULES, is_confidential_label, rule_problem, sticky_problem};
 use crate::{InvalidList, JobSpec, Name, Port, RuntimeKind, options::format::canonical};
 
 /// The network that every namespace has.
@@ -54,22 +61,35 @@ impl JobSpec {
         ingress.or_else(|| (!self.job_options.routes.is_empty()).then(|| "routes".to_owned()))
     }
 
+    /// Each secret with users that a route names, after the path of its field.
+    pub fn user_secrets(&self) -> impl Iterator<Item = (String, &str)> {
+        self.job_options.routes.iter().enumerate().flat_map(|(i, route)| {
+            route.rules.iter().enumerate().filter_map(move |(j, rule)| {
+                let secret = rule.basic_auth.as_ref()?.secret.as_str();
+                Some((format!("routes[{i}].rules[{j}].basicAuth.secret"), secret))
+            })
+        })
+    }
+
     /// The routes of a valid spec, with their defaults resolved.
     #[must_use]
     pub fn http_routes(&self) -> Vec<HttpRoute> {
         let routes = self.job_options.routes.iter().filter_map(|route| {
-            let (name, port) = self.route_port(route).ok()?;
+            let port = self.route_port(route).ok()?;
             let tls = route.tls.clone().unwrap_or_default();
             Some(HttpRoute {
                 host: route.host.clone(),
                 path: if route.path.is_empty() { "/".to_owned() } else { route.path.clone() },
-                port_name: name.to_string(),
-                port: port.container.into(),
+                port_name: port.map(|(name, _)| name.to_string()).unwrap_or_default(),
+                port: port.map_or(0, |(_, port)| port.container.into()),
                 strip_prefix: route.strip_prefix,
                 h2c: route.protocol == "h2c",
                 redirect: (tls.acme || !tls.secret.is_empty()) && !tls.allow_http,
                 tls_secret: tls.secret,
                 acme: tls.acme,
+                rules: route.rules.clone(),
+                sticky: route.sticky.clone(),
+                partial_match: route.partial_match,
                 timeout_ms: quorate_base::parse_duration(&route.timeout)
                     .map_or(0, |timeout| timeout.as_millis().try_into().unwrap_or(u32::MAX)),
             })
@@ -77,7 +97,15 @@ impl JobSpec {
         routes.collect()
     }
 
-    fn route_port(&self, route: &Route) -> Result<(&Name, &Port), String> {
+    /// `None` if the route forwards no request and names no port.
+    fn route_port(&self, route: &Route) -> Result<Option<(&Name, &Port)>, String> {
+        if route.port.is_empty() && route.rules.iter().any(RouteRule::is_final) {
+            return Ok(None);
+        }
+        self.tcp_port(route).map(Some)
+    }
+
+    fn tcp_port(&self, route: &Route) -> Result<(&Name, &Port), String> {
         let tcp = || self.ports.iter().filter(|(_, port)| !port.udp && port.options.count <= 1);
         let Some(first) = tcp().next() else {
             return Err("the job has no TCP port: declare one, as in `ports: {http: 8080}`".to_owned());
@@ -153,6 +181,7 @@ pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
         if let Some(reason) = tls_problem(route) {
             out.push(format!("routes[{i}].tls"), reason);
         }
+        rules::check(&format!("routes[{i}]"), route, out);
     }
 }
 

@@ -115,7 +115,10 @@ impl DataPlane {
         next.warnings.extend(self.routes.gateway().and_then(quorate_gateway::Gateway::problem));
         self.needs_retry = next.problem.is_some() || !next.warnings.is_empty();
         next.warnings.splice(..0, lasting);
+        let gateway = self.routes.gateway().filter(|_| audit);
+        let metrics = gateway.map(quorate_gateway::Gateway::metrics);
         self.status.send_if_modified(|status| {
+            next.routes = metrics.unwrap_or_else(|| status.routes.clone());
             next.build.clone_from(&status.build);
             next.accepts_changes = status.accepts_changes;
             next.draining.clone_from(&status.draining);

@@ -5,20 +5,20 @@ use std::net::{IpAddr, SocketAddr};
 
 use quorate_base::TaskGroup;
 use quorate_gateway::{Backend, Config, Drained, Gateway, Limits, Route};
-use quorate_proto::agent::MapEndpoint;
+use quorate_proto::agent::{MapEndpoint, MapService};
+use quorate_proto::route::AuthTarget;
 
 use crate::listeners::Listeners;
 use crate::plan::ports::Port;
 use crate::{Desired, Map, socket};
 
-/// The listen address, the two ports and the trusted proxies.
-type Settings = (Option<IpAddr>, [u32; 2], Vec<String>);
-
 pub(crate) struct Routes {
     sockets: Listeners,
     /// Of client connections, and of backend connections.
     max_connections: usize,
-    running: Option<(Settings, Gateway)>,
+    /// Found once: a passing failure to find it must not move the listeners.
+    wildcard: IpAddr,
+    running: Option<(Config, Gateway)>,
     /// The input of the last update.
     applied: Desired,
     hosts: Hosts,
@@ -26,7 +26,14 @@ pub(crate) struct Routes {
 
 impl Routes {
     pub(crate) fn new(sockets: Listeners, max_connections: usize) -> Self {
-        Self { sockets, max_connections, running: None, applied: Desired::default(), hosts: Hosts::default() }
+        Self {
+            sockets,
+            max_connections,
+            wildcard: socket::wildcard(),
+            running: None,
+            applied: Desired::default(),
+            hosts: Hosts::default(),
+        }
     }
 
     pub(crate) fn gateway(&self) -> Option<&Gateway> {
@@ -36,13 +43,7 @@ impl Routes {
     /// Returns the tasks that this update withdraws, and their requests.
     pub(crate) fn update(&mut self, desired: &Desired, tasks: &TaskGroup) -> (Vec<u64>, Drained) {
         let map = &desired.map;
-        let cluster = map.settings();
-        let wanted = (
-            desired.listen(),
-            [cluster.http_port, cluster.https_port]
-                .map(|port| if is_control(desired, port) { 0 } else { port }),
-            desired.node.config.trusted_proxies.clone(),
-        );
+        let wanted = config(desired, self.wildcard, self.max_connections);
         if let Some((_, old)) = self.running.take_if(|(settings, _)| *settings != wanted) {
             socket::spawn(tasks, "gateway-shutdown", async move { old.shutdown().await });
         }
@@ -50,7 +51,7 @@ impl Routes {
         let (_, gateway) = self.running.get_or_insert_with(|| {
             let sockets = self.sockets.clone();
             let inherited = Box::new(move |address| sockets.inherited_tcp(address));
-            (wanted.clone(), Gateway::start(config(&wanted, self.max_connections), inherited, tasks))
+            (wanted.clone(), Gateway::start(wanted, inherited, tasks))
         });
         let before = std::mem::replace(&mut self.applied, desired.clone());
         if let Some(tls) = desired
@@ -63,6 +64,9 @@ impl Routes {
         let changed = map.changed_services(&before.map, is_new);
         let mut withdrawn = Vec::new();
         for &id in &changed {
+            if self.hosts.askers_of(id).next().is_some() {
+                withdrawn.extend(&ready(&before.map, id) - &ready(map, id));
+            }
             withdrawn.extend(&routed(&before.map, id) - &routed(map, id));
         }
         let hosts = self.hosts.update(&before.map, map, &changed);
@@ -70,12 +74,21 @@ impl Routes {
     }
 }
 
-/// The services that have a route for each host.
+/// Which services the routes of each host depend on.
 #[derive(Default)]
-pub(crate) struct Hosts(BTreeSet<(String, u32)>);
+pub(crate) struct Hosts {
+    /// Each host with a service that has a route for it.
+    services: BTreeSet<(String, u32)>,
+    /// Each authenticator with a service that asks it.
+    askers: BTreeSet<(u32, u32)>,
+}
 
 impl Hosts {
-    /// Returns all routes of each host that a `changed` service had or has.
+    fn askers_of(&self, authenticator: u32) -> impl Iterator<Item = u32> {
+        self.askers.range((authenticator, 0)..=(authenticator, u32::MAX)).map(|(_, asker)| *asker)
+    }
+
+    /// Returns all routes of each host that a `changed` service had, has or authenticates.
     pub(crate) fn update(
         &mut self,
         before: &Map,
@@ -83,18 +96,26 @@ impl Hosts {
         changed: &BTreeSet<u32>,
     ) -> BTreeMap<String, Vec<Route>> {
         let mut hosts = BTreeMap::<String, Vec<Route>>::new();
-        for &id in changed {
+        let mut affected = changed.clone();
+        affected.extend(changed.iter().flat_map(|id| self.askers_of(*id)));
+        for id in affected {
+            for authenticator in before.service(id).into_iter().flat_map(|old| old.authenticators.values()) {
+                self.askers.remove(&(*authenticator, id));
+            }
+            for authenticator in now.service(id).into_iter().flat_map(|new| new.authenticators.values()) {
+                self.askers.insert((*authenticator, id));
+            }
             for route in before.service(id).into_iter().flat_map(|service| &service.routes) {
-                self.0.remove(&(route.host.clone(), id));
+                self.services.remove(&(route.host.clone(), id));
                 hosts.entry(route.host.clone()).or_default();
             }
             for route in now.service(id).into_iter().flat_map(|service| &service.routes) {
-                self.0.insert((route.host.clone(), id));
+                self.services.insert((route.host.clone(), id));
                 hosts.entry(route.host.clone()).or_default();
             }
         }
         for (host, found) in &mut hosts {
-            for (_, id) in self.0.range((host.clone(), 0)..=(host.clone(), u32::MAX)) {
+            for (_, id) in self.services.range((host.clone(), 0)..=(host.clone(), u32::MAX)) {
                 found.extend(routes(now, *id, host));
             }
         }
@@ -102,11 +123,15 @@ impl Hosts {
     }
 }
 
-/// The tasks of a service that get requests.
+/// The tasks of a service that get the requests of its routes.
 fn routed(map: &Map, service: u32) -> BTreeSet<u64> {
     if map.service(service).is_none_or(|service| service.routes.is_empty()) {
         return BTreeSet::new();
     }
+    ready(map, service)
+}
+
+fn ready(map: &Map, service: u32) -> BTreeSet<u64> {
     map.task_ids_of(service).filter(|id| map.endpoint(*id).is_some_and(|task| task.ready)).collect()
 }
 
@@ -133,39 +158,67 @@ pub(crate) fn withheld_ports(desired: &Desired) -> Vec<String> {
     ports.filter(|(port, _)| is_control(desired, *port)).map(warning).collect()
 }
 
-fn config((listen, ports, trusted): &Settings, max_connections: usize) -> Config {
-    let ip = listen.unwrap_or_else(socket::wildcard);
-    let [http, https] =
-        ports.map(|port| Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port != 0)?)));
-    let trusted_proxies = trusted.iter().filter_map(|range| crate::parse_range(range).ok()).collect();
+fn config(desired: &Desired, wildcard: IpAddr, max_connections: usize) -> Config {
+    let ip = desired.listen().unwrap_or(wildcard);
+    let address = |port: u32| {
+        let usable = u16::try_from(port).ok().filter(|number| *number != 0 && !is_control(desired, port))?;
+        Some(SocketAddr::new(ip, usable))
+    };
+    let ranges = |texts: &[String]| texts.iter().filter_map(|range| crate::parse_range(range).ok()).collect();
+    let cluster = desired.map.settings();
+    let own = &desired.node.config;
     let connections = u32::try_from(max_connections).unwrap_or(u32::MAX);
-    let limits = Limits { connections, requests: max_connections, ..Limits::default() };
-    Config { http, https, trusted_proxies, limits }
+    Config {
+        http: address(cluster.http_port),
+        https: address(cluster.https_port),
+        trusted_proxies: ranges(&own.trusted_proxies),
+        proxy_protocol: ranges(&own.proxy_protocol),
+        access_log: own.access_log.clone(),
+        limits: Limits { connections, requests: max_connections, ..Limits::default() },
+    }
 }
 
 /// The routes of a service for one host.
 fn routes(map: &Map, id: u32, host: &str) -> Vec<Route> {
     let Some(service) = map.service(id) else { return Vec::new() };
-    let all = service.routes.iter().filter(|route| route.host == host);
-    all.map(|route| {
-        let backend = |task: &MapEndpoint| {
-            Some(Backend {
-                address: task.route_target(route, map.node_address(task))?,
-                node: task.node.into(),
-            })
-        };
-        Route {
-            namespace: service.namespace.as_str().into(),
-            host: route.host.clone(),
-            path: route.path.clone(),
-            strip_prefix: route.strip_prefix,
-            h2c: route.h2c,
-            tls: route.has_tls(),
-            allow_http: !route.redirect,
-            backends: map.tasks_of(id).filter(|task| task.ready).filter_map(backend).collect(),
-            timeout: (route.timeout_ms != 0)
-                .then(|| std::time::Duration::from_millis(route.timeout_ms.into())),
-        }
+    let all = service.served_routes().iter().filter(|route| route.host == host);
+    all.map(|route| Route {
+        namespace: service.namespace.as_str().into(),
+        job: service.name.clone(),
+        host: route.host.clone(),
+        path: route.path.clone(),
+        partial_match: route.partial_match,
+        strip_prefix: route.strip_prefix,
+        h2c: route.h2c,
+        tls: route.has_tls(),
+        allow_http: !route.redirect,
+        backends: backends(map, id, |task, node| task.route_target(route, node)),
+        timeout: (route.timeout_ms != 0).then(|| std::time::Duration::from_millis(route.timeout_ms.into())),
+        rules: route.rules.clone(),
+        authenticators: route
+            .forward_auths()
+            .filter_map(|auth| Some((auth.url.clone(), authenticators(map, service, &auth.url)?)))
+            .collect(),
+        sticky: route.sticky.clone(),
     })
     .collect()
+}
+
+/// The tasks behind the URL of an authentication service. Its name is never looked up in DNS, so it leads nowhere else.
+fn authenticators(map: &Map, asker: &MapService, url: &str) -> Option<Vec<Backend>> {
+    let AuthTarget { name, port, .. } = AuthTarget::parse(url)?;
+    let id = *asker.authenticators.get(&name)?;
+    Some(backends(map, id, |task, node| task.port_target(port, node)))
+}
+
+/// The ready tasks of a service. `target` gets each one with the address of its node.
+fn backends(
+    map: &Map,
+    service: u32,
+    target: impl Fn(&MapEndpoint, &str) -> Option<SocketAddr>,
+) -> Vec<Backend> {
+    let backend = |task: &MapEndpoint| {
+        Some(Backend { address: target(task, map.node_address(task))?, node: task.node.into() })
+    };
+    map.tasks_of(service).filter(|task| task.ready).filter_map(backend).collect()
 }

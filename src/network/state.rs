@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use quorate_gateway::RouteMetrics;
 use quorate_proto::agent::GatewayTls;
 use quorate_proto::common::NetworkSettings;
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,12 @@ pub struct Config {
     pub listen: Option<IpAddr>,
     /// Address ranges whose forwarding headers the gateway accepts.
     pub trusted_proxies: Vec<String>,
+    /// Address ranges whose connections to the gateway begin with a PROXY protocol header.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxy_protocol: Vec<String>,
+    /// The gateway's access log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_log: Option<PathBuf>,
     /// Where the node's manager and agent are configured to listen.
     pub control: Vec<SocketAddr>,
 }
@@ -58,7 +66,7 @@ pub struct Desired {
     pub node: Node,
     /// The network map.
     pub map: Map,
-    /// The gateway's certificates, once known.
+    /// The gateway's certificates and users, once known.
     pub tls: Option<Arc<GatewayTls>>,
 }
 
@@ -69,12 +77,17 @@ impl Desired {
         self.map.settings().clone()
     }
 
-    /// Replaces the certificates. One that a locked manager sent without its key keeps the known key.
+    /// Replaces the certificates and users. What a locked manager has withheld keeps its known value.
     pub fn set_tls(&mut self, mut tls: GatewayTls) {
         for certificate in tls.certificates.iter_mut().filter(|certificate| certificate.pem.is_empty()) {
             let known =
                 self.tls.iter().flat_map(|old| &old.certificates).find(|old| old.hosts == certificate.hosts);
             certificate.pem = known.map(|old| old.pem.clone()).unwrap_or_default();
+        }
+        for users in tls.users.iter_mut().filter(|users| users.htpasswd.is_empty()) {
+            let mut all = self.tls.iter().flat_map(|old| &old.users);
+            let known = all.find(|old| old.namespace == users.namespace && old.secret == users.secret);
+            users.htpasswd = known.map(|old| old.htpasswd.clone()).unwrap_or_default();
         }
         self.tls = Some(Arc::new(tls));
     }
@@ -133,6 +146,8 @@ pub struct Status {
     pub warnings: Vec<String>,
     /// Each address at which a task could reach the node's manager or agent.
     pub control_addresses: Vec<SocketAddrV4>,
+    /// The gateway's totals, some seconds ago.
+    pub routes: Vec<RouteMetrics>,
 }
 
 impl Status {

@@ -21,9 +21,11 @@ pub mod codec;
 mod deployment;
 pub mod fields;
 pub mod footprint;
+pub mod htpasswd;
 mod impls;
 pub mod mask;
 mod network;
+pub mod route;
 mod volume;
 
 pub use generated::*;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    agent::{MapEndpoint, NetworkMap, NetworkMapUpdate},
+    agent::{MapEndpoint, MapService, NetworkMap, NetworkMapUpdate},
     common::{HttpRoute, IngressPort, NetworkSettings, TaskPort},
 };
 
@@ -236,7 +236,25 @@ impl NetworkMap {
     }
 }
 
+impl MapService {
+    /// The routes as a gateway that knows rules serves them.
+    #[must_use]
+    pub fn served_routes(&self) -> &[HttpRoute] {
+        if self.routes_with_rules.is_empty() { &self.routes } else { &self.routes_with_rules }
+    }
+}
+
 impl MapEndpoint {
+    /// Where a TCP port of its container is reached. A task without an address has only the ports that its job declares.
+    #[must_use]
+    pub fn port_target(&self, number: u16, node_address: &str) -> Option<SocketAddr> {
+        if let Ok(address) = self.address.parse() {
+            return Some(SocketAddr::new(address, number));
+        }
+        let port = self.ports.iter().find(|port| !port.udp && port.container == u32::from(number))?;
+        port.target(&self.address, node_address)
+    }
+
     /// Where the first port of its service's `ingress` leads. `None` if its version does not publish it.
     #[must_use]
     pub fn ingress_target(&self, ingress: &IngressPort, node_address: &str) -> Option<SocketAddr> {

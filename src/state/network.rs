@@ -3,6 +3,7 @@
 mod announcement;
 mod attachment;
 mod attachment_table;
+mod authenticator;
 mod claims;
 mod networks;
 mod peers;

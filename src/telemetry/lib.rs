@@ -13,6 +13,8 @@ pub mod metrics;
 pub mod process;
 #[cfg(feature = "prometheus")]
 pub mod recorder;
+#[cfg(feature = "prometheus")]
+pub mod route_metrics;
 pub mod trace;
 #[cfg(feature = "prometheus")]
 pub mod volume_metrics;

@@ -1,7 +1,7 @@
 //! Defines every metric: name, kind, unit, labels, help and recording function.
 //!
 //! Names follow Prometheus conventions (`quorate_` prefix, base units, `_total`). Label values come from small
-//! fixed sets, never IDs; only task metrics are labelled by job, and certificate metrics by host. Gauges of replicated
+//! fixed sets, never IDs; only task and gateway metrics are labelled by job or host. Gauges of replicated
 //! state ([`LEADER_ONLY`]) are exported only by the leader.
 //!
 //! Calls do nothing until a recorder is installed.
@@ -377,6 +377,12 @@ metrics! {
     /// Consecutive failed ACME orders for a routed host.
     GATEWAY_CERTIFICATE_FAILED_ORDERS = "quorate_gateway_certificate_failed_orders" gauge in Count:
         gateway_certificate_failed_orders(namespace, host,; count: u64);
+    /// Responses of this node's gateway, by route and class of status (1xx to 5xx). Agent only.
+    GATEWAY_REQUESTS = "quorate_gateway_requests_total" total in Count:
+        gateway_requests(namespace, job_name, host, path, code,; count: u64);
+    /// Time from a request to the start of its response, by route. Agent only.
+    GATEWAY_RESPONSE_TIME = "quorate_gateway_response_seconds" histogram in Seconds:
+        gateway_response_time(namespace, job_name, host, path,; waited: Duration);
     /// CPU time used by this process.
     PROCESS_CPU = "quorate_process_cpu_seconds" gauge in Seconds: process_cpu(; used: Duration);
     /// Resident memory of this process.

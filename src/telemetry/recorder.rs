@@ -39,6 +39,7 @@ impl Handle {
         self.0.render()
             + &crate::job_metrics::render()
             + &crate::certificate_metrics::render()
+            + &crate::route_metrics::render()
             + &crate::volume_metrics::render()
     }
 

@@ -6,6 +6,7 @@ mod deployment;
 mod diff;
 mod etag;
 mod job_summary;
+pub mod lifecycle;
 mod network;
 pub mod outcome;
 mod quota;
@@ -28,7 +29,7 @@ pub use etag::{
     SeenJob, etag, image_fingerprint, matches_fingerprint, parse_etag, parse_task_etag, plan_etag, task_etag,
 };
 pub use job_summary::JobSummary;
-pub use network::{bare_service, network, network_node, service};
+pub use network::{bare_service, network, network_node, service, shown_route};
 pub use quorate_state::network::merge_settings;
 pub use quota::{default_caps, namespace_caps, namespace_usage, quota};
 pub use size::{ByteBudget, MAX_ITEMS_BYTES, fit_diff, shorten};
@@ -37,7 +38,7 @@ pub use tally::Tally;
 pub use token::{After, MAX_PAGE, Page, fingerprint, parse_session_token, session_token};
 pub use version::check_managers_support;
 pub use view::{
-    TaskSetting, counted_job, failure, job, job_status, manager, node, node_status, node_with, raft_id, task,
-    task_in, task_state,
+    TaskSetting, counted_job, failure, job, job_status, manager, node, node_status, node_with, raft_id,
+    shown_attachment, task, task_in, task_state,
 };
 pub use volume::{IMPORTING, copy_time, volume};

@@ -7,8 +7,8 @@ use quorate_jobfile::{LoadOptions, is_container_field, load_sources};
 use quorate_model::{Name, RestartCondition};
 
 use super::{
-    Context, Document, Draft, HTTPS_ROUTES, SHARED_PATHS, container, copy, data, deploy, mounts, neighbors,
-    networks, ports, protection, traefik,
+    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SHARED_PATHS, container, copy, data, deploy, mounts,
+    neighbors, networks, ports, protection, traefik,
 };
 use crate::keys::{KEYS, Support};
 use crate::load::merge;
@@ -63,6 +63,14 @@ fn check_settings(cx: &mut Context<'_>) {
     let https = cx.setting(HTTPS_ROUTES);
     if !https.is_null() && !https.is(true) && !https.is(false) {
         cx.report.error(https, "expected true or false");
+    }
+    let middlewares = cx.setting(MIDDLEWARES);
+    let are_lists = middlewares.is_map() && middlewares.children().all(Node::is_list);
+    if !middlewares.is_null() && !are_lists {
+        cx.report.error(
+            middlewares,
+            "expected a list of rules for each name, as in {auth@file: [basicAuth: staff]}",
+        );
     }
 }
 
@@ -130,7 +138,7 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
         *job.slot("labels").slot(FORM_LABEL) = service.with("2");
     }
     extend(cx, &mut job, &model.root);
-    job.retain(&|key, _| ![SHARED_PATHS, HTTPS_ROUTES].contains(&key));
+    job.retain(&|key, _| ![SHARED_PATHS, HTTPS_ROUTES, MIDDLEWARES].contains(&key));
     // Defaults for all services must not make the one-shot ones invalid.
     if job.at("type").text().ends_with("batch") {
         job.retain(&|key, _| !matches!(key, "update" | "migrate"));

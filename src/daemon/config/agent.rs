@@ -49,6 +49,8 @@ pub(super) const SCHEMA: Schema = Schema {
         "network.proxy",
         "network.full_map",
         "network.trusted_proxies",
+        "network.proxy_protocol",
+        "network.access_log",
         "volumes_dir",
         "orphan_grace",
         "pressure.disk_used_percent",

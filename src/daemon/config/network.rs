@@ -1,6 +1,7 @@
 //! The `[network]` table of an agent's configuration.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use quorate_agent::config::{NetworkConfig, ShimCommand};
 use quorate_daemon_shared::addresses::{data_address, interface, ip_address};
@@ -22,6 +23,10 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
         trusted_proxies: layers
             .get("network.trusted_proxies", |node| list(node)?.into_iter().map(range).collect())
             .unwrap_or_default(),
+        proxy_protocol: layers
+            .get("network.proxy_protocol", |node| list(node)?.into_iter().map(range).collect())
+            .unwrap_or_default(),
+        access_log: layers.get("network.access_log", |node| log_file(fields::text(node)?)),
         control: Vec::from_iter(admin),
     };
     let full_map = layers.get("network.full_map", fields::flag);
@@ -34,6 +39,12 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
         daemon: Some(shim),
         node,
     }
+}
+
+/// The network daemon has another working directory.
+fn log_file(text: String) -> Result<PathBuf, String> {
+    let path = Some(PathBuf::from(text)).filter(|path| path.is_absolute());
+    path.ok_or_else(|| "expected an absolute path, such as /var/log/quorate-access.log".to_owned())
 }
 
 fn name_server(text: &str) -> Result<SocketAddr, String> {

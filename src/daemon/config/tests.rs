@@ -137,6 +137,8 @@ fn every_agent_key_works_from_the_environment() {
         network.proxy = false
         network.full_map = true
         network.trusted_proxies = ["10.0.0.0/24", "10.1.0.1"]
+        network.proxy_protocol = ["10.0.1.0/24"]
+        network.access_log = "/var/log/access.log"
         orphan_grace = "5s"
         pressure.disk_used_percent = 80
         pressure.disk_free = "1GiB"

@@ -122,6 +122,7 @@ async fn the_server_name_selects_the_latest_usable_certificate() {
         gateway.set_tls(&GatewayTls {
             certificates: certificates.into(),
             challenges: [("a.test/t".into(), "proof!".into())].into(),
+            users: Vec::new(),
         });
         assert!(verifies("A.test", served).await && verifies("x.b.test", &wildcard).await);
     }

@@ -78,13 +78,13 @@ pub(super) fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
     ];
     let routed = [
         json!({"allow": ["::1"]}),
-        json!({"basicAuth": "x"}),
-        json!({"forwardAuth": "http://x"}),
+        json!({"basicAuth": {"secret": "x"}}),
+        json!({"forwardAuth": {"url": "http://x"}}),
         json!({"requestHeaders": {"x": "x"}}),
         json!({"responseHeaders": {"x": "x"}}),
         json!({"cors": {"origins": ["*"]}}),
-        json!({"redirect": "/x"}),
-        json!({"rewrite": "/x"}),
+        json!({"redirect": {"to": "/x"}}),
+        json!({"rewrite": {"to": "/x"}}),
         json!({"stripPrefix": ["/x"]}),
         json!({"addPrefix": "/x"}),
         json!({"rateLimit": {"requests": 1}}),
@@ -92,7 +92,7 @@ pub(super) fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         json!({"respond": 200}),
         json!({"compress": true}),
     ]
-    .map(|rule| json!({"routes": [{"host": "x", "sticky": "x", "rules": [rule]}]}));
+    .map(|rule| json!({"routes": [{"host": "x", "sticky": {"cookie": "x"}, "rules": [rule]}]}));
     let mut errors = Vec::new();
     for variant in variants.into_iter().chain(routed) {
         let mut job = json!({

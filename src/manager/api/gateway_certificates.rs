@@ -1,5 +1,7 @@
 //! `GatewayService`.
 
+mod routes;
+
 use quorate_base::Timestamp;
 use quorate_model::Invalid;
 use quorate_state::{
@@ -137,7 +139,7 @@ impl GatewayService for GatewayApi {
         &self,
         request: Request<pb::GetGatewayRequest>,
     ) -> Result<Response<pb::GetGatewayResponse>, Status> {
-        let pb::GetGatewayRequest { namespace, read } = request.into_inner();
+        let pb::GetGatewayRequest { namespace, read, include_routes } = request.into_inner();
         pb::namespace(&namespace)?;
         let view = self.core.view(read.as_ref()).await?;
         let listed = sites(&view)
@@ -149,7 +151,14 @@ impl GatewayService for GatewayApi {
             email,
             ca_pem,
         });
-        Ok(Response::new(pb::GetGatewayResponse { meta: Some(self.core.meta(&view)), acme, certificates }))
+        let (routes, total_routes) = include_routes.then(|| routes::list(&view, &namespace)).unzip();
+        Ok(Response::new(pb::GetGatewayResponse {
+            meta: Some(self.core.meta(&view)),
+            acme,
+            certificates,
+            routes: routes.unwrap_or_default(),
+            total_routes,
+        }))
     }
 
     async fn update_gateway(

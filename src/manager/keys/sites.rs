@@ -1,9 +1,9 @@
-//! The hosts that are routed with TLS, and the checks of their secrets.
+//! The hosts that are routed with TLS, and the checks of the secrets that routes use.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_model::{InvalidList, JobSpec, secret::DataKind};
+use quorate_model::{InvalidList, JobSpec, network::htpasswd, secret::DataKind};
 use quorate_pki::{keyring::DataKey, site::SiteCertificate};
 use quorate_state::{Rejection, State, pb::ServiceRecord, secret::DataId};
 use quorate_wire::status::{ApiError, Reason};
@@ -27,7 +27,7 @@ pub(crate) fn sites(view: &State) -> BTreeMap<&str, Site<'_>> {
     sites
 }
 
-fn secret<'a>(namespace: &'a str, name: &'a str) -> DataId<'a> {
+pub(crate) fn secret<'a>(namespace: &'a str, name: &'a str) -> DataId<'a> {
     DataId { kind: DataKind::Secret, namespace, name }
 }
 
@@ -64,10 +64,17 @@ pub(crate) fn check_spec(
             );
         }
     }
+    for (field, name) in spec.user_secrets() {
+        let id = secret(spec.namespace.as_str(), name);
+        let file = key().and_then(|key| open(view, &key, id));
+        if let Some(Err(why)) = file.map(|file| htpasswd::parse(&file)) {
+            problems.push(field, format!("{id}: {why}; replace its value with quorate secret rotate"));
+        }
+    }
     Ok(problems.into_result().map_err(Rejection::JobInvalid)?)
 }
 
-/// Checks that the new value of a secret can serve the hosts that use it, except those of the jobs that are `skipped`.
+/// Checks that the new value of a secret can serve the routes that use it, except those of the jobs that are `skipped`.
 pub(crate) fn check_rotation(
     view: &State,
     id: DataId<'_>,
@@ -76,11 +83,15 @@ pub(crate) fn check_rotation(
 ) -> Result<(), ApiError> {
     let services = view.list::<ServiceRecord>(&format!("{}/", id.namespace));
     for service in services.filter(|service| id.kind == DataKind::Secret && !skipped(&service.name)) {
+        let refuse = |why: String| {
+            let message = format!("a route of job {} cannot take the new value: {why}", service.name);
+            ApiError::new(Reason::ArgumentInvalid, message)
+        };
         for route in service.routes.iter().filter(|route| !route.acme && route.tls_secret == id.name) {
-            certificate_for(&route.host, value).map_err(|why| {
-                let message = format!("a route of job {} cannot take the new value: {why}", service.name);
-                ApiError::new(Reason::ArgumentInvalid, message)
-            })?;
+            certificate_for(&route.host, value).map_err(refuse)?;
+        }
+        if service.routes.iter().flat_map(|route| route.user_secrets()).any(|name| name == id.name) {
+            htpasswd::parse(value).map_err(refuse)?;
         }
     }
     Ok(())

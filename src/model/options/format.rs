@@ -21,6 +21,7 @@ pub fn canonical(format: Format, text: &str) -> Result<String, String> {
     let (parsed, what, expected) = match format {
         Format::Unspecified | Format::Size | Format::Command => return Ok(text.to_owned()),
         Format::Condition | Format::Weight | Format::Percent => return placement(format, text),
+        Format::Pattern => return crate::network::rules::pattern(text),
         Format::Name => {
             return crate::Name::parse("", text).map(|_| text.to_owned()).map_err(|invalid| invalid.reason);
         }
@@ -62,6 +63,7 @@ pub fn canonical(format: Format, text: &str) -> Result<String, String> {
             (route_path(text), "path", "a prefix such as /api, without wildcards or a query")
         }
         Format::Ip => (ip(text), "IP address", "an address such as 192.0.2.1 or ::1"),
+        Format::IpRange => (ip_range(text), "address range", "a range such as 10.0.0.0/8, or an address"),
         Format::Path => (keep(text.starts_with('/')), "path", "an absolute path"),
         Format::Word => (keep(is_word(text)), "value", "a name without spaces"),
         Format::Capability => (capability(text), "capability", "a name such as NET_ADMIN, or ALL"),
@@ -224,6 +226,11 @@ fn route_path(text: &str) -> Option<String> {
 fn ip(text: &str) -> Option<String> {
     let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     bare.parse::<IpAddr>().ok().map(|address| address.to_string())
+}
+
+fn ip_range(text: &str) -> Option<String> {
+    let (address, length) = quorate_proto::route::parse_address_range(text)?;
+    Some(format!("{address}/{length}"))
 }
 
 fn capability(text: &str) -> Option<String> {

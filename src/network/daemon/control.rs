@@ -156,11 +156,15 @@ async fn relay(
 /// A daemon of another executable stays until the agent knows everything that it does.
 fn is_replaceable(desired: &Desired, status: &Status) -> bool {
     let map = &desired.map;
+    let mut routes = map.services.values().flat_map(|service| service.served_routes());
     status.build != desired.node.build
         && status.applied <= Some(map.version())
         && match &desired.tls {
-            Some(tls) => tls.certificates.iter().all(|certificate| !certificate.pem.is_empty()),
-            None => !map.services.values().flat_map(|service| &service.routes).any(|route| route.has_tls()),
+            Some(tls) => {
+                tls.certificates.iter().all(|certificate| !certificate.pem.is_empty())
+                    && tls.users.iter().all(|users| !users.htpasswd.is_empty())
+            }
+            None => !routes.any(|route| route.has_tls() || route.user_secrets().next().is_some()),
         }
 }
 

@@ -32,9 +32,12 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("agent", "BackupRepository"),
     ("agent", "FetchSecretsResponse"),
     ("agent", "GatewayCertificate"),
+    ("agent", "GatewayUsers"),
     ("agent", "ResolveOrder"),
     ("raft", "FetchKeyResponse"),
     ("api", "CreateTokenResponse"),
+    ("api", "SetNotificationTargetRequest"),
+    ("api", "SetNotificationTargetResponse"),
     ("api", "CreateJoinTokenResponse"),
     ("ca", "JoinRequest"),
 ];

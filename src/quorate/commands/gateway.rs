@@ -10,7 +10,12 @@ use quorate_wire::api::{AcmeDirectory, GetGatewayRequest, GetGatewayResponse, Up
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::render::gateway::certificates;
+use crate::render::gateway::{certificates, route_url, routes};
+
+const ROUTES_EXAMPLES: &str = "\
+Examples:
+  # See where requests go, which rules apply, and why a route fails
+  quorate gateway routes";
 
 const CERTIFICATES_EXAMPLES: &str = "\
 Examples:
@@ -34,6 +39,9 @@ const MAX_READ_BYTES: u64 = 128 << 10;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GatewayCommand {
+    /// List the routes, with their rules and ready tasks
+    #[command(after_help = ROUTES_EXAMPLES)]
+    Routes,
     /// List the certificates of routed hosts
     #[command(alias = "certs", after_help = CERTIFICATES_EXAMPLES)]
     Certificates,
@@ -62,6 +70,7 @@ pub(crate) struct AcmeArgs {
 
 pub(super) async fn run(context: &Context, command: GatewayCommand) -> Result<(), Failure> {
     let (request, name, text) = match command {
+        GatewayCommand::Routes => return list_routes(context).await,
         GatewayCommand::Certificates => {
             let found = get(context).await?;
             let printer = &context.printer;
@@ -89,9 +98,25 @@ pub(super) async fn run(context: &Context, command: GatewayCommand) -> Result<()
     context.written(&context.client.update_gateway(request).await?, &name, || text)
 }
 
+async fn list_routes(context: &Context) -> Result<(), Failure> {
+    let request = GetGatewayRequest { include_routes: true, ..request(context) };
+    let found = context.client.get_gateway(request).await?;
+    let Some(total) = found.total_routes else {
+        return Err(Failure::new(1, "the manager is too old to list routes: use quorate service ls"));
+    };
+    let printer = &context.printer;
+    let gateway = context.gateway_ports().await;
+    let table =
+        || routes(&found.routes, total, gateway, &printer.layout(&ListArgs::default()), printer.now());
+    printer.list(&found, &found.routes, |one| route_url(one, gateway), table)
+}
+
+fn request(context: &Context) -> GetGatewayRequest {
+    GetGatewayRequest { namespace: context.listed_namespace(), read: context.read(), include_routes: false }
+}
+
 async fn get(context: &Context) -> Result<GetGatewayResponse, Failure> {
-    let request = GetGatewayRequest { namespace: context.listed_namespace(), read: context.read() };
-    Ok(context.client.get_gateway(request).await?)
+    Ok(context.client.get_gateway(request(context)).await?)
 }
 
 fn url(directory: &str) -> &str {

@@ -1,11 +1,64 @@
-//! The gateway's certificates.
+//! The gateway's routes and certificates.
 
 use quorate_base::Timestamp;
-use quorate_wire::api::HostCertificate;
+use quorate_wire::api::{GatewayRoute, HostCertificate};
 use quorate_wire::common::moment;
 
+use super::network::{GatewayPorts, url};
 use super::table::{Align, Cell, Column, Keep, Layout, column, draw};
 use super::words::{age, job_name, or_none, printable};
+
+const ROUTE_COLUMNS: &[Column<(GatewayRoute, GatewayPorts)>] = &[
+    column("route", "ROUTE", Align::Left, Keep::Always, |(one, gateway), _| route_url(one, *gateway).into()),
+    column("job", "JOB", Align::Left, Keep::Always, |(one, _), _| job_name(&one.namespace, &one.job).into()),
+    column("port", "PORT", Align::Right, Keep::Until(2), |(one, _), _| match port(one) {
+        0 => or_none("").into(),
+        port => Cell::number(port),
+    }),
+    column("ready", "READY", Align::Right, Keep::Always, |(one, _), _| match port(one) {
+        0 => or_none("").into(),
+        _ => Cell::number(one.ready_tasks),
+    }),
+    column("rules", "RULES", Align::Left, Keep::Shorten(20), |(one, _), _| or_none(&rules(one)).into()),
+];
+
+/// The table, and below it each problem in full.
+pub(crate) fn routes(
+    all: &[GatewayRoute],
+    total: u32,
+    gateway: GatewayPorts,
+    layout: &Layout,
+    now: Timestamp,
+) -> Result<String, String> {
+    if total == 0 {
+        return Ok("no job has a route".to_owned());
+    }
+    let problems = all.iter().filter(|one| !one.problem.is_empty());
+    let rows: Vec<_> = all.iter().map(|one| (one.clone(), gateway)).collect();
+    let mut parts = vec![draw(ROUTE_COLUMNS, &rows, layout, now)?];
+    parts.extend(problems.map(|one| format!("{}: {}", route_url(one, gateway), printable(&one.problem))));
+    if all.len() < total as usize {
+        parts.push(format!("showing {} of {total} routes; narrow the list with --namespace", all.len()));
+    }
+    Ok(parts.join("\n\n"))
+}
+
+pub(crate) fn route_url(one: &GatewayRoute, gateway: GatewayPorts) -> String {
+    one.route.as_ref().map(|route| url(route, gateway)).unwrap_or_default()
+}
+
+fn port(one: &GatewayRoute) -> u32 {
+    one.route.as_ref().map_or(0, |route| route.port)
+}
+
+/// What the gateway does with a request, in order.
+fn rules(one: &GatewayRoute) -> String {
+    let Some(route) = &one.route else { return String::new() };
+    let mut names: Vec<&str> = route.rules.iter().flat_map(|rule| rule.kinds()).collect();
+    names.extend(route.strip_prefix.then_some("stripPrefix"));
+    names.extend(route.sticky.is_some().then_some("sticky"));
+    names.join(", ")
+}
 
 const COLUMNS: &[Column<HostCertificate>] = &[
     column("host", "HOST", Align::Left, Keep::Always, |one, _| host(one).into()),

@@ -42,7 +42,7 @@ pub fn missing<'a>(
         namespace,
         volumes,
         containers,
-        task_options: TaskOptions { network, networks: _ },
+        task_options: TaskOptions { network, networks: _, one_off: _ },
         name: _,
         kind: _,
         priority: _,
@@ -64,6 +64,9 @@ pub fn missing<'a>(
     }
     if let Some(index) = route_with_secret(job_options).filter(|_| lacks(Permission::UseSecret)) {
         return needs(Permission::UseSecret, format!("routes[{index}].tls.secret"));
+    }
+    if let Some((field, _)) = spec.user_secrets().next().filter(|_| lacks(Permission::UseSecret)) {
+        return needs(Permission::UseSecret, field);
     }
     let mut for_backups = job_options.backup.as_deref().into_iter().flat_map(of_backup);
     if let Some((permission, field)) = for_backups.find(|(permission, _)| lacks(*permission)) {
@@ -134,7 +137,7 @@ pub fn of_backup(options: &BackupOptions) -> impl Iterator<Item = (Permission, &
     fields.into_iter().filter(|(is_used, ..)| *is_used).map(|(_, permission, field)| (permission, field))
 }
 
-/// The index of the first route that uses a secret.
+/// The index of the first route whose certificate is a secret.
 fn route_with_secret(options: &JobOptions) -> Option<usize> {
     let JobOptions {
         routes,
@@ -158,7 +161,19 @@ fn route_with_secret(options: &JobOptions) -> Option<usize> {
         payload: _,
     } = options;
     routes.iter().position(
-        |Route { tls, host: _, path: _, port: _, strip_prefix: _, protocol: _, timeout: _ }| {
+        |Route {
+             tls,
+             // See `JobSpec::user_secrets`. Forward authentication reaches only the job's own namespace.
+             rules: _,
+             host: _,
+             path: _,
+             port: _,
+             strip_prefix: _,
+             protocol: _,
+             timeout: _,
+             sticky: _,
+             partial_match: _,
+         }| {
             tls.iter().any(|RouteTls { secret, acme: _, allow_http: _ }| !secret.is_empty())
         },
     )

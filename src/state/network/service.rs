@@ -131,16 +131,18 @@ fn check_ports(
 
 fn check_routes(state: &State, spec: &JobSpec, others: &Others<'_>, out: &mut InvalidList) {
     let routes = spec.http_routes();
+    let require_secret = |field: String, name: &str, out: &mut InvalidList| {
+        let secret = DataId { kind: DataKind::Secret, namespace: spec.namespace.as_str(), name };
+        if let Err(missing) = secret.record(state) {
+            out.push(field, format!("{missing}: create it with quorate secret create"));
+        }
+    };
+    for (field, name) in spec.user_secrets() {
+        require_secret(field, name, out);
+    }
     for (i, route) in routes.iter().enumerate() {
-        let secret =
-            DataId { kind: DataKind::Secret, namespace: spec.namespace.as_str(), name: &route.tls_secret };
-        if !secret.name.is_empty()
-            && let Err(missing) = secret.record(state)
-        {
-            out.push(
-                format!("routes[{i}].tls.secret"),
-                format!("{missing}: create it with quorate secret create"),
-            );
+        if !route.tls_secret.is_empty() {
+            require_secret(format!("routes[{i}].tls.secret"), &route.tls_secret, out);
         }
         if let Some(reason) = others.route(route) {
             out.push(format!("routes[{i}].host"), reason);

@@ -149,9 +149,10 @@ pub fn users(state: &State, kind: DataKind, namespace: &Name) -> BTreeMap<(Strin
     }
     let services = state.list::<ServiceRecord>("").filter(|service| service.namespace == namespace.as_str());
     for service in services.filter(|_| kind == DataKind::Secret) {
-        for name in service.routes.iter().chain(&service.reserved_routes).map(|route| &route.tls_secret) {
+        let routes = service.routes.iter().chain(&service.reserved_routes);
+        for name in routes.flat_map(|route| route.user_secrets().chain([route.tls_secret.as_str()])) {
             if let Ok(record) = (DataId { kind, namespace: namespace.as_str(), name }).record(state) {
-                users.entry((name.clone(), record.version)).or_default().insert(service.name.clone());
+                users.entry((name.to_owned(), record.version)).or_default().insert(service.name.clone());
             }
         }
     }

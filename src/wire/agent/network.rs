@@ -6,6 +6,7 @@ mod checksums;
 mod last_known;
 mod parts;
 mod router;
+mod routes;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,6 +99,7 @@ fn service(state: &State, id: u32) -> Option<pb::MapService> {
     let replicas_have_data = spec.replica_name().is_some()
         && (spec.volume_requests().any(|request| request.options.per_slot)
             || !quorate_state::volume::image_volumes::of_job(state, spec).is_empty());
+    let (routes, routes_with_rules) = routes::by_release(&service.routes);
     Some(pb::MapService {
         replicas_have_data,
         stack: spec.job_options.stack.clone(),
@@ -110,7 +112,9 @@ fn service(state: &State, id: u32) -> Option<pb::MapService> {
         vip: address_text(service.vip),
         networks: service.networks.clone(),
         ingress: service.ingress.clone(),
-        routes: service.routes.clone(),
+        routes,
+        routes_with_rules,
+        authenticators: routes::authenticators(state, service),
     })
 }
 
@@ -245,6 +249,7 @@ pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdat
     for job in jobs.iter().filter(|job| service(before, **job).is_some() != service(now, **job).is_some()) {
         tasks.extend(now.tasks_of(JobId(*job)).map(|task| task.id.0));
     }
+    jobs.extend(routes::askers(before, now, &jobs));
     tasks.extend(lost_siblings(before, now, &tasks));
     let mut old_endpoints = MapEndpoints::of(before);
     let mut new_endpoints = MapEndpoints::of(now);

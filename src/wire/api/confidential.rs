@@ -1,11 +1,12 @@
 //! The values of a spec that may hold passwords, and how they are hidden.
 //!
 //! A spec does not record whether a value came from an env file, so every value of these mappings counts: the
-//! environment, the options of log and volume drivers, and the headers of HTTP probes.
+//! environment, the options of log and volume drivers, and the request headers of HTTP probes and routes. So do some of
+//! Traefik's labels.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt::Arguments};
 
-use quorate_model::InvalidList;
+use quorate_model::{InvalidList, network::is_confidential_label};
 
 use crate::{
     common::{ContainerSpec, volume::Source},
@@ -18,6 +19,7 @@ pub const HIDDEN: &str = "<hidden: needs write job>";
 /// A mapping with confidential values, and its path below the container or volume.
 type Mapping<'a> = (&'static str, &'a mut BTreeMap<String, String>);
 
+const CONTAINER_LABELS: &str = "options.containerLabels";
 const ENV: &str = "env";
 const LOG_OPTIONS: &str = "options.logs.options";
 const PROBE_HEADERS: [&str; 3] = [
@@ -30,7 +32,7 @@ const DRIVER_OPTIONS: &str = "named.options.driverOptions";
 /// Replaces the confidential values of a job with [`HIDDEN`].
 pub fn hide_values(job: &mut pb::Job) {
     if let Some(spec) = &mut job.spec {
-        visit(spec, |_, _, (_, values)| values.values_mut().for_each(|value| HIDDEN.clone_into(value)));
+        visit(spec, |_, _, value| HIDDEN.clone_into(value));
     }
 }
 
@@ -47,10 +49,10 @@ pub fn hide_diff_values(diff: &mut [pb::FieldDiff], placeholder: &str) {
 /// Refuses a spec that was read with hidden values, which would overwrite the real ones.
 pub(super) fn check_not_hidden(spec: &mut pb::JobSpec) -> Result<(), InvalidList> {
     let mut errors = InvalidList::default();
-    visit(spec, |section, name, (path, values)| {
-        for (key, _) in values.iter().filter(|(_, value)| *value == HIDDEN) {
+    visit(spec, |mapping, key, value| {
+        if value == HIDDEN {
             errors.push(
-                format!("{section}.{name}.{path}.{key}"),
+                format!("{mapping}.{key}"),
                 "this is the placeholder of a hidden value: set the real one, or read the job with the \
                  permission write job",
             );
@@ -59,16 +61,34 @@ pub(super) fn check_not_hidden(spec: &mut pb::JobSpec) -> Result<(), InvalidList
     errors.into_result()
 }
 
-/// Calls `each` with the section, the name of the container or volume, and the mapping.
-fn visit(spec: &mut pb::JobSpec, mut each: impl FnMut(&str, &str, Mapping<'_>)) {
+/// Calls `each` with the path of a mapping, and the key and value of each confidential entry.
+fn visit(spec: &mut pb::JobSpec, mut each: impl FnMut(Arguments<'_>, &str, &mut String)) {
+    let mut entries =
+        |path: Arguments<'_>, values: &mut BTreeMap<String, String>, counts: fn(&str) -> bool| {
+            values.iter_mut().filter(|(key, _)| counts(key)).for_each(|(key, value)| each(path, key, value));
+        };
+    entries(format_args!("labels"), &mut spec.labels, is_confidential_label);
+    for (i, route) in spec.job_options.iter_mut().flat_map(|options| &mut options.routes).enumerate() {
+        for (j, rule) in route.rules.iter_mut().enumerate() {
+            entries(format_args!("routes[{i}].rules[{j}].requestHeaders"), &mut rule.request_headers, |_| {
+                true
+            });
+        }
+    }
     for (name, container) in &mut spec.containers {
-        visit_container(container, |mapping| each("containers", name, mapping));
+        visit_container(container, |(path, values)| {
+            entries(format_args!("containers.{name}.{path}"), values, |_| true);
+        });
+        if let Some(options) = &mut container.options {
+            let labels = &mut options.container_labels;
+            entries(format_args!("containers.{name}.{CONTAINER_LABELS}"), labels, is_confidential_label);
+        }
     }
     for (name, volume) in &mut spec.volumes {
         if let Some(Source::Named(named)) = &mut volume.source
             && let Some(options) = &mut named.options
         {
-            each("volumes", name, (DRIVER_OPTIONS, &mut options.driver_options));
+            entries(format_args!("volumes.{name}.{DRIVER_OPTIONS}"), &mut options.driver_options, |_| true);
         }
     }
 }
@@ -90,7 +110,16 @@ fn visit_container(container: &mut ContainerSpec, mut each: impl FnMut(Mapping<'
 
 /// Whether the path of a diff leads into one of the mappings. Names of containers and volumes have no dots.
 fn is_confidential(path: &str) -> bool {
+    if path.starts_with("jobOptions.routes[") {
+        return path.contains("].requestHeaders.");
+    }
+    if let Some(key) = path.strip_prefix("labels.") {
+        return is_confidential_label(key);
+    }
     let Some(rest) = path.splitn(3, '.').nth(2) else { return false };
+    if let Some(key) = rest.strip_prefix(CONTAINER_LABELS).and_then(|key| key.strip_prefix('.')) {
+        return is_confidential_label(key);
+    }
     let is_in = |mapping: &str| rest.strip_prefix(mapping).is_some_and(|key| key.starts_with('.'));
     if path.starts_with("volumes.") {
         return is_in(DRIVER_OPTIONS);
@@ -137,6 +166,27 @@ mod tests {
         let mut diff = diff_of(spec());
         hide_diff_values(&mut diff, &format!("{HIDDEN:?}"));
         assert_eq!(diff, diff_of(hidden()));
+    }
+
+    #[test]
+    fn the_credentials_of_routes_are_hidden() {
+        let labels =
+            json!({"traefik.http.middlewares.a.basicAuth.users": "hunter2", "traefik.enable": "true"});
+        let spec: pb::JobSpec = serde_json::from_value(json!({
+            "name": "web",
+            "labels": labels,
+            "containers": {"app": {"image": "public:1", "options": {"containerLabels": labels}}},
+            "jobOptions": {"routes": [{"rules": [{"requestHeaders": {"Authorization": "hunter2"}}]}]},
+        }))
+        .unwrap();
+        let mut job = pb::Job { spec: Some(spec.clone()), ..pb::Job::default() };
+        hide_values(&mut job);
+        let expected = serde_json::to_string(&spec).unwrap().replace("hunter2", HIDDEN);
+        assert_eq!(serde_json::to_string(&job.spec).unwrap(), expected);
+
+        let mut diff = spec_diff(None, &JobSpec::try_from(spec).unwrap()).unwrap();
+        hide_diff_values(&mut diff, HIDDEN);
+        assert_eq!(diff.iter().filter(|field| field.new == HIDDEN).count(), 3, "{diff:?}");
     }
 
     #[test]

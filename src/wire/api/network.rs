@@ -9,8 +9,15 @@ use quorate_state::{
     pb::{NetworkRecord, ServiceRecord},
 };
 
-use super::size::{ByteBudget, MAX_ITEMS_BYTES};
-use crate::{agent::endpoint, common::timestamp, generated::api as pb};
+use super::{
+    HIDDEN,
+    size::{ByteBudget, MAX_ITEMS_BYTES},
+};
+use crate::{
+    agent::endpoint,
+    common::{HttpRoute, timestamp},
+    generated::api as pb,
+};
 
 /// A network without its jobs.
 #[must_use]
@@ -25,6 +32,15 @@ pub fn network(record: &NetworkRecord) -> pb::Network {
     }
 }
 
+/// A route without the values of its request headers, which may be credentials. The job's spec has them.
+#[must_use]
+pub fn shown_route(route: &HttpRoute) -> HttpRoute {
+    let mut shown = route.clone();
+    let values = shown.rules.iter_mut().flat_map(|rule| rule.request_headers.values_mut());
+    values.for_each(|value| HIDDEN.clone_into(value));
+    shown
+}
+
 /// A service without its endpoints and labels.
 #[must_use]
 pub fn bare_service(record: &ServiceRecord) -> pb::Service {
@@ -34,7 +50,7 @@ pub fn bare_service(record: &ServiceRecord) -> pb::Service {
         vip: address_text(record.vip),
         networks: record.networks.clone(),
         ingress: record.ingress.clone(),
-        routes: record.routes.clone(),
+        routes: record.routes.iter().map(shown_route).collect(),
         ..pb::Service::default()
     }
 }
@@ -57,6 +73,7 @@ pub fn service(state: &State, record: &ServiceRecord) -> pb::Service {
     });
     let labels = state.job(JobId(record.job)).and_then(|job| job.spec()).map(|spec| spec.labels.clone());
     let mut shown = pb::Service { labels: labels.unwrap_or_default(), ..bare_service(record) };
+    shown.labels.retain(|key, _| !quorate_model::network::is_confidential_label(key));
     let mut budget = ByteBudget::new(MAX_ITEMS_BYTES.saturating_sub(shown.encoded_len()));
     for endpoint in endpoints {
         if budget.admit(&endpoint) {

@@ -4,10 +4,19 @@ const MAX_MATCHES: usize = 64;
 const MAX_DEPTH: usize = 8;
 
 /// An empty part matches everything.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Match {
     pub(super) host: String,
     pub(super) path: String,
+    /// Whether the prefix was written without a trailing slash, so that Traefik also matches within a segment.
+    pub(super) is_partial: bool,
+}
+
+impl Match {
+    /// What a job has only one route for.
+    pub(super) fn key(&self) -> (String, String) {
+        (self.host.clone(), self.path.clone())
+    }
 }
 
 /// A rule of Traefik 2 or 3, such as ``Host(`a`) && PathPrefix(`/b`)``.
@@ -61,11 +70,13 @@ fn matcher(name: &str, values: &str) -> Option<Vec<Match>> {
         };
         match name {
             "Host" if has_only("-._") && !value.split('.').any(str::is_empty) => {
-                Some(Match { host: value.to_ascii_lowercase(), path: String::new() })
+                Some(Match { host: value.to_ascii_lowercase(), ..Match::default() })
             }
-            "PathPrefix" if has_only("/-._~") && value.starts_with('/') => {
-                Some(Match { host: String::new(), path: value.trim_end_matches('/').to_owned() })
-            }
+            "PathPrefix" if has_only("/-._~") && value.starts_with('/') => Some(Match {
+                host: String::new(),
+                path: value.trim_end_matches('/').to_owned(),
+                is_partial: !value.ends_with('/'),
+            }),
             _ => None,
         }
     };
@@ -79,5 +90,9 @@ fn both(left: &[Match], right: &[Match]) -> Option<Vec<Match>> {
     }
     let one = |a: &str, b: &str| (a.is_empty() || b.is_empty()).then(|| [a, b].concat());
     let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (a, b)));
-    pairs.map(|(a, b)| Some(Match { host: one(&a.host, &b.host)?, path: one(&a.path, &b.path)? })).collect()
+    let join = |(a, b): (&Match, &Match)| {
+        let is_partial = a.is_partial || b.is_partial;
+        Some(Match { host: one(&a.host, &b.host)?, path: one(&a.path, &b.path)?, is_partial })
+    };
+    pairs.map(join).collect()
 }

@@ -1,6 +1,10 @@
-//! Computes the certificates and challenges that the leader sends to every node.
+//! Computes the certificates, challenges and users that the leader sends to every node.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
 
 use quorate_base::{TaskGroup, TaskKind};
 use quorate_pki::keyring::DataKey;
@@ -8,14 +12,14 @@ use quorate_state::{
     State,
     pb::{AcmeCertificate, SecretRecord, ServiceRecord},
 };
-use quorate_wire::agent::{GatewayCertificate, GatewayTls};
+use quorate_wire::agent::{GatewayCertificate, GatewayTls, GatewayUsers};
 use tokio::sync::watch;
 
 use crate::{
     core::Core,
     keys::{
         data_key,
-        sites::{key_context, open, sites},
+        sites::{key_context, open, secret, sites},
     },
 };
 
@@ -36,7 +40,7 @@ impl TlsFeed {
         Self(receiver)
     }
 
-    /// The next value, without keys unless the connection is `private`. Safe to cancel.
+    /// The next value, without keys and password hashes unless the connection is `private`. Safe to cancel.
     pub(crate) async fn next(&mut self, private: bool) -> GatewayTls {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -44,6 +48,7 @@ impl TlsFeed {
         let mut tls = self.0.borrow_and_update().clone();
         if !private {
             tls.certificates.iter_mut().for_each(|certificate| certificate.pem.clear());
+            tls.users.iter_mut().for_each(|users| users.htpasswd.clear());
         }
         tls
     }
@@ -99,5 +104,20 @@ fn compute(view: &State, key: Option<&DataKey>) -> GatewayTls {
     GatewayTls {
         certificates: by_pem.into_iter().map(|(pem, hosts)| GatewayCertificate { hosts, pem }).collect(),
         challenges: challenges.collect(),
+        users: users(view, key),
     }
+}
+
+fn users(view: &State, key: Option<&DataKey>) -> Vec<GatewayUsers> {
+    let mut used = BTreeSet::new();
+    for service in view.list::<ServiceRecord>("") {
+        let secrets = service.routes.iter().flat_map(|route| route.user_secrets());
+        used.extend(secrets.map(|name| (service.namespace.as_str(), name)));
+    }
+    let read = |(namespace, name): (&str, &str)| GatewayUsers {
+        namespace: namespace.to_owned(),
+        secret: name.to_owned(),
+        htpasswd: key.and_then(|key| open(view, key, secret(namespace, name))).unwrap_or_default(),
+    };
+    used.into_iter().map(read).collect()
 }

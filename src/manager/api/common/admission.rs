@@ -8,6 +8,7 @@ use quorate_pki::keyring::DataKey;
 use quorate_state::{Rejection, State, access::change, secret::DataId};
 use quorate_wire::status::ApiError;
 
+use super::route_rules;
 use crate::{access, keys::sites};
 
 /// Admits a spec as the newest version of its job. `key` opens the certificates of its routes; a locked manager has none.
@@ -22,6 +23,7 @@ pub(crate) fn job(view: &State, spec: &JobSpec, key: impl Fn() -> Option<DataKey
         return Err(Rejection::JobInvalid(InvalidList::from(invalid)).into());
     }
     access::check_spec(view, spec)?;
+    route_rules::check(view, spec).map_err(|invalid| Rejection::JobInvalid(invalid.into()))?;
     sites::check_spec(view, spec, key)?;
     // A spec that changes nothing is not stored, even if its job has ended or the namespace is full.
     let is_stored = || {

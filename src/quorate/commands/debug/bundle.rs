@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_base::Timestamp;
+use quorate_model::network::is_confidential_label;
 use quorate_wire::api;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -225,13 +226,15 @@ impl Bundle {
     }
 }
 
-/// Redacts environment values, arguments, probe headers, and log and volume driver options at any depth.
+/// Redacts environment values, arguments, request headers, password labels, and log and volume driver options at any depth.
 fn hide_secrets(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             for (name, field) in fields {
                 match field {
-                    Value::Object(variables) if name == "env" || name == "driverOptions" => {
+                    Value::Object(variables)
+                        if ["env", "driverOptions", "requestHeaders"].contains(&name.as_str()) =>
+                    {
                         variables.values_mut().for_each(|value| *value = HIDDEN.into());
                     }
                     Value::Object(logs)
@@ -251,6 +254,7 @@ fn hide_secrets(value: &mut Value) {
                     Value::Array(words) if name == "args" => {
                         words.iter_mut().for_each(|word| *word = HIDDEN.into());
                     }
+                    Value::String(text) if is_confidential_label(name) => HIDDEN.clone_into(text),
                     other => hide_secrets(other),
                 }
             }

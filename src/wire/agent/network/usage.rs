@@ -90,7 +90,7 @@ pub(super) struct Shifts {
 pub(super) struct Usage {
     /// In bridge mode, the engine connects tasks and resolves their names, so networks count for nothing.
     is_overlay: bool,
-    /// The services with ingress ports or routes.
+    /// The services with ingress ports or routes, and those that authenticate a route.
     published: BTreeMap<u32, u32>,
     /// A service is also in the networks that only tasks of its earlier versions have.
     service_networks: Relation,
@@ -98,8 +98,10 @@ pub(super) struct Usage {
     node_services: Relation,
 }
 
-fn is_published(service: &MapService) -> bool {
-    !service.ingress.is_empty() || !service.routes.is_empty()
+/// The services that every node needs because of this one.
+fn published_by(id: u32, service: &MapService) -> impl Iterator<Item = u32> {
+    let is_published = !service.ingress.is_empty() || !service.routes.is_empty();
+    service.authenticators.values().copied().chain(is_published.then_some(id))
 }
 
 fn networks_of_service(service: &MapService, is_overlay: bool) -> impl Iterator<Item = u32> {
@@ -126,18 +128,14 @@ impl Usage {
     }
 
     pub(super) fn add_service(&mut self, id: u32, service: &MapService, shifts: &mut Shifts) {
-        if is_published(service) && increment(&mut self.published, id) {
-            shifts.published.insert(id);
-        }
+        shifts.published.extend(published_by(id, service).filter(|id| increment(&mut self.published, *id)));
         for network in networks_of_service(service, self.is_overlay) {
             self.service_networks.add(id, network, &mut shifts.service_networks);
         }
     }
 
     pub(super) fn remove_service(&mut self, id: u32, service: &MapService, shifts: &mut Shifts) {
-        if is_published(service) && decrement(&mut self.published, id) {
-            shifts.published.insert(id);
-        }
+        shifts.published.extend(published_by(id, service).filter(|id| decrement(&mut self.published, *id)));
         for network in networks_of_service(service, self.is_overlay) {
             self.service_networks.remove(id, network, &mut shifts.service_networks);
         }

@@ -54,6 +54,11 @@ fn spec(key: &str, words: &str) -> JobSpec {
                 let (host, path) = value.split_at(value.find('/').unwrap_or(value.len()));
                 spec.job_options.routes.push(from_value(json!({"host": host, "path": path})).unwrap());
             }
+            "auth" => {
+                let rules = json!([{"forwardAuth": {"url": format!("http://{value}/")}}]);
+                let route = json!({"host": format!("{name}.{namespace}.example"), "rules": rules});
+                spec.job_options.routes.push(from_value(route).unwrap());
+            }
             other => panic!("{other}"),
         }
     }

@@ -12,8 +12,22 @@ use quorate_wire::agent::{
 use super::{properties::step, *};
 
 const SCOPES: [MapScope; 4] = [MapScope::Used, MapScope::Used, MapScope::Own, MapScope::Unspecified];
-const WORDS: [&str; 13] =
-    ["", "", "", "", "", "image=b", "hostnet", "net=x", "net=x", "net=y", "net=y", "ingress", "route=x.test"];
+const WORDS: [&str; 14] = [
+    "",
+    "",
+    "",
+    "",
+    "",
+    "image=b",
+    "hostnet",
+    "net=x",
+    "net=x",
+    "net=y",
+    "net=y",
+    "ingress",
+    "route=x.test",
+    "auth=two",
+];
 
 fn with_networks(mode: &str) -> Lab {
     let mut lab = cluster(json!({"mode": mode}));
@@ -42,7 +56,9 @@ fn expected(state: &State, node: u32, scope: MapScope) -> NetworkMap {
         let mut networks = networks_of(&|one| one.service == *id);
         networks.extend(service.networks.iter().map(|network| network.id));
         let is_published = !service.ingress.is_empty() || !service.routes.is_empty();
-        if reaches_all || is_published || !networks.is_disjoint(&local) {
+        let authenticates =
+            map.services.values().flat_map(|asker| asker.authenticators.values()).any(|one| one == id);
+        if reaches_all || is_published || authenticates || !networks.is_disjoint(&local) {
             used.insert(*id);
         }
     }
@@ -168,4 +184,25 @@ fn a_new_leader_sends_only_what_a_node_has_missed() {
     let (task, _) = map.endpoints.first_key_value().unwrap();
     lab.report(TaskId(*task), TaskState::Running).unwrap();
     assert!(reconnect(&lab, &map).endpoints.keys().eq([task]));
+}
+
+#[test]
+fn an_authenticator_is_of_the_same_namespace_and_an_earlier_gateway_gets_no_port() {
+    let mut lab = with_networks("overlay");
+    let service = |lab: &Lab, name: &str, namespace: &str| {
+        let mut all = network_map(&lab.state).services.into_iter();
+        all.find(|(_, one)| one.name == name && one.namespace == namespace).unwrap()
+    };
+    lab.done(run("b/two", "")).unwrap();
+    lab.done(run("a/one", "auth=two route=open.test")).unwrap();
+    let (_, asker) = service(&lab, "one", "a");
+    assert!(asker.authenticators.is_empty());
+    assert_eq!(
+        Vec::from_iter(asker.routes.iter().map(|route| (route.port_name.as_str(), route.port))),
+        [("", 0); 2]
+    );
+    assert_eq!(Vec::from_iter(asker.served_routes().iter().map(|route| route.port)), [8080; 2]);
+
+    lab.done(run("a/two", "")).unwrap();
+    assert_eq!(service(&lab, "one", "a").1.authenticators["two"], service(&lab, "two", "a").0);
 }

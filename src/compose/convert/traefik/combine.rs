@@ -1,0 +1,137 @@
+//! Makes one route of the routers for each host and path.
+
+use std::collections::{BTreeMap, btree_map::Entry};
+
+use super::{
+    Scope,
+    labels::{Remark, remark},
+    routers::Router,
+    rule::Match,
+};
+use crate::tree::Node;
+
+/// As many as a job can have.
+const MAX_ROUTES: usize = 256;
+
+/// By host and path.
+type Routes = BTreeMap<(String, String), (Match, Router)>;
+
+/// The gateway redirects a route with TLS to HTTPS by itself, so most routers that do only that need no route.
+pub(super) fn routes(scope: &Scope<'_>, routers: Vec<Router>) -> Result<Vec<(Match, Router)>, Remark> {
+    // With one switch for HTTPS, a router that may be on every entry point serves requests too.
+    let has_others = routers.iter().any(|router| !router.is_http_only);
+    let only_redirects = |router: &Router| {
+        let is_for_http = !scope.is_all_https || (scope.is_current && router.is_http_only && has_others);
+        !router.tls && !router.plain && is_for_http
+    };
+    let (redirecting, serving): (Vec<_>, Vec<_>) = routers.into_iter().partition(only_redirects);
+    let mut routes = Routes::new();
+    for router in &serving {
+        router.matches.iter().try_for_each(|target| add(scope, &mut routes, target, router))?;
+    }
+    for router in redirecting.into_iter().filter(|router| serving.is_empty() || router.steps.protects) {
+        add_redirect(scope, &mut routes, router)?;
+    }
+    let mut routes: Vec<_> = routes.into_values().collect();
+    for (target, router) in &mut routes {
+        if scope.is_all_https {
+            router.tls = true;
+            router.plain = false;
+        }
+        if router.tls && (target.host.is_empty() || target.host.contains('_')) {
+            return Err(remark(
+                &router.rule,
+                "ACME needs a host name without underscores; set x-quorate.routes",
+            ));
+        }
+    }
+    check_priorities(&routes)?;
+    Ok(routes)
+}
+
+fn add(scope: &Scope<'_>, routes: &mut Routes, target: &Match, router: &Router) -> Result<(), Remark> {
+    if routes.len() > MAX_ROUTES {
+        return Err(remark(&router.rule, format!("it has more than {MAX_ROUTES} routes")));
+    }
+    let (known_target, known) = match routes.entry(target.key()) {
+        Entry::Occupied(known) => known.into_mut(),
+        Entry::Vacant(new) => {
+            new.insert((target.clone(), router.clone()));
+            return Ok(());
+        }
+    };
+    known_target.is_partial |= target.is_partial;
+    if is_alike(known, router) {
+        known.tls |= router.tls;
+        known.plain |= router.plain;
+        known.priority = known.priority.max(router.priority);
+        return Ok(());
+    }
+    if !scope.is_current || known.tls == router.tls {
+        return Err(remark(&router.rule, "another router treats the same requests differently"));
+    }
+    let dropped =
+        if router.tls { std::mem::replace(known, router.clone()).rule } else { router.rule.clone() };
+    known.plain = false;
+    let why = "HTTP is redirected to HTTPS, because the router with TLS treats the same requests differently";
+    known.steps.warnings.push(remark(&dropped, why));
+    Ok(())
+}
+
+fn add_redirect(scope: &Scope<'_>, routes: &mut Routes, mut router: Router) -> Result<(), Remark> {
+    if !scope.is_current {
+        return Err(remark(&router.rule, "its routers only redirect"));
+    }
+    if !scope.is_all_https {
+        router.steps.redirect_to_https();
+    }
+    // A route also takes HTTPS requests, which such a router never gets.
+    if router.is_http_only {
+        router.steps.respond(&router.rule, 404);
+        router.port = None;
+    }
+    for target in &router.matches {
+        let has_tls_route = routes.get(&target.key()).is_some_and(|(_, known)| known.tls);
+        if !has_tls_route && !scope.definitions.is_routed_by_another(scope.name, target) {
+            add(scope, routes, target, &router)?;
+        }
+    }
+    Ok(())
+}
+
+fn has_same_rules(one: &Router, other: &Router) -> bool {
+    one.steps.rules.iter().map(Node::to_json).eq(other.steps.rules.iter().map(Node::to_json))
+}
+
+fn is_alike(one: &Router, other: &Router) -> bool {
+    let forwarding =
+        |router: &Router| (router.port, router.strip, router.h2c, router.sticky.as_ref().map(Node::to_json));
+    forwarding(one) == forwarding(other) && has_same_rules(one, other)
+}
+
+/// The gateway takes the most specific route, and Traefik the router with the highest priority. Refuses routes of which
+/// the gateway would choose one in place of a protected one.
+fn check_priorities(routes: &[(Match, Router)]) -> Result<(), Remark> {
+    for (guarded, guard) in routes.iter().filter(|(_, router)| router.steps.protects) {
+        let escapes = |(target, other): &&(Match, Router)| {
+            takes_requests_from(target, guarded)
+                && guard.priority >= other.priority
+                && !has_same_rules(guard, other)
+        };
+        if let Some((_, other)) = routes.iter().find(escapes) {
+            let why = "Traefik gives some of this router's requests to a protected one; give it a higher priority if they \
+                       need no protection, or else the same middlewares";
+            return Err(remark(&other.rule, why));
+        }
+    }
+    Ok(())
+}
+
+/// Whether both match some request, for which the gateway chooses `specific`.
+fn takes_requests_from(specific: &Match, general: &Match) -> bool {
+    let is_within = specific.path.starts_with(&general.path);
+    if specific.host == general.host {
+        return is_within && specific.path != general.path;
+    }
+    general.host.is_empty() && (is_within || general.path.starts_with(&specific.path))
+}

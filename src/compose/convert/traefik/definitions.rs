@@ -1,0 +1,86 @@
+//! What one service's labels mean for the other services of the project.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::network::AuthTarget;
+
+use super::{
+    labels,
+    rule::{self, Match},
+};
+use crate::{load::Model, tree::Node};
+
+/// It covers unselected services too, so that a job does not depend on the selection.
+#[derive(Default)]
+pub(in crate::convert) struct Definitions {
+    middlewares: BTreeMap<String, Middleware>,
+    /// The services whose routers name each host and path.
+    routed: BTreeMap<(String, String), BTreeSet<String>>,
+    /// The name and port in the address of each `forwardAuth`.
+    authenticators: BTreeSet<(String, u16)>,
+    /// The names by which the services are reached, in lower case.
+    names: BTreeSet<String>,
+}
+
+pub(super) struct Middleware {
+    /// The first service that defines it.
+    pub(super) owner: String,
+    pub(super) settings: Node,
+    /// Whether another service defines it differently.
+    pub(super) is_ambiguous: bool,
+}
+
+impl Definitions {
+    pub(in crate::convert) fn of(model: &Model) -> Self {
+        let mut all = Self::default();
+        for (name, service) in model.root.at("services").entries() {
+            all.names.extend(names(name, service));
+            let labels = labels::tree(service);
+            if !labels::is_disabled(&labels) {
+                all.add(name, &labels);
+            }
+        }
+        all
+    }
+
+    fn add(&mut self, service: &str, labels: &Node) {
+        for (name, settings) in labels.at("http.middlewares").entries() {
+            let new =
+                || Middleware { owner: service.to_owned(), settings: settings.clone(), is_ambiguous: false };
+            let known = self.middlewares.entry(name.to_owned()).or_insert_with(new);
+            known.is_ambiguous |= known.settings.to_json() != settings.to_json();
+            let target = AuthTarget::parse(settings.at("forwardauth.address").text());
+            self.authenticators.extend(target.map(|target| (target.name, target.port)));
+        }
+        let rules =
+            labels.at("http.routers").children().filter_map(|router| rule::parse(router.at("rule").text()));
+        for Match { host, path, .. } in rules.flatten() {
+            self.routed.entry((host, path)).or_default().insert(service.to_owned());
+        }
+    }
+
+    pub(super) fn middleware(&self, name: &str) -> Option<&Middleware> {
+        self.middlewares.get(name)
+    }
+
+    pub(super) fn is_routed_by_another(&self, service: &str, target: &Match) -> bool {
+        self.routed.get(&target.key()).is_some_and(|services| services.iter().any(|other| other != service))
+    }
+
+    pub(super) fn has_service(&self, name: &str) -> bool {
+        self.names.contains(name)
+    }
+
+    /// The ports at which a service authenticates routes. In bridge mode the gateway reaches only declared ones.
+    pub(super) fn authentication_ports(&self, name: &str, service: &Node) -> Vec<i64> {
+        let names = names(name, service);
+        let own = self.authenticators.iter().filter(|(asked, _)| names.contains(asked));
+        own.map(|(_, port)| i64::from(*port)).collect()
+    }
+}
+
+fn names(name: &str, service: &Node) -> BTreeSet<String> {
+    let aliases = service.at("networks").children().flat_map(|network| network.at("aliases").items());
+    let others = aliases.chain(service.get("container_name")).map(Node::text);
+    others.chain([name]).map(str::to_ascii_lowercase).collect()
+}

@@ -1,0 +1,205 @@
+//! Reads the routers of one service.
+
+use quorate_model::network::sticky_problem;
+use serde_json::json;
+
+use super::{
+    Scope,
+    labels::{Remark, flag, job_value, list, local_name, number, only, remark},
+    middlewares::Steps,
+    rule::{self, Match},
+};
+use crate::{
+    names,
+    tree::{NULL, Node},
+};
+
+const MAX_ROUTERS: usize = 64;
+/// Traefik's service for routers that only redirect, and its response to a request that reaches it.
+const NOOP_SERVICE: &str = "noop@internal";
+const NOOP_STATUS: u16 = 418;
+
+#[derive(Clone)]
+pub(super) struct Router {
+    pub(super) rule: Node,
+    pub(super) matches: Vec<Match>,
+    /// Of the routers that match a request, Traefik takes the one with the highest.
+    pub(super) priority: i64,
+    /// `None` if it forwards nothing.
+    pub(super) port: Option<i64>,
+    pub(super) h2c: bool,
+    pub(super) tls: bool,
+    /// Whether it serves plain HTTP, and does not redirect it.
+    pub(super) plain: bool,
+    /// Whether it names entry points, and none with TLS.
+    pub(super) is_http_only: bool,
+    pub(super) strip: bool,
+    pub(super) sticky: Option<Node>,
+    pub(super) steps: Steps,
+}
+
+pub(super) fn read(scope: &Scope<'_>) -> Result<Vec<Router>, Remark> {
+    let labels = scope.labels;
+    only(
+        labels,
+        &["enable", "http", "docker", "swarm", "frontend", "port", "backend", "tags", "constraint-label"],
+    )?;
+    let mut all = Vec::from_iter(labels.get("frontend").map(|frontend| legacy(scope, frontend)).transpose()?);
+    for (index, settings) in labels.at("http.routers").children().enumerate() {
+        if index >= MAX_ROUTERS {
+            return Err(remark(settings, format!("it has more than {MAX_ROUTERS} routers")));
+        }
+        // Without a rule it serves no host name of the user's.
+        if !settings.entries().all(|(key, _)| key == "entrypoints") {
+            all.extend(router(scope, settings)?);
+        }
+    }
+    Ok(all)
+}
+
+/// Like [`only`], with further settings that release 0.2.0 refused.
+fn known(scope: &Scope<'_>, group: &Node, always: &[&str], current: &[&str]) -> Result<(), Remark> {
+    only(group, &[always, if scope.is_current { current } else { &[] }].concat())
+}
+
+/// The router of Traefik 1.
+fn legacy(scope: &Scope<'_>, frontend: &Node) -> Result<Router, Remark> {
+    known(scope, frontend, &["rule", "entrypoints"], &["auth", "whitelist"])?;
+    only(scope.labels.at("backend"), &[])?;
+    let text = frontend.at("rule").text();
+    let mut router = entry_points(frontend)?;
+    router.matches = rule::parse_legacy(text).ok_or_else(|| unknown_rule(&router))?;
+    router.port = Some(port(scope, &router, scope.labels.at("port"))?);
+    router.strip = text.contains("PathPrefixStrip");
+    router.steps = Steps::of_frontend(scope, frontend)?;
+    Ok(router)
+}
+
+/// `None` if it only does what the gateway does by itself.
+fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> {
+    let always = ["rule", "entrypoints", "service", "middlewares", "tls"];
+    known(scope, settings, &always, &["priority", "observability", "rulesyntax"])?;
+    only(settings.at("tls"), &["certresolver", "domains"])?;
+    let mut router = entry_points(settings)?;
+    router.steps = Steps::of_router(scope, settings.at("middlewares"), router.tls || scope.is_all_https)?;
+    router.plain &= router.steps.to_https.is_none();
+    let only_redirects =
+        scope.is_current && router.is_http_only && router.steps.to_https.is_some() && !router.steps.protects;
+    router.matches = match rule::parse(settings.at("rule").text()) {
+        Some(matches) => matches,
+        // Such as the usual router for all hosts.
+        None if only_redirects => return Ok(None),
+        None => return Err(unknown_rule(&router)),
+    };
+    let priority = number(settings.at("priority"))?;
+    if priority != 0 {
+        router.priority = priority;
+    }
+    router.strip = router.steps.take_plain_strip(&router.matches);
+    if !scope.is_current && !router.steps.rules.is_empty() {
+        return Err(remark(
+            settings.at("middlewares"),
+            "its middlewares need every manager and node upgraded",
+        ));
+    }
+    if scope.is_current && settings.at("service").text() == NOOP_SERVICE {
+        router.steps.respond(&router.rule, NOOP_STATUS);
+        return Ok(Some(router));
+    }
+    match backend(scope, settings, &mut router) {
+        // No request reaches the backend, which may be Traefik itself.
+        Err(_) if only_redirects => Ok(Some(router)),
+        result => result.map(|()| Some(router)),
+    }
+}
+
+fn unknown_rule(router: &Router) -> Remark {
+    remark(&router.rule, "the gateway matches only a literal Host and PathPrefix")
+}
+
+/// A router of which only the schemes are known.
+fn entry_points(settings: &Node) -> Result<Router, Remark> {
+    let rule = settings.get("rule").unwrap_or(settings);
+    let entrypoints = settings.at("entrypoints");
+    let explicit = settings.get("tls").is_some_and(|tls| tls.text() != "false");
+    let mut tls = explicit;
+    let mut plain = entrypoints.is_empty();
+    for name in list(entrypoints) {
+        match name.to_ascii_lowercase().as_str() {
+            "web" | "http" => plain = true,
+            "websecure" | "web-secure" | "https" => tls = true,
+            _ => {
+                let why = format!("the entry point {name} may be private, and the gateway is public");
+                return Err(remark(entrypoints, why));
+            }
+        }
+    }
+    Ok(Router {
+        rule: rule.with(rule.text()),
+        matches: Vec::new(),
+        priority: i64::try_from(rule.text().len()).unwrap_or(i64::MAX),
+        port: None,
+        h2c: false,
+        tls,
+        plain: plain && !explicit,
+        is_http_only: !tls && !entrypoints.is_empty(),
+        strip: false,
+        sticky: None,
+        steps: Steps::default(),
+    })
+}
+
+fn backend(scope: &Scope<'_>, settings: &Node, router: &mut Router) -> Result<(), Remark> {
+    let backends = scope.labels.at("http.services");
+    let backend = match settings.get("service") {
+        Some(name) => backends
+            .entry(&local_name(name.text()))
+            .ok_or_else(|| remark(name, format!("{} is not defined here", name.text())))?,
+        None if backends.children().nth(1).is_some() => {
+            return Err(remark(settings, "the router names no service"));
+        }
+        None => backends.children().next().unwrap_or(&NULL),
+    };
+    let server = backend.at("loadbalancer.server");
+    let scheme = server.at("scheme").text();
+    only(backend, &["loadbalancer"])?;
+    known(scope, backend.at("loadbalancer"), &["server"], &["sticky"])?;
+    only(server, if matches!(scheme, "http" | "h2c") { &["port", "scheme"] } else { &["port"] })?;
+    router.sticky = sticky(scope, backend.at("loadbalancer.sticky"))?;
+    router.h2c = scheme == "h2c";
+    router.port = Some(port(scope, router, server.at("port"))?);
+    Ok(())
+}
+
+fn port(scope: &Scope<'_>, router: &Router, label: &Node) -> Result<i64, Remark> {
+    let exposed = scope.service.at("expose").items().iter();
+    let exposed = exposed.filter_map(|port| port.text().trim_end_matches("/tcp").parse().ok());
+    let published = scope.service.at("ports").items().iter().filter_map(|port| port.at("target").int());
+    let port = if label.is_null() { published.chain(exposed).min() } else { label.text().parse().ok() };
+    port.ok_or_else(|| remark(&router.rule, "its port is unknown; add loadbalancer.server.port or expose"))
+}
+
+fn sticky(scope: &Scope<'_>, settings: &Node) -> Result<Option<Node>, Remark> {
+    only(settings, &["cookie"])?;
+    let cookie = settings.at("cookie");
+    if !(flag(settings) || flag(cookie) || cookie.is_map()) {
+        return Ok(None);
+    }
+    let path = if cookie.at("path").text() == "/" { "path" } else { "" };
+    only(cookie, &["name", "secure", "httponly", "samesite", "maxage", path])?;
+    let default_name = format!("_{}", names::hash(&format!("{}/{}", scope.stack, scope.name)));
+    let seconds = number(cookie.at("maxage"))?;
+    let sticky = json!({
+        "cookie": cookie.get("name").map_or(default_name.as_str(), Node::text),
+        "secure": flag(cookie.at("secure")),
+        "httpOnly": flag(cookie.at("httponly")),
+        "sameSite": cookie.at("samesite").text().to_ascii_lowercase(),
+        "maxAge": if seconds > 0 { format!("{seconds}s") } else { String::new() },
+    });
+    let parsed =
+        serde_json::from_value(sticky.clone()).map_err(|error| remark(settings, error.to_string()))?;
+    match sticky_problem(&parsed) {
+        Some(why) => Err(remark(settings, why)),
+        None => Ok(Some(job_value(settings, &sticky))),
+    }
+}

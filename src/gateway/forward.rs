@@ -1,0 +1,113 @@
+//! Sends a request to a backend, with retries and a timeout.
+
+use std::{io, pin::pin, time::Duration};
+
+use hyper::{
+    Request, Response,
+    body::{Body as _, Incoming},
+};
+use quorate_base::{Clock, sync::lock};
+use tracing::debug;
+
+use crate::{
+    Backend,
+    balancer::Balancer,
+    body::{Progress, Upload},
+    client::Client,
+    pool::Lease,
+    refusal::{NAMESPACE_BUSY, NO_RESPONSE, NO_TASK, Refusal, TIMED_OUT, TOO_LARGE},
+    table::Entry,
+};
+
+const MAX_ATTEMPTS: usize = 4;
+
+/// A request's route, and how it was found.
+pub(crate) struct Matched<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) host: &'a str,
+    pub(crate) path: &'a str,
+    pub(crate) entry: &'a Entry,
+}
+
+/// Whom a route sends a request to.
+#[derive(Clone, Copy)]
+pub(crate) enum Recipient<'a> {
+    Job,
+    Authenticator { url: &'a str },
+}
+
+impl Matched<'_> {
+    /// Chooses among the current backends. That happens under the table's lock, so that a withdrawal sees every request.
+    pub(crate) fn lease(
+        &self,
+        recipient: Recipient<'_>,
+        choose: impl FnOnce(&Balancer) -> Option<Lease>,
+    ) -> Option<Lease> {
+        let table = self.client.shared.table();
+        let entry = table.find(self.host, self.path).filter(|entry| entry.succeeds(self.entry))?;
+        match recipient {
+            Recipient::Job => choose(&entry.backends),
+            Recipient::Authenticator { url } => choose(entry.authenticators.get(url)?),
+        }
+    }
+
+    /// Waits for the head of a response until `limit` has passed since the request, or since its upload last advanced.
+    pub(crate) async fn send(
+        &self,
+        recipient: Recipient<'_>,
+        lease: Lease,
+        request: Request<Upload>,
+        limit: Option<Duration>,
+    ) -> Result<(Response<Incoming>, Lease), Refusal> {
+        let progress = request.body().progress();
+        let timeout = pin!(stalled(limit, progress.as_deref()));
+        let result = tokio::select! {
+            biased;
+            result = self.attempt(recipient, lease, request) => result,
+            () = timeout => Err(TIMED_OUT),
+        };
+        if progress.as_deref().is_some_and(Progress::is_too_large) { Err(TOO_LARGE) } else { result }
+    }
+
+    /// Tries other backends as long as the request was not sent, or is idempotent and has no body.
+    async fn attempt(
+        &self,
+        recipient: Recipient<'_>,
+        mut lease: Lease,
+        mut request: Request<Upload>,
+    ) -> Result<(Response<Incoming>, Lease), Refusal> {
+        let repeatable = request.method().is_idempotent() && request.body().is_end_stream();
+        let mut failed = Vec::<Backend>::new();
+        loop {
+            let (head, body) = request.into_parts();
+            let copy = repeatable.then(|| head.clone());
+            let failure = match lease.send(self.client, Request::from_parts(head, body), repeatable).await {
+                Ok(response) => return Ok((response, lease)),
+                Err(failure) if failure.error.kind() == io::ErrorKind::QuotaExceeded => {
+                    return Err(NAMESPACE_BUSY);
+                }
+                Err(failure) => failure,
+            };
+            debug!(host = self.host, backend = lease.address(), error = %failure.error, "a gateway request failed");
+            failed.push(lease.backend());
+            let copy = copy.map(|head| Request::from_parts(head, Upload::default()));
+            request = failure
+                .unsent
+                .map(|unsent| *unsent)
+                .or(copy)
+                .filter(|_| failed.len() < MAX_ATTEMPTS)
+                .ok_or(NO_RESPONSE)?;
+            lease = self.lease(recipient, |backends| backends.lease(&failed)).ok_or(NO_TASK)?;
+        }
+    }
+}
+
+async fn stalled(limit: Option<Duration>, progress: Option<&Progress>) {
+    let Some(limit) = limit else { return std::future::pending().await };
+    let mut left = limit;
+    while !left.is_zero() {
+        tokio::time::sleep(left).await;
+        let silence = progress.map_or(limit, |upload| Clock::system().monotonic().since(*lock(&upload.last)));
+        left = limit.saturating_sub(silence);
+    }
+}

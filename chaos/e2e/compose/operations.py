@@ -1,6 +1,7 @@
 """The commands that operate a deployed project: stop, start, restart, kill, rm, cp, wait, pull and their relatives."""
 
 import json
+import shutil
 import subprocess
 
 from e2e.compose.backends import BUSYBOX, free_port, until
@@ -161,7 +162,7 @@ def remove(p: Project) -> None:
 
 @scenario()
 def copy(p: Project) -> None:
-    """cp writes to every replica or to one, and reads from the first or from one."""
+    """cp writes to every replica or to one, and reads from one."""
     p.write("site/index", "page", 0o640)
     p.define({"web": service(scale=2)})
     p.up()
@@ -172,7 +173,8 @@ def copy(p: Project) -> None:
     p.observe("the second replica", p.sh("web", "find /tmp | sort", replica=2).split())
     for replica in (1, 2):
         p.sh("web", f"echo {replica} >/tmp/own; chown 33:33 /tmp/own", replica)
-    p.compose("cp", "web:/tmp/own", "first")
+    # Without an index, Docker Compose reads from any replica.
+    p.compose("cp", "--index=1", "web:/tmp/own", "first")
     p.compose("cp", "--index=2", "web:/tmp/own", "second")
     p.observe("the copies", [(p.directory / name).read_text() for name in ("first", "second")])
     p.observe("the copy is the user's", (p.directory / "first").owner() == p.directory.owner())
@@ -230,8 +232,10 @@ def start_registry(p: Project) -> str:
     address = f"127.0.0.1:{free_port()}"
     storage = {"filesystem": {"rootdirectory": str(p.directory / "registry")}}
     settings = p.write("registry.json", json.dumps({"version": "0.1", "storage": storage, "http": {"addr": address}}))
+    # The hosts of the test bed have a PATH of their own.
+    program = shutil.which("docker-registry") or "docker-registry"
     for host in p.backend.hosts:
-        command = [*host.prefix, "docker-registry", "serve", str(settings)]
+        command = [*host.prefix, program, "serve", str(settings)]
         server = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         p.cleanup.callback(server.wait)
         p.cleanup.callback(server.terminate)

@@ -1,5 +1,7 @@
 //! `compose pull`
 
+use std::time::Duration;
+
 use clap::{Args, ValueEnum};
 use quorate_compose::{Options, Project, Service};
 use quorate_model::{ContainerSpec, ImagePull, JobSpec, Name};
@@ -21,6 +23,10 @@ download then. Running services are not touched.
 Examples:
   # Look for newer images, which quorate compose up then deploys
   quorate compose pull";
+
+/// A node gives a registry only a few seconds, so a lookup that fails after this long is repeated.
+const SLOW_LOOKUP: Duration = Duration::from_secs(4);
+const MAX_LOOKUPS: usize = 3;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -87,7 +93,7 @@ pub(super) async fn run(context: &Context, args: PullArgs) -> Result<(), Failure
             let outcome = if let Some(why) = reason_to_skip(&project, container, running, only_if_missing) {
                 format!("skipped, because {why}")
             } else {
-                match Box::pin(look_up(context, &project, &service.spec, key)).await? {
+                match Box::pin(look_up_patiently(context, &project, &service.spec, key)).await? {
                     Err(why) => {
                         failures.push(format!("{}: {why}", service.name));
                         continue;
@@ -137,6 +143,22 @@ fn reason_to_skip(
 
 fn is_running(fingerprint: &str, image: &str, running: Option<&ContainerSpec>) -> bool {
     api::matches_fingerprint(fingerprint, image, running.and_then(|running| running.digest.as_deref()))
+}
+
+async fn look_up_patiently(
+    context: &Context,
+    project: &Project,
+    service: &JobSpec,
+    key: &Name,
+) -> Result<Result<String, String>, Failure> {
+    for _ in 1..MAX_LOOKUPS {
+        let began = context.clock.monotonic();
+        let found = look_up(context, project, service, key).await?;
+        if found.is_ok() || context.clock.monotonic().since(began) < SLOW_LOOKUP {
+            return Ok(found);
+        }
+    }
+    look_up(context, project, service, key).await
 }
 
 /// The fingerprint of what a container's tag refers to now, or why the nodes cannot tell.

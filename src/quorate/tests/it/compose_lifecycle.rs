@@ -64,6 +64,23 @@ fn services_stop_in_order_and_start_with_their_replicas() {
 }
 
 #[test]
+fn neither_start_nor_scale_spreads_an_update_that_awaited_promotion() {
+    let home = project();
+    let app = service(&home, "program.sh, '${NAME:-old}'", "restart: always");
+    let app = app.replace("minHealthy:", "canary: 1, minHealthy:");
+    home.write("compose.yaml", &format!("name: shop\nservices: {{app: {app}}}"));
+    let dev = Dev::start(&home, home.command(DEV));
+    home.ok(&dev.line("compose up --scale app=2"));
+    for command in ["start --wait", "scale app=2"] {
+        home.ok(&format!("env NAME=new {}", dev.line("compose up --scale app=2")));
+        home.ok(&dev.line("compose stop"));
+        take_events(&home);
+        home.ok(&dev.line(&format!("compose {command}")));
+        assert_eq!(take_events(&home), "old starts, old starts", "{command}");
+    }
+}
+
+#[test]
 fn a_profile_that_is_off_keeps_its_service_out_unless_there_is_no_file() {
     let home = project();
     let dev = Dev::start(&home, home.command(DEV));

@@ -1,8 +1,8 @@
 //! `compose scale`
 
 use clap::Args;
-use quorate_wire::api::lifecycle::replicas;
-use quorate_wire::api::{Job, ScaleJobRequest};
+use quorate_wire::api::lifecycle::{self, Start, replicas};
+use quorate_wire::api::{Job, JobStatus, ScaleJobRequest};
 
 use super::Verb;
 use super::start::{self, Starting, stopped_dependencies};
@@ -68,6 +68,13 @@ pub(super) async fn run(context: &Context, args: ScaleArgs) -> Result<(), Failur
         let mut dependencies = stopped_dependencies(&all, &growing);
         dependencies.retain(|job| !no_deps && count_of(&counts, job).is_none());
         let starting = Starting::request(context, &stack, &dependencies).await?;
+        for job in growing.iter().filter(|job| job.status() == JobStatus::Stopped) {
+            // Scaling would start its newest version, even if that update was held back.
+            let tasks = stack.tasks(context, &job.name, true).await?;
+            if lifecycle::start(job, &tasks) != Start::Resume(job.version) {
+                Starting::request(context, &stack, std::slice::from_ref(job)).await?;
+            }
+        }
         let mut members = Vec::new();
         let mut revision = 0;
         for (job, count) in &targets {

@@ -1,5 +1,6 @@
 """Debian's Chromium, confined to loopback."""
 
+import ctypes
 import os
 import shutil
 import subprocess
@@ -19,7 +20,18 @@ FLAGS = [
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ]
 DESKTOP = (1280, 800)
+CLONE_NEWNET = 0x4000_0000
 IS_ON_SCREEN = "link => { const box = link.getBoundingClientRect(); return box.left >= 0 && box.right <= innerWidth }"
+
+
+def isolate_network() -> None:
+    """Moves this process into a network namespace with only loopback, which takes root.
+
+    Chromium aborts its requests whenever an interface changes, as one does with each container.
+    """
+    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
+        raise OSError(ctypes.get_errno(), "cannot create a network namespace")
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
 def trust(home: Path, ca: Path) -> None:

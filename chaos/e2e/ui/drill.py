@@ -1,13 +1,14 @@
 """Uses the web UI in Chromium against a cluster made with `cluster init` and `cluster join`."""
 
 import argparse
+import os
 import time
 from pathlib import Path
 
 from e2e.harness.checks import passed
 from e2e.harness.cluster import temporary
 from e2e.ui import failover, pages
-from e2e.ui.browser import Tab, chromium, trust
+from e2e.ui.browser import Tab, chromium, isolate_network, trust
 from e2e.ui.workload import start_managers
 
 
@@ -16,6 +17,9 @@ def main() -> None:
     parser.add_argument("--quorate", type=Path, required=True)
     parser.add_argument("--screenshots", type=Path, metavar="DIR", help="save each page in light, dark and narrow")
     args = parser.parse_args()
+    # This drill starts no container, but others may.
+    if os.geteuid() == 0:
+        isolate_network()
     with temporary(args.quorate) as cluster:
         start_managers(cluster)
         trust(cluster.home, cluster.home / "m1/tls/ca.pem")

@@ -4,7 +4,6 @@ import argparse
 import re
 import subprocess
 import time
-import urllib.request
 from pathlib import Path
 
 from playwright.sync_api import expect
@@ -13,7 +12,7 @@ from e2e.harness.checks import passed
 from e2e.harness.cluster import until
 from e2e.harness.local_cluster import LocalCluster, local_cluster
 from e2e.ui import terminals
-from e2e.ui.browser import Tab, chromium, trust
+from e2e.ui.browser import Tab, chromium, isolate_network, trust
 
 # More services than a browser has HTTP/1.1 connections, and one that exits with 0 and stays stopped.
 WORKERS = [f"worker{number}" for number in range(1, 6)]
@@ -57,13 +56,8 @@ def plan(tab: Tab, text: str, variables: str = "") -> None:
     tab.button("Plan").click()
 
 
-def served(cluster: LocalCluster) -> str:
-    request = urllib.request.Request(f"http://{cluster.address('gateway', 'http')}/", headers={"Host": "shop.test"})
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=5) as response:
-            return str(response.read().decode().strip())
-    except OSError as error:
-        return str(error)
+def release_of_web(cluster: LocalCluster) -> str:
+    return cluster.attempt("exec shop-web -- wget -qO- http://127.0.0.1:8080/").stdout.strip()
 
 
 def task_ids(cluster: LocalCluster) -> set[str]:
@@ -71,13 +65,14 @@ def task_ids(cluster: LocalCluster) -> set[str]:
 
 
 def wait_until_deployed(cluster: LocalCluster, release: str) -> None:
-    until(f"release {release}", lambda: served(cluster) == f"release {release}")
+    until(f"release {release}", lambda: release_of_web(cluster) == f"release {release}")
     cluster.run("job wait shop-web " + " ".join(f"shop-{name}" for name in WORKERS))
 
 
 def a_file_that_needs_a_machine_is_refused_at_its_line(cluster: LocalCluster, tab: Tab) -> None:
     head = "name: shop\nservices:\n  web:\n    image: quorate-test/busybox:1\n"
-    bomb = "x-0: &a0 x\n" + "".join(f"x-{n}: &a{n} [*a{n - 1}, *a{n - 1}, *a{n - 1}]\n" for n in range(1, 30))
+    bomb = f"x-0: &a0 {'x' * 4000}\n"
+    bomb += "".join(f"x-{n}: &a{n} [*a{n - 1}, *a{n - 1}, *a{n - 1}]\n" for n in range(1, 30))
     for text, *errors in (
         (head.removeprefix("name: shop\n"), "enter a stack name"),
         (head + bomb, "32 MiB"),
@@ -101,6 +96,7 @@ def a_pasted_stack_is_deployed(cluster: LocalCluster, tab: Tab) -> None:
     wait_until_deployed(cluster, "1")
     url = f"http://shop.test:{cluster.port('gateway', 'http')}/"
     expect(tab.named("Routes").get_by_role("link", name=url)).to_have_attribute("href", url)
+    until("the gateway at that port", lambda: terminals.is_listening(cluster.port("gateway", "http")))
     tab.sees("shop_uploads", "shop_cache", within="Volumes")
     tab.sees("exited", within="Jobs")
     expect(tab.page.locator(".heading")).to_contain_text("healthy")
@@ -113,6 +109,7 @@ def the_command_line_and_the_page_follow_each_other_without_a_restart(cluster: L
     cluster.run("compose up")
     plan(tab, SHOP, "RELEASE=1\nKEY=hunter2")
     tab.button("Deploy").click()
+    tab.sees("Stack in namespace default")
     tab.go("jobs/default/shop-web/spec")
     tab.sees("apiVersion: quorate/v1", "$$RELEASE", within="Spec")
     tab.look("spec")
@@ -182,7 +179,7 @@ def a_terminal_needs_the_permission_and_ends_with_its_token(cluster: LocalCluste
     terminals.enter(other, "exec sleep 4242")
     until("the command", lambda: "sleep 4242" in cluster.run("exec shop-web -- ps"))
     # The page must not notice the revocation itself, or it would close the socket first.
-    other.page.route("**/api/quorate*", lambda route: route.abort())
+    other.page.route(re.compile("/api/quorate"), lambda route: route.abort())
     cluster.run("auth token revoke temporary")
     other.sees("The session has ended", "revoked")
     until("the end of the command", lambda: "sleep 4242" not in cluster.run("exec shop-web -- ps"))
@@ -297,6 +294,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="chaos/drill.sh ui-stacks", description=__doc__)
     parser.add_argument("--screenshots", type=Path, metavar="DIR", help="save each page in light, dark and narrow")
     args = parser.parse_args()
+    isolate_network()
     cluster_id = ""
     try:
         with local_cluster(3, {"nodes.lease": "30s"}) as cluster:

@@ -6,7 +6,7 @@ import { versionDiff } from "../components/diff.js";
 import { loaded } from "../components/states.js";
 import { query } from "../data/api.js";
 import { isOneOff, removeStack, serviceName, writeAll } from "../data/stacks.js";
-import { canRollBack, isBatch } from "../data/status.js";
+import { activeCount, canRollBack, isBatch } from "../data/status.js";
 import { h } from "../lib/dom.js";
 import { fullName, shortName } from "../lib/format.js";
 import { asSeen } from "./job.js";
@@ -17,7 +17,8 @@ const SAME_UPDATE_MS = 5000;
 /** @param {Named} stack @param {Job[]} jobs */
 const restart = (stack, jobs) =>
   action("Restart", ["write", "job", stack.namespace], (input) => {
-    const chosen = jobs.filter((job) => (input[job.name] ??= "on"));
+    // A service that has exited would do its work again.
+    const chosen = jobs.filter((job) => (input[job.name] ??= activeCount(job) ? "on" : ""));
     return {
       title: `Restart ${shortName(stack)}`,
       body: [

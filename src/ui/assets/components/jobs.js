@@ -37,9 +37,10 @@ export const progress = (done, total, unit, tone) =>
   h("span.progress", {}, meter(done, total, tone), `${done}/${total} ${unit}`);
 
 /** @param {JobRow} row */
-export function jobProgress({ job, tone }) {
+export function jobProgress({ job, tone, word }) {
   if (isTemplate(job)) return "";
   const { ready = 0, desired = 0, succeeded = 0 } = job.counts;
+  if (word === "exited") return progress(desired, desired, "exited", tone);
   return isBatch(job)
     ? progress(succeeded, job.spec.batch?.completions ?? succeeded + desired, "done", tone)
     : progress(ready, desired, "ready", tone);

@@ -17,7 +17,7 @@ export function planView(name, plan) {
   ];
   const nodes = (plan.nodes ?? []).filter((node) => node.placed);
   return h(
-    "div.stack",
+    "div.field.change",
     {},
     h(
       "div.spread",
@@ -29,14 +29,14 @@ export function planView(name, plan) {
       "div.wrap",
       {},
       counts.map(([n, text, tone]) => n && badge({ word: `${count(n, "task")} ${text}`, tone })),
+      nodes.length > 0 &&
+        muted(
+          "On ",
+          nodes.length > 8
+            ? count(nodes.length, "node")
+            : nodes.map(({ node, placed }) => `${node} (${placed})`).join(", "),
+        ),
     ),
-    nodes.length > 0 &&
-      muted(
-        "On ",
-        nodes.length > 8
-          ? count(nodes.length, "node")
-          : nodes.map(({ node, placed }) => `${node} (${placed})`).join(", "),
-      ),
     plan.failures?.map((failure) => notice("bad", failure.summary)),
     plan.warnings?.map((warning) => notice("warn", warning)),
     plan.version ? diff(plan.diff) : h("details", {}, h("summary", {}, "All fields"), diff(plan.diff)),
@@ -58,7 +58,7 @@ export const stackPlanView = (changes) =>
     plan
       ? planView(name, { ...plan, warnings: [...new Set([...warnings, ...(plan.warnings ?? [])])] })
       : h(
-          "div.field",
+          "div.field.change",
           {},
           h("div.spread", {}, h("span", {}, muted(kind), " ", name), badge(ACTIONS[word(action)])),
           warnings.map((warning) => notice("warn", warning)),

@@ -18,7 +18,7 @@ function session(start, signal) {
     redraw();
   };
   const run = async (/** @type {HTMLElement} */ element) => {
-    const terminal = await createTerminal(element, signal);
+    const terminal = createTerminal(element, signal);
     terminal.focus();
     const code = await runCommand(terminal, start, signal, {
       started: () => show("connected", "good"),

@@ -10,6 +10,7 @@ import { stream } from "./transport.js";
 /** @typedef {{key: number, time: number, origin: string, text: string, kind: "stdout" | "stderr" | "notice"}} LogEntry */
 
 const MAX_LINES = 2000;
+const FRACTION = /\.\d+/;
 // eslint-disable-next-line no-control-regex
 const TERMINAL_ESCAPE = /\x1b\[[0-9;?]*[A-Za-z]/g;
 
@@ -17,7 +18,7 @@ const TERMINAL_ESCAPE = /\x1b\[[0-9;?]*[A-Za-z]/g;
 const decode = (line) => new TextDecoder().decode(fromBase64(line.data)).replace(TERMINAL_ESCAPE, "").trimEnd();
 
 /** Milliseconds with their fraction, which Date drops. @param {string} time */
-const preciseTime = (time) => Date.parse(`${time.slice(0, 19)}Z`) + 1000 * Number(`0${time.slice(19, -1)}`);
+const preciseTime = (time) => Date.parse(time.replace(FRACTION, "")) + 1000 * Number(FRACTION.exec(time)?.[0] ?? 0);
 
 function isMultiplexed() {
   const [page] = /** @type {PerformanceResourceTiming[]} */ (performance.getEntriesByType("navigation"));

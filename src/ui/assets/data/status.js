@@ -108,12 +108,13 @@ export function jobStatus(job, tasks) {
   const { counts, deployment } = job;
   if (job.status === "JOB_STATUS_FAILED") return { ...status("failed", "bad"), why: lastFailure(tasks) };
   if (job.status !== "JOB_STATUS_ACTIVE") return status(word(job.status), "idle");
+  const givenUp = (counts.givenUp ?? 0) - (isBatch(job) ? 0 : finishedCount(tasks));
+  // Its deployment fails if it exits early, as a Compose service that only prepares something does.
+  if (counts.givenUp && givenUp <= 0 && !activeCount(job)) return status("exited", "idle");
   const rollout = deployment && deploymentStatus(deployment);
   if (rollout?.tone === "bad") return { ...status("deployment failed", "bad"), why: deployment?.reason };
-  const givenUp = counts.givenUp && counts.givenUp - (isBatch(job) ? 0 : finishedCount(tasks));
-  if (givenUp && givenUp > 0)
+  if (givenUp > 0)
     return { ...status("failing", "bad"), why: lastFailure(tasks) ?? `${count(givenUp, "replica")} gave up` };
-  if (counts.givenUp && !activeCount(job)) return status("exited", "idle");
   if (counts.crashLooping)
     return { ...status("failing", "bad"), why: `${count(counts.crashLooping, "replica")} crashed repeatedly` };
   // A lost task stays until its node returns, but stops mattering once it is replaced.

@@ -8,7 +8,7 @@ import { ApiError } from "./transport.js";
 /** @typedef {{spec: JobSpec, plan: Plan}} Planned */
 /** @typedef {{projectName: string, removeOrphans: boolean}} StackOptions */
 /** @typedef {{spec: Named, changes: StackChange[]}} PlannedStack */
-/** @typedef {{jobs?: Planned[], stack?: PlannedStack, errors?: Problem[], warnings?: Problem[], notes?: Problem[]}} Outcome */
+/** @typedef {{jobs?: Planned[], stack?: PlannedStack, isCompose?: boolean, errors?: Problem[], warnings?: Problem[], notes?: Problem[]}} Outcome */
 
 /** @param {Blob} file */
 function checkSize(file) {
@@ -47,14 +47,21 @@ function inDependencyOrder(specs) {
   return ordered;
 }
 
+/** The usual spelling. The manager recognizes the others. @param {string} text */
+export const looksLikeCompose = (text) => /^services *:/m.test(text) && !text.includes("apiVersion");
+
+/** @param {JobFile} file @param {StackOptions} options @returns {Promise<Outcome>} */
+async function planCompose(file, options) {
+  const { spec, changes = [], ...problems } = await call("JobFileService/PlanComposeFile", { ...file, ...options });
+  return { ...problems, stack: spec && { spec, changes }, isCompose: true };
+}
+
 /** @param {JobFile} file @param {StackOptions} options @returns {Promise<Outcome>} */
 export async function planFile(file, options) {
   checkSize(new Blob([file.content]));
+  if (looksLikeCompose(file.content)) return planCompose(file, options);
   const { jobs: specs = [], errors, warnings, isCompose } = await call("JobFileService/ParseJobFile", file);
-  if (isCompose) {
-    const { spec, changes = [], ...problems } = await call("JobFileService/PlanComposeFile", { ...file, ...options });
-    return { ...problems, stack: spec && { spec, changes } };
-  }
+  if (isCompose) return planCompose(file, options);
   if (errors) return { errors };
   const jobs = [];
   for (const spec of inDependencyOrder(specs)) {

@@ -1,12 +1,12 @@
 // A terminal session: xterm.js on one side, and an Exec call on the other.
 
 import { fromBase64, toBase64 } from "../lib/format.js";
-import { styledDocument } from "../lib/styled-document.js";
+import { withStyledDocument } from "../lib/styled-document.js";
+// Not loaded on demand, because the manager that served the page may be gone by then.
+import { Terminal } from "../vendor/xterm/xterm.mjs";
 import { connection, endpoint } from "./connection.js";
 import { openCall } from "./socket.js";
 import { ApiError } from "./transport.js";
-
-/** @import {Terminal} from "../vendor/xterm/xterm.mjs" */
 
 /** What the server can queue for a command that is not reading yet. */
 export const MAX_PASTE_BYTES = 512 << 10;
@@ -16,22 +16,23 @@ const MAX_CELLS = 1000;
 const SCROLLBAR_PIXELS = 14;
 
 /** Fills `parent` with a terminal until `signal` aborts. @param {HTMLElement} parent @param {AbortSignal} signal */
-export async function createTerminal(parent, signal) {
-  const { Terminal } = await import("../vendor/xterm/xterm.mjs");
-  signal.throwIfAborted();
+export function createTerminal(parent, signal) {
   const { fontFamily, color, backgroundColor } = getComputedStyle(parent);
-  const terminal = new Terminal({
-    documentOverride: styledDocument(signal),
+  const options = {
     fontFamily,
     fontSize: 13,
     scrollback: 5000,
     theme: { foreground: color, background: backgroundColor },
     // Output must not be able to offer links.
     linkHandler: { activate() {} },
+  };
+  const terminal = withStyledDocument(signal, (documentOverride) => {
+    const created = new Terminal({ ...options, documentOverride });
+    created.open(parent);
+    return created;
   });
   // Tab belongs to the shell, so this is how the keyboard leaves the terminal.
   terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
-  terminal.open(parent);
   const fit = () => {
     const cell = terminal.dimensions?.css.cell;
     const cells = (/** @type {number} */ share) => Math.max(2, Math.min(MAX_CELLS, Math.floor(share)));

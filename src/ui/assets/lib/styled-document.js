@@ -1,6 +1,8 @@
 // xterm.js styles itself with <style> elements and style attributes, which the content security policy refuses. It gets
 // a document whose elements make the same changes through the CSS object model, which the policy leaves to scripts.
 
+const create = document.createElement.bind(document);
+
 /** An inert stand-in for a <style> element. @param {AbortSignal} signal Removes its rules. */
 function styleElement(signal) {
   const sheet = new CSSStyleSheet();
@@ -9,7 +11,7 @@ function styleElement(signal) {
     document.adoptedStyleSheets = document.adoptedStyleSheets.filter((other) => other !== sheet);
   });
   const set = (/** @type {string} */ rules) => sheet.replaceSync(rules);
-  return Object.defineProperty(document.createElement("template"), "textContent", { set });
+  return Object.defineProperty(create("template"), "textContent", { set });
 }
 
 /** @this {HTMLElement} @param {string} name @param {string} value */
@@ -18,15 +20,26 @@ function setAttribute(name, value) {
   else Element.prototype.setAttribute.call(this, name, value);
 }
 
-/** @param {AbortSignal} signal */
-export function styledDocument(signal) {
+/**
+ * Calls `build` with such a document. While it runs, the real one creates the same elements, because xterm.js uses that
+ * for its scroll bar whatever it is given.
+ * @template T
+ * @param {AbortSignal} signal
+ * @param {(styled: Document) => T} build
+ */
+export function withStyledDocument(signal, build) {
   const createElement = (/** @type {string} */ tag) =>
-    tag === "style" ? styleElement(signal) : Object.assign(document.createElement(tag), { setAttribute });
-  return new Proxy(document, {
+    tag === "style" ? styleElement(signal) : Object.assign(create(tag), { setAttribute });
+  const styled = new Proxy(document, {
     get(target, name) {
-      const value = Reflect.get(target, name);
-      if (name === "createElement") return createElement;
+      const value = name === "createElement" ? createElement : Reflect.get(target, name);
       return typeof value === "function" ? value.bind(target) : value;
     },
   });
+  Reflect.set(document, "createElement", createElement);
+  try {
+    return build(styled);
+  } finally {
+    Reflect.deleteProperty(document, "createElement");
+  }
 }

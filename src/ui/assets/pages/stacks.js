@@ -63,7 +63,7 @@ export const stacksPage = () => [
         ({ rows, status }) =>
           progress(
             sum(rows, ({ job }) => job.counts.ready),
-            sum(rows, ({ job }) => job.counts.desired),
+            sum(rows, ({ job, word }) => (word === "exited" ? 0 : job.counts.desired)),
             "ready",
             status.tone,
           ),

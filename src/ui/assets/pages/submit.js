@@ -6,7 +6,7 @@ import { editor, goTo } from "../components/editor.js";
 import { planView, stackPlanView } from "../components/plan.js";
 import { empty, loaded } from "../components/states.js";
 import { namespace } from "../data/session.js";
-import { applyPlans, applyStack, planFile, readFile } from "../data/submission.js";
+import { applyPlans, applyStack, looksLikeCompose, planFile, readFile } from "../data/submission.js";
 import { h } from "../lib/dom.js";
 import { count, shortName } from "../lib/format.js";
 import { redraw } from "../lib/render.js";
@@ -28,10 +28,9 @@ const draft = {
 let outcome = {};
 let busy = false;
 
-/** The manager decides what the text is. This only shapes the page. */
-const looksLikeCompose = () => /^\s*\{?\s*"?services"?\s*:/m.test(draft.content) && !/apiVersion/.test(draft.content);
+const isCompose = () => looksLikeCompose(draft.content) || outcome.isCompose;
 
-const fileName = () => draft.fileName || (looksLikeCompose() ? "compose.yaml" : "job.yaml");
+const fileName = () => draft.fileName || (looksLikeCompose(draft.content) ? "compose.yaml" : "job.yaml");
 const stackOptions = () => ({ projectName: draft.projectName.trim(), removeOrphans: Boolean(draft.removeOrphans) });
 const currentInput = () => JSON.stringify([jobFile(), stackOptions()]);
 
@@ -95,7 +94,7 @@ const deploy = (stack) =>
 /** The command lines that plan and apply the file. @param {ReturnType<typeof jobFile>} file */
 function commands({ fileName, namespace, variables }) {
   const where = namespace ? ["-n", namespace] : [];
-  if (!looksLikeCompose()) {
+  if (!isCompose()) {
     const args = [fileName, ...where, ...variables.flatMap((pair) => ["--var", pair])];
     return { plan: ["plan", ...args], apply: ["run", ...args] };
   }
@@ -164,7 +163,7 @@ export function submitPage() {
           h(
             "div.padded.stack",
             {},
-            looksLikeCompose() && h("div.stack", {}, stackFields()),
+            isCompose() && h("div.stack", {}, stackFields()),
             field(
               "Variables, one NAME=VALUE per line",
               h("textarea", { rows: 2, spellcheck: "false", ...bind(draft, "variables") }),

@@ -7,10 +7,7 @@ import time
 from e2e.harness.bed import BED, run
 from e2e.harness.checks import exit_on_failure
 
-PROGRAMS = {
-    "quorate": ("quorate", "compose"),
-    "docker": ("docker-compose", "--progress=quiet"),
-}
+PROGRAMS = {"quorate": ("quorate", "compose"), "docker": ("docker-compose", "--progress=quiet")}
 COMMANDS = {("exec", "-T", "app", "true"): 30, ("run", "--rm", "-T", "app", "true"): 8}
 FILE = BED / "compose.json"
 
@@ -22,26 +19,14 @@ def seconds(program: str, *words: str) -> float:
 
 
 def main() -> None:
-    app = {
-        "image": "quorate-test/busybox:1",
-        "pull_policy": "never",
-        "init": True,
-        "command": ["sleep", "1d"],
-    }
+    app = {"image": "quorate-test/busybox:1", "pull_policy": "never", "init": True, "command": ["sleep", "1d"]}
     FILE.write_text(json.dumps({"services": {"app": app}}))
     for program in PROGRAMS:
         seconds(program, "up", "--detach", "--wait")
     for words, rounds in COMMANDS.items():
-        samples = [
-            (seconds("quorate", *words), seconds("docker", *words))
-            for _ in range(rounds)
-        ]
-        ours, theirs = (
-            statistics.median(column) for column in zip(*samples, strict=True)
-        )
-        print(
-            f"{words[0]}: {ours * 1000:.0f} ms, Docker Compose {theirs * 1000:.0f} ms, ratio {ours / theirs:.2f}"
-        )
+        samples = [(seconds("quorate", *words), seconds("docker", *words)) for _ in range(rounds)]
+        ours, theirs = (statistics.median(column) for column in zip(*samples, strict=True))
+        print(f"{words[0]}: {ours * 1000:.0f} ms, Docker Compose {theirs * 1000:.0f} ms, ratio {ours / theirs:.2f}")
     for program in PROGRAMS:
         seconds(program, "down")
 

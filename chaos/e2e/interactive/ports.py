@@ -23,24 +23,10 @@ LOG = BED / "port-forward.log"
 
 
 @contextmanager
-def forwarding(
-    *words: str, ports: tuple[int, ...], token: str = ""
-) -> Iterator[dict[int, tuple[str, int]]]:
+def forwarding(*words: str, ports: tuple[int, ...], token: str = "") -> Iterator[dict[int, tuple[str, int]]]:
     """The local address of each remote port."""
-    line = command(
-        "port-forward",
-        *words,
-        *(f":{port}" for port in ports),
-        "-o",
-        "jsonl",
-        token=token,
-    )
-    with (
-        LOG.open("a") as log,
-        subprocess.Popen(
-            line, stdout=subprocess.PIPE, stderr=log, text=True
-        ) as process,
-    ):
+    line = command("port-forward", *words, *(f":{port}" for port in ports), "-o", "jsonl", token=token)
+    with LOG.open("a") as log, subprocess.Popen(line, stdout=subprocess.PIPE, stderr=log, text=True) as process:
         try:
             assert process.stdout is not None
             addresses = {}
@@ -96,20 +82,11 @@ def check_connections(local: dict[int, tuple[str, int]]) -> str:
     with ThreadPoolExecutor(len(stuck)) as pool:
         taken = max(pool.map(fill, stuck))
     expect(taken < 32 * MIB, f"a server that does not read has taken {taken} bytes")
-    expect(
-        digest_matches(local[DIGEST_PORT], 16 * MIB),
-        "an upload beside stuck connections was damaged",
-    )
-    idle = [
-        socket.create_connection(local[ECHO_PORT], TIMEOUT) for _ in range(CONNECTIONS)
-    ]
+    expect(digest_matches(local[DIGEST_PORT], 16 * MIB), "an upload beside stuck connections was damaged")
+    idle = [socket.create_connection(local[ECHO_PORT], TIMEOUT) for _ in range(CONNECTIONS)]
     for number, connection in enumerate(idle):
         connection.sendall(bytes([number]))
-    expect_equal(
-        "the echoes",
-        [connection.recv(1)[0] for connection in idle],
-        list(range(CONNECTIONS)),
-    )
+    expect_equal("the echoes", [connection.recv(1)[0] for connection in idle], list(range(CONNECTIONS)))
     for connection in stuck + idle:
         connection.close()
     return f"{CONNECTIONS} connections, a half-close and 16 MiB pass beside 6 that stall after {taken // MIB} MiB"
@@ -117,9 +94,7 @@ def check_connections(local: dict[int, tuple[str, int]]) -> str:
 
 def check_failures(local: dict[int, tuple[str, int]]) -> str:
     with socket.create_connection(local[NODE_PORT], TIMEOUT) as connection:
-        expect(
-            is_reset(connection), "a port on which only the node listens was reached"
-        )
+        expect(is_reset(connection), "a port on which only the node listens was reached")
     with socket.create_connection(local[ECHO_PORT], TIMEOUT) as connection:
         connection.sendall(b"a")
         expect_equal("the echo", connection.recv(1), b"a")
@@ -145,9 +120,7 @@ def check_forwarding() -> Iterator[str]:
         f"--directory={BED}/none",
         str(NODE_PORT),
     )
-    until(
-        "the node to listen", lambda: f":{NODE_PORT}" in run("on", NODE, "ss", "-ltn")
-    )
+    until("the node to listen", lambda: f":{NODE_PORT}" in run("on", NODE, "ss", "-ltn"))
     ports = (DIGEST_PORT, ECHO_PORT, DEAF_PORT, NODE_PORT)
     with forwarding("shop-db", "--address", address("m1"), ports=ports) as local:
         yield check_connections(local)
@@ -156,46 +129,24 @@ def check_forwarding() -> Iterator[str]:
 
 def check_access() -> str:
     error = run(*command("port-forward", "shop-host", f":{NODE_PORT}"), fails=True)
-    expect(
-        "shares the network of node" in error,
-        f"a task on the node's network got another error:\n{error}",
-    )
-    submitter = quorate(
-        "auth", "token", "create", "submitter", "--policy", "submitter"
-    ).strip()
-    error = run(
-        *command("port-forward", "shop-db", ":7000", token=submitter), fails=True
-    )
+    expect("shares the network of node" in error, f"a task on the node's network got another error:\n{error}")
+    submitter = quorate("auth", "token", "create", "submitter", "--policy", "submitter").strip()
+    error = run(*command("port-forward", "shop-db", ":7000", token=submitter), fails=True)
     expect('"forward task"' in error, f"a submitter got another error:\n{error}")
 
-    policy = {
-        "name": "tunnel",
-        "rules": [{"verbs": ["read", "forward"], "resources": ["task"]}],
-    }
+    policy = {"name": "tunnel", "rules": [{"verbs": ["read", "forward"], "resources": ["task"]}]}
     quorate("auth", "policy", "apply", "-", stdin=json.dumps(policy))
     token = quorate("auth", "token", "create", "analyst", "--policy", "tunnel").strip()
     run(*command("exec", "shop-db", "true", token=token), fails=True)
     with forwarding("shop-db[0]", ports=(DIGEST_PORT,), token=token) as local:
         expect_equal("the default address", local[DIGEST_PORT][0], "127.0.0.1")
-    with forwarding(
-        "shop-db", "--address", address("m1"), ports=(DIGEST_PORT,), token=token
-    ) as local:
+    with forwarding("shop-db", "--address", address("m1"), ports=(DIGEST_PORT,), token=token) as local:
         expect(answers(local[DIGEST_PORT]), "the permission to forward is not enough")
 
         def audited() -> list[str]:
             events = document("audit")["events"]
-            own = [
-                one
-                for one in events
-                if "analyst" in one["user"] and one["action"] == "ForwardPort"
-            ]
+            own = [one for one in events if "analyst" in one["user"] and one["action"] == "ForwardPort"]
             return sorted(f"{one['result']} {one['detail']}" for one in own)
 
-        until(
-            "the audit events",
-            lambda: (
-                audited()
-                == ["AUDIT_RESULT_OK port 7000", "AUDIT_RESULT_STARTED port 7000"]
-            ),
-        )
+        until("the audit events", lambda: audited() == ["AUDIT_RESULT_OK port 7000", "AUDIT_RESULT_STARTED port 7000"])
     return "forwarding needs its own permission and nothing more, is audited, and refuses a task on the node's network"

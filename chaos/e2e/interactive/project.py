@@ -16,26 +16,13 @@ def deploy() -> None:
     common = {"pull_policy": "never", "init": True, "stop_grace_period": "1s"}
     idle = {**common, "image": "quorate-test/busybox:1", "command": ["sleep", "1d"]}
     services = {
-        "db": {
-            **common,
-            "image": "quorate-test/web:1",
-            "command": ["python3", "-c", server],
-        },
+        "db": {**common, "image": "quorate-test/web:1", "command": ["python3", "-c", server]},
         "app": {**idle, "volumes": ["data:/data"]},
         "host": {**idle, "network_mode": "host"},
     }
     settings = {"update": {"minHealthy": "1s"}}
-    FILE.write_text(
-        json.dumps(
-            {
-                "name": NAME,
-                "services": services,
-                "volumes": {"data": {}},
-                "x-quorate": settings,
-            }
-        )
-    )
-    quorate("compose", "-f", FILE, "up")
+    FILE.write_text(json.dumps({"name": NAME, "services": services, "volumes": {"data": {}}, "x-quorate": settings}))
+    quorate("--timeout=150s", "compose", "-f", FILE, "up")
 
 
 def command(*words: str, token: str = "") -> list[str | Path]:

@@ -28,17 +28,7 @@ def begin(name: str, script: str, *flags: str) -> subprocess.Popen[bytes]:
 
 
 def has_container(job: str) -> bool:
-    return bool(
-        run(
-            "on",
-            NODE,
-            "docker",
-            "ps",
-            "--all",
-            "--quiet",
-            f"--filter=label=quorate.job={job}",
-        ).strip()
-    )
+    return bool(run("on", NODE, "docker", "ps", "--all", "--quiet", f"--filter=label=quorate.job={job}").strip())
 
 
 def is_gone(job: str) -> bool:
@@ -116,18 +106,11 @@ def check_lost_clients() -> str:
         silent.send_signal(signal.SIGSTOP)
         victim = leader()
         kill(victim)
-        until(
-            "the jobs of lost clients to be removed",
-            lambda: is_gone("killed") and is_gone("silent"),
-        )
+        until("the jobs of lost clients to be removed", lambda: is_gone("killed") and is_gone("silent"))
         took = time.monotonic() - began
         start(victim)
         output, _ = watched.communicate(b"still here", TIMEOUT)
-        expect_equal(
-            "the command whose client stayed",
-            (watched.returncode, output),
-            (0, b"still here"),
-        )
+        expect_equal("the command whose client stayed", (watched.returncode, output), (0, b"still here"))
         expect_equal("the volume", run(*compose("exec", "app", "ls", "/data")), "sh\n")
         quorate("exec", "unwatched", "true")
     finally:
@@ -135,56 +118,36 @@ def check_lost_clients() -> str:
             process.kill()
             process.wait()
     until_healthy()
-    return f"killed and silent --rm clients lose their tasks {took:.0f} s after a leader kill; the rest and the data stay"
+    return (
+        f"killed and silent --rm clients lose their tasks {took:.0f} s after a leader kill; the rest and the data stay"
+    )
 
 
 def check_agent_restart() -> str:
-    process = begin(
-        "survivor",
-        "until test -e /data/go; do echo tick; sleep 0.2; done; echo done",
-        "--rm",
-    )
+    process = begin("survivor", "until test -e /data/go; do echo tick; sleep 0.2; done; echo done", "--rm")
     try:
         kill(NODE)
         start(NODE)
-        until(
-            "the agent to take commands",
-            lambda: attempt("exec", "shop-app", "touch", "/data/go") is not None,
-        )
+        until("the agent to take commands", lambda: attempt("exec", "shop-app", "touch", "/data/go") is not None)
         _, error = process.communicate(timeout=TIMEOUT)
     finally:
         process.kill()
-    expect(
-        b"exited with 0, but some of its input or output may have been lost" in error,
-        error.decode(),
-    )
+    expect(b"exited with 0, but some of its input or output may have been lost" in error, error.decode())
     expect_equal("the exit status", process.returncode, 1)
     return "a command outlives its agent, and its client reports the gap instead of a success"
 
 
 def check_permissions() -> str:
     token = quorate("auth", "token", "create", "ci", "--policy", "submitter").strip()
-    error = run(
-        *compose("run", "--name=denied", "app", "touch", "/data/denied", token=token),
-        fails=True,
-    )
+    error = run(*compose("run", "--name=denied", "app", "touch", "/data/denied", token=token), fails=True)
     expect('"exec task"' in error, f"a submitter got another error:\n{error}")
     expect(is_gone("denied"), "the job of a refused client stays")
     expect_equal(
-        "the output of -d",
-        run(*compose("run", "-d", "--rm", "--name=ci", "app", "true", token=token)),
-        "ci\n",
+        "the output of -d", run(*compose("run", "-d", "--rm", "--name=ci", "app", "true", token=token)), "ci\n"
     )
     until("a detached --rm job to be removed", lambda: not has_container("ci"))
-    expect(
-        "denied" not in run(*compose("exec", "app", "ls", "/data")),
-        "the command of a refused client has run",
-    )
-    operator = quorate(
-        "auth", "token", "create", "operator", "--policy", "operator"
-    ).strip()
-    error = run(
-        *compose("exec", "--privileged", "app", "true", token=operator), fails=True
-    )
+    expect("denied" not in run(*compose("exec", "app", "ls", "/data")), "the command of a refused client has run")
+    operator = quorate("auth", "token", "create", "operator", "--policy", "operator").strip()
+    error = run(*compose("exec", "--privileged", "app", "true", token=operator), fails=True)
     expect('"use host-privileged"' in error, f"an operator got another error:\n{error}")
     return "attaching needs the permission to exec, and --privileged that for privileged containers"

@@ -7,9 +7,11 @@ use clap::Args;
 use clap_complete::ArgValueCandidates;
 use futures::StreamExt as _;
 use futures::stream::{self, FuturesUnordered};
+use quorate_base::Backoff;
 use quorate_base::durable::error_text;
-use quorate_client::PortConnection;
+use quorate_client::{ClientError, PortConnection};
 use quorate_wire::api::ForwardPortStart;
+use quorate_wire::status::Reason;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::SignalKind;
@@ -20,6 +22,9 @@ use super::task::exec::{target, terminal::signals};
 use crate::cli::complete;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::print::say;
+use crate::cli::wait::has_reason;
+use crate::render::style::Tint;
 use crate::render::words::printable;
 
 const EXAMPLES: &str = "\
@@ -35,7 +40,9 @@ Examples:
 /// Further connections wait until one closes. This is also a credential's limit on one node.
 const MAX_CONNECTIONS: usize = 128;
 /// How many connections are opened at a time, which spares the agent's other requests.
-const MAX_OPENING: usize = 16;
+const MAX_OPENING: usize = 8;
+const MAX_RETRIES: u32 = 4;
+const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(200), Duration::from_secs(2));
 /// The pause after accepting has failed, usually for lack of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(500);
 
@@ -109,7 +116,7 @@ pub(super) async fn run(context: &Context, args: PortForwardArgs) -> Result<(), 
             }
             Some(result) = connections.next() => {
                 if let Err(failure) = result {
-                    warn(&context.global, &printable(failure.message()));
+                    report(context, failure.message());
                 }
             }
             _ = interrupt.recv() => return Ok(()),
@@ -131,27 +138,45 @@ async fn accept(context: &Context, listener: &TcpListener) -> TcpStream {
     loop {
         match listener.accept().await {
             Ok((socket, _)) => return socket,
-            Err(error) => {
-                warn(&context.global, &format!("cannot accept a connection: {}", error_text(&error)))
-            }
+            Err(error) => report(context, &format!("cannot accept a connection: {}", error_text(&error))),
         }
         context.clock.sleep(ACCEPT_RETRY).await;
     }
 }
 
+fn may_pass(error: &ClientError) -> bool {
+    let reasons = [Reason::AgentUnreachable, Reason::Overloaded, Reason::NoLeader, Reason::NotLeader];
+    match error {
+        ClientError::Foreign { code, .. } => *code == tonic::Code::Unavailable,
+        ClientError::Unreachable { .. } => true,
+        other => reasons.into_iter().any(|reason| has_reason(other, reason)),
+    }
+}
+
+/// Reports the failure of one connection. No output format hides it, because its client sees only a reset.
+fn report(context: &Context, text: &str) {
+    say(&format!("{} {}", context.global.style().tint(Tint::Warn, "warning:"), printable(text)));
+}
+
 impl Forwarder<'_> {
+    /// Nothing has been sent yet, so a busy node or a change of leader is worth another attempt.
     async fn open(&self, port: u16, validate_only: bool) -> Result<PortConnection, Failure> {
         let _turn = self.opening.acquire().await;
-        let task = target::resolve(self.context, self.task).await?;
-        Ok(self
-            .context
-            .client
-            .forward_port(ForwardPortStart { task, port: port.into(), validate_only })
-            .await?)
+        let mut attempt = 0;
+        loop {
+            let task = target::resolve(self.context, self.task).await?;
+            let start = ForwardPortStart { task, port: port.into(), validate_only };
+            match self.context.client.forward_port(start).await {
+                Err(error) if attempt < MAX_RETRIES && may_pass(&error) => {}
+                opened => return Ok(opened?),
+            }
+            self.context.clock.sleep(BACKOFF.nominal(attempt)).await;
+            attempt += 1;
+        }
     }
 
     async fn serve(&self, socket: TcpStream, port: u16) -> Result<(), Failure> {
-        // Both fail only if the socket is closed already, which the next read or write shows.
+        // Setting an option fails only if the socket is closed already, which the next read or write shows.
         let _closed = socket.set_nodelay(true);
         let connection = self.open(port, false).await.inspect_err(|_| drop(socket.set_zero_linger()))?;
         Ok(connection.carry(socket).await?)

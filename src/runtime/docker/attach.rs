@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::DockerRuntime;
 use super::exec::{EXIT_POLL, is_reset, read_ahead::read_ahead};
-use super::fault::Operation;
+use super::fault::{Operation, is_status};
 use crate::fault::Fault;
 use crate::streams::{Attach, ExecInput, ExecOutput};
 use crate::timeout::within;
@@ -21,6 +21,8 @@ use crate::timeout::within;
 /// Only a running container has a terminal to resize, and the engine does not announce its start here.
 const RESIZE_RETRY: Duration = Duration::from_millis(10);
 const MAX_RESIZE_ATTEMPTS: u32 = 1000;
+/// The output can end just before the engine reports the exit.
+const MAX_EXIT_POLLS: u32 = 8;
 
 impl DockerRuntime {
     pub(super) async fn attach_main(&self, attach: Attach<'_>) -> Result<(), Fault> {
@@ -43,11 +45,11 @@ impl DockerRuntime {
             async { tokio::join!(read_ahead(stream, exits, sink), forward_output(buffered, &output)).1 };
         let copied = tokio::select! {
             copied = copying => copied,
-            () = container.forward_input(input, stdin) => Ok(()),
+            () = container.forward_input(input, stdin) => return Ok(()),
         };
         match copied {
             Err(error) if !(has_input && is_reset(&error)) => Err(Operation::Inspect.fault(&error)),
-            _ => Ok(()),
+            _ => container.confirm_exit().await,
         }
     }
 }
@@ -71,6 +73,22 @@ impl Container<'_> {
                 return;
             }
         }
+    }
+
+    /// An engine that restarts with live-restore ends the output in the same way as an exit does.
+    async fn confirm_exit(&self) -> Result<(), Fault> {
+        for _ in 0..MAX_EXIT_POLLS {
+            let state = match self.engine.inspect_container(self.name, None).await {
+                Ok(container) => container.state,
+                Err(error) if is_status(&error, 404) => None,
+                Err(error) => return Err(Operation::Inspect.fault(&error)),
+            };
+            if state.and_then(|state| state.running) != Some(true) {
+                return Ok(());
+            }
+            self.clock.sleep(EXIT_POLL).await;
+        }
+        Err(Fault::unavailable("the engine has closed the output of a running container"))
     }
 
     /// Runs until the caller drops its sender.

@@ -272,8 +272,10 @@ def build_and_pull(p: Project) -> None:
     p.define({name: service(image=tag) for name, tag in tags.items()})
     for one in p.services.values():
         del one["pull_policy"]
-    p.compose("pull")
+    # On a busy machine, a node's first lookup can time out, and `up` would then leave the tag unpinned.
+    until("a pull to succeed", lambda: p.try_compose("pull").succeeded)
     p.up()
+    p.compose("pull")
     publish("second")
     p.up()
     p.observe("without a pull", releases())

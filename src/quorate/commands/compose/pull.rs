@@ -100,10 +100,10 @@ pub(super) async fn run(context: &Context, args: PullArgs) -> Result<(), Failure
                     }
                     Ok(_) if running.is_none() => "found".to_owned(),
                     Ok(found) if is_running(&found, image, running) => "up to date".to_owned(),
-                    Ok(_) if args.change.dry_run => "has a newer image".to_owned(),
+                    Ok(_) if args.change.dry_run => difference(running).to_owned(),
                     Ok(_) => {
                         pulled::record(context, &stack, job).await?;
-                        "has a newer image, which the next up deploys".to_owned()
+                        format!("{}, so the next up updates the service", difference(running))
                     }
                 }
             };
@@ -138,6 +138,15 @@ fn reason_to_skip(
         Some("up must create its registry secret first")
     } else {
         None
+    }
+}
+
+/// Without a digest, it is unknown which image the tasks have.
+fn difference(running: Option<&ContainerSpec>) -> &'static str {
+    if running.is_some_and(|running| running.digest.is_some()) {
+        "has a newer image"
+    } else {
+        "is not pinned"
     }
 }
 

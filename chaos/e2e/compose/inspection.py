@@ -116,7 +116,7 @@ def processes_and_images(p: Project) -> None:
 
 
 @scenario()
-def published_port(p: Project) -> None:
+def port_lookup(p: Project) -> None:
     """port prints where a fixed or a chosen port is published, and fails for any other."""
     number, entry = p.publish()
     address = p.backend.publish_address

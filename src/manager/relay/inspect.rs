@@ -58,7 +58,8 @@ impl Relays {
         let _permit = self.permit()?;
         let _on_node = node_permit(&self.node_commands, caller.as_deref(), &placed.name, "commands")?;
         let call = async { self.dispatcher.open_relay(placed.node, &placed.name, order).await?.hear().await };
-        tokio::time::timeout(self.core.at_most(RESPONSE_TIMEOUT), call).await.unwrap_or(Ok(None))
+        // The agent has to dial back first, and then waits for its engine.
+        tokio::time::timeout(self.core.at_most(RESPONSE_TIMEOUT * 2), call).await.unwrap_or(Ok(None))
     }
 }
 

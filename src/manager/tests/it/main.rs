@@ -10,6 +10,7 @@ mod bad_input;
 mod bad_table;
 mod ca;
 mod cluster;
+mod containers;
 mod deadlines;
 mod fencing;
 mod followed;

@@ -43,7 +43,7 @@ def quotas(cluster: Cluster, tab: Tab) -> None:
     tab.sees("No quotas")
     cluster.run("quota set lab --cpu 2 --memory 1GiB --device gpu=1")
     cluster.run("quota set team --tasks 0")
-    tab.sees("500m of 2 cores", "full", "exceeded")
+    tab.sees("0.5 of 2 cores", "full", "exceeded")
     tab.look("quotas")
     tab.go("quotas/lab")
     tab.sees("lab/model", within="Largest jobs")

@@ -45,7 +45,12 @@ function chart(samples, resource, format, bound) {
     "figure.chart",
     {},
     h("figcaption.spread", {}, h("strong", {}, format(last[resource])), muted(`peak ${format(peak)}`)),
-    h("div.spread", {}, muted(format(top)), bound && muted(`┄ ${bound.name} ${format(bound.amount)}`)),
+    h(
+      "div.spread",
+      {},
+      muted(top !== bound?.amount && format(top)),
+      bound && muted(`┄ ${bound.name} ${format(bound.amount)}`),
+    ),
     h(
       "svg",
       { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true" },

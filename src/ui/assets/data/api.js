@@ -18,7 +18,12 @@ export const attempt = (method, request, ...signals) =>
     endpoint(),
     method,
     request,
-    AbortSignal.any([...signals, connection.current.signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]),
+    AbortSignal.any([
+      ...signals,
+      connection.current.signal,
+      connection.calls.signal,
+      AbortSignal.timeout(CALL_TIMEOUT_MS),
+    ]),
   );
 
 /** Retries through an election. @type {<M extends Method>(method: M, request: object) => Promise<Responses[M]>} */

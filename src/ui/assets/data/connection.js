@@ -19,6 +19,8 @@ export const connection = {
   leaderlessSince: undefined,
   /** Aborts when requests must move to another manager. */
   current: new AbortController(),
+  /** Aborts when waiting calls must give up their connections, and retry. */
+  calls: new AbortController(),
 };
 
 /** An origin, or a number for `quorate ui`. @type {string | number} */
@@ -72,6 +74,11 @@ async function choose(bearer = token()) {
     (error) => !ApiError.from(error).transient,
   );
   if (settled) return own;
+  // `quorate ui` is one host with six connections. Calls to a frozen manager could hold all that the probes need.
+  if (sessionStorage.getItem("key") && (await own.catch(() => undefined)) === undefined) {
+    connection.calls.abort();
+    connection.calls = new AbortController();
+  }
   const others = alternatives()
     .filter((to) => to !== target)
     .map((to) => probe(to, bearer));

@@ -1,7 +1,7 @@
 // A terminal session: xterm.js on one side, and an Exec call on the other.
 
 import { fromBase64, toBase64 } from "../lib/format.js";
-import { withStyledDocument } from "../lib/styled-document.js";
+import { convertInlineStyles } from "../lib/inline-styles.js";
 // Not loaded on demand, because the manager that served the page may be gone by then.
 import { Terminal } from "../vendor/xterm/xterm.mjs";
 import { connection, endpoint } from "./connection.js";
@@ -18,19 +18,17 @@ const SCROLLBAR_PIXELS = 14;
 /** Fills `parent` with a terminal until `signal` aborts. @param {HTMLElement} parent @param {AbortSignal} signal */
 export function createTerminal(parent, signal) {
   const { fontFamily, color, backgroundColor } = getComputedStyle(parent);
-  const options = {
+  signal.throwIfAborted();
+  convertInlineStyles(signal);
+  const terminal = new Terminal({
     fontFamily,
     fontSize: 13,
     scrollback: 5000,
     theme: { foreground: color, background: backgroundColor },
     // Output must not be able to offer links.
     linkHandler: { activate() {} },
-  };
-  const terminal = withStyledDocument(signal, (documentOverride) => {
-    const created = new Terminal({ ...options, documentOverride });
-    created.open(parent);
-    return created;
   });
+  terminal.open(parent);
   // Tab belongs to the shell, so this is how the keyboard leaves the terminal.
   terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
   const fit = () => {

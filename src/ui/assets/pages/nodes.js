@@ -44,6 +44,13 @@ const use = (node, usage, resource) => usage && gauge(usage[resource], node.capa
 /** @param {NodeUsage} [usage] */
 const disk = (usage) => usage?.diskCapacityBytes && gauge(usage.diskBytes, usage.diskCapacityBytes, bytes);
 
+/** @param {NodeUsage} [usage] */
+const diskCell = (usage) =>
+  usage?.diskCapacityBytes && [
+    disk(usage),
+    h("small.muted", {}, `${bytes(Number(usage.diskCapacityBytes) - Number(usage.diskBytes ?? 0))} unused`),
+  ];
+
 /** @param {string | undefined} part @param {string | undefined} whole @param {(value: number) => string} format */
 function gauge(part, whole, format) {
   const used = Number(part ?? 0);
@@ -113,7 +120,7 @@ export function nodesPage() {
           ["Tasks", (node) => node.tasks ?? 0, (node) => node.tasks ?? 0],
           resourceColumn("CPU used", "cpuMillis"),
           resourceColumn("Memory used", "memoryBytes"),
-          ["Disk used", (node) => disk(usageOf(node)), (node) => usageOf(node)?.diskBytes ?? 0],
+          ["Disk used", (node) => diskCell(usageOf(node)), (node) => usageOf(node)?.diskBytes ?? 0],
           ["Devices in use", devicesInUse],
           ["Version", (node) => node.agentVersion, (node) => node.agentVersion],
         ],

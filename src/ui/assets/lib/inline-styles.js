@@ -1,5 +1,6 @@
-// xterm.js styles itself with <style> elements and style attributes, which the content security policy refuses. It gets
-// a document whose elements make the same changes through the CSS object model, which the policy leaves to scripts.
+// xterm.js styles itself with <style> elements and style attributes, which the content security policy refuses. While a
+// terminal is open, new elements make the same changes through the CSS object model, which the policy leaves to scripts.
+// xterm.js has an option for the document to use, but ignores it for its rows and its scroll bar.
 
 const create = document.createElement.bind(document);
 
@@ -20,26 +21,10 @@ function setAttribute(name, value) {
   else Element.prototype.setAttribute.call(this, name, value);
 }
 
-/**
- * Calls `build` with such a document. While it runs, the real one creates the same elements, because xterm.js uses that
- * for its scroll bar whatever it is given.
- * @template T
- * @param {AbortSignal} signal
- * @param {(styled: Document) => T} build
- */
-export function withStyledDocument(signal, build) {
+/** Applies until `signal` aborts. @param {AbortSignal} signal */
+export function convertInlineStyles(signal) {
   const createElement = (/** @type {string} */ tag) =>
     tag === "style" ? styleElement(signal) : Object.assign(create(tag), { setAttribute });
-  const styled = new Proxy(document, {
-    get(target, name) {
-      const value = name === "createElement" ? createElement : Reflect.get(target, name);
-      return typeof value === "function" ? value.bind(target) : value;
-    },
-  });
   Reflect.set(document, "createElement", createElement);
-  try {
-    return build(styled);
-  } finally {
-    Reflect.deleteProperty(document, "createElement");
-  }
+  signal.addEventListener("abort", () => Reflect.deleteProperty(document, "createElement"));
 }

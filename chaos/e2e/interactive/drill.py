@@ -7,13 +7,13 @@ from e2e.interactive import ports, project, runs
 
 def main() -> None:
     project.deploy()
+    passed(runs.check_lost_clients())
+    passed(runs.check_manager_failures())
+    passed(runs.check_agent_restart())
+    passed(runs.check_permissions())
     passed(ports.check_access())
     for result in ports.check_forwarding():
         passed(result)
-    passed(runs.check_permissions())
-    passed(runs.check_manager_failures())
-    passed(runs.check_lost_clients())
-    passed(runs.check_agent_restart())
     quorate("compose", "-f", project.FILE, "down")
     expect(not document("job", "ls").get("jobs"), "down has left a job behind")
     passed("down removes a one-off task that is still running")

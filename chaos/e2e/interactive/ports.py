@@ -123,8 +123,9 @@ def check_forwarding() -> Iterator[str]:
     until("the node to listen", lambda: f":{NODE_PORT}" in run("on", NODE, "ss", "-ltn"))
     ports = (DIGEST_PORT, ECHO_PORT, DEAF_PORT, NODE_PORT)
     with forwarding("shop-db", "--address", address("m1"), ports=ports) as local:
-        yield check_connections(local)
+        until("the server to listen", lambda: answers(local[DIGEST_PORT]))
         yield check_failures(local)
+        yield check_connections(local)
 
 
 def check_access() -> str:

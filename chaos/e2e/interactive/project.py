@@ -28,7 +28,7 @@ def deploy() -> None:
 def command(*words: str, token: str = "") -> list[str | Path]:
     """The CLI's command line, as an admin or with a token."""
     on, host, *program = cli()
-    return [on, host, *([f"QUORATE_TOKEN={token}"] if token else []), *program, *words]
+    return [on, host, *([f"QUORATE_TOKEN={token}"] if token else []), *program, "--timeout=150s", *words]
 
 
 def compose(*words: str, token: str = "") -> list[str | Path]:

@@ -9,7 +9,6 @@ from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cluster import until
 from e2e.harness.local_cluster import LocalCluster, local_cluster
 
-
 # Takes its time to stop and to become healthy, so that the leader can be killed meanwhile. It exits on request.
 PROGRAM = """
 trap 'echo $1 stopping >>events; rm $1.ready; sleep 2; echo $1 stopped >>events; exit' TERM

@@ -171,7 +171,7 @@ def run_settings(p: Project) -> None:
     p.observe("files", output(p, *run, "app", "sh", "-c", files))
     p.observe("the data outlives --rm", p.sh("app", "cat /data/file; ls /scratch"))
     p.write("vars", "A=file\nC='c c'\n")
-    flags = ("--env-from-file=vars", "-e", "B=$flag", "-u", "nobody", "-w", "/tmp", "-l", "a=b")
+    flags: tuple[str, ...] = ("--env-from-file=vars", "-e", "B=$flag", "-u", "nobody", "-w", "/tmp", "-l", "a=b")
     flags += ("-v", "./extra:/extra:ro", "-v", "data:/again")
     script = 'echo "$A $B $C $(id -u) $PWD"; cat /extra/file /again/file'
     p.observe("flags", output(p, *run, *flags, "app", "sh", "-c", script))

@@ -3,9 +3,11 @@
 mod cluster;
 mod convert;
 mod files;
+mod inspect;
 mod keys;
 mod load;
 mod names;
+mod one_off;
 mod project;
 mod report;
 #[cfg(test)]
@@ -19,8 +21,10 @@ use std::sync::Arc;
 pub use cluster::{Cluster, Form};
 use files::Files;
 pub use files::{is_placeholder, is_secret_content};
+pub use inspect::variables;
 use load::discover;
-pub use names::job_name;
+pub use names::{anonymous_volume, job_name};
+pub use one_off::{OneOff, Overrides};
 pub use project::{Build, Data, Network, Project, Service, Upload, Volume};
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;
@@ -59,6 +63,8 @@ pub struct Options {
     pub allow_missing_files: bool,
     /// Makes every unsupported key an error.
     pub strict: bool,
+    /// A further file that is merged last, such as the one that stands for the flags of `compose run`.
+    pub overlay: Option<Source>,
 }
 
 impl Options {

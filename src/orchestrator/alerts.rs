@@ -5,6 +5,7 @@
 
 mod backups;
 mod certificates;
+mod crashes;
 mod jobs;
 mod machines;
 mod survey;

@@ -13,6 +13,7 @@ pub(crate) mod job;
 pub(crate) mod manager;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod notification;
 pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod quota;

@@ -13,8 +13,8 @@ use quorate_model::proto::timestamp;
 pub use quorate_proto::api::{Alert, NotificationSettings};
 
 pub use self::kind::AlertKind;
-pub(crate) use self::runs::{forget_runs, note_run};
-pub use self::runs::{last_failure, retries};
+pub(crate) use self::runs::{forget_runs, note_run, note_tick};
+pub use self::runs::{has_failures, last_failure, retries, with_reason};
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
@@ -117,21 +117,26 @@ fn set(tx: &mut Transaction<'_>, endpoint: &WebhookEndpoint) -> Result<(), Rejec
     if tx.state.keyring().is_none_or(|keyring| keyring.key_id != endpoint.key_id) {
         return Err(Rejection::new(ErrorKind::Conflict, "the data key has changed: try again"));
     }
-    if let Some(old) = tx.state.get::<Webhook>(&endpoint.name).cloned() {
-        // A corrected URL is tried at once, and gets what the wrong one missed.
-        tx.put(Webhook { endpoint: Some(endpoint.clone()), failures: 0, error: String::new(), ..old });
-        return Ok(());
-    }
-    if tx.state.count::<Webhook>() >= MAX_WEBHOOKS {
+    let old = tx.state.get::<Webhook>(&endpoint.name).cloned();
+    if old.is_none() && tx.state.count::<Webhook>() >= MAX_WEBHOOKS {
         let message = format!("a cluster has at most {MAX_WEBHOOKS} notification targets: remove one");
         return Err(Rejection::new(ErrorKind::WrongState, message));
     }
-    let settled = queue::last_number(tx.state);
-    tx.put(Webhook { endpoint: Some(endpoint.clone()), settled, ..Webhook::default() });
+    let kept = old
+        .clone()
+        .unwrap_or_else(|| Webhook { settled: queue::last_number(tx.state), ..Webhook::default() });
+    // A corrected URL is tried at once, and gets what the wrong one missed.
+    let new = Webhook { endpoint: Some(endpoint.clone()), failures: 0, error: String::new(), ..kept };
+    tx.put(new.clone());
+
     // It would otherwise hear of recoveries from problems that it never heard of. The limit keeps this from pushing
     // other webhooks' events out of the queue.
-    let open = tx.state.list::<OpenAlert>("").take(queue::MAX_PER_MESSAGE);
-    for alert in open.filter_map(|open| open.alert.clone()).collect::<Vec<_>>() {
+    let is_news = |alert: &&Alert| {
+        queue::wants(&new, alert) && !old.as_ref().is_some_and(|old| queue::wants(old, alert))
+    };
+    let open = tx.state.list::<OpenAlert>("").filter_map(|open| open.alert.as_ref());
+    let unheard: Vec<Alert> = open.filter(is_news).take(queue::MAX_PER_MESSAGE).cloned().collect();
+    for alert in unheard {
         queue::push(
             tx,
             AlertEvent { alert: Some(alert), only_for: endpoint.name.clone(), ..Default::default() },

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use quorate_model::{ClusterVersion, Job, Name};
 
-pub use deployment::deployment_key;
+pub use deployment::{deployment_key, is_automatic_rollback};
 pub(crate) use node::refresh_roles;
 pub use slot::SlotHeads;
 

@@ -45,6 +45,7 @@ def set_up(drill: Drill, root: Path) -> None:
     cluster = drill.cluster
     cluster.refused("notify set ops hooks.test/path", 5, "url", "https://")
     cluster.refused(f"notify set ops {drill.ops.url} --kinds node-down", 5, "node-lost")
+    cluster.refused(f"notify test {drill.ops.url}", 5, "name")
     cluster.refused("notify test ops", 6, "no notification target ops")
     drill.secret = cluster.json(f"notify set ops {drill.ops.url}-wrong --group-wait 4s")["signingSecret"]
     cluster.refused("notify test ops", 1, "404")

@@ -306,9 +306,9 @@ rules! { |c, r|
     NotificationService {
         // A target receives the alerts of every namespace, and makes the leader call any address.
         No GetNotifications(GetNotificationsRequest) => c.admin();
-        Once SetNotificationTarget(SetNotificationTargetRequest) => c.target(identifier(&r.name)).admin();
-        Once DeleteNotificationTarget(DeleteNotificationTargetRequest) => c.target(identifier(&r.name)).admin();
-        Once TestNotificationTarget(TestNotificationTargetRequest) => c.target(identifier(&r.name)).admin();
+        Once SetNotificationTarget(SetNotificationTargetRequest) => c.target(valid_name(&r.name)).admin();
+        Once DeleteNotificationTarget(DeleteNotificationTargetRequest) => c.target(valid_name(&r.name)).admin();
+        Once TestNotificationTarget(TestNotificationTargetRequest) => c.target(valid_name(&r.name)).admin();
         No GetManagerCheckup(GetManagerCheckupRequest) => c.needs(ReadCluster);
     }
     KeyringService {
@@ -553,6 +553,11 @@ fn holds_policies(check: &mut Check<'_>, bindings: &[String]) {
 /// Hides text that is too long for a name or ID: it is probably a token in the wrong place.
 pub(crate) fn identifier(text: &str) -> &str {
     if text.len() <= quorate_model::name::MAX_NAME { text } else { "(not shown)" }
+}
+
+/// Hides text that is no name: it is probably a URL in the wrong place, and those contain tokens.
+fn valid_name(text: &str) -> &str {
+    if text.parse::<quorate_model::Name>().is_ok() { text } else { "(not shown)" }
 }
 
 fn flag(text: &str, set: bool) -> &str {

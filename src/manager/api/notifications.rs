@@ -152,6 +152,8 @@ impl NotificationApi {
         let name = name("name", &request.name)?;
         let view = self.core.view(None).await?;
         let endpoint = notification::find(&view, name.as_str())?.endpoint.clone().unwrap_or_default();
+        // Being locked is an error of the call, not of the target.
+        keys::data_key(&self.core)?;
         let meta = self.core.meta(&view);
         let message = Message::test(meta.cluster_id.clone(), self.core.clock.now());
         let sent = webhook::send(&self.core, &endpoint, &message, self.core.at_most(TEST_TIMEOUT)).await;

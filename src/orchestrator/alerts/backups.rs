@@ -6,15 +6,15 @@ use quorate_base::time::Timestamp;
 use quorate_model::{options::BackupOptions, protection::is_scheduled};
 use quorate_state::{
     State,
-    notification::AlertKind,
+    notification::{AlertKind, with_reason},
     volume::{VolumePolicy, policies},
 };
 
 use super::{
     Observations, manager_subject,
-    survey::{Survey, Verdict, with_reason},
+    survey::{Survey, Verdict},
 };
-use crate::volumes::{backups::History, first_name, protected};
+use crate::volumes::{backups::History, protected};
 
 /// How long after its tick a backup counts as missing, for example because its node is down.
 const OVERDUE: Duration = Duration::from_secs(2 * 3600);
@@ -22,8 +22,17 @@ const SUCCEEDED: Verdict = Verdict::Fine("a backup has succeeded");
 
 pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) {
     for (namespace, group) in protected(view) {
-        let verdict = scheduled(&History::of(&group), &policies::backup(view, namespace, &group), seen.now);
-        survey.judge(AlertKind::BackupFailed, namespace, &format!("volume {}", first_name(&group)), verdict);
+        let options = policies::backup(view, namespace, &group);
+        // Volumes are backed up in groups, but a group changes with the jobs that mount it.
+        for record in &group.volumes {
+            let verdict = scheduled(&History::of_volume(record), &options, seen.now);
+            survey.judge(
+                AlertKind::BackupFailed,
+                namespace,
+                &format!("volume {}", record.spec().name),
+                verdict,
+            );
+        }
     }
     for policy in view.list::<VolumePolicy>("").filter(|policy| policy.cluster_state) {
         let options = policy.backup.clone().unwrap_or_default();

@@ -1,20 +1,23 @@
-//! Failed deployments, crash loops and failed periodic runs.
+//! The alerts of jobs: failed deployments and failed periodic runs, and their crash loops.
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, Task, TaskState, update::MIN_HEALTHY};
+use quorate_model::{Job, JobVersion, Task};
 use quorate_state::{
     State,
-    notification::{AlertKind, last_failure, retries},
+    notification::{AlertKind, has_failures, last_failure, retries, with_reason},
     pb::{Deployment, DeploymentStatus},
-    rollout::{SlotHeads, deployment_key},
+    rollout::{deployment_key, is_automatic_rollback},
 };
 
-use super::survey::{Survey, Verdict, with_reason};
+use super::{
+    crashes::{CRASHES, crash_loop},
+    survey::{Survey, Verdict},
+};
 
-/// Consecutive crashes that raise an alert. A service that starts before its database often has two.
-const CRASHES: u32 = 3;
+/// How long a user's rollback stays an alert once it has finished. Several passes, so that none misses it.
+const ASKED_ROLLBACK: Duration = Duration::from_secs(30);
 const STOPPED: Verdict = Verdict::Fine("the job was stopped");
 
 pub(super) fn judge(survey: &mut Survey<'_>, view: &State, now: Timestamp) {
@@ -32,16 +35,20 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, now: Timestamp) {
         if is_periodic {
             judge(AlertKind::RunFailed, &|| last_run(view, job));
         } else {
-            judge(AlertKind::DeploymentFailed, &|| deployment(view, job));
+            judge(AlertKind::DeploymentFailed, &|| deployment(view, job, now));
             judge(AlertKind::CrashLoop, &|| crash_loop(view, job, now));
         }
     }
 }
 
-/// A rollback does not resolve the alert, because the version that was asked for is still not running.
-fn deployment(view: &State, job: &Job) -> Verdict {
+/// An automatic rollback does not resolve the alert, because the version that was asked for is still not running.
+fn deployment(view: &State, job: &Job, now: Timestamp) -> Verdict {
     let Some(latest) = view.deployment(job) else { return Verdict::Undecided };
     let version = latest.version;
+    let spec = |version| job.specs.get(&JobVersion(version));
+    let is_restart =
+        spec(version).zip(spec(latest.from_version)).is_some_and(|(new, old)| new.runs_like(old));
+    let has_settled = now.since(Timestamp::from_millis(latest.finished_ms)) >= ASKED_ROLLBACK;
     match (latest.status(), latest.rollback_of) {
         (DeploymentStatus::Failed, 0) => Verdict::failing_as(
             format!("failed {version}"),
@@ -51,7 +58,13 @@ fn deployment(view: &State, job: &Job) -> Verdict {
             format!("failed {version}"),
             with_reason(&format!("the rollback of version {undone} failed"), &latest.reason),
         ),
+        (DeploymentStatus::Successful, 0) if is_restart => {
+            Verdict::Fine("the job was restarted with unchanged tasks")
+        }
         (DeploymentStatus::Successful, 0) => Verdict::Fine("a deployment has succeeded"),
+        (DeploymentStatus::Successful, _) if has_settled && !is_automatic_rollback(latest) => {
+            Verdict::Fine("the rollback that a user asked for has finished")
+        }
         (_, 0) => Verdict::Undecided,
         (_, undone) => {
             let rolled_back = view.get::<Deployment>(&deployment_key(&latest.namespace, &latest.job, undone));
@@ -64,55 +77,19 @@ fn deployment(view: &State, job: &Job) -> Verdict {
     }
 }
 
-fn crash_loop(view: &State, job: &Job, now: Timestamp) -> Verdict {
-    let crashes = |task: &Task| task.tracking.crash_streak().map_or(0, |streak| streak.count);
-    let crashed_slots: BTreeSet<_> =
-        view.tasks_of(job.id).filter(|task| crashes(task) > 0).map(|task| task.slot).collect();
-    let mut worst: Option<(&Task, Vec<&Task>)> = None;
-    for slot in crashed_slots {
-        let tasks: Vec<&Task> = view.tasks_of_slot(job.id, slot).map(AsRef::as_ref).collect();
-        let Some(heads) = SlotHeads::of(&tasks) else { continue };
-        // A replica that has given up is still wanted, and is the worst case.
-        let primary = Some(heads.primary).filter(|task| task.desired < TaskState::Remove);
-        let surge = heads.surge.filter(|task| task.desired <= TaskState::Running);
-        let head = primary.into_iter().chain(surge).max_by_key(|task| crashes(task));
-        let most = worst.as_ref().map_or(0, |(task, _)| crashes(task));
-        if let Some(head) = head.filter(|head| crashes(head) > most) {
-            worst = Some((head, tasks));
-        }
-    }
-    match worst {
-        Some((head, tasks)) if crashes(head) >= CRASHES => {
-            let text = format!("replica {} has crashed {} times in a row", head.slot.0, crashes(head));
-            Verdict::failing(with_reason(&text, &last_failure(tasks.into_iter())))
-        }
-        Some(_) => Verdict::Undecided,
-        None if view.desired_count(job) == 0 => Verdict::Fine("the job has no replicas"),
-        // The tasks of a new version have no crashes yet, but have proved nothing either.
-        None if has_stayed_ready(view, job, now) => Verdict::Fine("its replicas are stable again"),
-        None => Verdict::Undecided,
-    }
-}
-
-fn has_stayed_ready(view: &State, job: &Job, now: Timestamp) -> bool {
-    let mut live = view.tasks_of(job.id).filter(|task| task.is_live()).peekable();
-    live.peek().is_some()
-        && live.all(|task| task.ready_since().is_some_and(|since| now.since(since) >= MIN_HEALTHY))
-}
-
 fn last_run(view: &State, job: &Job) -> Verdict {
     // Failed tasks are retried without limit by default, so a broken run may never end.
-    let mut active = view.runs_of(job.id).filter(|run| run.status.wants_tasks());
+    let troubled: Vec<_> =
+        view.runs_of(job.id).filter(|run| run.status.wants_tasks() && has_failures(view, run)).collect();
     let is_retrying = |task: &Task| task.is_live() && retries(task) >= CRASHES;
-    if let Some(run) = active.find(|run| view.tasks_of(run.id).any(|task| is_retrying(task))) {
+    if let Some(run) = troubled.iter().find(|run| view.tasks_of(run.id).any(|task| is_retrying(task))) {
         let reason = last_failure(view.tasks_of(run.id).map(AsRef::as_ref));
         return Verdict::failing(with_reason(&format!("run {} keeps failing", run.name), &reason));
     }
     match view.last_run(job.id) {
-        Some(run) if run.failed => {
-            Verdict::failing(with_reason(&format!("run {} failed", run.name), &run.reason))
-        }
-        Some(_) => Verdict::Fine("a run has completed"),
-        None => Verdict::Undecided,
+        Some(run) if run.failed => Verdict::failing(run.reason.clone()),
+        // A task that replaces a failed one counts its retries anew.
+        Some(_) if troubled.is_empty() => Verdict::Fine("a run has completed"),
+        _ => Verdict::Undecided,
     }
 }

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use quorate_model::{Node, NodeCondition, NodeStatus, quantity};
-use quorate_state::{State, notification::AlertKind};
+use quorate_state::{
+    State,
+    notification::{AlertKind, with_reason},
+};
 
 use super::{
     DiskUse, ManagerObservation, Observations, manager_subject,
-    survey::{Survey, Verdict, with_reason},
+    survey::{Survey, Verdict},
 };
 
 /// The silence after which a manager counts as lost. A restart takes less.

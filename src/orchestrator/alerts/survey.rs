@@ -83,8 +83,3 @@ impl<'a> Survey<'a> {
         self.transitions
     }
 }
-
-/// `text`, followed by its reason if there is one.
-pub(super) fn with_reason(text: &str, reason: &str) -> String {
-    if reason.is_empty() { text.to_owned() } else { format!("{text}: {reason}") }
-}

@@ -9,7 +9,10 @@ use quorate_model::{
     protection::{is_scheduled, verify_every},
     proto::moment,
 };
-use quorate_state::volume::{BackupStatus, VolumePolicy, groups::Group};
+use quorate_state::{
+    pb::VolumeRecord,
+    volume::{BackupStatus, VolumePolicy, groups::Group},
+};
 
 /// Lets a new database come up before its first backup.
 const FIRST_DELAY: Duration = Duration::from_secs(60);
@@ -33,12 +36,17 @@ impl History {
     /// That of the member whose last backup is the oldest, so that a new volume makes a backup due.
     #[must_use]
     pub fn of(group: &Group<'_>) -> Self {
-        let histories = group.volumes.iter().map(|record| Self {
+        group.volumes.iter().map(|record| Self::of_volume(record)).min_by_key(Self::saved).unwrap_or_default()
+    }
+
+    /// That of one volume.
+    #[must_use]
+    pub fn of_volume(record: &VolumeRecord) -> Self {
+        Self {
             status: record.backup.clone().unwrap_or_default(),
             since: Timestamp::from_millis(record.created_ms),
             first_delay: FIRST_DELAY,
-        });
-        histories.min_by_key(Self::saved).unwrap_or_default()
+        }
     }
 
     /// That of the cluster state, whose first backup is due at once.

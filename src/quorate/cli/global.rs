@@ -158,6 +158,7 @@ pub(crate) enum Progress {
     /// A JSON object per change
     Json,
     /// No progress output
+    #[value(alias = "quiet")]
     None,
 }
 

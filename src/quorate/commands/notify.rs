@@ -14,6 +14,7 @@ use super::secret::input;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
+use crate::cli::print::say;
 use crate::render::notification;
 use crate::render::words::printable;
 
@@ -137,6 +138,14 @@ fn read(context: &Context, file: Option<&Path>, what: &str) -> Result<String, Fa
 
 async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
     let SetArgs { name, url, format, namespaces, kinds, group_wait, secret_file, target_ca } = args;
+    if name.contains("://") {
+        return Err(Failure::new(2, "the target's name comes first: quorate notify set NAME URL"));
+    }
+    if let Some(namespace) = context.namespace.as_ref().filter(|_| namespaces.is_empty()) {
+        say(&format!(
+            "note: {name} gets the alerts of all namespaces and of the cluster; --namespaces {namespace} limits it"
+        ));
+    }
     input::require_private(context)?;
     let read_file = |file: &Option<PathBuf>, what| {
         file.as_deref().map(|file| read(context, Some(file), what)).transpose()

@@ -88,6 +88,6 @@ fn state(target: &NotificationTarget) -> &'static str {
     match (target.failures, target.delivery_time) {
         (1.., _) => "failing",
         (0, Some(_)) => "ok",
-        (0, None) => "unused",
+        (0, None) => "no alerts yet",
     }
 }

@@ -11,6 +11,7 @@ use super::{
 use crate::{
     ErrorKind, Receipt, Rejection, State,
     apply::{Transaction, job},
+    notification,
     pb::{BatchDispatch, BatchPause, BatchRun, BatchTemplate, BatchTick},
 };
 
@@ -69,10 +70,13 @@ pub(super) fn tick(tx: &mut Transaction<'_>, tick: &BatchTick) -> Result<Receipt
         Some(tick.skip_reason.clone())
     } else {
         let input = BatchRun { scheduled: true, time_ms: tick.time_ms, ..BatchRun::default() };
+        let active: Vec<_> = tx.state.runs_of(id).filter(|run| run.status.wants_tasks()).cloned().collect();
         let launched = launch(tx, &job, input, &tick.times);
         // After the launch, because a run that forbids overlap must record which runs it waits for.
         stop_obsolete_runs(tx, &job);
-        launched.err().map(|rejection| rejection.to_string())
+        let refusal = launched.err().map(|rejection| rejection.to_string());
+        notification::note_tick(tx.state, &job, &active, refusal.as_deref());
+        refusal
     };
     let mut template = tx.state.template(id).cloned().unwrap_or_default();
     template.cursor_ms = tick.time_ms;

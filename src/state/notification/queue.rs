@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_base::{Backoff, Timestamp};
 
-use super::{NotificationSettings, name_of};
+use super::{Alert, NotificationSettings, name_of};
 use crate::{
     Resource, State,
     apply::Transaction,
@@ -68,11 +68,16 @@ fn group_wait(webhook: &Webhook) -> Duration {
 
 fn awaits(webhook: &Webhook, event: &AlertEvent) -> bool {
     let is_addressed = event.only_for.is_empty() || event.only_for == name_of(webhook);
-    let passes = |filter: &[String], value: &String| filter.is_empty() || filter.contains(value);
-    let is_wanted = settings(webhook).zip(event.alert.as_ref()).is_none_or(|(settings, alert)| {
-        passes(&settings.namespaces, &alert.namespace) && passes(&settings.kinds, &alert.kind)
-    });
+    let is_wanted = event.alert.as_ref().is_some_and(|alert| wants(webhook, alert));
     event.number > webhook.settled && is_addressed && is_wanted
+}
+
+/// Whether an alert passes a webhook's filters.
+pub(super) fn wants(webhook: &Webhook, alert: &Alert) -> bool {
+    let passes = |filter: &[String], value: &String| filter.is_empty() || filter.contains(value);
+    settings(webhook).is_none_or(|settings| {
+        passes(&settings.namespaces, &alert.namespace) && passes(&settings.kinds, &alert.kind)
+    })
 }
 
 pub(super) fn last_number(state: &State) -> u64 {

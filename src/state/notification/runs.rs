@@ -1,8 +1,13 @@
 //! Remembers how the latest run of each periodic job ended, because the run may be purged before the leader looks.
 
-use quorate_model::{Job, JobId, JobStatus, Task};
+use std::{sync::Arc, time::Duration};
+
+use quorate_model::{Job, JobId, JobStatus, Name, Task};
 
 use crate::{Resource, State, pb::LastRun};
+
+/// The age from which a run that keeps ticks from starting counts as hung.
+const HUNG_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 impl Resource for LastRun {
     const KIND: u32 = 94;
@@ -26,25 +31,76 @@ impl State {
 
 /// Follows a change of a batch's status.
 pub(crate) fn note_run(state: &mut State, job: &Job) {
-    let Some(run) = state.run(job.id).filter(|_| state.has_webhooks()) else { return };
-    let failed = match job.status {
-        JobStatus::Complete => false,
-        JobStatus::Failed => true,
-        // By default a failing run is retried until its successor replaces it.
-        JobStatus::Stopped if state.tasks_of(job.id).any(|task| retries(task) > 0) => true,
+    if !state.has_webhooks() {
+        return;
+    }
+    let Some(run) = state.run(job.id) else {
+        // A job that is submitted again starts without its old failure.
+        if !job.status.wants_tasks() {
+            forget_runs(state, job.id);
+        }
+        return;
+    };
+    let failure = match job.status {
+        JobStatus::Complete => None,
+        JobStatus::Failed => Some(failure_reason(state, job)),
+        // The success of an earlier run must not pass for this one's recovery.
+        JobStatus::Stopped if has_failures(state, job) => Some(failure_reason(state, job)),
         JobStatus::Active | JobStatus::Stopped | JobStatus::Purging => return,
     };
-    let template = JobId(run.template);
-    let spec = state.job(template).and_then(|template| template.spec());
-    let is_periodic = spec.is_some_and(|spec| spec.job_options.periodic.is_some());
-    // Overlapping runs may end in any order.
-    let is_latest = state.last_run(template).is_none_or(|last| last.number <= run.number);
-    if is_periodic && is_latest {
-        let reason = if failed { failure_reason(state, job) } else { String::new() };
-        let last =
-            LastRun { template: template.0, number: run.number, name: job.name.to_string(), failed, reason };
-        state.put_unwatched(last);
+    let failure = failure.map(|reason| with_reason(&format!("run {} failed", job.name), &reason));
+    record(state, JobId(run.template), run.number, &job.name, failure);
+}
+
+/// Follows a tick of `template` that found the runs `active`, and that started none if there is a `refusal`.
+pub(crate) fn note_tick(state: &mut State, template: &Job, active: &[Arc<Job>], refusal: Option<&str>) {
+    if !state.has_webhooks() {
+        return;
     }
+    let is_stopped = |run: &&Arc<Job>| state.job(run.id).is_none_or(|now| !now.status.wants_tasks());
+    // A slow run that forbids overlap skips ticks by design.
+    let is_busy = |run: &Arc<Job>| {
+        state.now().since(run.created_at) < HUNG_AFTER && state.tasks_of(run.id).any(|task| task.is_up())
+    };
+    let failure = match (refusal, active.iter().rfind(is_stopped)) {
+        (Some(reason), _) if !active.iter().any(is_busy) => with_reason("a tick started no run", reason),
+        (None, Some(run)) => with_reason(
+            &format!("run {} was replaced before it completed", run.name),
+            &failure_reason(state, run),
+        ),
+        _ => return,
+    };
+    let newest = state.template(template.id).map_or(0, |known| known.last_number);
+    record(state, template.id, newest, &template.name, Some(failure));
+}
+
+fn record(state: &mut State, template: JobId, number: u64, name: &Name, failure: Option<String>) {
+    let active = state.job(template).filter(|template| template.status.wants_tasks());
+    let is_periodic =
+        active.and_then(|job| job.spec()).is_some_and(|spec| spec.job_options.periodic.is_some());
+    // Overlapping runs may end in any order.
+    let is_latest = state.last_run(template).is_none_or(|last| last.number <= number);
+    if is_periodic && is_latest {
+        state.put_unwatched(LastRun {
+            template: template.0,
+            number,
+            name: name.to_string(),
+            failed: failure.is_some(),
+            reason: failure.unwrap_or_default(),
+        });
+    }
+}
+
+/// Whether any task of a run has failed, even if it was retried.
+#[must_use]
+pub fn has_failures(state: &State, run: &Job) -> bool {
+    run.failed > 0 || state.tasks_of(run.id).any(|task| retries(task) > 0)
+}
+
+/// `text`, followed by its reason if there is one.
+#[must_use]
+pub fn with_reason(text: &str, reason: &str) -> String {
+    if reason.is_empty() { text.to_owned() } else { format!("{text}: {reason}") }
 }
 
 fn failure_reason(state: &State, run: &Job) -> String {

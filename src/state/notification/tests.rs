@@ -132,6 +132,10 @@ fn a_new_webhook_hears_of_the_open_alerts_that_pass_its_filter() {
     ))
     .unwrap();
     assert_eq!(["ops", "shop", "disks"].map(|name| pending(&lab, name).concat()), ["", "+web", ""]);
+
+    attempt(&mut lab, "shop", 3, "");
+    lab.done(endpoint("shop", NotificationSettings::default())).unwrap();
+    assert_eq!(pending(&lab, "shop"), ["+n1"], "a wider filter");
 }
 
 #[test]

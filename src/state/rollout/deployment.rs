@@ -30,6 +30,13 @@ pub fn deployment_key(namespace: &str, job: &str, version: u32) -> String {
     format!("{namespace}/{job}/{version:010}")
 }
 
+/// Whether the leader, rather than a user, started this deployment to undo another.
+#[must_use]
+pub fn is_automatic_rollback(deployment: &Deployment) -> bool {
+    // The author is an `Actor::display_name`, whose wording is fixed.
+    deployment.rollback_of > 0 && deployment.author.starts_with("manager ")
+}
+
 impl Resource for Deployment {
     const KIND: u32 = 1;
     const WATCHED: bool = true;

@@ -34,8 +34,7 @@ pub fn deployment(stored: &Stored) -> Option<pb::Deployment> {
         create_time: time(record.started_ms),
         update_time: time(record.updated_ms),
         revision: stored.changed.0,
-        // The author is an `Actor::display_name`, whose wording is fixed.
-        automatic: record.rollback_of > 0 && record.author.starts_with("manager "),
+        automatic: quorate_state::rollout::is_automatic_rollback(record),
         unplaceable: progress.unplaceable,
         refresh: match &record.refresh {
             None => pb::RefreshPhase::Unspecified,

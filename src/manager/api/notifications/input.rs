@@ -47,7 +47,8 @@ fn url(text: &str) -> Result<Uri, Invalid> {
         return Err(Invalid::new("url", why));
     }
     // A port that cannot be read would silently become the default one.
-    let has_bad_port = authority.as_str() != authority.host() && authority.port().is_none();
+    let has_bad_port =
+        authority.as_str() != authority.host() && authority.port_u16().is_none_or(|port| port == 0);
     if has_bad_port { Err(Invalid::new("url", "has an invalid port: use 1 to 65535")) } else { Ok(url) }
 }
 
@@ -64,6 +65,7 @@ fn settings(mut settings: NotificationSettings) -> Result<NotificationSettings, 
     settings.group_wait = Some(duration(wait));
 
     for list in [&mut settings.namespaces, &mut settings.kinds] {
+        list.iter_mut().for_each(|entry| *entry = entry.trim().to_owned());
         list.sort();
         list.dedup();
     }

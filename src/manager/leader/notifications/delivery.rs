@@ -13,6 +13,7 @@ use tracing::{info, warn};
 use super::submit;
 use crate::{
     core::{Core, proposer::WriteError},
+    keys,
     webhook::{self, message::Message},
 };
 
@@ -29,6 +30,10 @@ pub(super) async fn run(core: Core, term: Term) -> Result<(), Infallible> {
             core.clock.sleep(INTERVAL).await;
         } else if let Ok(Some(name)) = tokio::time::timeout(INTERVAL, attempts.next()).await {
             busy.remove(&name);
+        }
+        // A locked manager cannot read the URLs, which is no failure of the webhooks.
+        if keys::data_key(&core).is_err() {
+            continue;
         }
         let view = core.node.view();
         for webhook in view.list::<Webhook>("") {

@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    JobSpec, NodeId, NodeStatus, TaskState, TaskStatus,
+    JobSpec, NodeId, NodeStatus, TaskEvent, TaskEventKind, TaskState, TaskStatus,
     batch::{KeepOptions, PeriodicOptions},
 };
 use quorate_orchestrator::alerts::{
     CertificateObservation, DiskUse, ManagerObservation, Observations, Validity, transitions,
 };
 use quorate_state::pb::{
-    AlertTransitions, SecretKeyringInit, WebhookEndpoint, notification_operation::Action, secret_operation,
+    AlertTransitions, RolloutVerb, SecretKeyringInit, WebhookEndpoint, notification_operation::Action,
+    secret_operation,
 };
 
 use crate::{
     cluster::{Cluster, batch, service},
-    scenario::{Scenario, apply, release},
+    scenario::{Scenario, apply, control, release, reserving},
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -100,6 +101,40 @@ fn a_crash_loop_lasts_until_the_replicas_are_stable() {
 }
 
 #[test]
+fn a_replica_that_crashes_every_two_minutes_is_in_a_loop_too() {
+    let mut s = Scenario::new(1, service(1));
+    add_webhook(&mut s.cluster);
+    let mut lines = Vec::new();
+    for restarts in 1..=5 {
+        let task = live_task(&s.cluster);
+        let at = s.cluster.lab.now;
+        let status = TaskStatus { restarts, exit_code: Some(137), running_since: Some(at), ..task.status };
+        let event = TaskEvent { kind: TaskEventKind::Restarting, at, code: None, detail: None };
+        s.cluster.tell(task.id, status.with_event(event));
+        for _ in 0..4 {
+            lines.extend(pass(&mut s.cluster));
+            s.wait(30);
+        }
+    }
+    assert_eq!(lines, ["+crash-loop job web: replica 0 keeps crashing, last after 2m: exit code 137"]);
+    s.wait(120);
+    assert_eq!(pass(&mut s.cluster), ["-crash-loop job web: its replicas are stable again"]);
+}
+
+#[test]
+fn a_users_rollback_is_announced_and_ends_by_itself() {
+    let mut s = scenario();
+    s.run(apply(release(service(2), "app:2", |_| {})), 60);
+    s.run(control(RolloutVerb::Rollback), 1);
+    assert_starts(
+        &pass(&mut s.cluster),
+        &["+deployment-failed job web: the deployment of version 2 was rolled back"],
+    );
+    s.wait(90);
+    assert_starts(&pass(&mut s.cluster), &["-deployment-failed job web: the rollback that a user asked for"]);
+}
+
+#[test]
 fn the_end_of_a_job_is_not_called_a_recovery() {
     for (purge, message) in
         [(false, "the job was stopped"), (true, "it was removed, or is no longer watched")]
@@ -164,7 +199,42 @@ fn a_run_that_is_retried_for_ever_is_announced_and_its_replacement_resolves_noth
     let opened = pass(&mut cluster);
     assert_starts(&opened, &["+run-failed job import: run import-"]);
     assert!(opened[0].ends_with("exit code 7"), "{opened:?}");
+    cluster.end(task.id, TaskState::Failed);
+    cluster.settle();
+    assert_eq!(pass(&mut cluster), NOTHING);
     next_run(&mut cluster);
+    assert_eq!(pass(&mut cluster), NOTHING);
+}
+
+#[test]
+fn runs_that_never_start_are_announced_but_a_slow_run_is_not() {
+    for (overlap, cpu_millis, wanted) in [
+        (
+            "replace",
+            5_000,
+            &["+run-failed job import: run import-run-1 was replaced before it completed"][..],
+        ),
+        ("forbid", 5_000, &["+run-failed job import: a tick started no run"]),
+        ("forbid", 100, &[]),
+    ] {
+        let mut cluster = periodic(|spec| {
+            *spec = reserving(spec.clone(), cpu_millis);
+            spec.job_options.periodic.as_mut().unwrap().overlap = overlap.into();
+        });
+        next_run(&mut cluster);
+        assert_starts(&pass(&mut cluster), wanted);
+    }
+}
+
+#[test]
+fn a_job_that_was_stopped_and_submitted_again_starts_without_its_old_failure() {
+    let mut cluster = periodic(|_| {});
+    next_run(&mut cluster);
+    assert_starts(&pass(&mut cluster), &["+run-failed"]);
+    let spec = cluster.lab.state.jobs().next().unwrap().spec().unwrap().as_ref().clone();
+    cluster.delete("import", false);
+    assert_starts(&pass(&mut cluster), &["-run-failed"]);
+    cluster.submit(spec);
     assert_eq!(pass(&mut cluster), NOTHING);
 }
 

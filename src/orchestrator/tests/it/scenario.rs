@@ -98,12 +98,27 @@ impl Scenario {
     fn pass(&mut self) -> bool {
         let commands = self.passes.pass(&self.cluster.lab.state, self.cluster.lab.now, &[]).commands;
         for command in &commands {
-            self.cluster.lab.done(command.clone()).unwrap();
+            self.propose(command.clone());
             let mut slots: Vec<_> = self.ready().iter().map(|task| task.slot).collect();
             slots.dedup();
             self.fewest = self.fewest.min(slots.len());
         }
         !commands.is_empty()
+    }
+
+    /// Applies a command as the leader, which is how a rollback is known to be automatic.
+    fn propose(&mut self, command: Command) {
+        let lab = &mut self.cluster.lab;
+        let envelope = quorate_state::Envelope {
+            proposed_at: lab.now,
+            fence: Some(lab.at.term),
+            actor: quorate_state::Actor::Manager("m1".parse().unwrap()),
+            request: None,
+            trace: None,
+            audit: None,
+            command,
+        };
+        lab.push(&envelope).outcome.unwrap();
     }
 
     fn step_agents(&mut self) -> bool {

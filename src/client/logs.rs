@@ -118,6 +118,24 @@ impl Logs {
         }
     }
 
+    /// Closes the stream until [`Logs::next`] needs it again, which then goes on after the last line. Streams that
+    /// nobody reads fill the window of their connection, and so block every other call of the client.
+    pub fn suspend(&mut self) {
+        self.stream = None;
+    }
+
+    /// Goes on after the last line, and either follows the log or reads only to its present end.
+    pub fn set_follow(&mut self, follow: bool) {
+        self.suspend();
+        self.request.follow = follow;
+        self.empty_streams = 0;
+        self.away = None;
+        if follow {
+            // Following tries again the tasks that could not be read, and each gets a final notice of its own.
+            self.positions.0.values_mut().for_each(|position| position.ended = false);
+        }
+    }
+
     /// Receives the next message, failing after the idle timeout.
     async fn receive(&mut self) -> Result<Option<ReadLogsResponse>, Status> {
         let Some(stream) = &mut self.stream else { return Err(Status::unavailable("the stream is closed")) };

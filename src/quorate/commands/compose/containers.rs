@@ -4,6 +4,7 @@ use clap::ValueEnum;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_client::ClientError;
 use quorate_wire::api::{Job, ListJobVersionsRequest, ListTasksRequest};
+use quorate_wire::status::Reason;
 
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -22,7 +23,16 @@ pub(super) enum ListFormat {
 
 /// The containers of these jobs, also the stopped ones, by job and replica.
 pub(super) async fn list(context: &Context, jobs: &[Job]) -> Result<Vec<Container>, Failure> {
-    stream::iter(jobs).map(|job| of_job(context, job)).buffered(CONCURRENCY).try_concat().await
+    let lists = stream::iter(jobs).map(|job| of_job(context, job)).buffered(CONCURRENCY);
+    lists.map(empty_if_removed).try_concat().await
+}
+
+/// A job can be removed after it was listed, as that of every `compose run --rm` is.
+pub(super) fn empty_if_removed<T: Default>(read: Result<T, Failure>) -> Result<T, Failure> {
+    match read {
+        Err(Failure { missing: Some((Reason::JobNotFound, _)), .. }) => Ok(T::default()),
+        other => other,
+    }
 }
 
 async fn of_job(context: &Context, job: &Job) -> Result<Vec<Container>, Failure> {

@@ -56,10 +56,8 @@ pub(super) async fn run(context: &Context, args: ImagesArgs) -> Result<(), Failu
             Ok(response) => response.image.unwrap_or_default(),
             Err(error) => {
                 // A node removes the containers of ended tasks after a while.
-                let is_removed = is_ended(&container.task)
-                    && [Reason::TaskNotRunning, Reason::TaskNotFound]
-                        .into_iter()
-                        .any(|one| has_reason(&error, one));
+                let is_removed = has_reason(&error, Reason::TaskNotFound)
+                    || (is_ended(&container.task) && has_reason(&error, Reason::TaskNotRunning));
                 if !is_removed {
                     errors.push((container.name(), error));
                 }

@@ -162,8 +162,9 @@ async fn show_tasks(context: &Context, stack: &Stack, jobs: &[Job], all: bool) -
     for job in jobs {
         let job = Some(job::full_name(&stack.key(&job.name)));
         let one = task::ls::PsArgs { job, all, node: None, list: list.clone() };
-        let (response, _) = task::ls::read(context, &one).await?;
-        whole.meta = response.meta;
+        let read = task::ls::read(context, &one).await.map(|(response, _)| response);
+        let response = containers::empty_if_removed(read)?;
+        whole.meta = response.meta.or(whole.meta);
         whole.tasks.extend(response.tasks);
     }
     task::ls::show(context, &mut whole, if all { Show::History } else { Show::Slots }, &list)

@@ -56,7 +56,9 @@ pub(super) async fn run(context: &Context, args: TopArgs) -> Result<(), Failure>
                 }
                 rows.extend(list.processes.into_iter().map(|process| ProcessRow::new(container, process)));
             }
+            // It has ended or was removed since it was listed.
             Err(error) if has_reason(&error, Reason::TaskNotRunning) => {}
+            Err(error) if has_reason(&error, Reason::TaskNotFound) => {}
             Err(error) => errors.push((container.name(), error)),
         }
     }

@@ -72,6 +72,29 @@ fn history_is_merged_by_time_across_tasks_and_services_also_when_following() {
 }
 
 #[test]
+fn long_logs_of_many_services_are_merged_whole() {
+    const SERVICES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+    let home = Home::new();
+    home.write("alive", "");
+    let dev = Dev::start(&home, home.command(DEV));
+    // Each is longer than the window of the connection, and than what is read ahead.
+    let command = "printf '%08000d\\n' $(seq 250); while [ -e alive ]; do sleep 0.2; done";
+    for service in SERVICES {
+        run_service(&home, &dev, "default", service, 1, command);
+        let last = dev.line(&format!("logs --tail 1 shop-{service}"));
+        eventually("it has printed", || home.ok(&last).ends_with("250\n"));
+    }
+    let printed = home.ok(&dev.line("compose -p shop logs"));
+    for service in SERVICES {
+        let prefix = format!("{service}[0] | ");
+        let texts = printed.lines().filter_map(|line| line.strip_prefix(&prefix));
+        let numbers: Vec<u32> = texts.map(|text| text.parse().unwrap()).collect();
+        assert_eq!(numbers, (1..=250).collect::<Vec<u32>>(), "{service}");
+    }
+    dev.stop("TERM");
+}
+
+#[test]
 fn short_n_is_the_tail_unless_it_names_a_namespace() {
     let home = Home::new();
     home.write("alive", "");
@@ -88,6 +111,7 @@ fn short_n_is_the_tail_unless_it_names_a_namespace() {
         ("task logs -n all", "a b default "),
         ("logs -n test", "a b test "),
         ("-n test logs", "a b test "),
+        ("-n other logs -n test", "a b test "),
         ("-n test logs -n 1", "test "),
         ("logs -n test -n 2", "b test "),
         ("logs --namespace test -n 2", "b test "),
@@ -97,9 +121,15 @@ fn short_n_is_the_tail_unless_it_names_a_namespace() {
     ] {
         assert_eq!(printed(args), expected, "{args}");
     }
-    let from_environment =
-        format!("env QUORATE_NAMESPACE=test {}", dev.line("logs -n 1 --no-prefix shop-web"));
-    assert_eq!(home.ok(&from_environment), "test\n");
+    for (args, expected) in [
+        ("-n 1", "test\n"),
+        ("-n default", "a\nb\ndefault\n"),
+        ("-n 2", "a\nb\n2\n"),
+        ("-n 2 --tail 1", "2\n"),
+    ] {
+        let line = dev.line(&format!("logs {args} --no-prefix shop-web"));
+        assert_eq!(home.ok(&format!("env QUORATE_NAMESPACE=test {line}")), expected, "{args}");
+    }
     assert_eq!(home.ok(&dev.line("compose -p shop logs -n test --tail 1")), "web[0] | test\n");
     home.fails(2, &dev.line("logs -n 1 -n 3 shop-web"), "use --namespace and --tail");
     dev.stop("TERM");

@@ -57,17 +57,17 @@ impl RangeArgs {
     pub(crate) async fn resolve(&self, context: &Context) -> Result<(Context, Range), Failure> {
         let (numbers, names): (Vec<&String>, Vec<&String>) =
             self.lines_or_namespace.iter().partition(|text| tail_arg(text).is_ok());
-        let has_namespace = self.namespace.is_some() || !names.is_empty();
+        // The parser also puts the global flag's value here, which may be only the environment's default.
+        let default = std::env::var("QUORATE_NAMESPACE").ok();
+        let has_namespace = self.namespace.is_some() && self.namespace != default;
         let (namespace, tail) = match (names.as_slice(), numbers.as_slice()) {
             ([], []) => (None, self.tail),
-            ([text], []) if self.namespace.is_none() => (Some(*text), self.tail),
+            ([text], []) => (Some(*text), self.tail),
             ([], [text]) if !has_namespace && (self.tail.is_some() || is_in_use(context, text).await?) => {
                 (Some(*text), self.tail)
             }
             ([], [text]) if self.tail.is_none() => (None, tail_arg(text).ok()),
-            ([other], [text]) if self.tail.is_none() && self.namespace.is_none() => {
-                (Some(*other), tail_arg(text).ok())
-            }
+            ([other], [text]) if self.tail.is_none() => (Some(*other), tail_arg(text).ok()),
             _ => return Err(Failure::new(2, "-n is ambiguous here: use --namespace and --tail, each once")),
         };
         let namespace = namespace.map(|text| name("--namespace", text)).transpose()?;

@@ -1,12 +1,12 @@
 //! Reads one log, or several whose history is merged by time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use quorate_base::Timestamp;
 use quorate_client::{LogEvent, Logs};
-use quorate_wire::api::{LogLine, LogPosition, ReadLogsRequest};
+use quorate_wire::api::{LogLine, ReadLogsRequest};
 use quorate_wire::common::{moment, timestamp};
 
 use super::printer::{LogPrinter, Prefix};
@@ -17,6 +17,12 @@ use crate::cli::print::say;
 
 /// How long after `--until` the last lines before it may take to arrive.
 const UNTIL_GRACE: Duration = Duration::from_secs(1);
+/// How many bytes of a merged log are read before its stream is first closed. This doubles each time, because a node may
+/// have to search its log for the place to go on.
+const MIN_READ_AHEAD: usize = 1 << 20;
+const MAX_READ_AHEAD: usize = 16 << 20;
+/// Estimated memory of a line, without its text.
+const PER_LINE: usize = 256;
 
 /// A log that is being printed.
 pub(crate) struct Log<'a> {
@@ -25,8 +31,6 @@ pub(crate) struct Log<'a> {
     until: Option<Timestamp>,
     stream: Logs,
     printer: LogPrinter<'a>,
-    /// The cursor of the last line of each task.
-    reached: BTreeMap<String, String>,
     /// Whether any event was received.
     pub(super) has_output: bool,
     /// The number of tasks whose logs could not be read.
@@ -48,7 +52,6 @@ impl<'a> Log<'a> {
             request,
             until: range.until,
             printer: LogPrinter::new(context, prefix),
-            reached: BTreeMap::new(),
             has_output: false,
             unread: 0,
             will_follow: false,
@@ -58,19 +61,24 @@ impl<'a> Log<'a> {
     /// Prints the rest of the log.
     pub(super) async fn print(&mut self) -> Result<(), Failure> {
         let context = self.context;
-        let end = self.until.filter(|_| self.request.follow);
-        let lines = async {
-            while let Some(lines) = self.next_lines().await? {
-                self.printer.lines(&lines)?;
+        if let Some(end) = self.until.filter(|_| self.request.follow) {
+            let left = end.since(context.now()).saturating_add(UNTIL_GRACE);
+            tokio::select! {
+                done = self.print_stream() => return done,
+                () = context.clock.sleep(left) => {}
             }
-            Ok(())
-        };
-        let Some(end) = end else { return lines.await };
-        let left = end.since(context.now()).saturating_add(UNTIL_GRACE);
-        tokio::select! {
-            done = lines => done,
-            () = context.clock.sleep(left) => Ok(()),
+            // Earlier lines are still on their way if the log is long or its reader is slow.
+            self.stream.set_follow(false);
         }
+        self.print_stream().await
+    }
+
+    /// Safe to cancel.
+    async fn print_stream(&mut self) -> Result<(), Failure> {
+        while let Some(lines) = self.next_lines().await? {
+            self.printer.lines(&lines)?;
+        }
+        Ok(())
     }
 
     /// The next lines, which are never none, or `None` at the end. It prints the notices on the way.
@@ -104,16 +112,13 @@ impl<'a> Log<'a> {
     /// Reads only the history for now.
     fn postpone_following(&mut self) {
         self.will_follow = true;
-        self.stream =
-            self.context.client.read_logs(ReadLogsRequest { follow: false, ..self.request.clone() });
+        self.stream.set_follow(false);
     }
 
     /// Follows the log from the end of the history that was printed.
     fn start_following(&mut self) {
         self.will_follow = false;
-        let reached = std::mem::take(&mut self.reached).into_iter();
-        let resume = reached.map(|(task, cursor)| LogPosition { task, cursor }).collect();
-        self.stream = self.context.client.read_logs(ReadLogsRequest { resume, ..self.request.clone() });
+        self.stream.set_follow(true);
     }
 }
 
@@ -127,6 +132,8 @@ struct Part<'a> {
     log: Log<'a>,
     /// Lines that wait for older ones of other logs.
     waiting: VecDeque<LogLine>,
+    /// How many bytes the next `fill` reads.
+    read_ahead: usize,
     has_ended: bool,
     /// The exit code of its failure, which was reported already.
     exit: Option<u8>,
@@ -134,17 +141,38 @@ struct Part<'a> {
 
 impl Part<'_> {
     /// Receives lines unless some are waiting. Afterwards some are, or the stream has ended.
-    async fn fill(&mut self) {
+    ///
+    /// The streams share one connection, which a few unread ones would block. So unless this is the only one left, it
+    /// reads ahead and is closed until its next turn.
+    async fn fill(&mut self, is_only_stream: bool) {
         if self.has_ended || !self.waiting.is_empty() {
             return;
         }
-        let received = self.log.next_lines().await;
-        self.has_ended = !matches!(received, Ok(Some(_)));
-        match received {
-            Ok(lines) => self.waiting.extend(lines.into_iter().flatten()),
+        let mut bytes = self.receive().await;
+        if is_only_stream {
+            return;
+        }
+        while !self.has_ended && bytes < self.read_ahead {
+            bytes += self.receive().await;
+        }
+        self.log.stream.suspend();
+        self.read_ahead = (self.read_ahead * 2).min(MAX_READ_AHEAD);
+    }
+
+    /// Queues the next lines and returns their size.
+    async fn receive(&mut self) -> usize {
+        match self.log.next_lines().await {
+            Ok(Some(lines)) => {
+                let bytes = lines.iter().map(|line| line.data.len() + PER_LINE).sum();
+                self.waiting.extend(lines);
+                return bytes;
+            }
+            Ok(None) => {}
             Err(_) if self.log.will_follow => {}
             Err(failure) => self.fail(&failure),
         }
+        self.has_ended = true;
+        0
     }
 
     /// One unreadable log must not hide the others.
@@ -155,9 +183,7 @@ impl Part<'_> {
 
     fn print_oldest(&mut self) -> Result<(), Failure> {
         let Some(line) = self.waiting.pop_front() else { return Ok(()) };
-        self.log.printer.lines(std::slice::from_ref(&line))?;
-        self.log.reached.insert(line.task, line.cursor);
-        Ok(())
+        self.log.printer.lines(&[line])
     }
 
     async fn follow(&mut self) -> Result<(), Failure> {
@@ -181,15 +207,25 @@ pub(crate) async fn print_merged(logs: Vec<(String, Log<'_>)>) -> Result<(), Fai
         if log.request.follow {
             log.postpone_following();
         }
-        parts.push(Part { label, log, waiting: VecDeque::new(), has_ended, exit: None });
+        parts.push(Part {
+            label,
+            log,
+            waiting: VecDeque::new(),
+            read_ahead: MIN_READ_AHEAD,
+            has_ended,
+            exit: None,
+        });
     }
-    join_all(parts.iter_mut().map(Part::fill)).await;
+    join_all(parts.iter_mut().map(|part| part.fill(is_alone))).await;
     let next_time = |part: &&mut Part<'_>| {
         part.waiting.front().and_then(|line| line.time.as_ref()).map(|time| (time.seconds, time.nanos))
     };
-    while let Some(part) = parts.iter_mut().filter(|part| !part.waiting.is_empty()).min_by_key(next_time) {
+    loop {
+        let streams = parts.iter().filter(|part| !part.has_ended).count();
+        let oldest = parts.iter_mut().filter(|part| !part.waiting.is_empty()).min_by_key(next_time);
+        let Some(part) = oldest else { break };
         part.print_oldest()?;
-        part.fill().await;
+        part.fill(streams == 1).await;
     }
     try_join_all(parts.iter_mut().filter(|part| part.log.request.follow).map(Part::follow)).await?;
     parts.iter().find_map(|part| part.exit).map_or(Ok(()), |exit| Err(Failure::silent(exit)))

@@ -133,6 +133,7 @@ pub fn fit(mut plan: PlanStackRemovalResponse, bytes: usize) -> Option<PlanStack
 }
 
 /// The jobs of `services`, or all of them if none is named. A service is named as in its Compose file, or by its job.
+/// A name that is both one service's and another's job's means the service.
 ///
 /// # Errors
 /// The first service that has no job.
@@ -145,13 +146,21 @@ pub fn select(mut jobs: Vec<Job>, services: &[String]) -> Result<Vec<Job>, Unkno
         return Err(UnknownService(unknown.clone()));
     }
     let wanted: BTreeSet<&String> = services.iter().collect();
-    jobs.retain(|job| names_of(job).any(|name| wanted.contains(name)));
+    let service_names: BTreeSet<String> = jobs.iter().filter_map(service_of).cloned().collect();
+    jobs.retain(|job| {
+        let is_named_by_service = service_of(job).is_some_and(|name| wanted.contains(name));
+        let is_named_by_job = wanted.contains(&job.name) && !service_names.contains(&job.name);
+        is_named_by_service || is_named_by_job
+    });
     Ok(jobs)
 }
 
+fn service_of(job: &Job) -> Option<&String> {
+    job.spec.as_ref()?.labels.get(SERVICE_LABEL)
+}
+
 fn names_of(job: &Job) -> impl Iterator<Item = &String> {
-    let service = job.spec.as_ref().and_then(|spec| spec.labels.get(SERVICE_LABEL));
-    service.into_iter().chain([&job.name])
+    service_of(job).into_iter().chain([&job.name])
 }
 
 pub(super) fn waves(jobs: &[Job]) -> Vec<RemovalWave> {

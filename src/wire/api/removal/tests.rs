@@ -93,3 +93,19 @@ fn a_large_plan_omits_kept_volumes_but_never_a_deletion() {
     assert_eq!(fit(whole.clone(), deletions), Some(cut));
     assert_eq!(fit(whole, deletions - 1), None);
 }
+
+#[test]
+fn a_service_name_does_not_also_select_the_job_of_that_name() {
+    let of_service = |service: &str| {
+        let labels = [(SERVICE_LABEL.to_owned(), service.to_owned())].into();
+        let spec = crate::generated::api::JobSpec { labels, ..Default::default() };
+        Job { name: format!("shop-{service}"), spec: Some(spec), ..Default::default() }
+    };
+    let selected = |name: &str| -> Vec<String> {
+        let jobs = vec![of_service("db"), of_service("shop-db")];
+        select(jobs, &[name.to_owned()]).unwrap().into_iter().map(|job| job.name).collect()
+    };
+    assert_eq!(selected("db"), ["shop-db"]);
+    assert_eq!(selected("shop-db"), ["shop-shop-db"]);
+    assert_eq!(selected("shop-shop-db"), ["shop-shop-db"]);
+}

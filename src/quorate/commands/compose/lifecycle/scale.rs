@@ -43,10 +43,14 @@ pub(crate) fn scale_arg(text: &str) -> Result<(String, u32), &'static str> {
     parsed.ok_or("expected SERVICE=N, such as web=3")
 }
 
-/// The count that the user has given for a job. Of several, the last one applies.
-pub(crate) fn count_of(counts: &[(String, u32)], job: &Job) -> Option<u32> {
-    let entry = counts.iter().rfind(|(name, _)| name == service_name(job) || *name == job.name);
-    entry.map(|(_, count)| *count)
+/// The count that the user has given for a job, by its service's name or else by its own.
+fn count_of(counts: &[(String, u32)], job: &Job) -> Option<u32> {
+    count_named(counts, service_name(job)).or_else(|| count_named(counts, &job.name))
+}
+
+/// The last count that was given for exactly this name.
+pub(crate) fn count_named(counts: &[(String, u32)], wanted: &str) -> Option<u32> {
+    counts.iter().rfind(|(name, _)| name == wanted).map(|(_, count)| *count)
 }
 
 pub(super) async fn run(context: &Context, args: ScaleArgs) -> Result<(), Failure> {

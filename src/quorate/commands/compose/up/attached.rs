@@ -181,8 +181,8 @@ async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: D
         [] => *attach_dependencies || args.names(service),
         shown => shown.contains(&service.name),
     });
-    let jobs: Vec<String> = services.map(|service| service.spec.name.to_string()).collect();
-    if jobs.is_empty() {
+    let names: Vec<&str> = services.map(|service| service.name.as_str()).collect();
+    if names.is_empty() {
         return;
     }
     // Lines of an earlier run are left out.
@@ -190,7 +190,8 @@ async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: D
     let mut words = vec!["logs", "--follow", &since, "--project-name", project.name.as_str()];
     words.extend(timestamps.then_some("--timestamps"));
     words.extend(no_log_prefix.then_some("--no-log-prefix"));
-    words.extend(jobs.iter().map(String::as_str));
+    words.push("--");
+    words.extend(names);
     let matches = LogsArgs::augment_args(Command::new("logs")).try_get_matches_from(words);
     let followed = match matches.and_then(|matches| LogsArgs::from_arg_matches(&matches)) {
         Ok(args) => logs::run(context, args).await,

@@ -10,6 +10,7 @@ use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::lifecycle::scale;
 use crate::commands::compose::lifecycle::start::Starting;
 use crate::commands::compose::{no_meaning, selection};
+use crate::render::stack::service_name;
 
 /// `wanted` is `project` as the flags adjust it.
 pub(super) async fn run(
@@ -34,7 +35,7 @@ pub(super) async fn run(
         starting = Starting::request(context, &stack, &kept).await?;
     }
     for job in &kept {
-        if let Some(count) = scale::count_of(&args.scale, job) {
+        if let Some(count) = scale::count_named(&args.scale, service_name(job)) {
             starting.include(scale::request(context, &stack, job, count, args.dry_run).await?.revision);
         }
     }

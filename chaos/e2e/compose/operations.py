@@ -156,6 +156,9 @@ def remove(p: Project) -> None:
     p.up("--renew-anon-volumes", "db")
     observe_data("up -V")
     p.observe("the other service's volume", p.holds("other", "test -e /anonymous/record"))
+    p.compose("down")
+    p.up("--renew-anon-volumes")
+    observe_data("down and up -V")
     p.compose("rm", "--force", "--stop", "other")
     p.observe("running after rm --stop", running(p))
 
@@ -272,8 +275,7 @@ def build_and_pull(p: Project) -> None:
     p.define({name: service(image=tag) for name, tag in tags.items()})
     for one in p.services.values():
         del one["pull_policy"]
-    # On a busy machine, a node's first lookup can time out, and `up` would then leave the tag unpinned.
-    until("a pull to succeed", lambda: p.try_compose("pull").succeeded)
+    p.compose("pull")
     p.up()
     p.compose("pull")
     publish("second")

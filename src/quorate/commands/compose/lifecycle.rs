@@ -72,7 +72,11 @@ pub(super) fn dispatch(
             args.shutdown.separate(&mut global);
             run!(restart, args)
         }
-        LifecycleCommand::Kill(args) => run!(kill, args),
+        // It chooses the moment at which an interruption ends it.
+        LifecycleCommand::Kill(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, kill::run)
+        }
         LifecycleCommand::Rm(args) => run!(rm, args),
         LifecycleCommand::Scale(args) => run!(scale, args),
         LifecycleCommand::Wait(args) => run!(wait, args),

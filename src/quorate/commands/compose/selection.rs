@@ -20,6 +20,8 @@ pub(super) struct Selection {
     pub(super) chosen: Vec<Job>,
     /// The named services that are in the file, but not deployed.
     pub(super) absent: Vec<String>,
+    /// Whether all services were chosen only because the Compose file could not be read.
+    pub(super) is_guess: bool,
     /// The resolved Compose file, if there is one.
     file: Option<Value>,
 }
@@ -45,8 +47,10 @@ impl Selection {
         if names.is_empty() {
             chosen.retain(|job| file.is_none() || is_declared(service_name(job)));
         } else {
-            let is_deployed =
-                |name: &str| all.iter().any(|job| job.name == name || service_name(job) == name);
+            // A service of the file may have the name of another one's job.
+            let is_deployed = |name: &str| {
+                all.iter().any(|job| service_name(job) == name || (job.name == name && !is_declared(name)))
+            };
             let (present, missing): (Vec<String>, _) =
                 names.iter().cloned().partition(|name| is_deployed(name));
             absent = missing;
@@ -56,7 +60,8 @@ impl Selection {
             chosen.retain(|_| !present.is_empty());
             chosen = removal::select(chosen, &present).map_err(|unknown| stack.lacks(unknown))?;
         }
-        Ok(Self { stack, all, chosen, absent, file })
+        let is_guess = names.is_empty() && file.is_none() && has_file(project);
+        Ok(Self { stack, all, chosen, absent, is_guess, file })
     }
 
     /// Fails unless there is a service to act on, and each named one is deployed.
@@ -94,13 +99,18 @@ impl Selection {
     }
 }
 
-/// The stack and its Compose file. As for Docker Compose, `-p` without `-f` means that no file is read.
+/// As for Docker Compose, `-p` without `-f` means that no file is read.
+fn has_file(project: &ProjectArgs) -> bool {
+    project.project_name.is_none() || !project.files.is_empty()
+}
+
+/// The stack and its Compose file.
 fn read_file(
     context: &Context,
     project: &ProjectArgs,
     names: &[String],
 ) -> Result<(Stack, Option<Value>), Failure> {
-    if project.project_name.is_some() && project.files.is_empty() {
+    if !has_file(project) {
         return Ok((Stack::select(context, project)?, None));
     }
     let mut options = Options { allow_missing_files: true, ..project.options(context.namespace.clone())? };

@@ -63,15 +63,15 @@ pub(super) async fn run(context: &Context, args: UpArgs) -> Result<(), Failure> 
 }
 
 /// Validates, applies and waits for a loaded project.
-pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -> Result<(), Failure> {
-    if project.services.is_empty() {
+pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) -> Result<(), Failure> {
+    if loaded.services.is_empty() {
         return Err(
             Failure::new(5, "no service is selected").hint("name a service, or enable one with --profile")
         );
     }
     let began = context.clock.monotonic();
-    let name = plan::full_name(&project);
-    let Prepared { project, images, files, spec, plan } = Box::pin(prepare(context, &project, args)).await?;
+    let name = plan::full_name(&loaded);
+    let Prepared { project, images, files, spec, plan } = Box::pin(prepare(context, &loaded, args)).await?;
     plan::check_host_ports(&project, &plan)?;
     let text = !context.json() && !context.names_only();
     if text || args.dry_run {
@@ -79,7 +79,7 @@ pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -
     }
     let stack = Stack::of(&project);
     if args.dry_run {
-        return renew_anonymous_volumes(context, &project, args).await;
+        return renew_anonymous_volumes(context, &loaded, args).await;
     }
     let writes = plan::has_writes(&plan);
     if args.plan_first && writes {
@@ -87,7 +87,7 @@ pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -
     }
     build::push(context, project.namespace.as_str(), &images).await?;
     Box::pin(files::push(context, &project, &files)).await?;
-    renew_anonymous_volumes(context, &project, args).await?;
+    renew_anonymous_volumes(context, &loaded, args).await?;
     let pulled_jobs = spec.pull_jobs.clone();
     let applying_since = context.clock.monotonic();
     let applied = apply(context, &project, spec, plan, args.plan_first).await?;
@@ -132,13 +132,15 @@ async fn forget_pulls(context: &Context, stack: &Stack, jobs: &[String], applied
 }
 
 /// Carries out `--renew-anon-volumes`. It deletes data, so it must follow everything that can refuse the stack.
+/// `project` includes the dependencies that `--no-deps` leaves out, so that their volumes are recognized.
 async fn renew_anonymous_volumes(context: &Context, project: &Project, args: &UpArgs) -> Result<(), Failure> {
     if !args.renew_anon_volumes {
         return Ok(());
     }
     let named = project.services.iter().filter(|service| args.names(service));
     let jobs: Vec<String> = named.map(|service| service.spec.name.to_string()).collect();
-    Box::pin(rm::discard_anonymous_volumes(context, &Stack::of(project), &jobs, args.dry_run)).await
+    let discarded = Box::pin(rm::discard_anonymous_volumes(context, project, &jobs, args.dry_run)).await;
+    discarded.map_err(|failure| failure.first_hint("repeat the command; until then, services may be stopped"))
 }
 
 /// Writes the stack, unless the plan shows that it already matches.

@@ -4,14 +4,17 @@ use clap::Args;
 use futures::future::join_all;
 use quorate_wire::api::lifecycle::needs_stop;
 use quorate_wire::api::{Job, Task};
+use tokio::signal::unix::SignalKind;
 
 use super::{Verb, stop};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::wait::INTERRUPTED;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::general::ChangeArgs;
 use crate::commands::compose::selection::Selection;
 use crate::commands::compose::shutdown::{self, KILL, ShutdownArgs};
+use crate::commands::task::exec::terminal;
 
 const EXAMPLES: &str = "\
 After KILL, TERM or INT, the services stay stopped until start or up. Any other signal is only delivered.
@@ -103,6 +106,32 @@ async fn end(
     tasks: &[Task],
     signal: &str,
 ) -> Result<(), Failure> {
+    // Until the jobs are marked, an interruption would leave containers frozen for good, so it has to wait.
+    let mut interrupt = terminal::signals(SignalKind::interrupt())?;
+    let mut terminate = terminal::signals(SignalKind::terminate())?;
+    let mut hangup = terminal::signals(SignalKind::hangup())?;
+    Box::pin(mark_stopped(context, stack, jobs, tasks, signal)).await?;
+    tokio::select! {
+        ended = Box::pin(signal_and_wait(context, stack, jobs, tasks, signal)) => return ended,
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+        _ = hangup.recv() => {}
+    }
+    if signal == KILL {
+        // If this fails, the nodes kill the containers after their grace period.
+        let _killed = send(context, tasks, KILL).await;
+    }
+    let failure = Failure::new(INTERRUPTED, "stopped waiting; the services continue to stop");
+    Err(failure.hint("quorate compose ps    check progress"))
+}
+
+async fn mark_stopped(
+    context: &Context,
+    stack: &Stack,
+    jobs: &[&Job],
+    tasks: &[Task],
+    signal: &str,
+) -> Result<(), Failure> {
     if signal == KILL {
         for job in jobs {
             stop::request(context, stack, job, true).await?;
@@ -120,6 +149,16 @@ async fn end(
             );
         }
     }
+    Ok(())
+}
+
+async fn signal_and_wait(
+    context: &Context,
+    stack: &Stack,
+    jobs: &[&Job],
+    tasks: &[Task],
+    signal: &str,
+) -> Result<(), Failure> {
     let shutdown = if signal == KILL {
         ShutdownArgs::immediate()
     } else {

@@ -121,6 +121,9 @@ impl UpArgs {
         let InertArgs { no_start, watch, menu, quiet_pull, quiet_build } = self.inert;
         no_meaning::refuse(no_start, "--no-start", "a job starts once it exists; --dry-run only validates")?;
         no_meaning::unsupported(watch, "--watch", "run up again after a change")?;
+        let repeats_deletion = self.renew_anon_volumes && global.request_id.is_some();
+        let why = "it identifies one write, and a repeated --renew-anon-volumes would delete data again";
+        no_meaning::refuse(repeats_deletion, "--request-id", why)?;
         let has_timeout = self.shutdown.grace.is_some() && !self.attach.is_attached();
         for (is_given, flag, why) in [
             (menu == Some(true), "--menu", "up reads no keys"),

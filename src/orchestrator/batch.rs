@@ -210,6 +210,12 @@ impl BatchPlan<'_> {
 
     /// The next step for a slot without a useful task. If it has a live one, this pass stops that.
     fn next(&self, slot: &SlotTasks<'_>) -> Next {
+        // Other batches replace a task that a user or the leader has stopped. A one-off command must not be repeated.
+        let may_have_run = slot.tasks.iter().any(|task| task.node.is_some());
+        if self.spec.task_options.one_off.is_some() && may_have_run {
+            let has_ended = slot.live().is_none() && !slot.is_stopping(self.view);
+            return if has_ended { Next::GivenUp } else { Next::Wait };
+        }
         let Some(live) = slot.live() else {
             return restart::next(self.view, self.job, self.spec, slot, self.now);
         };

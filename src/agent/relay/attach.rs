@@ -180,7 +180,16 @@ impl Sent {
         };
         // A connection that was made after the exit never closes.
         let has_all_output = streams.connections == 0 || streams.is_incomplete;
-        Ok(has_all_output.then_some(Body::ExitCode(code)))
+        if !has_all_output {
+            return Ok(None);
+        }
+        // A program may exit with 0 when it is stopped, as by a drain, although its work is not done.
+        if code == 0 && status.state != TaskState::Complete {
+            let text =
+                format!("the command exited with 0, but task {task} did not complete: {}", status.reason);
+            return Err(ApiError::new(Reason::TaskNotRunning, text));
+        }
+        Ok(Some(Body::ExitCode(code)))
     }
 }
 
@@ -223,6 +232,18 @@ mod tests {
         streams.output.push(Origin::Stderr, "late".into());
         streams.connections = 0;
         assert_eq!(due(&mut sent, &streams, &failed), [Body::Stderr("late".into()), Body::ExitCode(3)]);
+    }
+
+    #[test]
+    fn only_a_completed_task_reports_success() {
+        let last = |state| {
+            let status = TaskStatus { exit_code: Some(0), ..TaskStatus::by_manager(state, Timestamp::EPOCH) };
+            let mut sent = Sent { started: true, ..Sent::default() };
+            sent.next(&Streams::default(), &status, TaskId(7)).map_err(|error| error.reason)
+        };
+        assert_eq!(last(TaskState::Complete), Ok(Some(Body::ExitCode(0))));
+        assert_eq!(last(TaskState::Shutdown), Err(Reason::TaskNotRunning));
+        assert_eq!(last(TaskState::Failed), Err(Reason::TaskNotRunning));
     }
 
     #[test]

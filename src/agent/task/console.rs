@@ -115,6 +115,11 @@ impl Consoles {
         self.of(task).until(|streams| streams.client > 0).await;
     }
 
+    /// Whether a task's console has an open connection to a container.
+    pub(super) fn is_connected(&self, task: TaskId) -> bool {
+        self.of(task).0.borrow().connections > 0
+    }
+
     /// Connects a task's console to its container, until that exits.
     pub(crate) async fn connect(&self, runtime: Arc<dyn Runtime>, work: Work) -> Result<(), Fault> {
         let console = self.of(work.unit.task);

@@ -77,6 +77,8 @@ pub(crate) struct Runner {
     unavailable: Option<Mono>,
     /// Whether the preStop hook has run for the current run.
     hook_done: bool,
+    /// Whether the console has been connected since the container was created.
+    has_console: bool,
     role: Role,
     /// Set if the task has several containers.
     group: Option<Arc<group::Shared>>,
@@ -127,6 +129,7 @@ impl Runner {
             checks: None,
             unavailable: None,
             hook_done: false,
+            has_console: false,
             role,
             group: None,
             holds,

@@ -7,7 +7,7 @@ pub(super) mod written;
 
 use std::sync::Arc;
 
-use quorate_model::Invalid;
+use quorate_model::{Invalid, JobSpec};
 use quorate_state::{Command, Envelope, Receipt, Rejection, Request, RequestRecord, State, pb::AuditContext};
 use quorate_telemetry::metrics;
 use quorate_wire::status::{ApiError, Reason};
@@ -28,6 +28,16 @@ pub(super) fn check_roots(path: &str, pem: &str) -> Result<(), Invalid> {
         quorate_pki::site::client_config(pem).map_err(|error| Invalid::new(path, error.to_string()))?;
     }
     Ok(())
+}
+
+/// Refuses to restart a one-off job or its task, which would repeat the user's command.
+pub(super) fn check_restartable(spec: &JobSpec) -> Result<(), ApiError> {
+    if spec.task_options.one_off.is_none() {
+        return Ok(());
+    }
+    let text =
+        format!("job {} is a one-off command, which never runs twice: use quorate compose run", spec.name);
+    Err(ApiError::new(Reason::WrongState, text))
 }
 
 /// The recorded result of an earlier attempt with the same idempotency key.

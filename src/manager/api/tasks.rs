@@ -19,7 +19,7 @@ use crate::{
     api::{
         Context,
         common::{
-            dry_run, replayed,
+            check_restartable, dry_run, replayed,
             written::{self, with_request_id},
         },
     },
@@ -103,8 +103,13 @@ impl TaskApi {
                 again: true,
             });
         }
-        let task = find_task(&view, &params.id)?.id;
-        let command = Command::OrderTask { task, order: params.order, expect };
+        let task = find_task(&view, &params.id)?;
+        if matches!(params.order, TaskOrder::Restart)
+            && let Some(spec) = view.spec_of(&task)
+        {
+            check_restartable(spec)?;
+        }
+        let command = Command::OrderTask { task: task.id, order: params.order, expect };
         if params.validate_only {
             let (copy, receipt) = dry_run(&self.core, command)?;
             return Ok(WriteResult {

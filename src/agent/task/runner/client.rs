@@ -40,9 +40,14 @@ impl Runner {
         if !self.needs_client() {
             return true;
         }
+        // A start may be tried again, and a second connection to the container would double its input and output.
+        if self.has_console && self.core.consoles.is_connected(self.id) {
+            return true;
+        }
         let core = Arc::clone(&self.core);
         let connecting = core.consoles.connect(Arc::clone(&self.runtime), work.clone());
         let connected = self.call("attaching", connecting.boxed()).await;
+        self.has_console = connected.is_ok();
         // The inspection that follows finds a container that is gone.
         connected.map_err(|fault| self.record_result("start", Err(Fault::unavailable(fault.message)))).is_ok()
     }

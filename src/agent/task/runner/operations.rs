@@ -69,6 +69,7 @@ impl Runner {
     }
 
     async fn create_container(&mut self) {
+        self.has_console = false;
         // Variables are expanded only here, so changing a node label cannot fail a running task.
         let expanded = self.work().expand(&self.core.facts).map(Box::new);
         let Some((work, _mounted)) = Box::pin(self.with_mounts(expanded)).await else { return };

@@ -17,7 +17,7 @@ use super::{JobApi, find, receipt_flags};
 use crate::{
     access::confidential,
     api::{
-        common::{replayed, written},
+        common::{check_restartable, replayed, written},
         deployments,
     },
     request::{idempotency_key, name, request_hash_of},
@@ -114,6 +114,9 @@ impl JobApi {
         let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("RestartJob", &request))?;
         let idempotency = idempotency.filter(|_| !request.validate_only);
         let view = self.core.view(None).await?;
+        if let Some(spec) = view.job_named(&key.0, &key.1).and_then(|job| job.spec()) {
+            check_restartable(spec)?;
+        }
         let mut warnings = Vec::new();
         if request.pull && replayed(&view, idempotency.as_ref()).is_none() {
             let job = find(&view, &key)?;

@@ -2,9 +2,10 @@
 
 use quorate_model::{
     JobKind, JobSpec, NodeId, NodeStatus, RestartCondition, TaskState,
-    options::{Dependency, NodeLossOptions},
+    options::{Dependency, NodeLossOptions, OneOffOptions},
 };
 use quorate_state::{
+    Command, TaskOrder,
     lab::{self, with_image},
     pb::{self, rollout_operation::Kind},
 };
@@ -100,6 +101,17 @@ fn on_return_chooses_the_task_that_stays() {
         s.wait(10);
         assert_eq!(s.nodes(), [stays]);
     }
+}
+
+#[test]
+fn a_one_off_task_that_is_stopped_is_not_replaced() {
+    let mut spec = batch(1, 1);
+    spec.restart.condition = RestartCondition::Never;
+    spec.task_options.one_off = Some(OneOffOptions { job: "web".to_owned(), ..OneOffOptions::default() });
+    let mut s = Scenario::new(2, spec);
+    let task = s.ids()[0];
+    s.run(Command::OrderTask { task, order: TaskOrder::Stop, expect: None }, 10);
+    assert_eq!((s.job_status(), s.cluster.lab.state.task_count()), ("failed", 1));
 }
 
 #[test]

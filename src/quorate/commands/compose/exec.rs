@@ -128,7 +128,7 @@ pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure
         detach: process.detach,
         privileged,
     };
-    execute(context, start).await
+    execute(context, start).await.map_err(terminal::fail_on_closed_pipe)
 }
 
 /// The job of a service, and its container unless that is the main one.

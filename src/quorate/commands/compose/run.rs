@@ -23,6 +23,7 @@ use crate::cli::context::{Context, JobKey};
 use crate::cli::failure::Failure;
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
+use crate::commands::task::exec::terminal;
 
 const EXAMPLES: &str = "\
 Starts the service's dependencies, then runs the command in a new task with the service's image, volumes, networks, secrets
@@ -94,11 +95,11 @@ pub(crate) struct RunArgs {
     /// With always, look up the image's tag again instead of using the service's image
     #[arg(long, value_enum, value_name = "WHEN")]
     pull: Option<Pull>,
-    #[arg(long, hide = true)]
+    #[arg(long, help = no_meaning::HELP)]
     quiet_pull: bool,
-    #[arg(long, hide = true)]
+    #[arg(long, help = no_meaning::HELP)]
     quiet_build: bool,
-    #[arg(long, hide = true)]
+    #[arg(long, help = no_meaning::HELP)]
     remove_orphans: bool,
     /// Log client activity to standard error
     // Replaces the global flag, so that -v means --volume as in Docker Compose.
@@ -180,7 +181,7 @@ pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure>
             _ = signals.next() => {}
         }
     }
-    ended
+    ended.map_err(terminal::fail_on_closed_pipe)
 }
 
 /// Loads the service and its dependencies, with the flags applied.

@@ -14,6 +14,8 @@ use crate::cli::failure::Failure;
 const CHUNK: usize = 16 << 10;
 /// Capacity of the input and output queues, in chunks.
 const QUEUE_CHUNKS: usize = 4;
+/// The exit code of a process that SIGPIPE has ended.
+const CLOSED_PIPE: u8 = 141;
 
 /// Whether a user sits at both ends, so that a command gets a terminal by default.
 pub(crate) fn is_interactive() -> bool {
@@ -23,6 +25,11 @@ pub(crate) fn is_interactive() -> bool {
 /// Ends this process as the container's command has ended.
 pub(crate) fn exit_with(code: i32) -> Result<(), Failure> {
     if code == 0 { Ok(()) } else { Err(Failure::silent(u8::try_from(code).unwrap_or(1))) }
+}
+
+/// A closed pipe is no error for a listing. For a command, whose own exit code is then unknown, 0 would claim a success.
+pub(crate) fn fail_on_closed_pipe(failure: Failure) -> Failure {
+    if failure.broken_pipe { Failure::silent(CLOSED_PIPE) } else { failure }
 }
 
 /// Bytes to print, and whether to standard error.

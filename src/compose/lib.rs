@@ -65,6 +65,8 @@ pub struct Options {
     pub strict: bool,
     /// A further file that is merged last, such as the one that stands for the flags of `compose run`.
     pub overlay: Option<Source>,
+    /// Further variables in the syntax of `.env`. Those of `environment` take precedence.
+    pub env_text: Option<Source>,
 }
 
 impl Options {

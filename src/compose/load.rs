@@ -83,7 +83,8 @@ pub(crate) fn model(
     }
     let selected = select::services(root.at("services"), &options.services, profiles, report);
     if selected.is_empty() && options.services.is_empty() {
-        report.error(root.at("services"), "every service has a profile: enable one with --profile");
+        let means = if files.enabled { "--profile" } else { "the variable COMPOSE_PROFILES" };
+        report.error(root.at("services"), format!("every service has a profile: enable one with {means}"));
     }
     select::resources(&mut root, &selected, report);
     for name in &selected {

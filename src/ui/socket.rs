@@ -52,7 +52,7 @@ const MAX_QUEUED_PARTS: usize = 32;
 const MAX_UNACKNOWLEDGED_PARTS: usize = 16;
 /// The time limit for the first message, and for closing.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Keeps proxies from closing an idle session.
+/// Keeps proxies from closing an idle session, and finds a closed page whose last messages are stuck behind its input.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Whether the request comes from a page of the host that it is sent to. Browsers let any page open a WebSocket.
@@ -172,17 +172,19 @@ async fn send(
         return socket.send(Message::text(String::from_utf8_lossy(&error).into_owned())).await;
     }
     let mut parts = response.into_body().into_data_stream();
-    while let Ok(permit) = window.acquire().await {
-        match timeout(PING_INTERVAL, parts.next()).await {
-            Ok(Some(Ok(part))) => {
-                permit.forget();
-                socket.send(Message::Binary(part)).await?;
-            }
-            Ok(_) => break,
+    loop {
+        let next = async {
+            let permit = window.acquire().await.ok()?;
+            let part = parts.next().await?.ok()?;
+            permit.forget();
+            Some(part)
+        };
+        match timeout(PING_INTERVAL, next).await {
+            Ok(Some(part)) => socket.send(Message::Binary(part)).await?,
+            Ok(None) => return Ok(()),
             Err(_idle) => socket.send(Message::Ping(Bytes::new())).await?,
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -256,6 +258,20 @@ mod tests {
             assert_eq!(socket.next().await.unwrap().unwrap(), Message::binary("x"));
         })
         .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_call_ends_when_a_page_leaves_while_both_directions_are_full() {
+        let echo = async |request: Request| Response::new(request.into_body());
+        let ended = session(echo, async |mut socket| {
+            for _ in 0..2 * (MAX_UNACKNOWLEDGED_PARTS + MAX_QUEUED_PARTS) {
+                socket.send(Message::binary("x")).await.unwrap();
+            }
+            for _ in 0..MAX_UNACKNOWLEDGED_PARTS {
+                assert_eq!(socket.next().await.unwrap().unwrap(), Message::binary("x"));
+            }
+        });
+        assert!(timeout(3 * PING_INTERVAL, ended).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

@@ -50,6 +50,13 @@ pub(crate) fn input(
     if files.enabled {
         variables.entry("PWD".to_owned()).or_insert_with(|| here.display().to_string());
     }
+    if let Some(source) = &options.env_text {
+        let mut values = BTreeMap::new();
+        dotenv::parse(source, false, &|name| variables.get(name).cloned(), &mut values, report);
+        for (name, node) in values {
+            variables.entry(name).or_insert_with(|| node.text().to_owned());
+        }
+    }
     let mut paths = Vec::new();
     if given.is_none() {
         if options.files.is_empty() {

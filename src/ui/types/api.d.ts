@@ -217,6 +217,7 @@ interface Service extends Named {
   routes?: Route[];
 }
 interface Volume extends Named {
+  labels?: Record<string, string>;
   state: string;
   sizeBytes?: string;
   storageClass?: string;

@@ -2,10 +2,7 @@
 
 use prost::Message as _;
 use quorate_compose::{Cluster, Form, Level, Options, Project};
-use quorate_jobfile::{
-    Variables,
-    document::{Problem, Problems},
-};
+use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::{InvalidList, JobSpec, Name};
 use quorate_state::{State, pb::VolumeRecord};
 use quorate_wire::{
@@ -16,6 +13,9 @@ use tonic::{Request, Status};
 
 use super::{JobFileApi, check_lengths, optional_namespace, problem};
 use crate::access::authorize_step;
+
+/// The name of the request's variables in messages.
+const VARIABLES: &str = "<variables>";
 
 /// Why there is no plan.
 enum Failure {
@@ -45,13 +45,14 @@ impl JobFileApi {
             ("file_name", request.file_name.len(), 255),
             ("project_name", request.project_name.len(), 255),
             ("variables", request.variables.len(), 1000),
+            ("variables", request.variables.iter().map(String::len).sum(), 1 << 20),
         ])?;
         let namespace = optional_namespace(&request.namespace)?;
         let mut response = match self.prepare(request, namespace).await {
             Ok(response) => response,
             Err(Failure::Call(status)) => return Err(status),
             Err(Failure::File(errors)) => {
-                let errors = errors.into_iter().map(problem).collect();
+                let errors = errors.into_iter().map(located).collect();
                 pb::PlanComposeFileResponse { errors, ..Default::default() }
             }
         };
@@ -103,7 +104,7 @@ impl JobFileApi {
         for diagnostic in project.diagnostics {
             let list =
                 if diagnostic.level == Level::Note { &mut response.notes } else { &mut response.warnings };
-            list.push(pb::JobFileProblem { rendered: diagnostic.to_string(), ..problem(diagnostic.problem) });
+            list.push(pb::JobFileProblem { rendered: diagnostic.to_string(), ..located(diagnostic.problem) });
         }
         Ok(response)
     }
@@ -162,12 +163,19 @@ impl JobFileApi {
     }
 }
 
+/// Positions refer to the Compose file, so a problem in the variables has its line only in the text.
+fn located(found: Problem) -> pb::JobFileProblem {
+    let is_in_variables = found.file == VARIABLES;
+    let reported = problem(found);
+    if is_in_variables { pb::JobFileProblem { line: 0, column: 0, ..reported } } else { reported }
+}
+
 fn load(request: &pb::PlanComposeFileRequest, namespace: Option<Name>) -> Result<Project, Problems> {
     let name = if request.file_name.is_empty() { "compose.yaml" } else { &request.file_name };
-    let variables = Variables::from_flags(&request.variables, &[], false)?;
+    let text = request.variables.join("\n").trim_start_matches('\u{feff}').to_owned();
     let options = Options {
         project_name: Some(request.project_name.clone()).filter(|name| !name.is_empty()),
-        environment: variables.given().map(|(name, value)| (name.clone(), value.clone())).collect(),
+        env_text: Some(Source { name: VARIABLES.to_owned(), text, format: Format::Yaml }),
         namespace,
         ..Options::default()
     };
@@ -234,6 +242,18 @@ secrets: {key: {environment: KEY}}
         for text in [SHOP.to_owned(), format!("\u{feff}{}", SHOP.replace('\n', "\r\n"))] {
             assert_eq!(quorate_stack::stack_spec(&pasted(&text, &["TAG=2", "KEY=k"]).unwrap()), expected);
         }
+    }
+
+    #[test]
+    fn variables_are_read_like_an_env_file() {
+        let stack = |variables: &[&str]| quorate_stack::stack_spec(&pasted(SHOP, variables).unwrap());
+        let as_typed = ["# The release", "", "V=2", "export TAG=${V} # pinned", "KEY=\"k\""];
+        assert_eq!(stack(&as_typed), stack(&["TAG=2", "KEY=k"]));
+
+        let error = located(pasted(SHOP, &["TAG=2", "KEY='hunter2"]).unwrap_err().0.remove(0));
+        assert_eq!(error.line, 0);
+        assert!(error.rendered.contains("<variables>:2"), "{}", error.rendered);
+        assert!(!error.rendered.contains("hunter2"), "{}", error.rendered);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 import { bind, field } from "../components/basics.js";
 import { action } from "../components/dialog.js";
 import { versionDiff } from "../components/diff.js";
+import { isOneOff } from "../data/stacks.js";
 import { canRollBack, isTemplate } from "../data/status.js";
 import { h } from "../lib/dom.js";
 import { count, fullName, shortName, word } from "../lib/format.js";
@@ -74,6 +75,7 @@ const stop = (job) =>
 /** @param {Job} job */
 export function jobActions(job) {
   const status = word(job.status);
+  if (isOneOff(job)) return status === "active" && stop(job);
   return status === "active"
     ? [job.spec.service && scale(job), !isTemplate(job) && restart(job), stop(job)]
     : ["complete", "failed"].includes(status) && restart(job);

@@ -11,6 +11,8 @@ import { h } from "../lib/dom.js";
 import { fullName, shortName } from "../lib/format.js";
 import { asSeen } from "./job.js";
 
+/** @import {JobRow} from "../components/jobs.js" */
+
 /** Deployments that began within this time of the newest are taken to be one update of the stack. */
 const SAME_UPDATE_MS = 5000;
 
@@ -68,11 +70,14 @@ const scale = (stack, jobs) =>
     };
   });
 
-/** @param {Named} stack @param {{job: Job, deployment: Deployment}[]} updates @param {number} newest When the stack's last deployment began. */
+/** @param {Named} stack @param {{job: Job, deployment: Deployment, hasExited: boolean}[]} updates @param {number} newest When the stack's last deployment began. */
 const rollBack = (stack, updates, newest) =>
   action("Roll back", ["write", "deployment", stack.namespace], (input) => {
     const isRecent = (/** @type {Deployment} */ { createTime }) => newest - Date.parse(createTime) < SAME_UPDATE_MS;
-    const chosen = updates.filter(({ job, deployment }) => (input[job.name] ??= isRecent(deployment) ? "on" : ""));
+    // A service that has exited, such as a migration, would do the work of its old version.
+    const chosen = updates.filter(
+      ({ job, deployment, hasExited }) => (input[job.name] ??= isRecent(deployment) && !hasExited ? "on" : ""),
+    );
     return {
       title: `Roll back ${shortName(stack)}`,
       body: [
@@ -108,13 +113,19 @@ const removedNames = ({ waves = [], secrets = [], configs = [], networks = [] })
     .filter(([, names]) => names.length)
     .map(([kind, names]) => h("p", {}, muted(`${kind}: `), names.join(", ")));
 
+/** The name of a directory's volume does not say what it holds. @param {Volume} volume */
+function contents({ labels }) {
+  const directory = labels?.["quorate.source"];
+  return directory ? `and what was written to ${directory}` : "and its data";
+}
+
 /** @param {Named} stack */
 const remove = (stack) =>
   action("Remove", ["delete", "job", stack.namespace], (input) => {
     const { namespace, name } = stack;
     const plan = query("StackService/PlanStackRemoval", { namespace, stack: name });
-    const volumes = (plan.data?.keptVolumes ?? []).map(({ volume }) => volume.name);
-    const doomed = volumes.filter((volume) => input[`volume ${volume}`]);
+    const volumes = (plan.data?.keptVolumes ?? []).map(({ volume }) => volume);
+    const doomed = volumes.map((volume) => volume.name).filter((volume) => input[`volume ${volume}`]);
     return {
       title: `Remove ${shortName(stack)}`,
       body: [
@@ -124,7 +135,9 @@ const remove = (stack) =>
           "div.field",
           {},
           volumes.length > 0 && h("p", {}, "Volumes are kept, except those that you select:"),
-          volumes.map((volume) => checkbox(input, `volume ${volume}`, "Delete", code(volume), "and its data")),
+          volumes.map((volume) =>
+            checkbox(input, `volume ${volume.name}`, "Delete", code(volume.name), contents(volume)),
+          ),
         ),
         field(
           `Type ${name} to confirm`,
@@ -144,11 +157,14 @@ const remove = (stack) =>
     };
   });
 
-/** @param {Named} stack @param {Job[]} jobs */
-export function stackActions(stack, jobs) {
-  const running = jobs.filter((job) => job.status === "JOB_STATUS_ACTIVE" && !isBatch(job) && !isOneOff(job));
+/** @param {Named} stack @param {JobRow[]} rows */
+export function stackActions(stack, rows) {
+  const active = rows.filter(({ job }) => job.status === "JOB_STATUS_ACTIVE" && !isBatch(job) && !isOneOff(job));
+  const running = active.map(({ job }) => job);
   const replicated = running.filter((job) => job.spec.service);
-  const deployed = running.flatMap((job) => (job.deployment ? [{ job, deployment: job.deployment }] : []));
+  const deployed = active.flatMap(({ job, word }) =>
+    job.deployment ? [{ job, deployment: job.deployment, hasExited: word === "exited" }] : [],
+  );
   const updates = deployed.filter(({ deployment }) => canRollBack(deployment));
   const newest = Math.max(...deployed.map(({ deployment }) => Date.parse(deployment.createTime)));
   return [

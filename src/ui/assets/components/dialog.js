@@ -36,7 +36,7 @@ export function obstacle(permission) {
  */
 export function action(label, permission, describe, primary = false) {
   const why = obstacle(permission);
-  const onclick = () => (why ? announce(why) : (open = { label, describe, input: {} }));
+  const onclick = () => (why ? announce(why) : (open = { label, describe, input: Object.create(null) }));
   return h(
     primary ? "button.button.primary" : "button.button",
     { key: label, "aria-disabled": why && "true", title: why, onclick },

@@ -2,7 +2,7 @@
 
 import { MAX_PASTE_BYTES, createTerminal, runCommand } from "../data/terminal.js";
 import { h } from "../lib/dom.js";
-import { bytes } from "../lib/format.js";
+import { bytes, commandWords } from "../lib/format.js";
 import { redraw, retain } from "../lib/render.js";
 import { badge, bind, card, cli, muted, notice, select } from "./basics.js";
 import { announce, obstacle } from "./dialog.js";
@@ -41,7 +41,7 @@ export function terminalCard(task, containers) {
     /** @type {Start | undefined} */
     start: undefined,
   }));
-  const command = state.command.split(/\s+/).filter(Boolean);
+  const command = commandWords(state.command) ?? [];
   const equivalent = cli("exec", "-it", task.id, ...(state.container ? ["-c", state.container] : []), "--", ...command);
   if (state.start) {
     const start = state.start;
@@ -61,6 +61,7 @@ export function terminalCard(task, containers) {
   const onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
     if (why) announce(why);
+    else if (!command.length) announce("Enter a command, and close each of its quotes.");
     else state.start = { task: task.id, container: state.container, command };
   };
   return card(

@@ -50,18 +50,22 @@ function inDependencyOrder(specs) {
 /** The usual spelling. The manager recognizes the others. @param {string} text */
 export const looksLikeCompose = (text) => /^services *:/m.test(text) && !text.includes("apiVersion");
 
+/** A job file's variables are those of `--var`. Compose reads the lines as they are, like `.env`. @param {string[]} lines */
+export const assignments = (lines) => lines.map((line) => line.trim()).filter(Boolean);
+
 /** @param {JobFile} file @param {StackOptions} options @returns {Promise<Outcome>} */
 async function planCompose(file, options) {
   const { spec, changes = [], ...problems } = await call("JobFileService/PlanComposeFile", { ...file, ...options });
   return { ...problems, stack: spec && { spec, changes }, isCompose: true };
 }
 
-/** @param {JobFile} file @param {StackOptions} options @returns {Promise<Outcome>} */
-export async function planFile(file, options) {
-  checkSize(new Blob([file.content]));
-  if (looksLikeCompose(file.content)) return planCompose(file, options);
+/** @param {JobFile} typed @param {StackOptions} options @returns {Promise<Outcome>} */
+export async function planFile(typed, options) {
+  checkSize(new Blob([typed.content]));
+  if (looksLikeCompose(typed.content)) return planCompose(typed, options);
+  const file = { ...typed, variables: assignments(typed.variables) };
   const { jobs: specs = [], errors, warnings, isCompose } = await call("JobFileService/ParseJobFile", file);
-  if (isCompose) return planCompose(file, options);
+  if (isCompose) return planCompose(typed, options);
   if (errors) return { errors };
   const jobs = [];
   for (const spec of inDependencyOrder(specs)) {

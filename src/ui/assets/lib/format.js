@@ -47,6 +47,17 @@ export const commandLine = (args) =>
     .map((arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`))
     .join(" ");
 
+const QUOTED = /'([^']*)'|"((?:\\.|[^"\\])*)"|\\(.)/g;
+const WORD = new RegExp(String.raw`(?:${QUOTED.source}|[^\s'"\\])+`, "g");
+
+/** Splits a command as a shell does, but expands nothing. Undefined if a quote is not closed. @param {string} text */
+export function commandWords(text) {
+  if (text.replace(WORD, "").trim()) return undefined;
+  return (text.match(WORD) ?? []).map((word) =>
+    word.replace(QUOTED, (_, single, double, escaped) => single ?? escaped ?? double.replace(/\\(["\\$`])/g, "$1")),
+  );
+}
+
 export const fromBase64 = (text = "") => Uint8Array.from(atob(text), (c) => c.charCodeAt(0));
 
 /** @param {Uint8Array} bytes */

@@ -83,7 +83,7 @@ export const stacksPage = () => [
 /** @param {Named} stack @param {Job[]} jobs */
 function mergedLogs({ namespace, name }, jobs) {
   const state = retain(["stack logs", namespace, name], () => ({ job: "" }));
-  const named = jobs.filter((job) => !isTemplate(job)).sort((a, b) => natural(a.name, b.name));
+  const named = jobs.filter((job) => !isTemplate(job) && !isOneOff(job)).sort((a, b) => natural(a.name, b.name));
   const selected = named.filter((job) => job.name === state.job);
   const followed = (selected.length ? selected : named).slice(0, MAX_FOLLOWED_JOBS);
   const all = named.length > MAX_FOLLOWED_JOBS ? `The first ${MAX_FOLLOWED_JOBS} services` : "All services";
@@ -118,7 +118,7 @@ export const stackPage = (namespace, name) =>
       heading(name, {
         about: `Stack in namespace ${namespace}`,
         status: stack.status,
-        tools: stackActions({ namespace, name }, jobs),
+        tools: stackActions({ namespace, name }, stack.rows),
       }),
       why && notice(tone, h("span", {}, jobLink(job), ": ", why)),
       hasRoutes && routes,

@@ -6,7 +6,7 @@ import { editor, goTo } from "../components/editor.js";
 import { planView, stackPlanView } from "../components/plan.js";
 import { empty, loaded } from "../components/states.js";
 import { namespace } from "../data/session.js";
-import { applyPlans, applyStack, looksLikeCompose, planFile, readFile } from "../data/submission.js";
+import { applyPlans, applyStack, assignments, looksLikeCompose, planFile, readFile } from "../data/submission.js";
 import { h } from "../lib/dom.js";
 import { count, shortName } from "../lib/format.js";
 import { redraw } from "../lib/render.js";
@@ -38,10 +38,7 @@ const jobFile = () => ({
   fileName: fileName(),
   content: draft.content,
   namespace: namespace(),
-  variables: draft.variables
-    .split("\n")
-    .map((line) => line.trim())
-    .filter(Boolean),
+  variables: draft.variables.split("\n"),
 });
 
 function saveDraft() {
@@ -95,7 +92,7 @@ const deploy = (stack) =>
 function commands({ fileName, namespace, variables }) {
   const where = namespace ? ["-n", namespace] : [];
   if (!isCompose()) {
-    const args = [fileName, ...where, ...variables.flatMap((pair) => ["--var", pair])];
+    const args = [fileName, ...where, ...assignments(variables).flatMap((pair) => ["--var", pair])];
     return { plan: ["plan", ...args], apply: ["run", ...args] };
   }
   const { projectName, removeOrphans } = stackOptions();
@@ -165,7 +162,7 @@ export function submitPage() {
             {},
             isCompose() && h("div.stack", {}, stackFields()),
             field(
-              "Variables, one NAME=VALUE per line",
+              isCompose() ? "Variables, as in a .env file" : "Variables, one NAME=VALUE per line",
               h("textarea", { rows: 2, spellcheck: "false", ...bind(draft, "variables") }),
             ),
           ),

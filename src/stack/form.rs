@@ -134,3 +134,55 @@ where
     let kept = changes.into_iter().filter(|change| change.kind == "job" && keeps_tasks(change));
     Ok(Some(kept.map(|change| change.name).collect()))
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_compose::{Cluster, Options, load_isolated};
+
+    use super::*;
+
+    const PROTECTED: &str = "traefik.http.routers.a.middlewares=office, \
+                             traefik.http.middlewares.office.ipallowlist.sourcerange=10.0.0.0/8";
+
+    /// A routed service in the old form, and its routes in the current one.
+    fn convert(ports: &str, labels: &str) -> (Service, Vec<Route>) {
+        let router = "'traefik.http.routers.a.rule=Host(`a.test`)', traefik.http.services.a.loadbalancer.server.port=80";
+        let text = format!("services: {{web: {{image: a, ports: [{ports}], labels: [{router}, {labels}]}}}}");
+        let options = Options { project_name: Some("shop".to_owned()), ..Options::default() };
+        let project = load_isolated("compose.yaml", &text, &options).unwrap();
+        let in_form =
+            |form| project.for_cluster(&Cluster { form, ..Cluster::default() }).unwrap().services.remove(0);
+        (in_form(Form::Released), in_form(Form::Current).spec.job_options.routes)
+    }
+
+    #[test]
+    fn a_kept_job_gets_its_routes_with_their_rules_and_nothing_else() {
+        let (mut service, routes) = convert("'8080:80'", PROTECTED);
+        let mut expected = service.spec.clone();
+        assert!(expected.job_options.routes.is_empty());
+        assert_eq!(routes[0].rules[0].allow, ["10.0.0.0/8"]);
+        expected.job_options.routes.clone_from(&routes);
+
+        assert!(add_routes(&mut service, routes).is_none());
+        assert_eq!(service.spec, expected);
+    }
+
+    #[test]
+    fn a_kept_job_without_the_port_stays_as_it_is_with_a_warning() {
+        let (mut service, routes) = convert("", PROTECTED);
+        let before = service.spec.clone();
+
+        let warning = add_routes(&mut service, routes).unwrap();
+        assert!(warning.problem.to_string().contains("--force-recreate web"));
+        assert_eq!(service.spec, before);
+    }
+
+    #[test]
+    fn a_kept_job_loses_a_route_that_this_release_withholds() {
+        let (mut service, routes) = convert("", "traefik.http.router.a.middlewares=office");
+        assert_eq!(service.spec.job_options.routes.len(), 1);
+
+        assert!(add_routes(&mut service, routes).is_none());
+        assert!(service.spec.job_options.routes.is_empty());
+    }
+}

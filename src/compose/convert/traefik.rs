@@ -45,6 +45,11 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     if labels::is_disabled(&labels) || draft.service.at("x-quorate").entry("routes").is_some() {
         return;
     }
+    if cx.is_current() {
+        for other in routers::OTHER_PROTOCOLS.into_iter().filter_map(|protocol| labels.get(protocol)) {
+            cx.report.unsupported(other, "the gateway routes only HTTP; publish this port under ports");
+        }
+    }
     let has_no_host = |router: &Node| router.at("rule").text().trim() == "Host(``)";
     for router in labels.at("http.routers").children().filter(|router| has_no_host(router)) {
         cx.report.warn(router.at("rule"), "the host is empty, so it matches no request, as in Traefik");
@@ -91,7 +96,7 @@ fn publish(cx: &mut Context<'_>, draft: &mut Draft<'_>, target: &Match, router: 
     let flags = [
         ("stripPrefix", router.strip),
         // Traefik's prefix for `/admin` also protects `/admin.php`.
-        ("partialMatch", target.is_partial && router.steps.protects),
+        ("partialMatch", target.is_partial && (router.steps.protects || router.steps.may_divert())),
         ("tls.acme", router.tls),
         ("tls.allowHttp", router.tls && router.plain),
     ];

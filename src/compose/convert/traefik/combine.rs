@@ -67,7 +67,8 @@ fn add(scope: &Scope<'_>, routes: &mut Routes, target: &Match, router: &Router) 
         known.priority = known.priority.max(router.priority);
         return Ok(());
     }
-    if !scope.is_current || known.tls == router.tls {
+    let is_unsafe = loses_protection(known, router) || loses_protection(router, known);
+    if !scope.is_current || known.tls == router.tls || is_unsafe {
         return Err(remark(&router.rule, "another router treats the same requests differently"));
     }
     let dropped =
@@ -76,6 +77,12 @@ fn add(scope: &Scope<'_>, routes: &mut Routes, target: &Match, router: &Router) 
     let why = "HTTP is redirected to HTTPS, because the router with TLS treats the same requests differently";
     known.steps.warnings.push(remark(&dropped, why));
     Ok(())
+}
+
+/// Whether `kept` is open where `dropped` is protected. A router for all entry points gets HTTPS requests too, if
+/// Traefik's own configuration gives one of them TLS.
+const fn loses_protection(dropped: &Router, kept: &Router) -> bool {
+    dropped.steps.protects && !dropped.tls && !dropped.is_http_only && !kept.steps.protects
 }
 
 fn add_redirect(scope: &Scope<'_>, routes: &mut Routes, mut router: Router) -> Result<(), Remark> {
@@ -91,8 +98,10 @@ fn add_redirect(scope: &Scope<'_>, routes: &mut Routes, mut router: Router) -> R
         router.port = None;
     }
     for target in &router.matches {
-        let has_tls_route = routes.get(&target.key()).is_some_and(|(_, known)| known.tls);
-        if !has_tls_route && !scope.definitions.is_routed_by_another(scope.name, target) {
+        let is_replaced = routes
+            .get(&target.key())
+            .is_some_and(|(_, known)| known.tls && !loses_protection(&router, known));
+        if !is_replaced && !scope.definitions.is_routed_by_another(scope.name, target) {
             add(scope, routes, target, &router)?;
         }
     }

@@ -74,6 +74,13 @@ impl Steps {
         is_plain
     }
 
+    /// Whether a rule may keep a request from its path, which is also a way to block one.
+    pub(super) fn may_divert(&self) -> bool {
+        let diverts =
+            |rule: &Node| ["redirect", "rewrite", "respond"].iter().any(|kind| rule.entry(kind).is_some());
+        self.rules.iter().any(diverts)
+    }
+
     pub(super) fn redirect_to_https(&mut self) {
         self.rules.splice(..0, self.to_https.clone());
     }
@@ -122,6 +129,9 @@ impl Converter<'_> {
     }
 
     fn chain(&mut self, names: &Node) -> Result<(), Remark> {
+        if self.scope.is_current {
+            only(names, &[])?;
+        }
         for name in list(names) {
             self.count += 1;
             if self.count > MAX_MIDDLEWARES {

@@ -14,6 +14,8 @@ use crate::{
     tree::{NULL, Node},
 };
 
+/// The routers for these are reported, and do not affect those for HTTP.
+pub(super) const OTHER_PROTOCOLS: [&str; 2] = ["tcp", "udp"];
 const MAX_ROUTERS: usize = 64;
 /// Traefik's service for routers that only redirect, and its response to a request that reaches it.
 const NOOP_SERVICE: &str = "noop@internal";
@@ -40,10 +42,13 @@ pub(super) struct Router {
 
 pub(super) fn read(scope: &Scope<'_>) -> Result<Vec<Router>, Remark> {
     let labels = scope.labels;
-    only(
-        labels,
-        &["enable", "http", "docker", "swarm", "frontend", "port", "backend", "tags", "constraint-label"],
-    )?;
+    let always =
+        ["enable", "http", "docker", "swarm", "frontend", "port", "backend", "tags", "constraint-label"];
+    known(scope, labels, &always, &OTHER_PROTOCOLS)?;
+    if scope.is_current {
+        check_structure(labels)?;
+    }
+    let mut failed = Vec::new();
     let mut all = Vec::from_iter(labels.get("frontend").map(|frontend| legacy(scope, frontend)).transpose()?);
     for (index, settings) in labels.at("http.routers").children().enumerate() {
         if index >= MAX_ROUTERS {
@@ -51,10 +56,62 @@ pub(super) fn read(scope: &Scope<'_>) -> Result<Vec<Router>, Remark> {
         }
         // Without a rule it serves no host name of the user's.
         if !settings.entries().all(|(key, _)| key == "entrypoints") {
-            all.extend(router(scope, settings)?);
+            match router(scope, settings) {
+                Ok(router) => all.extend(router),
+                Err(remark) if scope.is_current => failed.push((settings, remark)),
+                Err(remark) => return Err(remark),
+            }
         }
     }
+    for (settings, (at, why)) in failed {
+        let Some(secure) = https_counterpart(scope, settings, &mut all) else { return Err((at, why)) };
+        secure.steps.warnings.push((at, format!("a redirect to HTTPS replaces this router, because {why}")));
+    }
     Ok(all)
+}
+
+/// A router with TLS, if the gateway redirects to such routers all that the router with these `settings` would get. Then
+/// nothing depends on that one's middlewares, which are usually a redirect that another stack defines.
+fn https_counterpart<'a>(
+    scope: &Scope<'_>,
+    settings: &Node,
+    others: &'a mut [Router],
+) -> Option<&'a mut Router> {
+    let is_http_only = entry_points(scope, settings).ok()?.is_http_only;
+    let matches = rule::parse(settings.at("rule").text())?;
+    let serves = |router: &Router, target: &Match| {
+        router.tls && router.matches.iter().any(|own| own.key() == target.key())
+    };
+    let is_covered = matches.iter().all(|target| others.iter().any(|router| serves(router, target)));
+    if !is_http_only || !is_covered || others.iter().any(|router| router.plain) {
+        return None;
+    }
+    others.iter_mut().find(|router| matches.iter().any(|target| serves(router, target)))
+}
+
+/// Refuses misplaced labels, as Traefik does. Skipping one could publish a router without its middlewares.
+fn check_structure(labels: &Node) -> Result<(), Remark> {
+    let means_off = |enable: &&Node| {
+        ["", "0", "f", "no", "off"].iter().any(|word| enable.text().trim().eq_ignore_ascii_case(word))
+    };
+    if let Some(enable) = labels.entry("enable").filter(means_off) {
+        return Err(remark(enable, "traefik.enable is not true"));
+    }
+    only(labels.at("http"), &["routers", "services", "middlewares", "serverstransports"])?;
+    for settings in labels.at("http.routers").children() {
+        if !settings.is_map() {
+            return Err(remark(settings, "expected traefik.http.routers.NAME.SETTING"));
+        }
+        for key in ["entrypoints", "middlewares"] {
+            if let Some(misplaced) = settings.at(key).children().next() {
+                return Err(remark(
+                    misplaced,
+                    format!("a router's {key} are one label, with commas between the names"),
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Like [`only`], with further settings that release 0.2.0 refused.
@@ -67,7 +124,7 @@ fn legacy(scope: &Scope<'_>, frontend: &Node) -> Result<Router, Remark> {
     known(scope, frontend, &["rule", "entrypoints"], &["auth", "whitelist"])?;
     only(scope.labels.at("backend"), &[])?;
     let text = frontend.at("rule").text();
-    let mut router = entry_points(frontend)?;
+    let mut router = entry_points(scope, frontend)?;
     router.matches = rule::parse_legacy(text).ok_or_else(|| unknown_rule(&router))?;
     router.port = Some(port(scope, &router, scope.labels.at("port"))?);
     router.strip = text.contains("PathPrefixStrip");
@@ -79,8 +136,8 @@ fn legacy(scope: &Scope<'_>, frontend: &Node) -> Result<Router, Remark> {
 fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> {
     let always = ["rule", "entrypoints", "service", "middlewares", "tls"];
     known(scope, settings, &always, &["priority", "observability", "rulesyntax"])?;
-    only(settings.at("tls"), &["certresolver", "domains"])?;
-    let mut router = entry_points(settings)?;
+    check_tls(scope, settings.at("tls"))?;
+    let mut router = entry_points(scope, settings)?;
     router.steps = Steps::of_router(scope, settings.at("middlewares"), router.tls || scope.is_all_https)?;
     router.plain &= router.steps.to_https.is_none();
     let only_redirects =
@@ -113,12 +170,22 @@ fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> 
     }
 }
 
+/// Each host gets its own certificate, whatever the domains are. Other options than the default may ask for a client's.
+fn check_tls(scope: &Scope<'_>, tls: &Node) -> Result<(), Remark> {
+    let is_needless = |key: &str, value: &Node| {
+        key.starts_with("domains[") || (key == "options" && value.text() == "default")
+    };
+    let mut tls = tls.clone();
+    tls.retain(&|key, value| !(scope.is_current && is_needless(key, value)));
+    only(&tls, &["certresolver", "domains"])
+}
+
 fn unknown_rule(router: &Router) -> Remark {
     remark(&router.rule, "the gateway matches only a literal Host and PathPrefix")
 }
 
 /// A router of which only the schemes are known.
-fn entry_points(settings: &Node) -> Result<Router, Remark> {
+fn entry_points(scope: &Scope<'_>, settings: &Node) -> Result<Router, Remark> {
     let rule = settings.get("rule").unwrap_or(settings);
     let entrypoints = settings.at("entrypoints");
     let explicit = settings.get("tls").is_some_and(|tls| tls.text() != "false");
@@ -128,6 +195,8 @@ fn entry_points(settings: &Node) -> Result<Router, Remark> {
         match name.to_ascii_lowercase().as_str() {
             "web" | "http" => plain = true,
             "websecure" | "web-secure" | "https" => tls = true,
+            "webinsecure" | "web-insecure" if scope.is_current => plain = true,
+            "websecured" | "web-secured" | "web_secure" if scope.is_current => tls = true,
             _ => {
                 let why = format!("the entry point {name} may be private, and the gateway is public");
                 return Err(remark(entrypoints, why));
@@ -163,7 +232,13 @@ fn backend(scope: &Scope<'_>, settings: &Node, router: &mut Router) -> Result<()
     let server = backend.at("loadbalancer.server");
     let scheme = server.at("scheme").text();
     only(backend, &["loadbalancer"])?;
-    known(scope, backend.at("loadbalancer"), &["server"], &["sticky"])?;
+    let balancer = backend.at("loadbalancer");
+    known(scope, balancer, &["server"], &["sticky", "healthcheck", "responseforwarding"])?;
+    if let Some(check) = balancer.get("healthcheck") {
+        let why =
+            "the gateway ignores this check, and uses the tasks that pass the service's own healthcheck";
+        router.steps.warnings.push(remark(check, why));
+    }
     only(server, if matches!(scheme, "http" | "h2c") { &["port", "scheme"] } else { &["port"] })?;
     router.sticky = sticky(scope, backend.at("loadbalancer.sticky"))?;
     router.h2c = scheme == "h2c";

@@ -98,10 +98,13 @@ pub(crate) fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> 
 /// Whether a request asks for WebSocket or another protocol. An upgrade to HTTP/2 would bypass the routes.
 pub(crate) fn is_upgrade(request: &Request<Upload>) -> bool {
     let headers = request.headers();
+    // By bytes, because a backend may find the token in a value that is not well-formed.
+    let offers_http2 =
+        |value: &HeaderValue| value.as_bytes().windows(3).any(|part| part.eq_ignore_ascii_case(b"h2c"));
     request.version() == Version::HTTP_11
         && headers.contains_key(UPGRADE)
         && has_token(headers, &CONNECTION, "upgrade")
-        && !has_token(headers, &UPGRADE, "h2c")
+        && !headers.get_all(UPGRADE).iter().any(offers_http2)
 }
 
 /// Removes the headers that concern only one connection, and those that `also` selects.
@@ -263,4 +266,20 @@ pub(crate) fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8])
         headers.insert(name, joined);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_spelling_of_an_upgrade_to_http2_is_passed_on() {
+        let upgrades = |protocols: &[u8]| {
+            let request = Request::builder().header(CONNECTION, "upgrade").header(UPGRADE, protocols);
+            is_upgrade(&request.body(Upload::default()).unwrap())
+        };
+        assert!(upgrades(b"websocket"));
+        assert!(!upgrades(b"websocket, H2C"));
+        assert!(!upgrades(b"h2c, \xff"));
+    }
 }

@@ -21,7 +21,10 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use crate::{
     access::principal,
-    api::{Context, common::version_gate},
+    api::{
+        Context,
+        common::{check_roots, version_gate},
+    },
     core::{Core, routing::Router},
     keys::{
         self,
@@ -33,7 +36,6 @@ use crate::{
 const MAX_URL_BYTES: usize = 2048;
 /// Of an email address or a host.
 const MAX_NAME_BYTES: usize = 254;
-const MAX_ROOTS_BYTES: usize = 64 << 10;
 const ACME_OFF: &str = "ACME is off: choose a directory with quorate gateway acme";
 
 pub(super) struct GatewayApi {
@@ -60,13 +62,7 @@ fn settings(pb::AcmeDirectory { url, email, ca_pem }: pb::AcmeDirectory) -> Resu
     if !(email.is_empty() || address) || email.len() > MAX_NAME_BYTES {
         return Err(Invalid::new("acme.email", "must be one address, such as ops@example.com"));
     }
-    if ca_pem.len() > MAX_ROOTS_BYTES || ca_pem.contains("PRIVATE KEY") {
-        return Err(Invalid::new("acme.ca_pem", "must be at most 64 KiB of certificates, without a key"));
-    }
-    if !ca_pem.is_empty() {
-        quorate_pki::site::client_config(&ca_pem)
-            .map_err(|error| Invalid::new("acme.ca_pem", error.to_string()))?;
-    }
+    check_roots("acme.ca_pem", &ca_pem)?;
     Ok(AcmeSettings { directory: url, email, ca_pem })
 }
 

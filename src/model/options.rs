@@ -13,10 +13,10 @@ pub use quorate_proto::{
     common::{
         BackupOptions, ContainerOptions, DataReference, Dependency, DeviceClaim, DnsOptions, EngineOptions,
         FilesOptions, GrpcProbe, HealthOptions, Hook, HttpProbe, ImagePullOptions, JobAffinity, JobOptions,
-        LogOptions, MigrateOptions, MountOptions, NetworkOptions, NetworkReference, OneOffOptions, NodeAffinity,
-        NodeLossOptions, PlacementOptions, PortOptions, Probe, PublishOptions, RetentionOptions,
-        RollbackOptions, Route, RouteRule, RouteTls, SecurityOptions, ServiceOptions, Spread, StandbyOptions,
-        StopOptions, TaskOptions, TcpProbe, UpdateOptions, VolumeOptions,
+        LogOptions, MigrateOptions, MountOptions, NetworkOptions, NetworkReference, NodeAffinity,
+        NodeLossOptions, OneOffOptions, PlacementOptions, PortOptions, Probe, PublishOptions,
+        RetentionOptions, RollbackOptions, Route, RouteRule, RouteTls, SecurityOptions, ServiceOptions,
+        Spread, StandbyOptions, StopOptions, TaskOptions, TcpProbe, UpdateOptions, VolumeOptions,
     },
     fields::{Field, Format, Kind, Options},
 };

@@ -395,9 +395,10 @@ fn attach(check: &mut Check<'_>, request: &pb::AttachRequest) {
 
 fn forward_port(check: &mut Check<'_>, request: &pb::ForwardPortRequest) {
     match &request.body {
-        Some(pb::forward_port_request::Body::Start(start)) => {
-            check.task(&start.task, ForwardTask).detail(format!("port {}", start.port)).dry_run(start.validate_only)
-        }
+        Some(pb::forward_port_request::Body::Start(start)) => check
+            .task(&start.task, ForwardTask)
+            .detail(format!("port {}", start.port))
+            .dry_run(start.validate_only),
         _ => check.needs(ForwardTask),
     };
 }

@@ -173,9 +173,7 @@ fn route_with_secret(options: &JobOptions) -> Option<usize> {
              timeout: _,
              sticky: _,
              partial_match: _,
-         }| {
-            tls.iter().any(|RouteTls { secret, acme: _, allow_http: _ }| !secret.is_empty())
-        },
+         }| { tls.iter().any(|RouteTls { secret, acme: _, allow_http: _ }| !secret.is_empty()) },
     )
 }
 

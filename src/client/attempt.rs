@@ -84,10 +84,18 @@ impl Attempts {
             Failure::Api(error) => error.retry_after.unwrap_or_default(),
             _ => Duration::ZERO,
         };
+        // An attempt that began just before the deadline must not hide why the earlier ones failed.
+        let had_little_time =
+            |earlier: &&History| self.deadline.since(earlier.not_before) < self.try_limit / 4;
+        let telling = self
+            .endpoints
+            .get(address)
+            .filter(|_| matches!(failure, Failure::Lost(_)))
+            .filter(had_little_time);
         let history = History {
             failures: failures + 1,
             not_before: now.saturating_add(own.max(asked)),
-            last: failure.description(),
+            last: telling.map_or_else(|| failure.description(), |earlier| earlier.last.clone()),
             connected: !matches!(failure, Failure::NotConnected(_))
                 || self.endpoints.get(address).is_some_and(|history| history.connected),
         };
@@ -133,6 +141,18 @@ mod tests {
         let now = clock.monotonic();
         let deadline = now.saturating_add(Duration::from_secs(10));
         Attempts::new(Rng::seeded(1), BACKOFF, Duration::from_secs(2), now, deadline)
+    }
+
+    #[test]
+    fn an_attempt_that_the_deadline_cuts_short_does_not_hide_the_cause() {
+        for (refused_after, reported) in [(9_800, "cannot connect: refused"), (1_000, "request timed out")] {
+            let clock = Clock::manual(Timestamp::EPOCH);
+            let after = |millis| clock.monotonic().saturating_add(Duration::from_millis(millis));
+            let mut attempts = attempts(&clock);
+            attempts.failed("a", after(refused_after), &Failure::NotConnected("refused".into()), false);
+            attempts.failed("a", after(10_000), &Failure::Lost("request timed out".into()), false);
+            assert_eq!(attempts.into_tries()[0].failure, reported);
+        }
     }
 
     fn candidates() -> Vec<Candidate> {

@@ -118,7 +118,7 @@ def exec_command(p: Project) -> None:
     p.observe("terminal", in_terminal(p, "exec", "app"))
 
 
-@scenario()
+@scenario(quick=True)
 def run_streams(p: Project) -> None:
     """run passes streams, terminals, signals and exit codes, from the first byte to the last."""
     p.define({"app": service()})

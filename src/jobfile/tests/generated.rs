@@ -75,6 +75,8 @@ pub(super) fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         delivered,
         json!({"backup": {"target": "/x", "passwordSecret": "x"}}),
         json!({"standby": {"maxAge": "1h"}, "onNodeLoss": {"singleInstance": true}}),
+        json!({"type": "batch", "restart": "never", "oneOff": {"job": "y"}}),
+        json!({"type": "batch", "restart": "never", "oneOff": {"job": "y", "attach": true}}),
     ];
     let routed = [
         json!({"allow": ["::1"]}),

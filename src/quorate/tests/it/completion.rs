@@ -45,7 +45,7 @@ async fn names_come_from_the_cluster() {
         let table: &[(&[&str], &[&str])] = &[
             (&["quorate", "stop", "w"], &["web", "worker"]),
             (&["quorate", "status", "shop"], &["shop/api"]),
-            (&["quorate", "exec", "we"], &["web[0]", "web[1]"]),
+            (&["quorate", "exec", "we"], &["web", "web[0]", "web[1]"]),
             (&["quorate", "task", "inspect", "web[1"], &["web[1]"]),
             (&["quorate", "node", "inspect", ""], &["n01"]),
             (&["quorate", "logs", "w"], &["web", "worker", "web[0]", "web[1]"]),

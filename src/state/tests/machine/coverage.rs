@@ -14,7 +14,7 @@ use crate::{generator, properties::MAX_COMMANDS};
 
 /// No area or case has a higher field number.
 const MAX_FIELD: u32 = 255;
-const SCRIPTS: u64 = 256;
+const SCRIPTS: u64 = 384;
 
 /// The field numbers of an operation's area and of its case.
 type Case = (u32, u32);

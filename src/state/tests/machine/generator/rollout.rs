@@ -11,12 +11,17 @@ use super::{Generator, namespace};
 
 impl Generator<'_> {
     pub(super) fn step(&mut self) -> Kind {
-        // An adoption or a release needs a displacement before it, which chance alone would hardly bring about.
+        // These actions need a displacement or an expired drain before them, which chance alone would hardly bring about.
         let state = self.state;
         let releases = self.rng.chance(0.3);
         let due = state.tasks().filter(|task| task.is_live()).find_map(|task| {
             match (task.tracking.role, state.is_lost(task)) {
                 (SlotRole::Primary, true) => Some((&**task, pb::SlotAction::Displace)),
+                (SlotRole::Primary, false)
+                    if state.node_of(task).is_some_and(|node| node.drain_expired()) =>
+                {
+                    Some((&**task, pb::SlotAction::Evict))
+                }
                 (SlotRole::Displaced, false) => Some((&**task, pb::SlotAction::Adopt)),
                 (SlotRole::Displaced, true) if releases => Some((&**task, pb::SlotAction::Release)),
                 _ => None,
@@ -119,7 +124,12 @@ impl Generator<'_> {
                 Kind::Label(pb::NodeLabel { node, set, remove: Vec::new() })
             }
             5 => Kind::RemoveNode(pb::NodeRemove { node, force: self.rng.chance(0.3) }),
-            6..=7 => Kind::DrainProgress(pb::NodeDrainProgress { node: self.node_id() }),
+            6..=7 => {
+                let draining = self.state.nodes().find(|node| node.drain.is_some()).map(|node| node.id.0);
+                Kind::DrainProgress(pb::NodeDrainProgress {
+                    node: draining.unwrap_or_else(|| self.node_id()),
+                })
+            }
             _ => Kind::CollectNode(pb::NodeCollect { node: self.node_id() }),
         }
     }

@@ -133,7 +133,7 @@ def own_backups_and_disks(drill: Drill) -> None:
     cluster.env["QUORATE_AGENT_PRESSURE__DISK_FREE"] = "1000TiB"
     cluster.restart("n3")
     drill.arrives("firing", "backup-failed", f"manager {follower}")
-    until("the disk pressure", lambda: "takes no new tasks" in str(drill.ops.matching("firing", "disk-filling", "node n3")))
+    until("disk pressure", lambda: "no new tasks" in str(drill.ops.matching("firing", "disk-filling", "node n3")))
     obstacle.unlink()
     drill.arrives("resolved", "backup-failed", f"manager {follower}")
     passed("a follower's failed backup and a node's full disk are announced")

@@ -102,7 +102,7 @@ fn reachable(view: &State, text: &str) -> Result<Placed, ApiError> {
     let task = placed.task.id;
     if view.spec_of(&placed.task).is_none_or(|spec| spec.shares_node_network()) {
         let text = format!(
-            "task {task} shares the network of node {}, so its ports cannot be told from the node's: connect to the \
+            "task {task} shares the network of node {}, so its ports cannot be distinguished from the node's: connect to the \
              node directly or over SSH",
             placed.name
         );

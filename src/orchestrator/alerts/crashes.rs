@@ -24,7 +24,7 @@ pub(super) fn crash_loop(view: &State, job: &Job, now: Timestamp) -> Verdict {
     let mut is_unproven = false;
     for slot in slots {
         let tasks: Vec<&Task> = view.tasks_of_slot(job.id, slot).map(AsRef::as_ref).collect();
-        let Some(head) = most_crashed_head(&tasks) else { continue };
+        let Some(head) = head_with_longest_streak(&tasks) else { continue };
         let count = streak(head);
         let text = match period(job, &tasks, now) {
             _ if count >= CRASHES => format!("replica {} has crashed {count} times in a row", slot.0),
@@ -51,7 +51,7 @@ fn streak(task: &Task) -> u32 {
     task.tracking.crash_streak().map_or(0, |streak| streak.count)
 }
 
-fn most_crashed_head<'a>(tasks: &[&'a Task]) -> Option<&'a Task> {
+fn head_with_longest_streak<'a>(tasks: &[&'a Task]) -> Option<&'a Task> {
     let heads = SlotHeads::of(tasks)?;
     // A replica that has given up is still wanted, and is the worst case.
     let primary = Some(heads.primary).filter(|task| task.desired < TaskState::Remove);

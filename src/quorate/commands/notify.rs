@@ -47,7 +47,7 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NotifyCommand {
-    /// Create or replace a webhook that is told of failures and recoveries
+    /// Create or replace a webhook that is notified of failures and recoveries
     #[command(aliases = ["add", "create"], after_help = SET_EXAMPLES)]
     Set(Box<SetArgs>),
     /// List the targets, and whether they accept their messages

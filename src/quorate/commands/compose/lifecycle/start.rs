@@ -76,7 +76,7 @@ pub(super) fn stopped_dependencies(all: &[Job], selected: &[Job]) -> Vec<Job> {
     jobs
 }
 
-/// Jobs that have been told to start, as they were after that.
+/// Jobs whose start was requested, as they were after that request.
 #[derive(Default)]
 pub(crate) struct Starting {
     jobs: Vec<Job>,

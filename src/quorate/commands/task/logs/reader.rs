@@ -109,7 +109,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Reads only the history for now.
+    /// Reads only the history, and follows afterwards.
     fn postpone_following(&mut self) {
         self.will_follow = true;
         self.stream.set_follow(false);

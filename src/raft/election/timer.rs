@@ -12,6 +12,8 @@ use crate::types::Vote;
 
 /// The election timeout doubles after each failed election, at most this often.
 const MAX_DOUBLINGS: u32 = 3;
+/// How many times longer than this node's flush of a vote another voter's may take.
+const FLUSH_SPREAD: u32 = 3;
 
 /// What last restarted the timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,9 +24,9 @@ enum Restart {
     Leader,
     /// The leader named a successor, which needs `flushes` before it can ask for votes.
     Released { flushes: Duration },
-    /// This node stored a vote for another candidate, which took `flush`.
+    /// This node stored a vote for another candidate. The other voters may need `flush` for theirs.
     Voted { flush: Duration },
-    /// This node stored a vote for itself, which took `flush`.
+    /// This node stored a vote for itself. The other voters may need `flush` for theirs.
     Stood { flush: Duration },
 }
 
@@ -97,7 +99,9 @@ impl ElectionTimer {
             return;
         }
         self.elections = self.elections.saturating_add(1);
-        let flush = now.since(since).min(MAX_FLUSH);
+        // Among five members, slow disks leave time for a second candidate. The first then needs the slowest voter,
+        // and the others are enough for a pre-vote that would cut its election short.
+        let flush = now.since(since).saturating_mul(FLUSH_SPREAD).min(MAX_FLUSH);
         let is_own = vote.leader_id.voted_for == self.me;
         self.restart(if is_own { Restart::Stood { flush } } else { Restart::Voted { flush } }, now);
     }
@@ -166,7 +170,6 @@ impl ElectionTimer {
             return Some(polled_at.saturating_add(timeout));
         }
         let backed_off = timeout * (1 << self.elections.saturating_sub(1).min(MAX_DOUBLINGS));
-        // The other voters probably need as long for their flush as this one did.
         let wait = match self.restart {
             Restart::Start => timeout,
             Restart::Leader => timers.election_max + timeout,
@@ -236,13 +239,23 @@ mod tests {
             assert_eq!(timer.due(LAN, 0.0), None);
             assert!(timer.is_voting(LAN, at(begin + 1999)));
             timer.saved(at(begin + 2000));
-            assert_eq!(timer.due(LAN, 0.0), Some(at(begin + 4000 + timeout)));
+            assert_eq!(timer.due(LAN, 0.0), Some(at(begin + 2000 + 2500 + timeout)));
         }
         assert!(!timer.heard(Vote::new_committed(4, 1), at(60_000)), "an outdated leader");
         assert!(timer.heard(Vote::new_committed(5, 1), at(60_000)));
         timer.saving(Vote::new(6, ME), at(70_000));
         timer.saved(at(70_000));
         assert_eq!(timer.due(LAN, 0.0), Some(at(70_100)));
+    }
+
+    #[test]
+    fn neither_a_candidate_nor_its_voter_interrupts_a_voter_whose_flush_is_slower() {
+        for (candidate, due) in [(ME, 2100), (ME + 1, 2300)] {
+            let (mut timer, at) = started();
+            timer.saving(Vote::new(1, candidate), at(0));
+            timer.saved(at(500));
+            assert_eq!(timer.due(LAN, 0.0), Some(at(due)), "voted for {candidate}");
+        }
     }
 
     #[test]

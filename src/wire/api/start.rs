@@ -64,6 +64,12 @@ pub fn progress(job: &Job, version: u32, tasks: &[Task], name: impl Fn(&Task) ->
     Progress::Starting
 }
 
+/// Whether a job was stopped before any of its tasks ran. [`progress`] counts that as having nothing to start.
+#[must_use]
+pub fn was_stopped_before_start(job: &Job, tasks: &[Task]) -> bool {
+    job.status() == JobStatus::Stopped && !tasks.iter().any(has_run)
+}
+
 fn has_every_replica_run(job: &Job, tasks: &[&Task]) -> bool {
     let desired = job.counts.map_or(0, |counts| counts.desired);
     let slots: BTreeSet<u32> = tasks.iter().filter(|one| has_run(one)).map(|one| one.slot).collect();
@@ -137,6 +143,17 @@ mod tests {
         assert_eq!(all["web"], Progress::Failed("it waits for api".into()));
         assert_eq!(all["log"], Progress::Starting);
         assert_eq!(all["mail"], Progress::Stalled("it waits for outsider".into()));
+    }
+
+    #[test]
+    fn a_stopped_job_has_started_only_if_a_task_ran() {
+        let job = |status: JobStatus| Job { status: status.into(), ..Job::default() };
+        let never_ran = [Task::default()];
+        let ran = [Task { exit_code: Some(143), ..Task::default() }];
+        assert!(was_stopped_before_start(&job(JobStatus::Stopped), &[]));
+        assert!(was_stopped_before_start(&job(JobStatus::Stopped), &never_ran));
+        assert!(!was_stopped_before_start(&job(JobStatus::Stopped), &ran));
+        assert!(!was_stopped_before_start(&job(JobStatus::Active), &never_ran));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::dev::{DEV, Dev};
 use crate::support::home::Home;
+use crate::support::terminal::Terminal;
 
 /// Logs its starts and stops. It ends with the test's directory, so that a failed test leaks no process.
 const PROGRAM: &str = "\
@@ -107,6 +108,22 @@ fn up_returns_the_exit_code_of_each_run_of_the_tests() {
         assert_eq!(take_events(&home), "db starts, ran, db stops");
     }
     home.fails(5, &dev.line("compose up --exit-code-from nobody"), "not among the services");
+}
+
+#[test]
+fn a_detached_run_fails_if_its_job_is_stopped_while_it_waits() {
+    let home = project();
+    let setup = service(&home, "program.sh, setup", "restart: 'no'");
+    let dependency = "depends_on: {setup: {condition: service_completed_successfully}}";
+    let app = service(&home, "program.sh, app", dependency);
+    home.write("compose.yaml", &format!("name: shop\nservices: {{setup: {setup}, app: {app}}}"));
+    let dev = Dev::start(&home, home.command(DEV));
+    let mut run = Terminal::start(home.command(&dev.line("compose run -d -T --name once app")), 200);
+    run.until("waiting for");
+    home.ok(&dev.line("job stop --detach once"));
+    let (code, output) = run.end();
+    assert_eq!(code, 1, "{output}");
+    assert!(output.contains("the command did not start: its job was stopped"), "{output}");
 }
 
 #[test]

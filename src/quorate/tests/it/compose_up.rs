@@ -130,6 +130,17 @@ fn a_dry_run_tags_no_image() {
 }
 
 #[test]
+fn a_build_says_which_images_it_does_not_push() {
+    let home = Home::new();
+    let dev = Dev::start(&home, home.command(DEV));
+    let build = r#"{dockerfile_inline: "FROM scratch\nLABEL unpushed=1"}"#;
+    home.write("compose.yaml", &format!("name: unpushed\nservices: {{app: {{build: {build}}}}}"));
+    let (_, warnings) = home.exits(0, &format!("env -u DOCKER_HOST {}", dev.line("compose build --push")));
+    home.ok("env -u DOCKER_HOST docker image rm unpushed-app");
+    assert!(warnings.contains("unpushed-app is not pushed, because it names no repository"), "{warnings}");
+}
+
+#[test]
 fn convert_prints_jobs_or_the_interpolated_project_without_a_cluster() {
     let home = project();
     let jobs = home.ok("env TAG=7 quorate compose convert");

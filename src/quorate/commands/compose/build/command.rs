@@ -128,7 +128,7 @@ pub(crate) async fn run(context: &Context, args: BuildArgs) -> Result<(), Failur
     for build in builds {
         Box::pin(builder.provide(build, &super::architectures(&project, build, &nodes))).await?;
         succeeded(context, &format!("built {} as {}", build.service, build.image));
-        if args.push && super::may_be_published(build) {
+        if args.push {
             push(context, build).await?;
         }
     }
@@ -144,6 +144,11 @@ async fn reachable_nodes(context: &Context) -> Vec<Node> {
 }
 
 async fn push(context: &Context, build: &Build) -> Result<(), Failure> {
+    if !super::may_be_published(build) {
+        let why = format!("it names no repository; set the image of service {}", build.service);
+        warn(&context.global, &format!("{} is not pushed, because {why}", build.image));
+        return Ok(());
+    }
     for tag in [&build.image].into_iter().chain(&build.tags) {
         let mut command = Command::new("docker");
         command.args(["push", "--", tag]).stdin(Stdio::null()).kill_on_drop(true);

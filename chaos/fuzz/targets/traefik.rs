@@ -31,12 +31,14 @@ fuzz_target!(|data: &[u8]| {
 /// The matches are bounded, and can be written as a rule that means the same.
 fn check_matches(matches: &[Match]) {
     assert!((1..=MAX_MATCHES).contains(&matches.len()), "{} matches", matches.len());
-    let write = |Match { host, path }: &Match| match host.as_str() {
+    let write = |Match { host, path, .. }: &Match| match host.as_str() {
         "" => format!("PathPrefix(`{path}/`)"),
         _ => format!("Host(`{host}`) && PathPrefix(`{path}/`)"),
     };
     let written = matches.iter().map(write).collect::<Vec<_>>().join(" || ");
-    assert_eq!(rule::parse(&written).as_deref(), Some(matches), "after writing as {written}");
+    let keys = |matches: &[Match]| matches.iter().map(Match::key).collect::<Vec<_>>();
+    let parsed = rule::parse(&written);
+    assert_eq!(parsed.as_deref().map(keys), Some(keys(matches)), "after writing as {written}");
 }
 
 /// The service gets exactly the rule's routes, or none and a diagnostic.

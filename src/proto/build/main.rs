@@ -23,6 +23,7 @@ const PUBLIC: [&str; 2] = ["quorate.api.v1", "quorate.common.v1"];
 const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "CreateSecretRequest"),
     ("api", "ParseJobFileRequest"),
+    ("api", "PlanComposeFileRequest"),
     ("api", "RotateSecretRequest"),
     ("api", "StackData"),
     ("api", "GetUnlockKeyResponse"),

@@ -64,10 +64,15 @@ pub fn progress(job: &Job, version: u32, tasks: &[Task], name: impl Fn(&Task) ->
     Progress::Starting
 }
 
-/// Whether a job was stopped before any of its tasks ran. [`progress`] counts that as having nothing to start.
-#[must_use]
-pub fn was_stopped_before_start(job: &Job, tasks: &[Task]) -> bool {
-    job.status() == JobStatus::Stopped && !tasks.iter().any(has_run)
+/// How far the job of a one-off command has come. Unlike a service, it has not started if it was stopped first.
+pub fn one_off_progress(job: &Job, tasks: &[Task], name: impl Fn(&Task) -> String) -> Progress {
+    let is_stopped = matches!(job.status(), JobStatus::Stopped | JobStatus::Purging);
+    if !is_stopped || tasks.iter().any(has_run) {
+        return progress(job, 0, tasks, name);
+    }
+    // The stop may have overtaken the node's report that the command runs.
+    let awaits_report = tasks.iter().any(|one| one.state() <= TaskState::Running);
+    if awaits_report { Progress::Starting } else { Progress::Failed("its job was stopped".to_owned()) }
 }
 
 fn has_every_replica_run(job: &Job, tasks: &[&Task]) -> bool {
@@ -146,14 +151,20 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_job_has_started_only_if_a_task_ran() {
-        let job = |status: JobStatus| Job { status: status.into(), ..Job::default() };
-        let never_ran = [Task::default()];
-        let ran = [Task { exit_code: Some(143), ..Task::default() }];
-        assert!(was_stopped_before_start(&job(JobStatus::Stopped), &[]));
-        assert!(was_stopped_before_start(&job(JobStatus::Stopped), &never_ran));
-        assert!(!was_stopped_before_start(&job(JobStatus::Stopped), &ran));
-        assert!(!was_stopped_before_start(&job(JobStatus::Active), &never_ran));
+    fn a_stopped_command_has_started_only_if_its_task_ran() {
+        let task = |state: TaskState| Task { state: state.into(), ..Task::default() };
+        let failed = Progress::Failed("its job was stopped".to_owned());
+        for status in [JobStatus::Stopped, JobStatus::Purging] {
+            let job = Job { status: status.into(), ..Job::default() };
+            let progress = |tasks: &[Task]| one_off_progress(&job, tasks, |one| one.id.clone());
+            assert_eq!(progress(&[]), failed);
+            assert_eq!(progress(&[task(TaskState::Shutdown)]), failed);
+            assert_eq!(progress(&[task(TaskState::Preparing)]), Progress::Starting);
+            assert_eq!(
+                progress(&[Task { exit_code: Some(143), ..task(TaskState::Shutdown) }]),
+                Progress::Started
+            );
+        }
     }
 
     #[test]

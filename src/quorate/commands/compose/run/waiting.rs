@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_wire::api::start::{Progress, follow_dependencies, progress, was_stopped_before_start};
+use quorate_wire::api::start::{Progress, follow_dependencies, one_off_progress, progress};
 use quorate_wire::api::{GetJobRequest, Job, ListTasksRequest, Task, TaskState};
 
 use super::submit::Submitted;
@@ -71,12 +71,7 @@ struct Survey {
 
 async fn survey(context: &Context, submitted: &Submitted) -> Result<Survey, Failure> {
     let (own, tasks) = read(context, submitted, &submitted.job.name).await?;
-    let own_progress = if was_stopped_before_start(&own, &tasks) {
-        Progress::Failed("its job was stopped".to_owned())
-    } else {
-        progress(&own, 0, &tasks, task::name)
-    };
-    let mut all = BTreeMap::from([(own.name.clone(), own_progress)]);
+    let mut all = BTreeMap::from([(own.name.clone(), one_off_progress(&own, &tasks, task::name))]);
     let waiting_for = own.waiting_for.join(", and for ");
     let mut jobs = vec![own];
     for name in submitted.dependencies.iter().filter(|_| !waiting_for.is_empty()) {

@@ -104,43 +104,6 @@ fn what_the_cluster_refuses_is_shown_at_its_line_and_nothing_is_deployed() {
 }
 
 #[test]
-fn without_a_build_the_nodes_pull_an_image_that_may_be_published() {
-    let home = Home::new();
-    let dev = Dev::start(&home, home.command(DEV));
-    home.write("compose.yaml", "name: unbuilt\nservices: {app: {build: .}}");
-    home.fails(1, &dev.line("compose up -d --no-build"), "omit --no-build");
-    home.write("compose.yaml", "name: unbuilt\nservices: {app: {build: ., image: 'registry.test/app:1'}}");
-    let up = dev.line("compose up -d --no-build");
-    // The default engine of these tests does not answer.
-    home.fails(1, &up, "nothing was deployed");
-    let (_, warnings) = home.exits(0, &format!("env -u DOCKER_HOST {up}"));
-    assert!(warnings.contains("the nodes pull it"), "{warnings}");
-    assert!(home.ok(&dev.line("job inspect unbuilt-app -o json")).contains("registry.test/app:1"));
-}
-
-#[test]
-fn a_dry_run_tags_no_image() {
-    let home = Home::new();
-    let dev = Dev::start(&home, home.command(DEV));
-    let build = r#"{dockerfile_inline: "FROM scratch\nLABEL trial=1"}"#;
-    home.write("compose.yaml", &format!("name: trial\nservices: {{app: {{build: {build}}}}}"));
-    let with_engine = |line: &str| home.ok(&format!("env -u DOCKER_HOST {line}"));
-    assert!(with_engine(&dev.line("compose up --dry-run")).contains("trial-app"));
-    assert_eq!(with_engine("docker images --quiet trial-app"), "");
-}
-
-#[test]
-fn a_build_says_which_images_it_does_not_push() {
-    let home = Home::new();
-    let dev = Dev::start(&home, home.command(DEV));
-    let build = r#"{dockerfile_inline: "FROM scratch\nLABEL unpushed=1"}"#;
-    home.write("compose.yaml", &format!("name: unpushed\nservices: {{app: {{build: {build}}}}}"));
-    let (_, warnings) = home.exits(0, &format!("env -u DOCKER_HOST {}", dev.line("compose build --push")));
-    home.ok("env -u DOCKER_HOST docker image rm unpushed-app");
-    assert!(warnings.contains("unpushed-app is not pushed, because it names no repository"), "{warnings}");
-}
-
-#[test]
 fn convert_prints_jobs_or_the_interpolated_project_without_a_cluster() {
     let home = project();
     let jobs = home.ok("env TAG=7 quorate compose convert");
@@ -161,6 +124,50 @@ fn validate_recognizes_a_compose_file_but_not_among_job_files() {
 
 mod docker {
     use super::*;
+
+    #[test]
+    fn without_a_build_the_nodes_pull_an_image_that_may_be_published() {
+        let home = Home::new();
+        let dev = Dev::start(&home, home.command(DEV));
+        home.write("compose.yaml", "name: unbuilt\nservices: {app: {build: .}}");
+        home.fails(1, &dev.line("compose up -d --no-build"), "omit --no-build");
+        home.write(
+            "compose.yaml",
+            "name: unbuilt\nservices: {app: {build: ., image: 'registry.test/app:1'}}",
+        );
+        let up = dev.line("compose up -d --no-build");
+        // The default engine of these tests does not answer.
+        home.fails(1, &up, "nothing was deployed");
+        let (_, warnings) = home.exits(0, &format!("env -u DOCKER_HOST {up}"));
+        assert!(warnings.contains("the nodes pull it"), "{warnings}");
+        assert!(home.ok(&dev.line("job inspect unbuilt-app -o json")).contains("registry.test/app:1"));
+    }
+
+    #[test]
+    fn a_dry_run_tags_no_image() {
+        let home = Home::new();
+        let dev = Dev::start(&home, home.command(DEV));
+        let build = r#"{dockerfile_inline: "FROM scratch\nLABEL trial=1"}"#;
+        home.write("compose.yaml", &format!("name: trial\nservices: {{app: {{build: {build}}}}}"));
+        let with_engine = |line: &str| home.ok(&format!("env -u DOCKER_HOST {line}"));
+        assert!(with_engine(&dev.line("compose up --dry-run")).contains("trial-app"));
+        assert_eq!(with_engine("docker images --quiet trial-app"), "");
+    }
+
+    #[test]
+    fn a_build_says_which_images_it_does_not_push() {
+        let home = Home::new();
+        let dev = Dev::start(&home, home.command(DEV));
+        let build = r#"{dockerfile_inline: "FROM scratch\nLABEL unpushed=1"}"#;
+        home.write("compose.yaml", &format!("name: unpushed\nservices: {{app: {{build: {build}}}}}"));
+        let (_, warnings) =
+            home.exits(0, &format!("env -u DOCKER_HOST {}", dev.line("compose build --push")));
+        home.ok("env -u DOCKER_HOST docker image rm unpushed-app");
+        assert!(
+            warnings.contains("unpushed-app is not pushed, because it names no repository"),
+            "{warnings}"
+        );
+    }
 
     #[test]
     fn a_built_image_is_named_after_its_configuration_and_keeps_its_name() {

@@ -145,7 +145,8 @@ async fn reachable_nodes(context: &Context) -> Vec<Node> {
 
 async fn push(context: &Context, build: &Build) -> Result<(), Failure> {
     if !super::may_be_published(build) {
-        let why = format!("it names no repository; set the image of service {}", build.service);
+        let why =
+            format!("it names no repository; give service {} an image such as REGISTRY/NAME", build.service);
         warn(&context.global, &format!("{} is not pushed, because {why}", build.image));
         return Ok(());
     }

@@ -114,8 +114,8 @@ fn up_returns_the_exit_code_of_each_run_of_the_tests() {
 fn a_detached_run_fails_if_its_job_is_stopped_while_it_waits() {
     let home = project();
     let setup = service(&home, "program.sh, setup", "restart: 'no'");
-    let dependency = "depends_on: {setup: {condition: service_completed_successfully}}";
-    let app = service(&home, "program.sh, app", dependency);
+    let setup = setup.replace(", update: {minHealthy: 1s}", "");
+    let app = "{image: 'app:1', pull_policy: never, depends_on: {setup: {condition: service_completed_successfully}}}";
     home.write("compose.yaml", &format!("name: shop\nservices: {{setup: {setup}, app: {app}}}"));
     let dev = Dev::start(&home, home.command(DEV));
     let mut run = Terminal::start(home.command(&dev.line("compose run -d -T --name once app")), 200);

@@ -187,8 +187,13 @@ impl Journal {
             return;
         }
         // The victims' node was drained or lost before the task could try it, so the room was never used.
-        let lost_its_room =
-            new.is_unplaced() && old.tracking.nominated().is_some() && new.tracking.nominated().is_none();
+        let nominated = old.tracking.nominated();
+        let is_withdrawn = new.is_unplaced() && nominated.is_some() && new.tracking.nominated().is_none();
+        // A global job's task keeps its nomination, because it is stopped with its node.
+        let is_node_unusable =
+            nominated.and_then(|id| state.node(id)).is_some_and(|node| !node.takes_tasks());
+        let is_stopped_with_node = old.is_unplaced() && !new.is_live() && is_node_unusable;
+        let lost_its_room = is_withdrawn || is_stopped_with_node;
         // The slot's update begins anew after a task of an earlier release has come back with its node.
         let is_adopted = (old.tracking.role, new.tracking.role) == (SlotRole::Displaced, SlotRole::Primary);
         let is_outdated = state.job(new.job).is_some_and(|job| !job.is_current(new.version));

@@ -96,6 +96,7 @@ fn rare_histories_keep_every_invariant() {
         (2_000_005_000_001_714, "a broken run gets its first task just before the corrected tick"),
         (2_025_910_781_169_948, "a job is stopped after its canary failed, and started again"),
         (1_133_894_388_544_990, "a global job releases a node while the refill of its slot is in flight"),
+        (1_150_518_784_510_201, "a global batch preempts on a node that goes down before the task is placed"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -6,9 +6,11 @@
 #   sim.sh bugs JOBS                             check that every mutant is detected
 #   sim.sh build                                 only build
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# shellcheck source=chaos/scripts/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../chaos/scripts/lib.sh"
+cd "$ROOT"
 
-base=${CARGO_TARGET_DIR:-$PWD/target}
+base=$TARGET
 workspace=$PWD
 target=$base/sim
 
@@ -42,9 +44,7 @@ cargo build --quiet --locked --manifest-path "$workspace/Cargo.toml" --profile s
 case ${1:-} in
 build) exit 0 ;;
 gate)
-    # The same sources always get the same seeds.
-    tree=$(git rev-parse HEAD:src 2>/dev/null || echo 1)
-    first=$((16#${tree:0:8}))
+    first=$(seed_of_sources)
     echo "running seeds from $first; to repeat one: raft-tests/sim.sh one SEED"
     set -- many "$first" 320 "${2:?SECONDS}" "${3:?JOBS}" 300
     ;;

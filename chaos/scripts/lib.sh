@@ -29,6 +29,14 @@ until_true() {
     done
 }
 
+# Prints a seed that changes with each commit to the product, and only then. Repeating a run therefore cannot make a failure
+# go away, and a correction of the world simulator is tried on the seeds that called for it.
+seed_of_sources() {
+    local checksum
+    read -r checksum _ < <(git -C "$ROOT" ls-tree HEAD:src 2>/dev/null | grep -vw testkit | cksum)
+    printf '%s\n' "$checksum"
+}
+
 # as_root COMMAND…: runs it as root, or fails if that would need a password.
 as_root() {
     if ((EUID == 0)); then "$@"; elif have sudo; then sudo -n "$@"; else return 1; fi

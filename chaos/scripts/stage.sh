@@ -77,7 +77,7 @@ seeded_tests() {
 
 run_seeded_tests() {
     export QUORATE_FRESH_SEEDS=1
-    export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
+    export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$(seed_of_sources)}
     say "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
     run_tests "$(seeded_tests)"
 }

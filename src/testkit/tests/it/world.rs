@@ -8,7 +8,7 @@ use quorate_testkit::{
 
 /// Fixed seeds in each shard. 64 would miss rare situations. `QUORATE_SEEDS` overrides the count.
 const FIXED_SEEDS: u64 = 256;
-/// Seeds per shard with `QUORATE_FRESH_SEEDS=1`.
+/// Seeds per shard with `QUORATE_FRESH_SEEDS=1`. They follow from `PROPTEST_RNG_SEED`.
 const FRESH_SEEDS: u64 = 1_024;
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -20,8 +20,8 @@ fn shard(number: u64, workload: Workload) {
     let count = if fresh { FRESH_SEEDS } else { FIXED_SEEDS };
     // A run of another workload takes several times as long.
     let count = setting("QUORATE_SEEDS", if workload == Workload::Basic { count } else { count / 2 });
-    let first = if fresh { Rng::from_entropy().below(1 << 48) } else { number * count };
-    let first = workload.first_seed() + first;
+    let base = if fresh { Rng::seeded(setting("PROPTEST_RNG_SEED", 1)).below(1 << 48) } else { 0 };
+    let first = workload.first_seed() + base + number * count;
     println!("seeds {first}..{}", first + count);
     let batch = seeds::run(first, count).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{} seeds, {} entries, {} events", batch.seeds, batch.entries, batch.events);

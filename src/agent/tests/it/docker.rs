@@ -259,7 +259,8 @@ async fn an_oom_kill_is_reported() {
     let runtime = engine();
     // The engine misses OOM kills in the first moments after a start.
     let mut work = cluster.shell(1, "sleep 1; exec dd if=/dev/zero of=/dev/null bs=200M count=1");
-    work.spec.limit.memory_bytes = 8 << 20;
+    // The limit also covers runc, which needs up to 10 MiB to start the container.
+    work.spec.limit.memory_bytes = 32 << 20;
     let (exit, output) = outcome(&runtime, &work).await;
     assert_eq!(exit.detail, "out of memory: raise its memory limit", "{exit:?} {output}");
 }

@@ -22,6 +22,8 @@ WRITERS = 16
 FILLED_BY_FEW = {"ports", "replicas", "blob-bytes"}
 # The errors after which a client tries again.
 TRANSIENT = {"unavailable", "deadline_exceeded"}
+# Refusals that end by themselves. They have the same code as a full cap.
+BRIEF_LIMITS = ("per second", "cap on plans", "is overloaded")
 
 
 def encoded(data: bytes) -> str:
@@ -57,7 +59,7 @@ class Tenant:
         while True:
             response = self.send(method, request)
             message = str(response.get("message", ""))
-            is_limited = "per second" in message or "cap on plans" in message
+            is_limited = any(phrase in message for phrase in BRIEF_LIMITS)
             if not (response.get("code") in TRANSIENT or is_limited) or time.monotonic() > deadline:
                 # An attempt whose response was lost has succeeded.
                 return "" if response.get("code") == "already_exists" else message

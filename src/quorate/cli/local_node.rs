@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_client::{Client, Options};
 use quorate_daemon::config::flags::LogArgs;
 use quorate_daemon::node::dir::{NodeDir, SYSTEM_DIR};
-use quorate_pki::{Mode, Role};
+use quorate_pki::{ManagerAddresses, Mode, Role};
 
 use super::connection::DEFAULT_MANAGER;
 use super::contexts_file::{Contexts, Saved};
@@ -19,13 +19,29 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A client that uses the node's own certificate.
 pub(crate) fn client(dir: &NodeDir, options: Options) -> Result<Client, Failure> {
     let security = Mode::Mtls.load(&dir.tls()).map_err(|error| Failure::new(5, error.to_string()))?;
-    let known = dir.membership().into_iter().flat_map(|membership| membership.managers);
-    let mut managers: Vec<String> = known.map(|manager| manager.api).collect();
-    if managers.is_empty() {
+    let membership = dir.membership();
+    let is_manager = membership.as_ref().is_some_and(|membership| membership.role == Role::Manager);
+    let known = membership.map(|membership| membership.managers).unwrap_or_default();
+    let own = if is_manager || known.is_empty() {
         let api = dir.config(&LogArgs::default())?.manager.config.api;
-        managers.push(api.advertised(api.listen));
+        Some(api.advertised(api.listen))
+    } else {
+        None
+    };
+    Ok(Client::new(&api_addresses(own, known), Options { security, ..options })?)
+}
+
+/// This node's `own` address, and then those of the `known` managers.
+///
+/// That list alone is not enough: just after a restore it may name only managers that are gone.
+fn api_addresses(own: Option<String>, known: Vec<ManagerAddresses>) -> Vec<String> {
+    let mut addresses: Vec<String> = own.into_iter().collect();
+    for manager in known {
+        if !addresses.contains(&manager.api) {
+            addresses.push(manager.api);
+        }
     }
-    Ok(Client::new(&managers, Options { security, ..options })?)
+    addresses
 }
 
 /// The managers and credentials of this machine's node, if it is a manager. Whoever can read its key is an admin already.
@@ -36,12 +52,7 @@ pub(crate) fn manager_context() -> Option<Saved> {
     if is_default_address_foreign(api.listen) {
         return None;
     }
-    let mut managers = vec![api.advertised(api.listen)];
-    for manager in membership.managers {
-        if !managers.contains(&manager.api) {
-            managers.push(manager.api);
-        }
-    }
+    let managers = api_addresses(Some(api.advertised(api.listen)), membership.managers);
     let (cert, key) = dir.identity()?;
     Some(Saved {
         managers,
@@ -80,5 +91,23 @@ pub(crate) fn unreachable_hint() -> Option<&'static str> {
             "this machine's node belongs to root: use sudo on a manager, or import a context (quorate context import)",
         ),
         None => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn known(addresses: &[&str]) -> Vec<ManagerAddresses> {
+        let manager = |api: &&str| ManagerAddresses { api: (*api).to_owned(), ..ManagerAddresses::default() };
+        addresses.iter().map(manager).collect()
+    }
+
+    #[test]
+    fn a_restored_manager_is_reached_before_the_list_names_it() {
+        let own = || Some("m1:7420".to_owned());
+        assert_eq!(api_addresses(own(), known(&["m3:7420"])), ["m1:7420", "m3:7420"]);
+        assert_eq!(api_addresses(own(), known(&["m3:7420", "m1:7420"])), ["m1:7420", "m3:7420"]);
+        assert_eq!(api_addresses(None, known(&["m2:7420"])), ["m2:7420"]);
     }
 }

@@ -120,7 +120,10 @@ fn missing_replicas(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait
     let live: Vec<&Arc<Task>> = state.tasks_of(job.id).filter(|task| task.is_live()).collect();
     let JobKind::Service { replicas } = spec.kind else {
         let order = scene.journal.orders.at(state, job.id);
-        let is_halted = order.is_some_and(|order| order.reach != Reach::Everywhere);
+        let is_held_by_order = order.is_some_and(|order| order.reach != Reach::Everywhere);
+        // A restart or rotation during a halt ends before the update goes on, and the deployment's deadline covers it.
+        let is_refreshing = state.deployment(job).is_some_and(|one| one.unfinished_refresh().is_some());
+        let is_halted = is_held_by_order || is_refreshing;
         // While an update is halted, only a node that every version asks for certainly needs a task.
         let is_wanted = |node| {
             let mut specs = job.specs.range(if is_halted { Default::default() } else { job.version }..);

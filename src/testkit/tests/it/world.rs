@@ -97,6 +97,7 @@ fn rare_histories_keep_every_invariant() {
         (2_025_910_781_169_948, "a job is stopped after its canary failed, and started again"),
         (1_133_894_388_544_990, "a global job releases a node while the refill of its slot is in flight"),
         (1_150_518_784_510_201, "a global batch preempts on a node that goes down before the task is placed"),
+        (2_022_870_442_768_445, "a global job's update to more nodes is resumed during a rotation"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -7,12 +7,14 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::{id::RequestId, time::Timestamp};
-use quorate_model::Revision;
+use quorate_model::{ClusterVersion, Revision};
 
 use crate::{Actor, Receipt, Rejection, Request, State};
 
 /// How long an outcome is cached.
 pub const MAX_AGE: Duration = Duration::from_secs(3600);
+/// How long a retry is still recognised after the leader's clock has jumped ahead.
+pub const RETRY_WINDOW: Duration = Duration::from_secs(600);
 /// The maximum number of cached outcomes.
 pub const MAX_COUNT: usize = 100_000;
 
@@ -77,12 +79,51 @@ impl State {
             answer: answer.clone(),
         });
         while let Some(oldest) = self.oldest_request() {
-            let old = self.meta.now.saturating_sub(MAX_AGE) > oldest.at;
-            if !old && self.requests.len() <= MAX_COUNT {
+            let is_full = self.requests.len() > MAX_COUNT;
+            if !is_full && !self.has_expired(&oldest) {
                 break;
             }
             self.drop_request(&oldest);
         }
+    }
+
+    /// Whether an outcome is too old to be kept.
+    ///
+    /// Its age alone does not tell: when the leader's clock jumps ahead, the outcome of a moment ago looks old while its retry
+    /// is on the way. So a request must have followed it by more than [`RETRY_WINDOW`], and be that old itself. One jump can
+    /// stretch only one of these two intervals.
+    fn has_expired(&self, record: &RequestRecord) -> bool {
+        let now = self.meta.now;
+        let is_old = now.since(record.at) > MAX_AGE;
+        // Managers of earlier releases go by age alone, and every replica must evict the same outcomes.
+        if !is_old || self.meta.settings.version < ClusterVersion::V3 {
+            return is_old;
+        }
+        self.first_request_well_after(record).is_some_and(|later| now.since(later.at) > RETRY_WINDOW)
+    }
+
+    /// The first request that followed `record` by more than [`RETRY_WINDOW`].
+    fn first_request_well_after(&self, record: &RequestRecord) -> Option<&RequestRecord> {
+        // A binary search: replicated time never goes back, so the order of arrival is also that of time.
+        let mut low = record.order;
+        let mut high = self.meta.next_request;
+        while low < high {
+            let middle = low.midpoint(high);
+            let is_well_after =
+                self.request_from(middle).is_none_or(|other| other.at.since(record.at) > RETRY_WINDOW);
+            if is_well_after {
+                high = middle;
+            } else {
+                low = middle + 1;
+            }
+        }
+        self.request_from(low)
+    }
+
+    /// The first request that arrived at position `order` or later.
+    fn request_from(&self, order: u64) -> Option<&RequestRecord> {
+        let (_, key) = self.request_order.get_next(&order)?;
+        self.requests.get(key).map(Arc::as_ref)
     }
 
     pub(crate) fn put_request(&mut self, record: RequestRecord) {

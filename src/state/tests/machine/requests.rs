@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::id::RequestId;
-use quorate_model::{Revision, Term};
+use quorate_model::{ClusterVersion, Revision, Term};
 use quorate_state::{Actor, Applied, Command, Envelope, Rejection, Request, lab::Lab, request};
 
 use crate::{service, truth};
@@ -92,7 +92,7 @@ fn a_plan_s_refusal_and_a_reused_id_are_not_remembered() {
 
 #[test]
 fn memory_of_requests_is_bounded_by_age() {
-    let mut lab = Lab::new();
+    let mut lab = Lab::newest();
     for round in 0..50 {
         ask(&mut lab, "ann", &format!("r{round}"), round, 1);
         lab.pass(Duration::from_secs(360));
@@ -100,6 +100,50 @@ fn memory_of_requests_is_bounded_by_age() {
     assert!(lab.state.request_count() <= 12, "{} remembered", lab.state.request_count());
     assert!(ask(&mut lab, "ann", "r45", 45, 1).replayed);
     assert!(!ask(&mut lab, "ann", "r1", 1, 1).replayed);
+}
+
+/// Two requests a second apart, a jump of the clock, and then another request.
+fn jump_after_two_requests(lab: &mut Lab, jump: Duration) {
+    ask(lab, "ann", "first", 1, 1);
+    lab.pass(Duration::from_secs(1));
+    ask(lab, "ann", "second", 2, 2);
+    lab.pass(jump);
+    ask(lab, "bob", "after", 3, 3);
+}
+
+#[test]
+fn a_retry_is_recognised_after_the_clock_jumps_ahead() {
+    for hours in [1, 24, 24 * 365] {
+        let mut lab = Lab::newest();
+        jump_after_two_requests(&mut lab, Duration::from_secs(hours * 3600 + 1));
+        lab.pass(request::RETRY_WINDOW);
+        lab.state = truth::rebuilt(&lab.state);
+        ask(&mut lab, "bob", "at-the-end-of-the-window", 4, 4);
+        assert!(ask(&mut lab, "ann", "first", 1, 1).replayed, "{hours} h");
+        assert!(ask(&mut lab, "ann", "second", 2, 2).replayed, "{hours} h");
+
+        lab.pass(Duration::from_secs(1));
+        ask(&mut lab, "bob", "past-the-window", 5, 5);
+        assert_eq!(lab.state.request_count(), 3, "only those since the jump are left");
+    }
+}
+
+#[test]
+fn a_jump_of_the_clock_spares_only_recent_requests() {
+    let mut lab = Lab::newest();
+    ask(&mut lab, "ann", "earlier", 9, 9);
+    lab.pass(request::RETRY_WINDOW + Duration::from_secs(1));
+    jump_after_two_requests(&mut lab, request::MAX_AGE * 2);
+    assert!(ask(&mut lab, "ann", "first", 1, 1).replayed);
+    assert!(!ask(&mut lab, "ann", "earlier", 9, 9).replayed);
+}
+
+#[test]
+fn requests_expire_by_age_alone_while_a_manager_may_run_an_earlier_release() {
+    let mut lab = Lab::new();
+    lab.apply(Command::RaiseVersion { version: ClusterVersion::V2 });
+    jump_after_two_requests(&mut lab, request::MAX_AGE * 2);
+    assert_eq!(lab.state.request_count(), 1);
 }
 
 #[test]

@@ -6,7 +6,8 @@ use crate::check::calls::{Call, Op};
 use crate::check::{Rule, Violation};
 
 /// Errors that show a retry conflicting with its own earlier attempt. Only one request writes each name.
-const MET_ITSELF: [(Op, &str); 2] = [(Op::Create, "ETAG_MISMATCH"), (Op::Delete, "JOB_NOT_FOUND")];
+const MET_ITSELF: [(Op, &str); 3] =
+    [(Op::Create, "JOB_EXISTS"), (Op::Create, "ETAG_MISMATCH"), (Op::Delete, "JOB_NOT_FOUND")];
 /// The harness never reuses an id for a different request.
 const REUSED: &str = "REQUEST_ID_REUSED";
 
@@ -141,11 +142,12 @@ mod tests {
             ..call("a", Outcome::Fail, None, (0, 1))
         };
         let itself = [
+            refused(Op::Create, "JOB_EXISTS: there is one"),
             refused(Op::Create, "ETAG_MISMATCH: there is one"),
             refused(Op::Delete, "JOB_NOT_FOUND: there is none"),
             refused(Op::Create, "REQUEST_ID_REUSED: for another body"),
         ];
-        assert_eq!(rules(&itself), [Rule::DoneOnce; 3]);
+        assert_eq!(rules(&itself), [Rule::DoneOnce; 4]);
         assert_eq!(rules(&[refused(Op::Create, "NO_LEADER: an election runs")]), []);
     }
 }

@@ -67,12 +67,14 @@ impl Change {
         }
     }
 
-    /// The part that survives a power loss during the write.
+    /// The part that survives a power loss during the write: nothing, all, or up to the end of a sector of the file.
     fn torn(self, rng: &mut Rng) -> Self {
         match self {
             Self::Write { at, mut bytes } => {
-                let sectors = bytes.len() as u64 / SECTOR;
-                bytes.truncate(usize::try_from(rng.between(0, sectors) * SECTOR).unwrap_or_default());
+                let start = at as u64;
+                let end = start + bytes.len() as u64;
+                let tear = rng.between(start / SECTOR, end.div_ceil(SECTOR)) * SECTOR;
+                bytes.truncate(usize::try_from(tear.saturating_sub(start)).unwrap_or_default());
                 Self::Write { at, bytes }
             }
             other @ Self::Length(_) => other,
@@ -268,6 +270,18 @@ mod tests {
             }
         }
         assert!(lost > 0 && kept > 0 && torn > 0, "{lost} {kept} {torn}");
+    }
+
+    #[test]
+    fn a_write_tears_between_sectors_of_the_file() {
+        let ends: std::collections::BTreeSet<usize> = (0..100)
+            .map(|seed| {
+                let mut file = vec![0; 500];
+                Change::Write { at: 500, bytes: vec![1; 600] }.torn(&mut Rng::seeded(seed)).apply(&mut file);
+                file.len()
+            })
+            .collect();
+        assert_eq!(ends, [500, 512, 1024, 1100].into());
     }
 
     #[test]

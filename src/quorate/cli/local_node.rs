@@ -22,9 +22,15 @@ pub(crate) fn client(dir: &NodeDir, options: Options) -> Result<Client, Failure>
     let membership = dir.membership();
     let is_manager = membership.as_ref().is_some_and(|membership| membership.role == Role::Manager);
     let known = membership.map(|membership| membership.managers).unwrap_or_default();
-    let own = if is_manager || known.is_empty() {
+    let own_address = || {
         let api = dir.config(&LogArgs::default())?.manager.config.api;
-        Some(api.advertised(api.listen))
+        Ok::<_, Failure>(api.advertised(api.listen))
+    };
+    let own = if known.is_empty() {
+        Some(own_address()?)
+    } else if is_manager {
+        // A mistake in a configuration file must not keep a locked-out admin from the other managers.
+        own_address().ok()
     } else {
         None
     };

@@ -29,8 +29,8 @@ until_true() {
     done
 }
 
-# Prints a seed that changes with each commit to the product, and only then. Repeating a run therefore cannot make a failure
-# go away, and a correction of the world simulator is tried on the seeds that called for it.
+# Prints a seed that changes with each commit under src, except under src/testkit. Repeating a run therefore cannot make a
+# failure go away, and a correction of the world simulator is tried on the seeds that called for it.
 seed_of_sources() {
     local checksum
     read -r checksum _ < <(git -C "$ROOT" ls-tree HEAD:src 2>/dev/null | grep -vw testkit | cksum)

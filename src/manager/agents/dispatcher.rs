@@ -30,7 +30,7 @@ use std::{
     num::NonZeroUsize,
     pin::Pin,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -65,25 +65,15 @@ const HELLO_DEADLINE: Duration = Duration::from_secs(5);
 const MAX_REGISTRATIONS: usize = 1_024;
 
 /// One agent's session, as the rest of the dispatcher sees it.
+#[derive(Default)]
 struct Handle {
     inbox: inbox::Inbox,
     /// Signals that the node's record may have to be written again.
     record_outdated: Notify,
     /// A newer session of the node took over.
     superseded: CancellationToken,
-    /// Messages to its agent, as long as the session lives.
-    outbox: mpsc::WeakSender<Box<Queued>>,
-}
-
-impl Handle {
-    fn new(outbox: &Outbox) -> Arc<Self> {
-        Arc::new(Self {
-            inbox: inbox::Inbox::default(),
-            record_outdated: Notify::new(),
-            superseded: CancellationToken::new(),
-            outbox: outbox.downgrade(),
-        })
-    }
+    /// Messages to its agent, from the welcome on. An agent ends a session that begins with any other message.
+    outbox: OnceLock<mpsc::WeakSender<Box<Queued>>>,
 }
 
 /// The sessions of this manager.
@@ -92,8 +82,8 @@ pub(crate) struct Dispatcher {
     core: Core,
     leading: watch::Receiver<Option<Leading>>,
     sessions: Arc<Mutex<BTreeMap<NodeId, Arc<Handle>>>>,
-    /// Signals that a session was registered.
-    entered: watch::Sender<()>,
+    /// Signals that an agent was welcomed.
+    welcomed: watch::Sender<()>,
     /// Streams that wait for this manager to lead.
     standbys: Arc<AtomicUsize>,
     relays: Arc<relay::Relays>,
@@ -116,7 +106,7 @@ impl Dispatcher {
         let ids = RequestIds::new(core.clock.clone(), Rng::from_entropy());
         let sessions = Arc::default();
         let heartbeats = Arc::default();
-        let entered = watch::Sender::default();
+        let welcomed = watch::Sender::default();
         let relays = Arc::new(relay::Relays::new(ids));
         let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let sets = Arc::new(Semaphore::new(threads.div_ceil(2)));
@@ -125,7 +115,7 @@ impl Dispatcher {
             core,
             leading,
             sessions,
-            entered,
+            welcomed,
             standbys,
             relays,
             heartbeats,
@@ -164,8 +154,8 @@ impl Dispatcher {
     }
 
     /// Registers a session and cancels the node's previous one.
-    fn enter(&self, node: NodeId, outbox: &Outbox) -> Arc<Handle> {
-        let handle = Handle::new(outbox);
+    fn enter(&self, node: NodeId) -> Arc<Handle> {
+        let handle = Arc::<Handle>::default();
         let mut sessions = lock(&self.sessions);
         if let Some(old) = sessions.insert(node, handle.clone()) {
             old.superseded.cancel();
@@ -173,9 +163,13 @@ impl Dispatcher {
         // After the cancellation, so that the old session adds no more. The agent resends what is still true.
         self.statuses.forget(node);
         metrics::agent_sessions(sessions.len());
-        drop(sessions);
-        self.entered.send_replace(());
         handle
+    }
+
+    /// Lets relays use a session whose welcome is in `outbox`.
+    fn allow_relays(&self, handle: &Handle, outbox: &Outbox) {
+        handle.outbox.get_or_init(|| outbox.downgrade());
+        self.welcomed.send_replace(());
     }
 
     /// Removes a session, unless a newer one has taken its place.

@@ -72,7 +72,6 @@ fn notify(sessions: &Sessions, event: &Event, before: Option<&State>, after: &St
 mod tests {
     use quorate_model::Resources;
     use quorate_state::{Command, lab::Lab};
-    use tokio::sync::mpsc;
 
     use super::*;
 
@@ -84,8 +83,7 @@ mod tests {
         let well = lab.node(2, capacity).unwrap();
         let down = Command::SetNodeStatus { node: lost, status: NodeStatus::Down, reason: "test".to_owned() };
         let events: Arc<[_]> = lab.apply(down).events.into();
-        let (outbox, _responses) = mpsc::channel(1);
-        let sessions = BTreeMap::from([lost, well].map(|node| (node, Handle::new(&outbox))));
+        let sessions = BTreeMap::from([lost, well].map(|node| (node, Arc::<Handle>::default())));
         let (sender, updates) = broadcast::channel(1);
         for events in [events, [].into()] {
             sender

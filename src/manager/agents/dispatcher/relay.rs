@@ -3,11 +3,7 @@
 //! Agents accept no RPCs, so the leader sends [`pb::OpenRelay`] over the session and the agent dials back with the
 //! relay's id. A relay carries one operation, such as logs, exec or a file transfer.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use quorate_base::{id::RequestIds, sync::lock};
 use quorate_model::{Name, NodeId, NodeStatus};
@@ -21,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     access::certificate::speaks_for,
-    agents::dispatcher::{Dispatcher, Handle, outbox::Queued},
+    agents::dispatcher::{Dispatcher, outbox::Queued},
     request::RETRY_AFTER,
 };
 
@@ -78,17 +74,17 @@ impl Dispatcher {
         self.responsive_session(node).is_some()
     }
 
-    /// A suspected node keeps its session, but is unlikely to dial back.
-    fn responsive_session(&self, node: NodeId) -> Option<Arc<Handle>> {
+    /// The outbox of a welcomed agent. A suspected node keeps its session, but is unlikely to dial back.
+    fn responsive_session(&self, node: NodeId) -> Option<mpsc::WeakSender<Box<Queued>>> {
         let is_suspected =
             self.leading.borrow().as_ref().is_some_and(|leading| leading.liveness.is_suspected(node));
-        lock(&self.sessions).get(&node).filter(|_| !is_suspected).cloned()
+        lock(&self.sessions).get(&node).filter(|_| !is_suspected)?.outbox.get().cloned()
     }
 
     /// Waits briefly until one of these nodes has a session on this manager.
     pub(crate) async fn wait_for_any(&self, nodes: &[NodeId]) {
-        let mut entered = self.entered.subscribe();
-        let session = entered.wait_for(|_| nodes.iter().any(|node| self.has_session(*node)));
+        let mut welcomed = self.welcomed.subscribe();
+        let session = welcomed.wait_for(|_| nodes.iter().any(|node| self.has_session(*node)));
         let _late = tokio::time::timeout(self.core.at_most(SESSION_DEADLINE), session).await;
     }
 
@@ -104,7 +100,7 @@ impl Dispatcher {
         name: &Name,
         order: pb::relay_order::Order,
     ) -> Result<Link, ApiError> {
-        let handle = self.session_of(node, name).await?;
+        let session = self.session_of(node, name).await?;
         let id = self.relays.ids.generate().to_string();
         let (taken, mut link) = oneshot::channel();
         let order = pb::RelayOrder { order: Some(order) };
@@ -118,7 +114,7 @@ impl Dispatcher {
         }
         let _entry = PendingGuard { relays: &self.relays, id: &id };
         let body = session_response::Body::OpenRelay(pb::OpenRelay { relay_id: id.clone() });
-        let asked = match handle.outbox.upgrade() {
+        let asked = match session.upgrade() {
             Some(outbox) => outbox.send_timeout(Queued::control(body), DIAL_DEADLINE).await.is_ok(),
             None => false,
         };
@@ -134,8 +130,8 @@ impl Dispatcher {
         link.ok_or_else(|| unreachable(name, format!("the agent of node {name} did not dial back in time")))
     }
 
-    /// Returns a node's session, waiting briefly for it unless the node is down.
-    async fn session_of(&self, node: NodeId, name: &Name) -> Result<Arc<Handle>, ApiError> {
+    /// Returns the outbox of a node's session, waiting briefly for it unless the node is down.
+    async fn session_of(&self, node: NodeId, name: &Name) -> Result<mpsc::WeakSender<Box<Queued>>, ApiError> {
         let ready = self.core.node.view().node(node).is_some_and(|node| node.status == NodeStatus::Ready);
         if ready {
             self.wait_for_any(&[node]).await;

@@ -141,6 +141,7 @@ impl Session {
             return Box::pin(self.send(self.dispatcher.redirect())).await;
         }
         Box::pin(self.welcome(open)).await?;
+        self.dispatcher.allow_relays(&open.handle, &self.outbox);
         let feed = Box::new(Feed::new(node, &hello));
         let holds_set = hello.holds_set;
         drop(hello);
@@ -163,7 +164,7 @@ impl Session {
 
     fn enter(&self, node: NodeId, name: Name, record: RecordUpdates) -> Entered<'_> {
         self.leading.liveness.heard(node);
-        let handle = self.dispatcher.enter(node, &self.outbox);
+        let handle = self.dispatcher.enter(node);
         info!(node = %name, term = self.leading.fence.term.0, "agent session opened");
         // The cluster version may have risen since the node was registered.
         handle.record_outdated.notify_one();

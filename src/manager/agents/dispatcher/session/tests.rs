@@ -268,6 +268,34 @@ async fn unread_assignments_leave_room_for_a_lease() {
 }
 
 #[tokio::test]
+async fn a_relay_waits_for_the_welcome() {
+    let bed = Bed::new().await;
+    // There is no room for the welcome, so the session is registered without it.
+    let (session, mut answers) = bed.session(1);
+    session.outbox.try_send(Queued::control(bed.dispatcher.redirect())).unwrap();
+    beside(session.run(hello(), inbound(Vec::new())), async {
+        while bed.dispatcher.connected().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        let node = bed.dispatcher.connected()[0];
+        assert!(!bed.dispatcher.has_session(node), "a relay could overtake the welcome");
+        let name = "n1".parse().unwrap();
+        let order = pb::relay_order::Order::Signal(pb::SignalOrder::default());
+        let asked = async {
+            read(&mut answers, |body| matches!(body, session_response::Body::Welcome(_)).then_some(())).await;
+            read(&mut answers, |body| matches!(body, session_response::Body::OpenRelay(_)).then_some(()))
+                .await;
+        };
+        tokio::select! {
+            biased;
+            link = bed.dispatcher.open_relay(node, &name, order) => panic!("{:?}", link.err()),
+            () = asked => {}
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn what_a_superseded_session_still_says_is_counted_and_has_no_effect() {
     let metrics = recorder::install().unwrap();
     let bed = Bed::new().await;
@@ -281,8 +309,7 @@ async fn what_a_superseded_session_still_says_is_counted_and_has_no_effect() {
             tokio::task::yield_now().await;
         }
         let node = bed.dispatcher.connected()[0];
-        let (newer, _its_answers) = mpsc::channel(1);
-        let _entered = bed.dispatcher.enter(node, &newer);
+        let _entered = bed.dispatcher.enter(node);
         while answers.recv().await.is_some() {}
         assert_eq!(bed.dispatcher.connected(), [node], "the newer one stays");
     };

@@ -1,6 +1,8 @@
 """Kills the leader in the middle of each command that operates a stack, and checks what the programs have seen."""
 
 import json
+import signal
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from subprocess import CompletedProcess
@@ -17,6 +19,8 @@ echo $1 started >>events
 until rm $1.exit 2>/dev/null; do sleep 0.1; done
 exit 7
 """
+# Longer than one attempt to signal a task.
+ABSENCE_SECONDS = 5
 
 
 class Stack:
@@ -69,6 +73,14 @@ class Stack:
         expect_equal(f"the events of {line}", self.events(), list(events))
         passed(f"{line} across a leader kill")
 
+    def check_kill(self, when: str, then: Callable[[], object] = lambda: None) -> None:
+        done = self.across_leader_loss("kill db", lambda: True, then)
+        expect_equal(f"the exit code of kill, after {done.stderr}", done.returncode, 0)
+        expect_equal(f"the events of kill, after {done.stderr}", self.events(), [])
+        self.cluster.refused("compose wait db", 137)
+        passed(f"kill {when}")
+        self.cluster.run("compose start --wait")
+
 
 def main() -> None:
     with local_cluster(3, {"nodes.lease": "60s"}) as cluster:
@@ -84,13 +96,17 @@ def main() -> None:
         expect_equal(f"the exit code of wait, after {done.stderr}", done.returncode, 7)
         passed("wait across a leader kill")
 
-        done = stack.across_leader_loss("kill db", lambda: True)
-        expect_equal(f"the exit code of kill, after {done.stderr}", done.returncode, 0)
-        expect_equal("the events of kill", stack.events(), [])
-        cluster.refused("compose wait db", 137)
-        passed("kill during an election")
+        stack.check_kill("during an election")
 
-        cluster.run("compose start --wait")
+        agent = cluster.processes["n1"]
+
+        def resume_agent() -> None:
+            time.sleep(ABSENCE_SECONDS)
+            agent.send_signal(signal.SIGCONT)
+
+        agent.send_signal(signal.SIGSTOP)
+        stack.check_kill("while the agent is slow to reconnect", resume_agent)
+
         stack.check("rm --force --stop", *stops["app"], *stops["db"])
         expect_equal("the remaining jobs", cluster.run("job ls -q"), "")
 

@@ -1,5 +1,7 @@
 //! `compose kill`
 
+use std::time::Duration;
+
 use clap::Args;
 use futures::future::join_all;
 use quorate_wire::api::lifecycle::needs_stop;
@@ -9,11 +11,13 @@ use tokio::signal::unix::SignalKind;
 use super::{Verb, stop};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
-use crate::cli::wait::INTERRUPTED;
+use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::general::ChangeArgs;
+use crate::commands::compose::progress::POLL;
 use crate::commands::compose::selection::Selection;
 use crate::commands::compose::shutdown::{self, KILL, ShutdownArgs};
+use crate::commands::job::warn;
 use crate::commands::task::exec::terminal;
 
 const EXAMPLES: &str = "\
@@ -27,6 +31,8 @@ Examples:
 
 const KILL_VERB: Verb = Verb { infinitive: "kill", past: "killed" };
 const SIGNAL_VERB: Verb = Verb { infinitive: "signal", past: "signalled" };
+/// How long an agent may take to reconnect, as after an election, before its containers are stopped unfrozen.
+const FREEZE_PATIENCE: Duration = Duration::from_secs(10);
 /// The signals that tasks accept, with their numbers on Linux.
 const SIGNALS: [(&str, &str); 10] = [
     ("SIGHUP", "1"),
@@ -136,9 +142,8 @@ async fn mark_stopped(
         for job in jobs {
             stop::request(context, stack, job, true).await?;
         }
-        // Stopping a job sends its stop signal, on which a killed program must not act. The kill does not depend on
-        // this, and older managers refuse it.
-        let _frozen = send(context, tasks, "SIGSTOP").await;
+        // Stopping a job sends its stop signal, on which a killed program must not act.
+        join_all(tasks.iter().map(|task| freeze(context, task))).await;
     }
     for job in jobs {
         if let Err(failure) = stop::request(context, stack, job, false).await {
@@ -150,6 +155,20 @@ async fn mark_stopped(
         }
     }
     Ok(())
+}
+
+/// Freezes a task's container, or warns. The kill does not depend on this, and older managers refuse it.
+async fn freeze(context: &Context, task: &Task) {
+    let began = context.clock.monotonic();
+    while let Err(failure) = shutdown::signal(context, task, "SIGSTOP").await {
+        let is_unreachable = failure.exit == TIMED_OUT;
+        let is_late = context.clock.monotonic().since(began) >= FREEZE_PATIENCE;
+        if !is_unreachable || is_late {
+            let warning = format!("task {} may act on its stop signal: {}", task.id, failure.message());
+            return warn(&context.global, &warning);
+        }
+        context.clock.sleep(POLL).await;
+    }
 }
 
 async fn signal_and_wait(

@@ -1,8 +1,11 @@
 //! `compose kill`
 
+use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
+use futures::FutureExt as _;
 use futures::future::join_all;
 use quorate_wire::api::lifecycle::needs_stop;
 use quorate_wire::api::{Job, Task};
@@ -11,6 +14,7 @@ use tokio::signal::unix::SignalKind;
 use super::{Verb, stop};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::wait::display::Display;
 use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::general::ChangeArgs;
@@ -116,12 +120,18 @@ async fn end(
     let mut interrupt = terminal::signals(SignalKind::interrupt())?;
     let mut terminate = terminal::signals(SignalKind::terminate())?;
     let mut hangup = terminal::signals(SignalKind::hangup())?;
-    Box::pin(mark_stopped(context, stack, jobs, tasks, signal)).await?;
+    let interrupted = async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    };
+    let interrupted = interrupted.shared();
+    Box::pin(mark_stopped(context, stack, jobs, tasks, signal, interrupted.clone())).await?;
     tokio::select! {
         ended = Box::pin(signal_and_wait(context, stack, jobs, tasks, signal)) => return ended,
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-        _ = hangup.recv() => {}
+        () = interrupted => {}
     }
     if signal == KILL {
         // If this fails, the nodes kill the containers after their grace period.
@@ -137,13 +147,14 @@ async fn mark_stopped(
     jobs: &[&Job],
     tasks: &[Task],
     signal: &str,
+    interrupted: impl Future<Output = ()>,
 ) -> Result<(), Failure> {
     if signal == KILL {
         for job in jobs {
             stop::request(context, stack, job, true).await?;
         }
         // Stopping a job sends its stop signal, on which a killed program must not act.
-        join_all(tasks.iter().map(|task| freeze(context, task))).await;
+        freeze(context, tasks, interrupted).await;
     }
     for job in jobs {
         if let Err(failure) = stop::request(context, stack, job, false).await {
@@ -157,18 +168,55 @@ async fn mark_stopped(
     Ok(())
 }
 
-/// Freezes a task's container, or warns. The kill does not depend on this, and older managers refuse it.
-async fn freeze(context: &Context, task: &Task) {
-    let began = context.clock.monotonic();
-    while let Err(failure) = shutdown::signal(context, task, "SIGSTOP").await {
-        let is_unreachable = failure.exit == TIMED_OUT;
-        let is_late = context.clock.monotonic().since(began) >= FREEZE_PATIENCE;
-        if !is_unreachable || is_late {
-            let warning = format!("task {} may act on its stop signal: {}", task.id, failure.message());
-            return warn(&context.global, &warning);
-        }
-        context.clock.sleep(POLL).await;
+/// Freezes the containers, and warns of each node where that fails. Older managers refuse it, and the kill works without.
+async fn freeze(context: &Context, tasks: &[Task], interrupted: impl Future<Output = ()>) {
+    let mut failures = failures_by_node(context, tasks, "SIGSTOP").await;
+    if failures.values().any(is_unreachable) {
+        failures = await_nodes(context, tasks, interrupted).await;
+        let reachable = tasks.iter().filter(|task| !failures.contains_key(&task.node));
+        let reachable: Vec<Task> = reachable.cloned().collect();
+        failures.extend(failures_by_node(context, &reachable, "SIGSTOP").await);
     }
+    for (node, failure) in failures {
+        let warning = format!("programs on node {node} may act on their stop signal: {}", failure.message());
+        warn(&context.global, &warning);
+    }
+}
+
+/// Waits for the nodes of these tasks to be reachable, and returns the failures that remain.
+///
+/// It asks with `SIGCONT`: a container that stayed frozen meanwhile could be restarted by its liveness probe.
+async fn await_nodes(
+    context: &Context,
+    tasks: &[Task],
+    interrupted: impl Future<Output = ()>,
+) -> BTreeMap<String, Failure> {
+    let patience = context.global.timeout.map_or(FREEZE_PATIENCE, |limit| limit.min(FREEZE_PATIENCE));
+    let began = context.clock.monotonic();
+    let mut interrupted = pin!(interrupted);
+    Display::new(context).line(context, "waiting for nodes that are out of reach".to_owned());
+    loop {
+        let failures = failures_by_node(context, tasks, "SIGCONT").await;
+        let is_late = context.clock.monotonic().since(began) >= patience;
+        if is_late || !failures.values().any(is_unreachable) {
+            return failures;
+        }
+        tokio::select! {
+            () = &mut interrupted => return failures,
+            () = context.clock.sleep(POLL) => {}
+        }
+    }
+}
+
+const fn is_unreachable(failure: &Failure) -> bool {
+    failure.exit == TIMED_OUT
+}
+
+/// Signals every task, and returns one failure for each node that has any.
+async fn failures_by_node(context: &Context, tasks: &[Task], signal: &str) -> BTreeMap<String, Failure> {
+    let outcomes = join_all(tasks.iter().map(|task| shutdown::signal(context, task, signal))).await;
+    let failed = tasks.iter().zip(outcomes).filter_map(|(task, outcome)| Some((task, outcome.err()?)));
+    failed.map(|(task, failure)| (task.node.clone(), failure)).collect()
 }
 
 async fn signal_and_wait(
@@ -181,7 +229,8 @@ async fn signal_and_wait(
     let shutdown = if signal == KILL {
         ShutdownArgs::immediate()
     } else {
-        send(context, tasks, signal).await?;
+        let sent = send(context, tasks, signal).await;
+        sent.map_err(|failure| failure.detail("the services continue to stop"))?;
         ShutdownArgs::default()
     };
     stop::confirm(&stop::await_end(context, stack, jobs, shutdown).await?)

@@ -38,7 +38,10 @@ impl Error {
             return Self { kind: ErrorKind::Missing, message };
         }
         if has(&["already locked"]) {
-            let message = format!("another process has locked the repository {target}: try again later");
+            let message = format!(
+                "another process has locked the repository {target}: try again later; the lock of a lost machine \
+                 expires after half an hour"
+            );
             return Self { kind: ErrorKind::Locked, message };
         }
         if has(&["wrong password"]) {

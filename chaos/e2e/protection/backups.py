@@ -36,7 +36,7 @@ def check_backup_and_restore() -> str:
     expect_equal("what the second hook left", quorate("exec", "shop-db[0]", "--", "cat", NOTE), "after\n")
 
     restic("check", "--read-data")
-    restic("restore", "latest", "--tag", f"volume=default/{VOLUME}", "--target", BED / "stock")
+    restic("restore", "latest", "--no-lock", "--tag", f"volume=default/{VOLUME}", "--target", BED / "stock")
     expect_equal("the note that restic restores", (BED / "stock" / VOLUME / "note").read_text(), "before\n")
     quorate("volume", "restore", VOLUME, "--to", "inspected")
     quorate("cp", "volume:inspected:/", BED / "inspected")
@@ -118,9 +118,11 @@ def check_runbook() -> str:
             crash(host)
     for host in (*MANAGERS, *WORKERS):
         erase(host)
+    target.leave_exclusive_lock()
 
     state = BED / "state"
-    restic("restore", "latest", "--tag", "cluster-state", "--target", state)
+    restic("restore", "latest", "--no-lock", "--tag", "cluster-state", "--target", state)
+    restic("unlock", "--remove-all")
     run("on", "m1", "quorate", "snapshot", "restore", state / "cluster.backup", "--unlock-key-file", key, "--yes")
     start_node("m1", "init", "--dedicated")
     for host in (*MANAGERS[1:], *WORKERS):

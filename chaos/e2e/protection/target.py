@@ -4,10 +4,12 @@ import json
 import os
 import shutil
 import socket
+import subprocess
 from pathlib import Path
 from typing import Any
 
 from e2e.harness.bed import BED, TIMEOUT, address, kill, spawn, until
+from e2e.harness.checks import expect
 from e2e.harness.cli import attempt, quorate
 from e2e.harness.commands import run_command
 
@@ -45,6 +47,19 @@ def environment(repository: str) -> dict[str, str]:
 
 def restic(*words: str | Path, repository: str = BUCKET) -> str:
     return run_command(["restic", "--no-cache", *words], TIMEOUT, environment=environment(repository)).checked().stdout
+
+
+def leave_exclusive_lock() -> None:
+    """As a machine does that is lost while it removes old backups."""
+    restic("unlock", "--remove-all")
+    slow_check = ["restic", "--no-cache", "check", "--read-data", "--limit-download", "1"]
+    with subprocess.Popen(slow_check, env=environment(BUCKET), stdout=subprocess.DEVNULL) as process:
+        try:
+            until("a lock", lambda: restic("list", "locks", "--no-lock").strip())
+        finally:
+            process.kill()
+    listing = run_command(["restic", "--no-cache", "snapshots"], TIMEOUT, environment=environment(BUCKET))
+    expect("locked exclusively" in listing.output, f"the repository is not locked:\n{listing.output}")
 
 
 def snapshots(tag: str) -> list[Any]:

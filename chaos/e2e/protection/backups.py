@@ -132,9 +132,11 @@ def check_runbook() -> str:
         start_node(host, "join", "--token", token, address("m1"), *(["--dedicated"] if host in MANAGERS else []))
     until_healthy()
     until("the loss to be reported", lambda: inspect()["state"].endswith("FAILED"))
+    until("a resumed backup to fail", lambda: not inspect().get("transfer"))
     quorate("volume", "restore", VOLUME, "--yes")
+    restored = time.time()
     lost = expect_loss_after(ledger, stated)
-    quorate("volume", "backup", VOLUME)
+    until("the schedule to resume", lambda: seconds(inspect()["backup"]["backupTime"]) > restored, interval=1)
     rows = len(ledger.acknowledged) - lost
     return f"runbook: after all hosts were wiped, the database runs with the {rows} rows of its last backup"
 

@@ -31,6 +31,12 @@ async fn a_retry_never_gets_the_etag_of_somebody_elses_edit() {
     };
     let scaled = cluster.jobs(leader).scale_job(scale.clone()).await.unwrap().into_inner();
     let bob = cluster.jobs(leader).apply_job(apply(service("web", 7))).await.unwrap().into_inner();
+    // A new leader recognises a retry at once, even if it has not applied the last edit yet.
+    for at in 0..3 {
+        let get = pb::GetJobRequest { name: "web".to_owned(), ..pb::GetJobRequest::default() };
+        let seen = cluster.jobs(at).get_job(get).await.unwrap().into_inner().job.unwrap();
+        assert_eq!(replicas(&seen), Some(7));
+    }
     cluster.stop(leader).await;
 
     let mut jobs = cluster.jobs((leader + 1) % 3);

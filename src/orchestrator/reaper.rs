@@ -59,9 +59,22 @@ fn expired(view: &State, job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec
     let volume_locator =
         slot.tasks.iter().rfind(|task| keeps_volume && task.node.is_some()).map(|task| task.id);
 
-    let mut kept = 0;
+    // A stopped service starts again at the version of each slot's primary task, so that task goes last. Otherwise a
+    // failed canary, which is newer, would pass for it.
+    let is_service = job.spec().is_some_and(|spec| !spec.kind.is_batch());
+    let has_task_that_stays =
+        volume_locator.is_some() || slot.tasks.iter().any(|task| !task.status.state.is_terminal());
+    let keeps_primary = is_service
+        && job.status == JobStatus::Stopped
+        && heads.primary.desired < TaskState::Remove
+        && (history > 0 || has_task_that_stays);
+
+    let mut kept = usize::from(keeps_primary && heads.primary.status.state.is_terminal());
     let mut dead = Vec::new();
     for task in slot.tasks.iter().rev().filter(|task| task.status.state.is_terminal()) {
+        if keeps_primary && task.id == heads.primary.id {
+            continue;
+        }
         let is_removed = task.desired >= TaskState::Remove;
         let is_needed = kept < history || (needs_heads && is_head(task.id));
         if volume_locator == Some(task.id) || (is_needed && !is_removed) {

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use quorate_model::{JobId, Settings, TaskState};
+use quorate_model::{JobId, JobVersion, Settings, SlotRole, TaskState};
 use quorate_state::Command;
 
-use crate::cluster::{Cluster, service};
+use crate::{
+    cluster::{Cluster, service},
+    scenario::{Scenario, apply, release},
+};
 
 fn crash(cluster: &mut Cluster, job: JobId, times: u32) {
     for _ in 0..times {
@@ -59,4 +62,38 @@ fn a_stopped_job_keeps_no_more_than_its_history() {
     cluster.delete("web", false);
     cluster.converge();
     assert_eq!(cluster.lab.state.tasks_of(job).count(), 0);
+}
+
+/// A service whose only slot has its primary task and a newer canary.
+fn with_canary(task_history: u32) -> Scenario {
+    let mut s = Scenario::new(1, service(1));
+    keep(&mut s.cluster, task_history);
+    s.run(apply(release(service(1), "app:2", |update| update.canary = "1".into())), 20);
+    assert_eq!(history(&s), [(JobVersion(1), SlotRole::Primary), (JobVersion(2), SlotRole::Surge)]);
+    s
+}
+
+fn history(s: &Scenario) -> Vec<(JobVersion, SlotRole)> {
+    s.cluster.lab.state.tasks_of(s.job).map(|task| (task.version, task.tracking.role)).collect()
+}
+
+#[test]
+fn a_stopped_service_keeps_its_primary_task_before_a_newer_canary() {
+    let mut s = with_canary(1);
+    s.cluster.delete("web", false);
+    s.cluster.converge();
+    assert_eq!(history(&s), [(JobVersion(1), SlotRole::Primary)]);
+}
+
+#[test]
+fn without_history_a_stopped_primary_task_stays_until_its_canary_has_ended() {
+    let mut s = with_canary(0);
+    let primary = s.cluster.lab.state.tasks_of(s.job).next().unwrap().id;
+    s.cluster.delete("web", false);
+    s.cluster.settle();
+    s.cluster.end(primary, TaskState::Shutdown);
+    s.cluster.settle();
+    assert!(s.cluster.lab.state.task(primary).is_some());
+    s.cluster.converge();
+    assert_eq!(history(&s), []);
 }

@@ -193,7 +193,11 @@ impl Journal {
         let is_node_unusable =
             nominated.and_then(|id| state.node(id)).is_some_and(|node| !node.takes_tasks());
         let is_stopped_with_node = old.is_unplaced() && !new.is_live() && is_node_unusable;
-        let lost_its_room = is_withdrawn || is_stopped_with_node;
+        // The node was lost while the task was starting there, and nothing has failed yet.
+        let is_replaced = !new.is_live() || new.tracking.role == SlotRole::Displaced;
+        let is_lost = (is_replaced && state.is_lost(new)) || new.status.state == TaskState::Orphaned;
+        let is_lost_untried = is_lost && self.preemptors.get(&slot).is_some_and(|known| !known.failed);
+        let lost_its_room = is_withdrawn || is_stopped_with_node || is_lost_untried;
         // The slot's update begins anew after a task of an earlier release has come back with its node.
         let is_adopted = (old.tracking.role, new.tracking.role) == (SlotRole::Displaced, SlotRole::Primary);
         let is_outdated = state.job(new.job).is_some_and(|job| !job.is_current(new.version));

@@ -98,6 +98,11 @@ fn rare_histories_keep_every_invariant() {
         (1_133_894_388_544_990, "a global job releases a node while the refill of its slot is in flight"),
         (1_150_518_784_510_201, "a global batch preempts on a node that goes down before the task is placed"),
         (2_022_870_442_768_445, "a global job's update to more nodes is resumed during a rotation"),
+        (
+            34_024_699_667_497,
+            "a stopped job's history holds one task per slot, and a failed canary is the newest",
+        ),
+        (2_034_024_699_666_332, "a replica that has preempted loses its node while it starts"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

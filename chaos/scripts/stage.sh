@@ -85,6 +85,8 @@ run_seeded_tests() {
 test_on_other_engines() {
     local engine
     local status=0
+    # nextest handles an interrupt itself, after which Bash would go on to the next engine.
+    trap 'exit 130' INT
     # The engine's namespaces have no network, so everything is fetched first.
     need_registry
     for engine in docker28:containerd docker28:classic docker26:classic; do

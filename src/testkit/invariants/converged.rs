@@ -78,7 +78,12 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
         ensure(!unsuitable(task) || halted, || format!("{} did not move: {task:?}", job.key()))?;
         let ended = task.status.state.is_terminal() && gives_up(job, task);
         let runs = task.is_live() && task.status.state == TaskState::Running;
-        ensure(ended || runs || waits(task), || format!("{} neither runs nor waits: {task:?}", job.key()))?;
+        // A global job does not refill a slot that its running update is about to close. It does once the update halts.
+        let is_excluded = state.node_of(task).is_some_and(|node| !state.hosts(job, node));
+        let awaits_removal = leaving > 0 && !is_held && is_excluded && task.status.state.is_terminal();
+        ensure(ended || runs || waits(task) || awaits_removal, || {
+            format!("{} neither runs nor waits: {task:?}", job.key())
+        })?;
         ensure(job.is_current(task.version) || halted, || {
             format!("{} was not rolled out: {task:?}", job.key())
         })?;

@@ -5,8 +5,11 @@
 //! know that. A stop is judged on the state that it was planned on as well, because nobody can know what happens
 //! while a plan is in flight.
 
-use quorate_model::{Job, JobKind, JobSpec, Node, SlotRole, Task, TaskState, preemption::outranks};
-use quorate_state::{Command, State};
+use quorate_model::{Job, JobKind, JobSpec, Node, SlotRole, Task, TaskId, TaskState, preemption::outranks};
+use quorate_state::{
+    Command, State,
+    pb::{SlotAction, operation::Area, rollout_operation::Kind},
+};
 
 use super::{Invariant, Step, Verdict, ensure, room};
 use crate::world::{Container, Reach};
@@ -207,6 +210,19 @@ impl<'a> Stop<'a> {
         state.tasks_of(self.job.id).map(AsRef::as_ref).filter(move |task| is_stopped(task))
     }
 
+    /// The tasks that the same plan was to replace, but that changed while it was in flight. The next plan replaces them.
+    fn spared_in_flight(&self) -> Vec<TaskId> {
+        let Command::Operation(operation) = &self.step.envelope.command else { return Vec::new() };
+        let Area::Rollout(rollout) = operation.area() else { return Vec::new() };
+        let Some(Kind::Step(plan)) = &rollout.kind else { return Vec::new() };
+        let has_changed_since = |id: &TaskId| {
+            let versions = self.state.task(*id).zip(self.step.before.task(*id));
+            versions.is_some_and(|(seen, now)| seen.changed != now.changed && now.is_live())
+        };
+        let replacements = plan.changes.iter().filter(|change| change.action() == SlotAction::Replace);
+        replacements.map(|change| TaskId(change.task)).filter(has_changed_since).collect()
+    }
+
     /// A stop-first update, or the move of a single instance.
     fn justify_replacement(&self) -> Verdict {
         ensure(!self.state.is_lost(self.task), || {
@@ -218,9 +234,14 @@ impl<'a> Stop<'a> {
         ensure(updates || self.is_single_instance(), || format!("for {}, which is no newer", successor.id))?;
         let Some(spec) = self.step.after.placement_spec(successor) else { return Ok(()) };
         let priority = self.spec.priority;
+        let spared = self.spared_in_flight();
         let stays = |task: &Task| {
             let yields = self.state.preemption_enabled() && outranks(priority, self.state.priority_of(task));
-            !yields && task.is_live() && self.step.after.task(task.id).is_some_and(|task| task.is_live())
+            let was_to_stop = spared.contains(&task.id);
+            !yields
+                && !was_to_stop
+                && task.is_live()
+                && self.step.after.task(task.id).is_some_and(|task| task.is_live())
         };
         let places = |node: &Node| room::places(self.state, (self.job.id, spec), node, stays);
         let pinned =

@@ -103,6 +103,8 @@ fn rare_histories_keep_every_invariant() {
             "a stopped job's history holds one task per slot, and a failed canary is the newest",
         ),
         (2_034_024_699_666_332, "a replica that has preempted loses its node while it starts"),
+        (237_257_995_106_069, "a global job's task ends on a node that its running update excludes"),
+        (2_237_257_995_105_831, "a successor needs the room of a replacement that is refused in flight"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

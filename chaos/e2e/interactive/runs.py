@@ -36,6 +36,12 @@ def is_gone(job: str) -> bool:
     return jobs is not None and job not in jobs and not has_container(job)
 
 
+def expect_removed(job: str, complaint: str) -> None:
+    """The job must be gone already. Its node deletes the stopped container only after that."""
+    expect(job not in quorate("job", "ls", "-q"), complaint)
+    until(f"the container of {job} to be deleted", lambda: not has_container(job))
+
+
 def check_manager_failures() -> str:
     """Data flows in both directions while the leader is killed, and then while its successor is frozen."""
     process = begin("copy", "cat; exit 3", "--rm")
@@ -87,7 +93,7 @@ def check_manager_failures() -> str:
         finally:
             process.kill()
     expect_equal("the digest of the output", received.result(), sent.hexdigest())
-    expect(is_gone("copy"), "--rm has returned before the job was removed")
+    expect_removed("copy", "--rm has returned before the job was removed")
     return f"{progress[0] >> 20} MiB pass through a command unchanged while one leader is killed and one frozen"
 
 
@@ -141,7 +147,7 @@ def check_permissions() -> str:
     token = quorate("auth", "token", "create", "ci", "--policy", "submitter").strip()
     error = run(*compose("run", "--name=denied", "app", "touch", "/data/denied", token=token), fails=True)
     expect('"exec task"' in error, f"a submitter got another error:\n{error}")
-    expect(is_gone("denied"), "the job of a refused client stays")
+    expect_removed("denied", "the job of a refused client stays")
     expect_equal(
         "the output of -d", run(*compose("run", "-d", "--rm", "--name=ci", "app", "true", token=token)), "ci\n"
     )

@@ -109,6 +109,18 @@ pub struct Clock(Source);
 enum Source {
     System,
     Manual(Arc<Manual>),
+    Corrected(Arc<Corrected>),
+}
+
+struct Corrected {
+    inner: Clock,
+    correct: Box<dyn Fn(Timestamp) -> Timestamp + Send + Sync>,
+}
+
+impl fmt::Debug for Corrected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Corrected").field("inner", &self.inner).finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -130,27 +142,43 @@ impl Clock {
         Self(Source::Manual(Arc::new(Manual { start_wall: start, start_mono: system_mono(), elapsed })))
     }
 
+    /// This clock, with each reading of its wall time passed through `correct`. Timers are unchanged.
+    #[must_use]
+    pub fn corrected(self, correct: impl Fn(Timestamp) -> Timestamp + Send + Sync + 'static) -> Self {
+        Self(Source::Corrected(Arc::new(Corrected { inner: self, correct: Box::new(correct) })))
+    }
+
+    /// The manual clock that drives this one. `None` if the machine's clock does.
+    fn driver(&self) -> Option<&Manual> {
+        match &self.0 {
+            Source::System => None,
+            Source::Manual(manual) => Some(manual),
+            Source::Corrected(corrected) => corrected.inner.driver(),
+        }
+    }
+
     /// Wall time. May jump in either direction when the machine's clock is set.
     pub fn now(&self) -> Timestamp {
         match &self.0 {
             Source::System => system_wall(),
             Source::Manual(manual) => manual.start_wall.saturating_add(*manual.elapsed.borrow()),
+            Source::Corrected(corrected) => (corrected.correct)(corrected.inner.now()),
         }
     }
 
     /// Monotonic time. Never goes back.
     pub fn monotonic(&self) -> Mono {
-        match &self.0 {
-            Source::System => Mono(system_mono()),
-            Source::Manual(manual) => Mono(add(manual.start_mono, *manual.elapsed.borrow())),
+        match self.driver() {
+            None => Mono(system_mono()),
+            Some(manual) => Mono(add(manual.start_mono, *manual.elapsed.borrow())),
         }
     }
 
     /// Advances a manual clock and wakes its sleepers. Returns false, and does nothing, on the system clock.
     pub fn advance(&self, span: Duration) -> bool {
-        match &self.0 {
-            Source::System => false,
-            Source::Manual(manual) => {
+        match self.driver() {
+            None => false,
+            Some(manual) => {
                 manual.elapsed.send_modify(|elapsed| *elapsed = elapsed.saturating_add(span));
                 true
             }
@@ -159,9 +187,9 @@ impl Clock {
 
     /// Waits until this clock shows `deadline`. Safe to cancel.
     pub async fn sleep_until(&self, deadline: Mono) {
-        match &self.0 {
-            Source::System => tokio::time::sleep_until(deadline.0).await,
-            Source::Manual(manual) => {
+        match self.driver() {
+            None => tokio::time::sleep_until(deadline.0).await,
+            Some(manual) => {
                 let mut elapsed = manual.elapsed.subscribe();
                 // An error means that the sender is gone, and `self` keeps it alive.
                 let _ = elapsed.wait_for(|elapsed| add(manual.start_mono, *elapsed) >= deadline.0).await;
@@ -243,6 +271,15 @@ mod tests {
         assert_eq!(clock.now(), Timestamp::from_millis(1_250));
         assert_eq!(clock.monotonic().since(before), Duration::from_millis(250));
         assert!(!Clock::system().advance(Duration::from_secs(1)));
+    }
+
+    #[test]
+    fn a_correction_changes_wall_time_alone() {
+        let manual = Clock::manual(Timestamp::from_millis(5_000));
+        let corrected = manual.clone().corrected(|shown| shown.saturating_sub(Duration::from_secs(2)));
+        assert!(corrected.advance(Duration::from_millis(250)));
+        assert_eq!(corrected.now(), Timestamp::from_millis(3_250));
+        assert_eq!(corrected.monotonic(), manual.monotonic());
     }
 
     #[tokio::test]

@@ -51,7 +51,7 @@ pub struct Core {
     pub(crate) backups: BackupStatus,
     /// The plans that are being computed.
     pub(crate) plans: Plans,
-    /// The clock.
+    /// The clock, checked against the other managers'.
     pub clock: Clock,
     /// Cancelled when this manager starts draining.
     pub leaving: CancellationToken,
@@ -67,6 +67,7 @@ impl Core {
         clock: Clock,
         group: &TaskGroup,
     ) -> Self {
+        let clock = node.checked_clock(clock);
         Self {
             proposer: Proposer::start(node.clone(), clock.clone(), group),
             name,

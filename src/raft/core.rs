@@ -21,6 +21,7 @@ use crate::election::watchdog::StepDown;
 use crate::error::{FatalError, ReadError};
 use crate::membership::bootstrap::FORMING;
 use crate::membership::claims::Claims;
+use crate::monitor::clocks::PeerClocks;
 use crate::monitor::digests::Digests;
 use crate::monitor::peer_status::PeerStatuses;
 use crate::read::batch::Rounds;
@@ -60,6 +61,7 @@ pub(crate) struct Core {
     pub(crate) fatal: watch::Sender<Option<FatalError>>,
     pub(crate) digests: Digests,
     pub(crate) peer_statuses: Mutex<PeerStatuses>,
+    pub(crate) peer_clocks: Arc<Mutex<PeerClocks>>,
     /// Managers whose interrupted removal this leader completed, so that a retry reports success.
     pub(crate) completed_removals: Mutex<BTreeSet<String>>,
     /// Serializes membership changes.
@@ -143,6 +145,7 @@ impl Core {
             fatal: watch::Sender::new(None),
             digests: Digests::default(),
             peer_statuses: Mutex::default(),
+            peer_clocks: Arc::default(),
             completed_removals: Mutex::default(),
             changing: tokio::sync::Mutex::new(()),
             confirmations: Rounds::default(),

@@ -212,7 +212,7 @@ pub enum MembershipError {
     /// The manager's clock skew is too large.
     #[error(
         "the clock of manager {name} at {addr} is {offset} the other managers': synchronize it with NTP, \
-         or job delays and schedules will be wrong when it leads"
+         or job delays and schedules may be wrong when it leads"
     )]
     ClockOff {
         /// The manager.

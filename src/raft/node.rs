@@ -359,7 +359,8 @@ impl Node {
     /// A backup of the current state and membership; O(1).
     pub fn backup(&self) -> Backup {
         let peer = &self.core.peer;
-        Backup::of(self.core.published.inner(), self.core.clock.now(), &peer.name, &peer.version)
+        let now = self.checked_clock(self.core.clock.clone()).now();
+        Backup::of(self.core.published.inner(), now, &peer.name, &peer.version)
     }
 
     /// Subscribes to the applied revision.

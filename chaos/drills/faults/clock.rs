@@ -4,18 +4,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use quorate_base::Rng;
+use anyhow::{Context as _, Result, ensure};
+use quorate_base::{Clock, Rng, Timestamp};
 
 use super::{ActiveFault, LIMIT};
 use crate::harness::cluster::Cluster;
 use crate::harness::term::Note;
 use crate::harness::wait::{Poll, until};
+use crate::harness::workload::NAMESPACE;
 
 /// How long a fault lasts, in milliseconds.
 const SPAN: (u64, u64) = (2_000, 4_000);
 /// Timeout for the managers to report clock skew.
 const SEEN: Duration = Duration::from_secs(30);
+/// Less than the leader's jump, and more than that of all clocks together, which the cluster follows.
+const MAX_AHEAD: Duration = Duration::from_secs(1_800);
 /// The setting of a correct clock.
 const RIGHT: &str = "+0";
 
@@ -92,6 +95,8 @@ pub(super) struct Clocks {
     restarted: bool,
     /// Whether the clocks are skewed relative to each other.
     apart: bool,
+    /// Whether the leader's clock is the only wrong one.
+    only_leader: bool,
 }
 
 impl Clocks {
@@ -102,7 +107,7 @@ impl Clocks {
             .map(|directory| directory.path().join("faketime/libfaketimeMT.so.1"))
             .find(|path| path.is_file())
             .context("libfaketime is not installed; chaos/drill.sh installs what the drills need")?;
-        let clocks = Self { library, hosts, restarted: false, apart: false };
+        let clocks = Self { library, hosts, restarted: false, apart: false, only_leader: false };
         clocks.hosts.iter().try_for_each(|home| clocks.set(home, RIGHT, false))?;
         Ok(clocks)
     }
@@ -132,6 +137,7 @@ impl Clocks {
         let fault = &FAULTS[number % FAULTS.len()];
         self.restarted = fault.timers;
         self.apart = !fault.timers && fault.leader != fault.followers;
+        self.only_leader = fault.leader && !fault.followers;
         for (index, home) in self.hosts.iter().enumerate() {
             let wrong = if index == leader { fault.leader } else { fault.followers };
             if wrong {
@@ -163,6 +169,9 @@ impl Clocks {
             })
             .await?;
         }
+        if self.only_leader {
+            expect_right_time(cluster).await?;
+        }
         for (index, home) in self.hosts.iter().enumerate() {
             let wrong = fs::read_to_string(home.with_extension("time"))? != RIGHT;
             self.set(home, RIGHT, false)?;
@@ -172,6 +181,15 @@ impl Clocks {
         }
         Ok(())
     }
+}
+
+/// Fails if the writes have taken the time of a clock that is ahead. The cluster's time would never go back.
+async fn expect_right_time(cluster: &Cluster) -> Result<()> {
+    let jobs = cluster.api(0)?.jobs(NAMESPACE).await?;
+    let created = jobs.iter().filter_map(|job| u64::try_from(job.create_time?.seconds).ok());
+    let latest = Timestamp::from_millis(created.max().context("no job was written")? * 1_000);
+    ensure!(latest.since(Clock::system().now()) < MAX_AHEAD, "the cluster's time has jumped to {latest}");
+    Ok(())
 }
 
 /// Restarts managers one at a time, keeping the quorum.

@@ -1,18 +1,23 @@
 //! Clock skew between managers.
 //!
-//! Consensus does not depend on wall clocks, but replicated time is the leader's clock and never goes back. A
-//! leader that is an hour ahead ends delays, starts periodic jobs and expires request ids early. Under the
-//! next leader, time then stands still for an hour.
+//! Consensus does not depend on wall clocks, but replicated time is stamped by the leader and never goes back. One
+//! stamp that is an hour ahead ends delays, starts periodic jobs and expires request ids early, and time then stands
+//! still for an hour. So a manager checks its clock against the others' before it uses it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use quorate_base::Timestamp;
-use quorate_base::time::format_duration;
+use quorate_base::time::{Mono, format_duration};
 
 /// Maximum tolerated skew. It is well above the measurement error of a second or two, and small enough to
 /// have little effect on task delays.
 const FAR: Duration = Duration::from_secs(10);
+/// How long a reading is current. An unreachable peer's clock may have been corrected.
+const CURRENT: Duration = Duration::from_secs(60);
+/// A slower call, as across a pause of the process, says too little about when the peer read its clock.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(5);
 
 /// How far one clock is ahead of another, in milliseconds; negative if behind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,8 +27,13 @@ impl ClockOffset {
     /// Estimates the offset of a peer that reported `theirs` in a call that started at `asked` and lasted
     /// `took`.
     pub(crate) fn found(asked: Timestamp, took: Duration, theirs: Timestamp) -> Self {
+        Self::between(theirs, asked.saturating_add(took / 2))
+    }
+
+    /// How far `one` is ahead of `other`.
+    fn between(one: Timestamp, other: Timestamp) -> Self {
         let millis = |at: Timestamp| i64::try_from(at.as_millis()).unwrap_or(i64::MAX);
-        Self(millis(theirs) - millis(asked.saturating_add(took / 2)))
+        Self(millis(one) - millis(other))
     }
 
     /// This offset relative to a clock that is itself `base` ahead.
@@ -52,18 +62,178 @@ impl fmt::Display for ClockOffset {
     }
 }
 
-/// The median of our clock and the offsets in `others`. A tie goes to the one nearer to ours.
-pub(crate) fn median(others: impl Iterator<Item = ClockOffset>) -> ClockOffset {
-    let mut all: Vec<ClockOffset> = others.chain([ClockOffset::default()]).collect();
+/// What a clock showed, and when.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    shown: Timestamp,
+    at: Mono,
+}
+
+impl Reading {
+    /// Monotonic time carries a reading forward, so a jump of our own clock is seen at once, and not after the next call.
+    fn shows(self, now: Mono) -> Timestamp {
+        self.shown.saturating_add(now.since(self.at))
+    }
+
+    fn is_current(self, now: Mono) -> bool {
+        now.since(self.at) < CURRENT
+    }
+}
+
+/// The clocks of the other managers. In every method, `own` is what this machine's clock shows `now`.
+#[derive(Debug, Default)]
+pub(crate) struct PeerClocks {
+    readings: BTreeMap<u64, Reading>,
+    /// The replicated time, and when it was first seen. It stands still between writes.
+    cluster_time: Option<Reading>,
+}
+
+impl PeerClocks {
+    /// Records the response to a call that lasted `took`, and ended `now`.
+    pub(crate) fn record_response(&mut self, peer: u64, shown: Timestamp, took: Duration, now: Mono) {
+        if took <= MAX_ROUND_TRIP {
+            self.readings.insert(peer, Reading { shown: shown.saturating_add(took / 2), at: now });
+        }
+    }
+
+    /// Records a request, whose delay is unknown, only as a first reading. A peer that has just started may elect this
+    /// manager before it is next called.
+    pub(crate) fn record_request(&mut self, peer: u64, shown: Timestamp, now: Mono) {
+        self.readings.entry(peer).or_insert(Reading { shown, at: now });
+    }
+
+    pub(crate) fn record_cluster_time(&mut self, shown: Timestamp, now: Mono) {
+        if self.cluster_time.is_none_or(|last| last.shown != shown) {
+            self.cluster_time = Some(Reading { shown, at: now });
+        }
+    }
+
+    pub(crate) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
+        self.readings.retain(|peer, _| is_member(*peer));
+    }
+
+    /// The current offsets from our clock.
+    pub(crate) fn offsets(&self, own: Timestamp, now: Mono) -> impl Iterator<Item = (u64, ClockOffset)> {
+        let current = self.readings.iter().filter(move |(_, reading)| reading.is_current(now));
+        current.map(move |(peer, reading)| (*peer, ClockOffset::between(reading.shows(now), own)))
+    }
+
+    /// The offset of the median clock from ours.
+    pub(crate) fn median(&self, own: Timestamp, now: Mono) -> ClockOffset {
+        median(self.offsets(own, now).map(|(_, offset)| offset))
+    }
+
+    /// Offsets from the median clock that exceed the tolerated skew. `me` is this node's id.
+    pub(crate) fn skewed(&self, me: u64, own: Timestamp, now: Mono) -> BTreeMap<u64, ClockOffset> {
+        let base = self.median(own, now);
+        let all = self.offsets(own, now).chain([(me, ClockOffset::default())]);
+        all.map(|(id, offset)| (id, offset.from(base))).filter(|(_, offset)| offset.is_far()).collect()
+    }
+
+    /// The time to act on: `own`, unless the median clock is far from it and nearer to the cluster's time.
+    ///
+    /// The cluster's time decides between two managers, and keeps a correct leader from following a majority that has jumped.
+    pub(crate) fn trusted(&self, own: Timestamp, now: Mono) -> Timestamp {
+        // A manager that was cut off may lead again before it has new readings.
+        let is_cut_off = !self.readings.values().any(|reading| reading.is_current(now));
+        let witnesses = self.readings.values().filter(|reading| is_cut_off || reading.is_current(now));
+        let medians = middle(own, witnesses.map(|reading| reading.shows(now)));
+        let cluster_time = self.cluster_time.map_or(Timestamp::EPOCH, |reading| reading.shows(now));
+        let distance = |time: &Timestamp| time.as_millis().abs_diff(cluster_time.as_millis());
+        let nearest = [own].into_iter().chain(medians).min_by_key(distance).unwrap_or(own);
+        if ClockOffset::between(nearest, own).is_far() { nearest } else { own }
+    }
+}
+
+/// The lower and the upper median of `own` and `others`. They are equal for an odd count.
+fn middle<T: Ord + Copy>(own: T, others: impl Iterator<Item = T>) -> [T; 2] {
+    let mut all: Vec<T> = others.chain([own]).collect();
     all.sort_unstable();
-    let low = all[(all.len() - 1) / 2];
-    let high = all[all.len() / 2];
+    [all[(all.len() - 1) / 2], all[all.len() / 2]]
+}
+
+/// The median of our clock and the offsets in `others`. A tie goes to the one nearer to ours.
+fn median(others: impl Iterator<Item = ClockOffset>) -> ClockOffset {
+    let [low, high] = middle(ClockOffset::default(), others);
     if low.0.unsigned_abs() <= high.0.unsigned_abs() { low } else { high }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::Clock;
+
     use super::*;
+
+    /// A moment this many seconds from the right time.
+    fn off_by(seconds: i64) -> Timestamp {
+        Timestamp::from_millis(1_800_000_000_000_u64.saturating_add_signed(seconds * 1_000))
+    }
+
+    fn peers(offsets: &[i64], cluster_time: i64, now: Mono) -> PeerClocks {
+        let mut clocks = PeerClocks::default();
+        clocks.record_cluster_time(off_by(cluster_time), now);
+        for (peer, offset) in (2..).zip(offsets) {
+            clocks.record_response(peer, off_by(*offset), Duration::ZERO, now);
+        }
+        clocks
+    }
+
+    #[test]
+    fn a_clock_is_overruled_only_by_the_median_and_the_clusters_time_together() {
+        const DAY: i64 = 86_400;
+        let now = Clock::system().monotonic();
+        for (case, own, others, cluster_time, expected) in [
+            ("tolerated skew", 9, &[0, 0][..], -60, 9),
+            ("ahead", 365 * DAY, &[0, 0], -60, 0),
+            ("behind", -DAY, &[0, 0], -60, 0),
+            ("ahead, with a peer down", DAY, &[0], -60, 0),
+            ("ahead, with one of four peers", DAY, &[DAY, 0, 0, 0], -60, 0),
+            ("ahead of a cluster time that is ahead", 365 * DAY, &[0, 0], DAY, 0),
+            ("ahead in a new cluster", DAY, &[0, 0], i64::MIN / 1_000, 0),
+            ("alone", DAY, &[], -60, DAY),
+            ("the only peer is ahead", 0, &[DAY], -60, 0),
+            ("the only peer is behind", 0, &[-DAY], -60, 0),
+            ("the majority is ahead", 0, &[DAY, DAY], -60, 0),
+            ("the majority is behind", 0, &[-DAY, -DAY], -60, 0),
+            ("a peer's clock stood still during an outage", 0, &[-DAY, 0], -DAY, 0),
+            ("all were corrected", 0, &[0, 0], DAY, 0),
+        ] {
+            let trusted = peers(others, cluster_time, now).trusted(off_by(own), now);
+            assert_eq!(trusted, off_by(expected), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_time_without_writes_does_not_favor_a_peer_that_is_behind() {
+        let last_write = Clock::system().monotonic();
+        let now = last_write.saturating_add(Duration::from_secs(500));
+        let mut clocks = peers(&[], -500, last_write);
+        clocks.record_cluster_time(off_by(-500), now);
+        clocks.record_response(2, off_by(-300), Duration::ZERO, now);
+        assert_eq!(clocks.trusted(off_by(0), now), off_by(0));
+    }
+
+    #[test]
+    fn old_readings_count_only_while_there_is_no_current_one() {
+        let then = Clock::system().monotonic();
+        let now = then.saturating_add(Duration::from_secs(100));
+        let mut clocks = peers(&[0, 0, 0], 0, then);
+        assert_eq!(clocks.trusted(off_by(3_600), now), off_by(100));
+        assert_eq!(clocks.offsets(off_by(3_600), now).count(), 0);
+        clocks.record_response(2, off_by(3_600), Duration::ZERO, now);
+        assert_eq!(clocks.trusted(off_by(3_600), now), off_by(3_600));
+    }
+
+    #[test]
+    fn a_reading_of_uncertain_age_replaces_no_other() {
+        let now = Clock::system().monotonic();
+        let mut clocks = peers(&[0], 0, now);
+        clocks.record_response(2, off_by(0), Duration::from_secs(600), now);
+        clocks.record_request(2, off_by(-600), now);
+        clocks.record_request(3, off_by(1), now);
+        let offsets: Vec<_> = clocks.offsets(off_by(0), now).collect();
+        assert_eq!(offsets, [(2, ClockOffset(0)), (3, ClockOffset(1_000))]);
+    }
 
     #[test]
     fn an_offset_is_taken_from_the_middle_of_the_call_and_says_its_side() {

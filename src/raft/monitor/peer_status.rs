@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_base::Timestamp;
 use quorate_base::sync::lock;
 use quorate_base::time::Mono;
+use quorate_base::{Clock, Timestamp};
 use quorate_model::{RaftId, Term};
 use quorate_storage::LogStats;
 use quorate_wire::raft as pb;
@@ -19,7 +19,7 @@ use tonic::Request;
 
 use crate::core::Core;
 use crate::election::watchdog::{StepDown, StepDownReason};
-use crate::monitor::clocks::{ClockOffset, median};
+use crate::monitor::clocks::ClockOffset;
 use crate::monitor::conditions::{Conditions, Delays, network_problem, relevant_delay};
 use crate::monitor::latency::{Latency, Samples, TimerUsage};
 use crate::node::Node;
@@ -29,8 +29,6 @@ use crate::types::Peer;
 
 /// Interval between exchanges.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long a clock reading remains valid.
-const CURRENT: Duration = Duration::from_secs(60);
 /// How long a peer's conditions remain valid.
 const CONDITIONS_CURRENT: Duration = Duration::from_secs(10);
 /// Minimum interval at which a warning is logged again after its cause went away and returned.
@@ -59,8 +57,6 @@ struct PeerStatus {
     recent_trips: Delays,
     /// What the peer reported about its machine, and when.
     conditions: Option<(Conditions, Mono)>,
-    /// The peer's clock offset and when it was measured.
-    clock: Option<(ClockOffset, Mono)>,
     step_down: Option<StepDown>,
 }
 
@@ -135,25 +131,6 @@ impl PeerStatuses {
             self.flushes.add(log.last_flush.max(log.flushing_for));
         }
     }
-
-    /// Recently measured clock offsets. An unreachable peer's clock may have been corrected.
-    fn clocks(&self, now: Mono) -> impl Iterator<Item = (u64, ClockOffset)> {
-        let current = move |at: Mono| now.since(at) < CURRENT;
-        let clock = move |(id, other): (&u64, &PeerStatus)| {
-            other.clock.filter(|(_, at)| current(*at)).map(|(offset, _)| (*id, offset))
-        };
-        self.others.iter().filter_map(clock)
-    }
-
-    /// Offsets from the median clock that exceed the tolerated skew. `me` is this node's id.
-    fn skewed(&self, me: u64, now: Mono) -> BTreeMap<u64, ClockOffset> {
-        let base = median(self.clocks(now).map(|(_, offset)| offset));
-        let all = self
-            .clocks(now)
-            .chain([(me, ClockOffset::default())])
-            .map(|(id, offset)| (id, offset.from(base)));
-        all.filter(|(_, offset)| offset.is_far()).collect()
-    }
 }
 
 fn put_step_down(last: StepDown, now: Mono) -> pb::StepDown {
@@ -211,10 +188,11 @@ impl Core {
 
     /// Records a peer's status and returns ours.
     pub(crate) fn on_peer_status(&self, from: u64, greeting: Option<pb::Greeting>) -> pb::GreetResponse {
-        if self.metrics().membership_config.get_node(&from).is_some() {
-            let step_down =
-                greeting.and_then(|reported| get_step_down(reported.step_down?, self.clock.monotonic()));
-            if let Some(last) = step_down {
+        let is_member = self.metrics().membership_config.get_node(&from).is_some();
+        if let Some(reported) = greeting.filter(|_| is_member) {
+            let now = self.clock.monotonic();
+            lock(&self.peer_clocks).record_request(from, Timestamp::from_millis(reported.clock_ms), now);
+            if let Some(last) = reported.step_down.and_then(|last| get_step_down(last, now)) {
                 lock(&self.peer_statuses).others.entry(from).or_default().step_down = Some(last);
             }
         }
@@ -227,7 +205,9 @@ impl Core {
         let removed = self.removed.load(Ordering::Relaxed);
         let others: Vec<(&u64, &Peer)> =
             metrics.membership_config.nodes().filter(|(id, _)| **id != self.id && !removed).collect();
-        lock(&self.peer_statuses).others.retain(|id, _| others.iter().any(|(other, _)| *other == id));
+        let is_other = |id: u64| others.iter().any(|(other, _)| **other == id);
+        lock(&self.peer_statuses).others.retain(|id, _| is_other(*id));
+        lock(&self.peer_clocks).retain(is_other);
         let warm = join_all(others.iter().map(|(_, peer)| self.peers.warm(&peer.addr, INTERVAL)));
         let exchange = join_all(others.iter().map(|(id, peer)| self.exchange_status(**id, peer)));
         futures::future::join(exchange, warm).await;
@@ -236,19 +216,18 @@ impl Core {
     /// Exchanges status with one member. On failure its previous status is kept.
     async fn exchange_status(&self, id: u64, peer: &Peer) -> Option<()> {
         let mut client = self.peers.member(id, &peer.addr).ok()?;
-        let asked = self.clock.now();
         let begun = self.clock.monotonic();
         let call = client.greet(Request::new(pb::GreetRequest { greeting: Some(self.own_status()) }));
         let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?.ok()?.into_inner();
         let now = self.clock.monotonic();
         let reported = response.greeting?;
         let took = now.since(begun);
+        lock(&self.peer_clocks).record_response(id, Timestamp::from_millis(reported.clock_ms), took, now);
         let mut peer_statuses = lock(&self.peer_statuses);
         let known = peer_statuses.others.entry(id).or_default();
         known.trips.add(took);
         known.recent_trips.add(now, took);
         known.conditions = Some((get_conditions(&reported), now));
-        known.clock = Some((ClockOffset::found(asked, took, Timestamp::from_millis(reported.clock_ms)), now));
         if let Some(last) = reported.step_down.and_then(|last| get_step_down(last, now)) {
             known.step_down = Some(last);
         }
@@ -264,13 +243,12 @@ impl Core {
 
     /// The members with excessive skew, and their offsets from the median clock.
     pub(crate) fn skewed_clocks(&self) -> BTreeMap<u64, ClockOffset> {
-        lock(&self.peer_statuses).skewed(self.id, self.clock.monotonic())
+        lock(&self.peer_clocks).skewed(self.id, self.clock.now(), self.clock.monotonic())
     }
 
     /// Converts an offset from our clock to one from the median clock.
     pub(crate) fn offset_from_median(&self, offset: ClockOffset) -> ClockOffset {
-        let peer_statuses = lock(&self.peer_statuses);
-        offset.from(median(peer_statuses.clocks(self.clock.monotonic()).map(|(_, offset)| offset)))
+        offset.from(lock(&self.peer_clocks).median(self.clock.now(), self.clock.monotonic()))
     }
 
     /// Logs notices that are new or due for a reminder.
@@ -294,13 +272,23 @@ impl Core {
 }
 
 impl Node {
+    /// The machine's `clock`, but showing the other managers' time while they contradict it.
+    #[must_use]
+    pub fn checked_clock(&self, clock: Clock) -> Clock {
+        // Not the node itself: a clock that outlives it must not keep its store open.
+        let peer_clocks = self.core.peer_clocks.clone();
+        let timer = self.core.clock.clone();
+        clock.corrected(move |own| lock(&peer_clocks).trusted(own, timer.monotonic()))
+    }
+
     /// How far the clocks of the other managers are ahead of this one's, by name.
     pub fn clock_offsets(&self) -> BTreeMap<String, ClockOffset> {
         let metrics = self.core.metrics();
         let now = self.core.clock.monotonic();
         let name = |id| metrics.membership_config.get_node(&id).map(|peer| peer.name.clone());
-        let peer_statuses = lock(&self.core.peer_statuses);
-        peer_statuses.clocks(now).filter_map(|(id, offset)| Some((name(id)?, offset))).collect()
+        let peer_clocks = lock(&self.core.peer_clocks);
+        let offsets = peer_clocks.offsets(self.core.clock.now(), now);
+        offsets.filter_map(|(id, offset)| Some((name(id)?, offset))).collect()
     }
 
     /// Measured latencies; `None` without peers or with too few samples.
@@ -362,13 +350,13 @@ impl Node {
             ago: None,
         }));
         let step_downs = self.step_downs();
-        let skewed = lock(&core.peer_statuses).skewed(core.id, now);
+        let skewed = core.skewed_clocks();
         for (id, Peer { name, .. }) in metrics.membership_config.nodes() {
             notices.extend(skewed.get(id).map(|offset| Notice {
                 manager: name.clone(),
                 topic: Topic::Clock,
                 message: format!(
-                    "its clock is {offset} the others': job delays and schedules will be wrong when it \
+                    "its clock is {offset} the others': job delays and schedules may be wrong when it \
                      leads; synchronize it with NTP"
                 ),
                 ago: None,
@@ -391,6 +379,8 @@ pub(crate) async fn run(node: Node) -> Result<(), Infallible> {
     let mut step_down = node.step_down();
     loop {
         let round = async {
+            let cluster_time = node.view().now();
+            lock(&core.peer_clocks).record_cluster_time(cluster_time, core.clock.monotonic());
             core.exchange_with_all().await;
             lock(&core.peer_statuses).sample_flush(&node.log_stats());
             core.report(node.notices());

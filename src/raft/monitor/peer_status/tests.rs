@@ -1,6 +1,8 @@
 //! Peer status tests with real nodes on loopback and in-memory disks.
 
-use quorate_base::{Clock, Rng, TaskGroup, TaskKind};
+use std::sync::{Arc, Mutex};
+
+use quorate_base::{Rng, TaskGroup, TaskKind};
 use quorate_pki::{Profile, Security};
 use quorate_state::{Actor, Command, Envelope};
 use quorate_storage::{LogOptions, MemoryDisk, Storage};
@@ -153,4 +155,22 @@ async fn a_clock_that_is_far_off_keeps_a_manager_out_but_ends_no_membership() {
     assert!(tokio::time::timeout(DEADLINE, refusal).await.unwrap(), "it votes");
     let status = first.status();
     assert_eq!((status.members.len(), status.members.iter().filter(|m| m.voter).count()), (3, 1));
+}
+
+#[tokio::test]
+async fn a_manager_keeps_the_others_time_from_the_moment_that_its_clock_jumps() {
+    let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
+    let jump = Arc::new(Mutex::new(Duration::ZERO));
+    let ahead = jump.clone();
+    let jumping = Clock::system().corrected(move |now| now.saturating_add(*lock(&ahead)));
+    let members = managers(3, &[jumping.clone(), Clock::system(), Clock::system()], &group).await;
+    let checked = members[0].node.checked_clock(jumping);
+    until("readings", || (members[0].node.clock_offsets().len() == 2).then_some(())).await;
+    let skew = || checked.now().as_millis().abs_diff(Clock::system().now().as_millis());
+
+    *lock(&jump) = Duration::from_secs(365 * 86_400);
+    assert!(skew() < 10_000, "{} ms", skew());
+    // It still reports its own clock, so that the operator hears of it.
+    assert_eq!(until("a notice", || notice(&members[1], Topic::Clock)).await.manager, "m1");
+    assert!(skew() < 10_000, "{} ms", skew());
 }

@@ -1,11 +1,14 @@
 //! Connects to the standard streams of a container's main process.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use bollard::Docker;
 use bollard::container::{AttachContainerResults, LogOutput};
 use bollard::errors::Error;
-use bollard::query_parameters::{AttachContainerOptionsBuilder, ResizeContainerTTYOptionsBuilder};
+use bollard::query_parameters::{
+    AttachContainerOptionsBuilder, EventsOptionsBuilder, ResizeContainerTTYOptionsBuilder,
+};
 use futures::StreamExt as _;
 use quorate_base::Clock;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
@@ -26,8 +29,21 @@ const MAX_EXIT_POLLS: u32 = 8;
 
 impl DockerRuntime {
     pub(super) async fn attach_main(&self, attach: Attach<'_>) -> Result<(), Fault> {
-        let Attach { work, input, output } = attach;
         let engine = self.engine().await?;
+        let name = attach.work.unit.to_string();
+        let mut streaming = std::pin::pin!(self.stream_main(&engine, attach));
+        tokio::select! {
+            // First, so that it reaches the engine before the output does, and is noticed before a clean end.
+            biased;
+            () = until_engine_stops(&engine, &name) => {}
+            result = &mut streaming => return result,
+        }
+        streaming.await?;
+        Err(Fault::unavailable("the engine has restarted, and may have cut off the output"))
+    }
+
+    async fn stream_main(&self, engine: &Docker, attach: Attach<'_>) -> Result<(), Fault> {
+        let Attach { work, input, output } = attach;
         let name = work.unit.to_string();
         let has_input = work.spec.options.engine.as_ref().is_some_and(|engine| engine.stdin_open);
         let options =
@@ -37,8 +53,7 @@ impl DockerRuntime {
             attached.map_err(|error| Operation::Inspect.fault(&error))?;
         let _gone = output.send(ExecOutput::Started).await;
 
-        let container =
-            Container { engine: &engine, clock: &self.clock, name: &name, has_tty: work.spec.options.tty };
+        let container = Container { engine, clock: &self.clock, name: &name, has_tty: work.spec.options.tty };
         let (sink, buffered) = mpsc::channel(1);
         let exits = futures::stream::repeat(()).then(|()| container.maybe_exited());
         let copying =
@@ -50,6 +65,23 @@ impl DockerRuntime {
         match copied {
             Err(error) if !(has_input && is_reset(&error)) => Err(Operation::Inspect.fault(&error)),
             _ => container.confirm_exit().await,
+        }
+    }
+}
+
+/// Holds a connection that only the engine's end closes.
+///
+/// The output cannot show that end. With socket activation the next call waits for the new engine, which may report
+/// an ordinary exit.
+async fn until_engine_stops(engine: &Docker, container: &str) {
+    let filters = HashMap::from([("container", vec![container]), ("event", vec!["destroy"])]);
+    let mut events = engine.events(Some(EventsOptionsBuilder::new().filters(&filters).build()));
+    loop {
+        match events.next().await {
+            Some(Ok(_)) => {}
+            // A proxy in front of the engine may forbid events.
+            Some(Err(Error::DockerResponseServerError { .. })) => std::future::pending().await,
+            Some(Err(_)) | None => return,
         }
     }
 }

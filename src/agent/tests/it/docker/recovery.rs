@@ -8,15 +8,18 @@ use quorate_agent::Agent;
 use quorate_agent::config::{DockerConfig, RuntimeConfig};
 use quorate_base::{Clock, TaskKind};
 use quorate_model::TaskState;
+use quorate_runtime::Runtime as _;
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::streams::{Attach, ExecOutput};
 use quorate_wire::agent::session_request;
 use quorate_wire::common;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::recovery::{Killable, config, running};
 use crate::support::engine::{Cluster, IMAGE, docker};
 use crate::support::manager::{Manager, assignment};
-use crate::support::{group, until};
+use crate::support::{group, soon, until};
 
 /// `sh -c SCRIPT` in the test image.
 pub(super) fn container(script: &str) -> common::ContainerSpec {
@@ -73,6 +76,8 @@ enum Engine {
     Up,
     Dead,
     Hung,
+    /// As under socket activation: its connections close, and new ones wait.
+    Restarting,
 }
 
 /// Passes connections on to the engine while the switch says that it is up.
@@ -85,14 +90,16 @@ fn proxy(socket: &Path) -> watch::Sender<Engine> {
         loop {
             let (mut agent, _) = listener.accept().await?;
             let mut state = state.clone();
+            let is_new = *state.borrow() == Engine::Restarting;
             connections.spawn(TaskKind::best_effort("connection"), async move {
                 let mut engine = UnixStream::connect("/var/run/docker.sock").await?;
                 let mut copy = std::pin::pin!(tokio::io::copy_bidirectional(&mut agent, &mut engine));
                 loop {
                     let now = *state.borrow_and_update();
+                    let is_closed = now == Engine::Dead || (now == Engine::Restarting && !is_new);
                     tokio::select! {
                         biased;
-                        Ok(()) = state.changed(), if now != Engine::Dead => {}
+                        Ok(()) = state.changed(), if !is_closed => {}
                         copied = &mut copy, if now == Engine::Up => return copied.map(drop),
                         else => return Ok(()),
                     }
@@ -101,6 +108,39 @@ fn proxy(socket: &Path) -> watch::Sender<Engine> {
         }
     });
     switch
+}
+
+#[tokio::test]
+async fn output_is_not_complete_if_the_container_exits_while_the_engine_restarts() {
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("docker.sock");
+    let switch = proxy(&socket);
+    let config = DockerConfig { socket: Some(socket), ..DockerConfig::default() };
+    let runtime = DockerRuntime::new(config, Clock::system());
+    let work = cluster.shell(1, "trap 'echo lost; exit 0' USR1; echo ready; while :; do sleep 0.05; done");
+    let container = work.unit.to_string();
+    runtime.pull(&work).await.unwrap();
+    runtime.create(&work).await.unwrap();
+
+    let (_input, input) = mpsc::channel(4);
+    let (output, mut received) = mpsc::channel(4);
+    let restart = async {
+        assert_eq!(received.recv().await, Some(ExecOutput::Started));
+        docker(&["start", &container]);
+        assert_eq!(received.recv().await, Some(ExecOutput::Stdout("ready\n".into())));
+        switch.send_replace(Engine::Restarting);
+        // The proxy must see this state before the next one.
+        tokio::task::yield_now().await;
+        docker(&["kill", "--signal", "USR1", &container]);
+        assert_eq!(docker(&["wait", &container]), "0");
+        switch.send_replace(Engine::Up);
+        assert_eq!(received.recv().await, None);
+    };
+    let attached = runtime.attach(Attach { work: &work, input, output });
+    let (attached, ()) = soon("the command", async { tokio::join!(attached, restart) }).await;
+    let fault = attached.unwrap_err();
+    assert!(fault.message.contains("the engine has restarted"), "{fault}");
 }
 
 #[tokio::test]

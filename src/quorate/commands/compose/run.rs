@@ -242,27 +242,30 @@ fn read_env_files(files: &[String], options: &Options) -> Result<Vec<String>, Fa
 
 /// Purges the job and waits until it is gone. A failure does not change the command's result.
 async fn remove(context: &Context, job: &JobKey) {
-    let JobKey { namespace, name } = job.clone();
-    let purge = DeleteJobRequest {
-        namespace: namespace.clone(),
-        name: name.clone(),
-        purge: true,
-        ..Default::default()
-    };
-    match context.client.delete_job(purge).await {
-        Ok(_) => {}
-        Err(error) if has_reason(&error, Reason::JobNotFound) => return,
-        Err(error) => {
-            return warn(&context.global, &format!("job {namespace}/{name} was not removed yet: {error}"));
-        }
+    if let Err(why) = purge(context, job).await {
+        warn(&context.global, &format!("job {}/{} was not removed yet: {why}", job.namespace, job.name));
     }
-    let request = GetJobRequest { namespace, name, ..Default::default() };
-    let gone = async {
-        while context.client.get_job(request.clone()).await.is_ok() {
+}
+
+async fn purge(context: &Context, job: &JobKey) -> Result<(), String> {
+    let JobKey { namespace, name } = job.clone();
+    let read = GetJobRequest { namespace: namespace.clone(), name: name.clone(), ..Default::default() };
+    let purge = DeleteJobRequest { namespace, name, purge: true, ..Default::default() };
+    let mut response = context.client.delete_job(purge).await.map(drop);
+    let until_error = async {
+        loop {
+            if let Err(error) = response {
+                return error;
+            }
             context.clock.sleep(REMOVAL_POLL).await;
+            response = context.client.get_job(read.clone()).await.map(drop);
         }
     };
-    let _still_stopping = tokio::time::timeout(REMOVAL_TIMEOUT, gone).await;
+    match tokio::time::timeout(REMOVAL_TIMEOUT, until_error).await {
+        Ok(error) if has_reason(&error, Reason::JobNotFound) => Ok(()),
+        Ok(error) => Err(error.to_string()),
+        Err(_) => Err("the cluster removes it once its node has stopped the task".to_owned()),
+    }
 }
 
 #[cfg(test)]

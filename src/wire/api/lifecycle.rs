@@ -87,8 +87,12 @@ pub enum Start {
     Nothing,
     /// It was stopped, and gets tasks of this version. That is not the newest if the stop interrupted an update.
     Resume(u32),
-    /// Replicas have exited for good, and new tasks replace them.
+    /// It has run to its end or has no replica left, and new tasks replace all of them.
     Rerun,
+    /// Some replicas have exited for good. Stopping their [last tasks](exited_replicas) replaces them, and no others.
+    Refill,
+    /// The same, but they have failed the deployment of this version. Resuming it replaces them.
+    RetryDeployment(u32),
 }
 
 /// Decides how to start a job. `tasks` include its ended ones.
@@ -99,9 +103,28 @@ pub fn start(job: &Job, tasks: &[Task]) -> Start {
         JobStatus::Stopped => Start::Resume(version_before_update(job, tasks).unwrap_or(job.version)),
         JobStatus::Complete | JobStatus::Failed => Start::Rerun,
         // New tasks would also replace the replicas that a failed update has spared.
-        JobStatus::Active if counts.given_up > 0 && counts.outdated == 0 => Start::Rerun,
+        JobStatus::Active if counts.given_up > 0 && counts.outdated == 0 => start_exited(job),
         JobStatus::Active | JobStatus::Purging | JobStatus::Unspecified => Start::Nothing,
     }
+}
+
+fn start_exited(job: &Job) -> Start {
+    if is_stopped(job) || is_one_shot(job) {
+        return Start::Rerun;
+    }
+    let failed = job.deployment.as_ref().filter(|deployment| deployment.status() == DeploymentStatus::Failed);
+    failed.map_or(Start::Refill, |deployment| Start::RetryDeployment(deployment.version))
+}
+
+/// The last task of each replica that has exited by itself and has no successor. `tasks` are those of one job, including
+/// the ended ones, in the order of a listing.
+#[must_use]
+pub fn exited_replicas(tasks: &[Task]) -> Vec<&Task> {
+    let filled: BTreeSet<u32> = tasks.iter().filter(|task| is_live(task)).map(|task| task.slot).collect();
+    let has_exited =
+        |task: &&Task| !filled.contains(&task.slot) && task.desired_state() <= TaskState::Running;
+    let last: BTreeMap<u32, &Task> = tasks.iter().filter(has_exited).map(|task| (task.slot, task)).collect();
+    last.into_values().collect()
 }
 
 /// The stable version that was still serving when the job was stopped. Starting the newest one instead would give a

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::outcome::{could_not_start, has_run};
+use crate::common::Dependency;
 use crate::generated::api::{Deployment, DeploymentStatus, Job, JobStatus, Task, TaskHealth, TaskState};
 
 /// How far a job has come.
@@ -101,16 +102,21 @@ pub fn follow_dependencies(jobs: &[Job], all: &mut BTreeMap<String, Progress>) {
     }
 }
 
+/// Whether a dependency is met before its job is healthy or complete.
+#[must_use]
+pub fn needs_only_a_start(dependency: &Dependency) -> bool {
+    matches!(dependency.condition.as_str(), "" | "running")
+}
+
 fn follow_direct_dependencies(jobs: &[Job], all: &mut BTreeMap<String, Progress>) {
     for job in jobs.iter().filter(|job| !job.waiting_for.is_empty()) {
         let options = job.spec.as_ref().and_then(|spec| spec.job_options.as_ref());
         let fate = options.into_iter().flat_map(|options| &options.depends_on).find_map(|dependency| {
             let why = format!("it waits for {}", dependency.job);
-            let needs_only_a_start = matches!(dependency.condition.as_str(), "" | "running");
             match all.get(&dependency.job) {
                 // Nothing in this stack will bring it up.
                 Some(Progress::Stalled(_)) | None => Some(Progress::Stalled(why)),
-                Some(Progress::Unhealthy) if !needs_only_a_start => Some(Progress::Failed(why)),
+                Some(Progress::Unhealthy) if !needs_only_a_start(dependency) => Some(Progress::Failed(why)),
                 Some(Progress::Failed(_)) => Some(Progress::Failed(why)),
                 Some(_) => None,
             }
@@ -124,7 +130,7 @@ mod tests {
     use super::*;
     use crate::{
         api::{JobSpec, PlacementFailure, TaskCounts},
-        common::{Dependency, JobOptions},
+        common::JobOptions,
     };
 
     fn waiting(name: &str, job: &str, condition: &str) -> Job {

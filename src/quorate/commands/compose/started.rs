@@ -1,6 +1,6 @@
 //! Waits for services that are starting: until their containers run, as `docker compose up -d` does, or until they are healthy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_model::JobSpec;
@@ -32,18 +32,21 @@ pub(super) fn member(stack: &Stack, spec: &JobSpec, may_exit: bool) -> Member {
 }
 
 /// Waits until the jobs have started these versions. Returns whether all have; the others have a warning.
+/// The tasks with an ID in `earlier` had ended before this start, and do not count.
 pub(super) async fn wait(
     context: &Context,
     stack: &Stack,
     versions: &BTreeMap<String, u32>,
+    earlier: &BTreeSet<String>,
 ) -> Result<bool, Failure> {
     let deadline = context.clock.monotonic().saturating_add(context.wait_timeout());
     loop {
         let jobs = stack.jobs(context, &[]).await?;
         let mut all = BTreeMap::new();
         for job in &jobs {
-            let tasks =
+            let mut tasks =
                 if job.converged { Vec::new() } else { stack.tasks(context, &job.name, true).await? };
+            tasks.retain(|task| !earlier.contains(&task.id));
             let version = versions.get(&job.name).copied().unwrap_or(0);
             all.insert(job.name.clone(), progress(job, version, &tasks, task::name));
         }

@@ -4,7 +4,7 @@ mod args;
 mod attached;
 mod existing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::Mono;
 use quorate_compose::{Options, Project, Service};
@@ -187,8 +187,8 @@ fn versions(applied: &ApplyStackResponse) -> BTreeMap<String, u32> {
 
 /// Waits until the containers of every job that has changed have started.
 async fn await_start(context: &Context, stack: &Stack, applied: &ApplyStackResponse) -> Result<(), Failure> {
-    let outcome =
-        if started::wait(context, stack, &versions(applied)).await? { "has started" } else { "was accepted" };
+    let has_started = started::wait(context, stack, &versions(applied), &BTreeSet::new()).await?;
+    let outcome = if has_started { "has started" } else { "was accepted" };
     succeeded(context, &format!("stack {stack} {outcome}; quorate compose ps shows its progress"));
     Ok(())
 }

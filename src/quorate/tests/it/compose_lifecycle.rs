@@ -1,6 +1,6 @@
 //! The commands that operate a stack, on services that are processes. The comparison with Docker Compose covers containers.
 
-use crate::dev::{DEV, Dev};
+use crate::dev::{DEV, Dev, eventually};
 use crate::support::home::Home;
 use crate::support::terminal::Terminal;
 
@@ -62,6 +62,27 @@ fn services_stop_in_order_and_start_with_their_replicas() {
     home.fails(2, &dev.line("compose rm"), "Remove db?");
     assert_eq!(ok("rm -f -q"), "db\n");
     assert_eq!(home.ok(&dev.line("job ls -q")), "default/shop-app\n");
+}
+
+#[test]
+fn a_replica_that_has_exited_starts_again_without_the_others() {
+    let home = project();
+    let app = service(&home, "program.sh, app", "restart: 'no'");
+    home.write("compose.yaml", &format!("name: shop\nservices: {{app: {app}}}"));
+    let dev = Dev::start(&home, home.command(DEV));
+    let task =
+        |slot: u32| home.json(&dev.line(&format!("task inspect shop-app[{slot}] -o json")))["task"].take();
+    home.ok(&dev.line("compose up --wait --scale app=2"));
+    let spared = task(0)["id"].take();
+    for command in ["start", "start --wait", "up --no-recreate", "restart"] {
+        home.ok(&dev.line("task signal shop-app[1] KILL"));
+        eventually("the replica has exited", || task(1)["state"] == "TASK_STATE_FAILED");
+        home.ok(&dev.line(&format!("compose {command}")));
+        assert_eq!(task(1)["state"], "TASK_STATE_RUNNING", "{command}");
+        assert_eq!(task(0)["id"], spared, "{command}");
+    }
+    assert_eq!(task(0)["restarts"], 1);
+    assert_eq!(task(1)["restarts"].as_u64().unwrap_or(0), 0);
 }
 
 #[test]

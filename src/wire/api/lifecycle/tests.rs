@@ -80,6 +80,29 @@ fn a_service_is_stopped_only_if_no_replica_runs_or_will() {
 }
 
 #[test]
+fn a_start_replaces_only_the_replicas_that_have_exited() {
+    let counts = Some(TaskCounts { desired: 3, running: 1, given_up: 2, ..TaskCounts::default() });
+    let service = |status: DeploymentStatus| {
+        let deployment = Some(Deployment { version: 4, status: status.into(), ..Deployment::default() });
+        Job { counts, deployment, ..job("app", &[]) }
+    };
+    assert_eq!(start(&service(DeploymentStatus::Successful), &[]), Start::Refill);
+    assert_eq!(start(&service(DeploymentStatus::Failed), &[]), Start::RetryDeployment(4));
+
+    let task = |id, slot, state: TaskState| Task { slot, state: state.into(), ..running(id) };
+    let cancelled = Task { desired_state: TaskState::Shutdown.into(), ..task("t6", 2, TaskState::Shutdown) };
+    let tasks = [
+        task("t1", 0, TaskState::Failed),
+        task("t4", 0, TaskState::Running),
+        task("t2", 1, TaskState::Failed),
+        task("t5", 1, TaskState::Failed),
+        task("t3", 2, TaskState::Complete),
+        cancelled,
+    ];
+    assert_eq!(exited_replicas(&tasks).iter().map(|task| task.id.as_str()).collect::<Vec<_>>(), ["t5", "t3"]);
+}
+
+#[test]
 fn starting_does_not_spread_an_update_that_was_held_back() {
     let stopped = |status: DeploymentStatus| {
         let update =

@@ -66,19 +66,27 @@ pub(super) async fn run(context: &Context, args: RestartArgs) -> Result<(), Fail
     RESTART.report(context, stack, args.change.dry_run, waves.into_iter().rev().flatten())
 }
 
+/// Whether the job has replicas that need a start instead of a restart.
 fn is_down(job: &Job) -> bool {
     lifecycle::start(job, &[]) != Start::Nothing
 }
 
 async fn restart(context: &Context, stack: &Stack, job: &Job) -> Result<(), Failure> {
-    if is_down(job) {
+    let start = async || {
         let starting = Starting::request(context, stack, std::slice::from_ref(job)).await?;
-        return starting.wait(context, stack, false).await;
+        starting.wait(context, stack, false).await
+    };
+    if matches!(lifecycle::start(job, &[]), Start::Resume(_) | Start::Rerun) {
+        return start().await;
     }
+    // Before the start below, whose new tasks need no restart.
     let mut tasks = stack.tasks(context, &job.name, false).await?;
     tasks.retain(|task| is_live(task) && !task.node.is_empty());
+    if is_down(job) {
+        start().await?;
+    }
     let wants_tasks = job.counts.is_some_and(|counts| counts.desired > 0);
-    if tasks.is_empty() && wants_tasks {
+    if tasks.is_empty() && wants_tasks && !is_down(job) {
         let failure = Failure::new(FAILED, format!("job {} has no container to restart yet", job.name));
         return Err(failure.hint("quorate compose ps    see what it waits for"));
     }

@@ -1,18 +1,24 @@
 //! `compose start`
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
 use quorate_model::JobSpec;
-use quorate_wire::api::lifecycle::{self, Start, replicas, with_dependencies};
-use quorate_wire::api::{Job, JobStatus, RestartJobRequest, RevertJobRequest};
+use quorate_wire::api::lifecycle::{self, Start, exited_replicas, has_ended, replicas, with_dependencies};
+use quorate_wire::api::start::needs_only_a_start;
+use quorate_wire::api::{
+    ControlDeploymentRequest, DeploymentAction, Job, JobStatus, RestartJobRequest, RevertJobRequest,
+    StopTaskRequest, Task,
+};
+use quorate_wire::status::Reason;
 
 use super::{Verb, scale};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::wait::group::{self, Member};
+use crate::cli::wait::has_reason;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::general::ChangeArgs;
 use crate::commands::compose::selection::Selection;
@@ -80,8 +86,10 @@ pub(super) fn stopped_dependencies(all: &[Job], selected: &[Job]) -> Vec<Job> {
 #[derive(Default)]
 pub(crate) struct Starting {
     jobs: Vec<Job>,
-    /// The first version whose tasks count, by job. 0 for a job that needed no start.
+    /// The first version whose tasks count, by job. 0 for a job that needed no new one.
     versions: BTreeMap<String, u32>,
+    /// The ended tasks of those jobs that get new tasks without a new version.
+    earlier: BTreeSet<String>,
     revision: u64,
 }
 
@@ -90,7 +98,7 @@ impl Starting {
     pub(crate) async fn request(context: &Context, stack: &Stack, jobs: &[Job]) -> Result<Self, Failure> {
         let mut starting = Self::default();
         for job in jobs {
-            let written = Box::pin(write(context, stack, job)).await?;
+            let written = Box::pin(starting.write(context, stack, job)).await?;
             starting.include(written.as_ref().map_or(0, |job| job.revision));
             starting.versions.insert(job.name.clone(), deployed_version(written.as_ref()).unwrap_or(0));
             starting.jobs.push(written.unwrap_or_else(|| job.clone()));
@@ -110,7 +118,17 @@ impl Starting {
         stack: &Stack,
         until_healthy: bool,
     ) -> Result<(), Failure> {
-        if self.jobs.is_empty() {
+        self.wait_for(context, stack, &self.jobs, until_healthy).await
+    }
+
+    async fn wait_for(
+        &self,
+        context: &Context,
+        stack: &Stack,
+        jobs: &[Job],
+        until_healthy: bool,
+    ) -> Result<(), Failure> {
+        if jobs.is_empty() {
             return Ok(());
         }
         if until_healthy {
@@ -118,14 +136,69 @@ impl Starting {
                 let version = self.versions.get(&job.name).copied().filter(|version| *version > 0);
                 Member { version, ..member(stack, job) }
             };
-            let members: Vec<Member> = self.jobs.iter().map(member).collect();
+            let members: Vec<Member> = jobs.iter().map(member).collect();
             return Box::pin(group::wait(context, &members, self.revision)).await.map(drop);
         }
-        if Box::pin(started::wait(context, stack, &self.versions)).await? {
+        let mut versions = self.versions.clone();
+        versions.retain(|name, _| jobs.iter().any(|job| job.name == *name));
+        if Box::pin(started::wait(context, stack, &versions, &self.earlier)).await? {
             return Ok(());
         }
         let failure = Failure::new(ACCEPTED, "not every service has started; the cluster keeps trying");
         Err(failure.hint("quorate compose ps    check progress"))
+    }
+
+    /// Returns the job after the write, if that has changed it. The etag keeps a concurrent update from being undone.
+    async fn write(&mut self, context: &Context, stack: &Stack, job: &Job) -> Result<Option<Job>, Failure> {
+        let is_stopped = job.status() == JobStatus::Stopped;
+        let tasks = if is_stopped { stack.tasks(context, &job.name, true).await? } else { Vec::new() };
+        let namespace = stack.namespace.clone();
+        let name = job.name.clone();
+        match lifecycle::start(job, &tasks) {
+            Start::Nothing => Ok(None),
+            Start::Resume(version) => resume(context, stack, job, version).await,
+            Start::Rerun => {
+                let request =
+                    RestartJobRequest { namespace, name, etag: job.etag.clone(), ..Default::default() };
+                let response = context.client.restart_job(request).await?;
+                context.observe(response.meta.as_ref());
+                Ok(response.job)
+            }
+            Start::Refill => {
+                let tasks = self.prepare_refill(context, stack, job).await?;
+                for task in exited_replicas(&tasks) {
+                    self.include(release_slot(context, task).await?);
+                }
+                Ok(None)
+            }
+            Start::RetryDeployment(version) => {
+                self.prepare_refill(context, stack, job).await?;
+                let action = DeploymentAction::Resume.into();
+                let request =
+                    ControlDeploymentRequest { namespace, job: name, version, action, ..Default::default() };
+                let response = context.client.control_deployment(request).await?;
+                context.observe(response.meta.as_ref());
+                self.include(response.revision);
+                Ok(None)
+            }
+        }
+    }
+
+    /// Waits for the job's dependencies, which the leader does only for a new version. Returns the job's tasks.
+    async fn prepare_refill(
+        &mut self,
+        context: &Context,
+        stack: &Stack,
+        job: &Job,
+    ) -> Result<Vec<Task>, Failure> {
+        let options = job.spec.as_ref().and_then(|spec| spec.job_options.as_ref());
+        for dependency in options.into_iter().flat_map(|options| &options.depends_on) {
+            let found = self.jobs.iter().find(|job| job.name == dependency.job).cloned();
+            self.wait_for(context, stack, found.as_slice(), !needs_only_a_start(dependency)).await?;
+        }
+        let tasks = stack.tasks(context, &job.name, true).await?;
+        self.earlier.extend(tasks.iter().filter(|task| has_ended(task)).map(|task| task.id.clone()));
+        Ok(tasks)
     }
 }
 
@@ -137,38 +210,37 @@ pub(super) fn member(stack: &Stack, job: &Job) -> Member {
     }
 }
 
-/// Returns the job after the write, if it needed one. The etag keeps a concurrent update from being undone.
-async fn write(context: &Context, stack: &Stack, job: &Job) -> Result<Option<Job>, Failure> {
-    let is_stopped = job.status() == JobStatus::Stopped;
-    let tasks = if is_stopped { stack.tasks(context, &job.name, true).await? } else { Vec::new() };
+/// Stops a task that has ended, after which the leader fills its slot again. Returns the revision of the write, or 0.
+async fn release_slot(context: &Context, task: &Task) -> Result<u64, Failure> {
+    match context.client.stop_task(StopTaskRequest { id: task.id.clone(), ..Default::default() }).await {
+        Ok(response) => {
+            context.observe(response.meta.as_ref());
+            Ok(response.revision)
+        }
+        // Another client has done so.
+        Err(error)
+            if has_reason(&error, Reason::TaskNotRunning) || has_reason(&error, Reason::TaskNotFound) =>
+        {
+            Ok(0)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Starts a stopped job with tasks of this version.
+async fn resume(context: &Context, stack: &Stack, job: &Job, version: u32) -> Result<Option<Job>, Failure> {
     let namespace = stack.namespace.clone();
     let name = job.name.clone();
-    let etag = job.etag.clone();
-    match lifecycle::start(job, &tasks) {
-        Start::Nothing => Ok(None),
-        Start::Rerun => {
-            let request = RestartJobRequest { namespace, name, etag, ..Default::default() };
-            let response = context.client.restart_job(request).await?;
-            context.observe(response.meta.as_ref());
-            Ok(response.job)
-        }
-        Start::Resume(version) => {
-            let request = RevertJobRequest { namespace, name, version, etag, ..Default::default() };
-            let response = context.client.revert_job(request).await?;
-            context.observe(response.meta.as_ref());
-            if version != job.version {
-                let service = service_name(job);
-                let what = format!("service {service} starts with version {version}");
-                warn(
-                    &context.global,
-                    &format!("{what}, because its update had not finished; up tries again"),
-                );
-            }
-            // An earlier version may have had another number of replicas.
-            match replicas(job).filter(|count| response.job.as_ref().and_then(replicas) != Some(*count)) {
-                Some(count) => scale::request(context, stack, job, count, false).await.map(Some),
-                None => Ok(response.job),
-            }
-        }
+    let request = RevertJobRequest { namespace, name, version, etag: job.etag.clone(), ..Default::default() };
+    let response = context.client.revert_job(request).await?;
+    context.observe(response.meta.as_ref());
+    if version != job.version {
+        let what = format!("service {} starts with version {version}", service_name(job));
+        warn(&context.global, &format!("{what}, because its update had not finished; up tries again"));
+    }
+    // An earlier version may have had another number of replicas.
+    match replicas(job).filter(|count| response.job.as_ref().and_then(replicas) != Some(*count)) {
+        Some(count) => scale::request(context, stack, job, count, false).await.map(Some),
+        None => Ok(response.job),
     }
 }

@@ -1,6 +1,6 @@
 //! `compose up --abort-on-container-exit` and its relatives: shows the logs until a container exits, then stops the stack.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -144,7 +144,7 @@ async fn supervise(
         Ok((trigger.is_some() || all.iter().all(Watched::is_complete)).then_some(trigger))
     });
     let cannot_start = async {
-        Box::pin(started::wait(context, stack, versions)).await?;
+        Box::pin(started::wait(context, stack, versions, &BTreeSet::new())).await?;
         std::future::pending::<Result<Infallible, Failure>>().await
     };
     let ended = interruptible(async {

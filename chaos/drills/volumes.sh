@@ -112,10 +112,19 @@ start_node m2 node run
 rows_survive
 within 20 prints '^default_db[^[:space:]]*$' on m2 ls /var/lib/ssd
 
-step "volume rm frees everything"
+step "volume rm does not succeed while a container from outside the cluster holds the data"
+must q volume create held --size 16MiB --class ssd
+within 20 prints 'ready on m2' q volume inspect held
+must on m2 docker create --pull never --name outsider -v "$(on m2 docker volume ls -qf name=held):/data" quorate-test/busybox:1 true
+within 0 refuses 'its data is still on m2' on m1 quorate --yes --timeout 5s volume rm held
+within 0 prints held on m2 ls /var/lib/ssd
+must on m2 docker rm outsider
+within 30 prints '^default_db[^[:space:]]*$' on m2 ls /var/lib/ssd
+
+step "volume rm frees everything before it returns"
 must q stop db files
 must q volume rm db.data.0 files
-within 20 prints '^$' on m2 sh -c "ls /var/lib/ssd; ls $work/nfs; docker volume ls -q"
+within 0 prints '^$' on m2 sh -c "ls /var/lib/ssd; ls $work/nfs; docker volume ls -q"
 within 20 prints 'ssd +m2 +256 ?MiB +256 ?MiB' q volume classes
 
 step "leaving the cluster and restoring an older backup delete nothing"

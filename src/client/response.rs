@@ -33,6 +33,7 @@ responses!(
     CreateConfigResponse,
     CreateVolumeResponse,
     GetVolumeResponse,
+    GetVolumeDeletionResponse,
     ListVolumesResponse,
     DeleteVolumeResponse,
     MoveVolumeResponse,

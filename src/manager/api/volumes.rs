@@ -137,12 +137,14 @@ pub(super) fn of_stack(view: &State, namespace: &Name, stack: &Name) -> Vec<pb::
     records.filter(|record| record.spec().stack == stack.as_str()).map(describer(view)).collect()
 }
 
-/// The nodes that have yet to delete a volume of this name.
-fn deleting(view: &State, namespace: &str, name: &str) -> Vec<String> {
+/// The nodes that have yet to erase a deleted volume of this name.
+fn deletion(view: &State, namespace: &str, name: &str) -> pb::GetVolumeDeletionResponse {
     let has = |storage: &&NodeStorage| {
         storage.deleting.iter().any(|one| one.namespace == namespace && one.name == name)
     };
-    view.list::<NodeStorage>("").filter(has).map(|storage| storage.node.clone()).collect()
+    let nodes = view.list::<NodeStorage>("").filter(has).map(|storage| storage.node.clone());
+    let (erasing_nodes, waiting_nodes) = nodes.partition(|node| is_ready(view, node));
+    pb::GetVolumeDeletionResponse { meta: None, waiting_nodes, erasing_nodes }
 }
 
 impl VolumeApi {
@@ -170,15 +172,14 @@ impl VolumeApi {
         let delete = VolumeDelete { namespace: namespace.clone(), name: name.clone(), force: request.force };
         let revision =
             written::commit(&self.core, &request.request_id, Action::Delete(delete).into()).await?;
-        let view = self
-            .settled(&|view| !deleting(view, &namespace, &name).iter().any(|node| is_ready(view, node)))
-            .await;
-        let waiting_nodes =
-            deleting(&view, &namespace, &name).into_iter().filter(|node| !is_ready(&view, node));
+        let view = self.settled(&|view| deletion(view, &namespace, &name).erasing_nodes.is_empty()).await;
+        let pb::GetVolumeDeletionResponse { waiting_nodes, erasing_nodes, .. } =
+            deletion(&view, &namespace, &name);
         Ok(pb::DeleteVolumeResponse {
             meta: Some(self.core.meta(&view)),
             revision,
-            waiting_nodes: waiting_nodes.collect(),
+            waiting_nodes,
+            erasing_nodes,
         })
     }
 }
@@ -215,6 +216,21 @@ impl VolumeService for VolumeApi {
         let record = record.ok_or_else(|| ApiError::from(not_found(namespace.as_str(), &body.name)))?;
         let volume = Some(describer(&view)(record));
         Ok(Response::new(pb::GetVolumeResponse { meta: Some(self.core.meta(&view)), volume }))
+    }
+
+    async fn get_volume_deletion(
+        &self,
+        request: Request<pb::GetVolumeDeletionRequest>,
+    ) -> Result<Response<pb::GetVolumeDeletionResponse>, Status> {
+        let body = request.into_inner();
+        let namespace = namespace(&body.namespace)?;
+        check_name("name", &body.name, MAX_ID).map_err(invalid)?;
+        let view = self.core.view(body.read.as_ref()).await?;
+        let meta = Some(self.core.meta(&view));
+        Ok(Response::new(pb::GetVolumeDeletionResponse {
+            meta,
+            ..deletion(&view, namespace.as_str(), &body.name)
+        }))
     }
 
     async fn list_volumes(

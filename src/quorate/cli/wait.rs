@@ -4,6 +4,7 @@ mod deployment;
 pub(crate) mod display;
 mod errors;
 pub(crate) mod group;
+pub(crate) mod poll;
 mod pulls;
 mod verdict;
 

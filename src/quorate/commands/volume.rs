@@ -1,6 +1,7 @@
 //! `volume`
 
 mod backup;
+pub(super) mod erasure;
 mod export;
 mod import;
 mod policy;
@@ -15,6 +16,7 @@ use quorate_wire::api::change::Object;
 use quorate_wire::api::{self, ObjectKind, StorageClass, Volume, VolumeState};
 use quorate_wire::status::Reason;
 
+use self::erasure::Deleted;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
@@ -229,18 +231,23 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
     let request_id = context.request_id(args.names.len())?;
     let mut failures = Vec::new();
     confirm(&context.global, &format!("Delete all data in volume {}?", args.names.join(", ")))?;
+    let mut volumes = Vec::new();
     for text in &args.names {
         let (namespace, name) = qualify(context, text);
-        let full = format!("{namespace}/{name}");
         let request =
             api::DeleteVolumeRequest { namespace, name, force: args.force, request_id: request_id.clone() };
-        match context.client.delete_volume(request).await {
-            Ok(done) => context.written(&done, &full, || match done.waiting_nodes.join(", ").as_str() {
-                "" => format!("volume {full}: deleted"),
-                nodes => format!("volume {full}: deleted; {nodes} will erase the data on return"),
-            })?,
+        match Deleted::request(context, request).await {
+            Ok(volume) => volumes.push(volume),
             Err(error) => failures.push(error.into()),
         }
+    }
+    failures.extend(erasure::wait(context, &mut volumes).await.err());
+    for Deleted { namespace, name, response } in volumes.iter().filter(|volume| !volume.is_pending()) {
+        let full = format!("{namespace}/{name}");
+        context.written(response, &full, || match response.waiting_nodes.join(", ").as_str() {
+            "" => format!("volume {full}: deleted"),
+            nodes => format!("volume {full}: deleted; {nodes} will erase the data on return"),
+        })?;
     }
     Failure::of_all(failures).map_or(Ok(()), Err)
 }

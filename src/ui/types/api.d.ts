@@ -356,7 +356,7 @@ interface Responses {
   };
   "TaskService/RestartTask": object;
   "TaskService/StopTask": object;
-  "VolumeService/DeleteVolume": { waitingNodes?: string[] };
+  "VolumeService/DeleteVolume": { waitingNodes?: string[]; erasingNodes?: string[] };
   "VolumeService/ListVolumes": { volumes?: Volume[] };
   "WatchService/Watch": { revision?: string; changes?: Change[]; partial?: boolean; bookmark?: boolean };
 }

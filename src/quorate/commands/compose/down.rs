@@ -22,6 +22,7 @@ use crate::cli::wait::group::{self, Member};
 use crate::cli::wait::has_reason;
 use crate::cli::with_client;
 use crate::commands::job::warn;
+use crate::commands::volume::erasure::{self, Deleted};
 use crate::render::stack::volume_location;
 
 const EXAMPLES: &str = "\
@@ -63,13 +64,12 @@ pub(crate) struct DownArgs {
     pub(super) verbose: u8,
 }
 
-/// What a stack owns besides jobs.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// What a stack owns besides jobs and volumes.
+#[derive(Clone, Copy)]
 enum Kind {
     Network,
     Secret,
     Config,
-    Volume,
 }
 
 impl Kind {
@@ -78,7 +78,6 @@ impl Kind {
             Self::Network => "network",
             Self::Secret => "secret",
             Self::Config => "config",
-            Self::Volume => "volume",
         }
     }
 }
@@ -118,7 +117,7 @@ pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> 
         plan.waves.iter().flat_map(|wave| &wave.jobs).map(|job| ("job", job.clone())).collect();
     // Jobs are reported by name, not by wave.
     removed.sort();
-    context.request_id(removed.len() + objects.len())?;
+    context.request_id(removed.len() + objects.len() + plan.volumes.len())?;
     let mut failures = Vec::new();
     if !args.dry_run {
         remove_jobs(context, stack, &plan.waves, args.shutdown).await?;
@@ -126,11 +125,18 @@ pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> 
     for (kind, name) in objects {
         match if args.dry_run { Ok(()) } else { delete(context, stack, kind, &name).await } {
             Ok(()) => removed.push((kind.as_str(), name)),
-            Err(error) if kind != Kind::Volume && has_reason(&error, Reason::ResourceInUse) => {
+            Err(error) if has_reason(&error, Reason::ResourceInUse) => {
                 warn(&context.global, Failure::from(error).message());
             }
             Err(error) => failures.push(error.into()),
         }
+    }
+    if args.dry_run {
+        removed.extend(plan.volumes.iter().map(|name| ("volume", name.clone())));
+    } else {
+        let (deleted, failed) = delete_volumes(context, stack, &plan.volumes).await;
+        removed.extend(deleted.into_iter().map(|name| ("volume", name)));
+        failures.extend(failed);
     }
     let listed: Vec<_> = removed.iter().map(|(kind, name)| json!({"kind": kind, "name": name})).collect();
     let kept: Vec<&Volume> = plan.kept_volumes.iter().filter_map(|kept| kept.volume.as_ref()).collect();
@@ -157,14 +163,10 @@ pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> 
     Failure::of_all(failures).map_or(Ok(()), Err)
 }
 
-/// What a plan deletes after its jobs, in order.
+/// What a plan deletes after its jobs and before its volumes, in order.
 fn objects(plan: &PlanStackRemovalResponse) -> Vec<(Kind, String)> {
-    let by_kind = [
-        (Kind::Secret, &plan.secrets),
-        (Kind::Config, &plan.configs),
-        (Kind::Network, &plan.networks),
-        (Kind::Volume, &plan.volumes),
-    ];
+    let by_kind =
+        [(Kind::Secret, &plan.secrets), (Kind::Config, &plan.configs), (Kind::Network, &plan.networks)];
     by_kind.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.clone()))).collect()
 }
 
@@ -230,8 +232,32 @@ pub(super) async fn prune(
     Ok(())
 }
 
-pub(super) async fn delete_volume(context: &Context, stack: &Stack, name: &str) -> Result<(), ClientError> {
-    delete(context, stack, Kind::Volume, name).await
+/// Deletes the volumes and waits until their data is erased. Returns those that are gone, and why the others are not.
+pub(super) async fn delete_volumes(
+    context: &Context,
+    stack: &Stack,
+    names: &[String],
+) -> (Vec<String>, Vec<Failure>) {
+    let mut gone = Vec::new();
+    let mut failures = Vec::new();
+    let mut volumes = Vec::new();
+    for name in names {
+        let namespace = stack.namespace.clone();
+        let request = api::DeleteVolumeRequest { namespace, name: name.clone(), ..Default::default() };
+        match Deleted::request(context, request).await {
+            Ok(volume) => volumes.push(volume),
+            Err(error) if has_reason(&error, Reason::ResourceNotFound) => gone.push(name.clone()),
+            Err(error) => failures.push(error.into()),
+        }
+    }
+    failures.extend(erasure::wait(context, &mut volumes).await.err());
+    for Deleted { name, response, .. } in volumes.into_iter().filter(|volume| !volume.is_pending()) {
+        for node in response.waiting_nodes {
+            warn(&context.global, &format!("node {node} keeps the data of volume {name} until it returns"));
+        }
+        gone.push(name);
+    }
+    (gone, failures)
 }
 
 async fn delete(context: &Context, stack: &Stack, kind: Kind, name: &str) -> Result<(), ClientError> {
@@ -246,14 +272,6 @@ async fn delete(context: &Context, stack: &Stack, kind: Kind, name: &str) -> Res
         Kind::Network => call!(delete_network, DeleteNetworkRequest).map(drop),
         Kind::Secret => call!(delete_secret, DeleteSecretRequest).map(drop),
         Kind::Config => call!(delete_config, DeleteConfigRequest).map(drop),
-        Kind::Volume => call!(delete_volume, DeleteVolumeRequest).map(|response| {
-            for node in response.waiting_nodes {
-                warn(
-                    &context.global,
-                    &format!("node {node} keeps the data of volume {name} until it returns"),
-                );
-            }
-        }),
     };
     deleted.or_else(|error| if has_reason(&error, Reason::ResourceNotFound) { Ok(()) } else { Err(error) })
 }

@@ -75,7 +75,8 @@ export async function removeStack({ namespace, name: stack }, volumes, report) {
     }
     for (const name of volumes) {
       report(`Deleting volume ${name}`);
-      const { waitingNodes = [] } = await write("VolumeService/DeleteVolume", { namespace, name });
+      const { waitingNodes = [], erasingNodes = [] } = await write("VolumeService/DeleteVolume", { namespace, name });
+      remarks.push(...erasingNodes.map((node) => `Node ${node} has not erased the data of ${name} yet.`));
       remarks.push(...waitingNodes.map((node) => `Node ${node} keeps the data of ${name} until it returns.`));
     }
   } catch (error) {

@@ -69,7 +69,7 @@ const EXPECTED: &[(Level, &str)] = &[
     (Elsewhere, "ListStorageClasses"),
     (Reader, "GetVolume ListVolumes"),
     (Submitter, "CreateVolume CheckImage UploadImageBlob CreateImage"),
-    (Owner, "DeleteVolume DownloadFiles UploadFiles"),
+    (Owner, "DeleteVolume GetVolumeDeletion DownloadFiles UploadFiles"),
     (Reader, "ListVolumeBackups ListVolumeTransfers ListVolumePolicies"),
     (Submitter, "MoveVolume PromoteVolume CancelVolumeTransfer"),
     (Owner, "BackupVolume RestoreVolume SetVolumePolicy DeleteVolumePolicy"),

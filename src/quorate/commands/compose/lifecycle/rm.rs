@@ -153,15 +153,18 @@ async fn delete_volumes(
     volumes: &[Volume],
     dry_run: bool,
 ) -> Result<(), Failure> {
-    for Volume { name, .. } in volumes {
-        if dry_run {
+    let names: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
+    if dry_run {
+        for name in names {
             say(&format!("would delete volume {name}"));
-        } else {
-            down::delete_volume(context, stack, name).await?;
-            say(&format!("deleted volume {name}"));
         }
+        return Ok(());
     }
-    Ok(())
+    let (deleted, failures) = down::delete_volumes(context, stack, &names).await;
+    for name in deleted {
+        say(&format!("deleted volume {name}"));
+    }
+    Failure::of_all(failures).map_or(Ok(()), Err)
 }
 
 /// Keeps the anonymous volumes of `jobs`, apart from those that another of the `specs` mounts through `volumes_from`.

@@ -55,7 +55,9 @@ def rate(scheme: str, port: int, connections: int, seconds: int, host: str = "si
     url = f"{scheme}://{address('m1')}:{port}/"
     printed = run("wrk", "-t1", f"-c{connections}", f"-d{seconds}s", f"-HHost: {host}", url)
     expect("Non-2xx" not in printed and "Socket errors" not in printed, f"requests failed:\n{printed}")
-    return float(re.findall(r"Requests/sec:\s+(\S+)", printed)[0])
+    requests = float(re.findall(r"Requests/sec:\s+(\S+)", printed)[0])
+    expect(requests > 0, f"{url} completed no request on {connections} connections in {seconds} s: raise --seconds")
+    return requests
 
 
 def compare(scheme: str, connections: int, count: int, seconds: int) -> None:

@@ -274,6 +274,7 @@ pub(crate) fn put_vote_response(response: &VoteResponse<TypeConfig>) -> pb::Vote
         vote: Some(put_vote(&response.vote)),
         granted: response.vote_granted,
         last: response.last_log_id.as_ref().map(put_log_id),
+        clock_ms: 0,
     }
 }
 

@@ -31,6 +31,7 @@ use crate::error::{FatalError, MembershipError, ProposeError, ReadError, StartEr
 use crate::membership::bootstrap;
 use crate::membership::changes::{ChangeOptions, replace_voters};
 use crate::membership::roster::MemberChange;
+use crate::monitor::clocks::PeerClocks;
 use crate::monitor::digests;
 use crate::monitor::peer_status;
 use crate::monitor::sampler;
@@ -179,6 +180,7 @@ impl Node {
         let published = machine.published();
         let watching = watch(published.baseline());
         let peers = Arc::new(Peers::new(security, storage.header.clone(), peer.addr.clone()));
+        let peer_clocks = Arc::<Mutex<PeerClocks>>::default();
         let network = Network {
             peers: peers.clone(),
             me: header.raft_id,
@@ -186,6 +188,8 @@ impl Node {
             timing: timing.clone(),
             log: storage.log.clone(),
             voters: Arc::default(),
+            clock: clock.clone(),
+            peer_clocks: peer_clocks.clone(),
         };
         let raft = seeded(rng.next_u64(), Raft::new(header.raft_id, settings, network, log, machine)).await;
         let raft = raft.map_err(|e| StartError::Core { reason: e.to_string() })?;
@@ -201,6 +205,7 @@ impl Node {
             timing,
             election,
             clock,
+            peer_clocks,
             peer,
             listed,
             join,

@@ -88,7 +88,11 @@ impl RaftService for Follower {
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteResponse>, Status> {
-        Ok(Response::new(VoteResponse { vote: request.into_inner().vote, granted: true, last: None }))
+        Ok(Response::new(VoteResponse {
+            vote: request.into_inner().vote,
+            granted: true,
+            ..VoteResponse::default()
+        }))
     }
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {

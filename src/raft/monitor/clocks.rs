@@ -96,9 +96,9 @@ impl PeerClocks {
         }
     }
 
-    /// Records a request, whose delay is unknown, only as a first reading. A peer that has just started may elect this
-    /// manager before it is next called.
-    pub(crate) fn record_request(&mut self, peer: u64, shown: Timestamp, now: Mono) {
+    /// Records a message whose delay is unknown, unless there is a reading already. After a start, this manager may be
+    /// elected before its first call has succeeded.
+    pub(crate) fn record_first(&mut self, peer: u64, shown: Timestamp, now: Mono) {
         self.readings.entry(peer).or_insert(Reading { shown, at: now });
     }
 
@@ -130,9 +130,15 @@ impl PeerClocks {
         all.map(|(id, offset)| (id, offset.from(base))).filter(|(_, offset)| offset.is_far()).collect()
     }
 
+    /// How far our clock is ahead of the [trusted](Self::trusted) time, if that is another one.
+    pub(crate) fn overruled(&self, own: Timestamp, now: Mono) -> Option<ClockOffset> {
+        Some(ClockOffset::between(own, self.trusted(own, now))).filter(|offset| offset.is_far())
+    }
+
     /// The time to act on: `own`, unless the median clock is far from it and nearer to the cluster's time.
     ///
     /// The cluster's time decides between two managers, and keeps a correct leader from following a majority that has jumped.
+    /// A time that is behind can be made up for, so it wins where that leaves a doubt.
     pub(crate) fn trusted(&self, own: Timestamp, now: Mono) -> Timestamp {
         // A manager that was cut off may lead again before it has new readings.
         let is_cut_off = !self.readings.values().any(|reading| reading.is_current(now));
@@ -140,7 +146,10 @@ impl PeerClocks {
         let medians = middle(own, witnesses.map(|reading| reading.shows(now)));
         let cluster_time = self.cluster_time.map_or(Timestamp::EPOCH, |reading| reading.shows(now));
         let distance = |time: &Timestamp| time.as_millis().abs_diff(cluster_time.as_millis());
-        let nearest = [own].into_iter().chain(medians).min_by_key(distance).unwrap_or(own);
+        // The cluster's time may itself be ahead, and must not draw a correct clock beyond it.
+        let latest = own.max(cluster_time).saturating_add(FAR);
+        let candidates = [own].into_iter().chain(medians).filter(|time| *time <= latest);
+        let nearest = candidates.min_by_key(distance).unwrap_or(own);
         if ClockOffset::between(nearest, own).is_far() { nearest } else { own }
     }
 }
@@ -185,7 +194,9 @@ mod tests {
         for (case, own, others, cluster_time, expected) in [
             ("tolerated skew", 9, &[0, 0][..], -60, 9),
             ("ahead", 365 * DAY, &[0, 0], -60, 0),
-            ("behind", -DAY, &[0, 0], -60, 0),
+            ("behind", -DAY, &[0, 0], -1, 0),
+            ("behind after an outage", -DAY, &[0, 0], -3_600, -DAY),
+            ("the majority is beyond a cluster time that is ahead", 0, &[13_000, 13_000], 7_200, 0),
             ("ahead, with a peer down", DAY, &[0], -60, 0),
             ("ahead, with one of four peers", DAY, &[DAY, 0, 0, 0], -60, 0),
             ("ahead of a cluster time that is ahead", 365 * DAY, &[0, 0], DAY, 0),
@@ -229,8 +240,8 @@ mod tests {
         let now = Clock::system().monotonic();
         let mut clocks = peers(&[0], 0, now);
         clocks.record_response(2, off_by(0), Duration::from_secs(600), now);
-        clocks.record_request(2, off_by(-600), now);
-        clocks.record_request(3, off_by(1), now);
+        clocks.record_first(2, off_by(-600), now);
+        clocks.record_first(3, off_by(1), now);
         let offsets: Vec<_> = clocks.offsets(off_by(0), now).collect();
         assert_eq!(offsets, [(2, ClockOffset(0)), (3, ClockOffset(1_000))]);
     }

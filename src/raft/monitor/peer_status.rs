@@ -191,7 +191,7 @@ impl Core {
         let is_member = self.metrics().membership_config.get_node(&from).is_some();
         if let Some(reported) = greeting.filter(|_| is_member) {
             let now = self.clock.monotonic();
-            lock(&self.peer_clocks).record_request(from, Timestamp::from_millis(reported.clock_ms), now);
+            lock(&self.peer_clocks).record_first(from, Timestamp::from_millis(reported.clock_ms), now);
             if let Some(last) = reported.step_down.and_then(|last| get_step_down(last, now)) {
                 lock(&self.peer_statuses).others.entry(from).or_default().step_down = Some(last);
             }
@@ -350,7 +350,17 @@ impl Node {
             ago: None,
         }));
         let step_downs = self.step_downs();
-        let skewed = core.skewed_clocks();
+        let mut skewed = core.skewed_clocks();
+        let overruled = lock(&core.peer_clocks).overruled(core.clock.now(), now);
+        if let Some(offset) = overruled {
+            skewed.remove(&core.id);
+            notices.push(Notice {
+                manager: core.peer.name.clone(),
+                topic: Topic::Clock,
+                message: format!("its clock is {offset} the others', so it uses their time; synchronize the clocks with NTP"),
+                ago: None,
+            });
+        }
         for (id, Peer { name, .. }) in metrics.membership_config.nodes() {
             notices.extend(skewed.get(id).map(|offset| Notice {
                 manager: name.clone(),

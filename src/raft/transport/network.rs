@@ -15,8 +15,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use quorate_base::Clock;
 use quorate_base::sync::lock;
+use quorate_base::{Clock, Timestamp};
 use quorate_storage::{LogStore, SnapshotFile};
 use quorate_wire::raft as pb;
 use tonic::{Code, Request, Status};
@@ -25,6 +25,7 @@ use crate::codec::{
     Malformed, decode_entry, get_append_result, get_log_id, get_transfer_response, get_vote,
     get_vote_response, put_append, put_transfer, put_vote, put_vote_request,
 };
+use crate::monitor::clocks::PeerClocks;
 use crate::timing::Timing;
 use crate::transport::heartbeats::{Heartbeats, MAX_INTERVALS};
 use crate::transport::peers::{Client, Lane, Peers};
@@ -45,6 +46,8 @@ pub(crate) struct Network {
     pub(crate) log: LogStore,
     /// Last log ids of the members that voted for this node.
     pub(crate) voters: Arc<Mutex<Voters>>,
+    pub(crate) clock: Clock,
+    pub(crate) peer_clocks: Arc<Mutex<PeerClocks>>,
 }
 
 /// Each voter's last log id at the time of its vote. It stays valid until this node sends entries, because
@@ -252,6 +255,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let mut client = self.client(Lane::Control)?;
         let call = client.vote(put_vote_request(&request));
         let response = self.call(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        if response.clock_ms > 0 {
+            let shown = Timestamp::from_millis(response.clock_ms);
+            lock(&self.network.peer_clocks).record_first(self.target, shown, self.network.clock.monotonic());
+        }
         let response = get_vote_response(response).map_err(bad_response)?;
         if response.vote_granted
             && let Some(end) = response.last_log_id
@@ -452,7 +459,16 @@ mod tests {
         let stall = Duration::from_secs(5);
         let voters = Arc::default();
         let timing = Arc::new(Timing::new(&crate::RaftConfig::default()));
-        Network { peers, me: 1, stall, timing, log: storage.log, voters }
+        Network {
+            peers,
+            me: 1,
+            stall,
+            timing,
+            log: storage.log,
+            voters,
+            clock: Clock::system(),
+            peer_clocks: Arc::default(),
+        }
     }
 
     #[tokio::test]

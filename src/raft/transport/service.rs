@@ -196,7 +196,8 @@ impl RaftService for Service {
         self.admit(request.metadata()).await?;
         let request = get_vote_request(request.into_inner()).map_err(malformed)?;
         let response = self.core.on_vote(request).await?;
-        Ok(Response::new(put_vote_response(&response)))
+        let clock_ms = self.core.clock.now().as_millis();
+        Ok(Response::new(pb::VoteResponse { clock_ms, ..put_vote_response(&response) }))
     }
 
     async fn pre_vote(

@@ -172,5 +172,22 @@ async fn a_manager_keeps_the_others_time_from_the_moment_that_its_clock_jumps() 
     assert!(skew() < 10_000, "{} ms", skew());
     // It still reports its own clock, so that the operator hears of it.
     assert_eq!(until("a notice", || notice(&members[1], Topic::Clock)).await.manager, "m1");
+    assert!(notice(&members[0], Topic::Clock).unwrap().message.contains("so it uses their time"));
     assert!(skew() < 10_000, "{} ms", skew());
+}
+
+#[tokio::test]
+async fn a_vote_shows_the_voters_clock_to_a_manager_that_has_no_reading() {
+    let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
+    let members = managers(2, &[Clock::system(), Clock::system()], &group).await;
+    let old = leader(&members).await;
+    let new = &members[1 - old].node;
+    let (revision, _) = members[old].node.propose(vec![consistency_check()]).await.unwrap().remove(0);
+    let is_ready = || new.view().applied().index >= revision && new.clock_offsets().len() == 1;
+    until("a reading, and the whole log", || is_ready().then_some(())).await;
+    // The exchange that gave the reading is not repeated for a second, and an election is quicker.
+    lock(&new.core.peer_clocks).retain(|_| false);
+    assert!(members[old].node.hand_over().await);
+    until("the other manager leads", || new.leadership().borrow().me.then_some(())).await;
+    assert_eq!(new.clock_offsets().len(), 1);
 }

@@ -6,7 +6,7 @@ use quorate_wire::api::lifecycle::{self, Restart, Start, is_live, restart_progre
 use quorate_wire::api::{GetTaskRequest, Job, RestartTaskRequest, Task};
 
 use super::Verb;
-use super::start::{Starting, stopped_dependencies};
+use super::start::{Starting, stopped_dependencies, warn_of_failed_update};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::wait::FAILED;
@@ -84,6 +84,8 @@ async fn restart(context: &Context, stack: &Stack, job: &Job) -> Result<(), Fail
     tasks.retain(|task| is_live(task) && !task.node.is_empty());
     if is_down(job) {
         start().await?;
+    } else {
+        warn_of_failed_update(context, job);
     }
     let wants_tasks = job.counts.is_some_and(|counts| counts.desired > 0);
     if tasks.is_empty() && wants_tasks && !is_down(job) {

@@ -98,12 +98,17 @@ impl Starting {
     pub(crate) async fn request(context: &Context, stack: &Stack, jobs: &[Job]) -> Result<Self, Failure> {
         let mut starting = Self::default();
         for job in jobs {
-            let written = Box::pin(starting.write(context, stack, job)).await?;
+            let written = Box::pin(write(context, stack, job)).await?;
             starting.include(written.as_ref().map_or(0, |job| job.revision));
             starting.versions.insert(job.name.clone(), deployed_version(written.as_ref()).unwrap_or(0));
             starting.jobs.push(written.unwrap_or_else(|| job.clone()));
         }
-        Ok(starting)
+        // Last, because these wait for their dependencies, which must not hold up other services.
+        let mut failures = Vec::new();
+        for job in jobs {
+            failures.extend(Box::pin(starting.refill(context, stack, job)).await.err());
+        }
+        Failure::of_all(failures).map_or(Ok(starting), Err)
     }
 
     /// Makes the wait cover a later write to one of the jobs.
@@ -148,40 +153,30 @@ impl Starting {
         Err(failure.hint("quorate compose ps    check progress"))
     }
 
-    /// Returns the job after the write, if that has changed it. The etag keeps a concurrent update from being undone.
-    async fn write(&mut self, context: &Context, stack: &Stack, job: &Job) -> Result<Option<Job>, Failure> {
-        let is_stopped = job.status() == JobStatus::Stopped;
-        let tasks = if is_stopped { stack.tasks(context, &job.name, true).await? } else { Vec::new() };
-        let namespace = stack.namespace.clone();
-        let name = job.name.clone();
-        match lifecycle::start(job, &tasks) {
-            Start::Nothing => Ok(None),
-            Start::Resume(version) => resume(context, stack, job, version).await,
-            Start::Rerun => {
-                let request =
-                    RestartJobRequest { namespace, name, etag: job.etag.clone(), ..Default::default() };
-                let response = context.client.restart_job(request).await?;
-                context.observe(response.meta.as_ref());
-                Ok(response.job)
-            }
+    /// Replaces the replicas that have exited while others run.
+    async fn refill(&mut self, context: &Context, stack: &Stack, job: &Job) -> Result<(), Failure> {
+        match lifecycle::start(job, &[]) {
             Start::Refill => {
                 let tasks = self.prepare_refill(context, stack, job).await?;
                 for task in exited_replicas(&tasks) {
                     self.include(release_slot(context, task).await?);
                 }
-                Ok(None)
             }
             Start::RetryDeployment(version) => {
                 self.prepare_refill(context, stack, job).await?;
+                let namespace = stack.namespace.clone();
+                let job = job.name.clone();
                 let action = DeploymentAction::Resume.into();
                 let request =
-                    ControlDeploymentRequest { namespace, job: name, version, action, ..Default::default() };
+                    ControlDeploymentRequest { namespace, job, version, action, ..Default::default() };
                 let response = context.client.control_deployment(request).await?;
                 context.observe(response.meta.as_ref());
                 self.include(response.revision);
-                Ok(None)
             }
+            Start::Nothing => warn_of_failed_update(context, job),
+            Start::Resume(_) | Start::Rerun => {}
         }
+        Ok(())
     }
 
     /// Waits for the job's dependencies, which the leader does only for a new version. Returns the job's tasks.
@@ -207,6 +202,39 @@ pub(super) fn member(stack: &Stack, job: &Job) -> Member {
     match job.spec.clone().and_then(|spec| JobSpec::try_from(spec).ok()) {
         Some(spec) => started::member(stack, &spec, !spec.kind.is_batch() && !spec.restart.covers(false)),
         None => Member::settled(stack.key(&job.name)),
+    }
+}
+
+/// Says that a job which needs no [`Start`] nevertheless lacks replicas.
+pub(super) fn warn_of_failed_update(context: &Context, job: &Job) {
+    if job.counts.is_some_and(|counts| counts.given_up > 0) {
+        let what = format!(
+            "service {} has replicas that failed in its update, and they stay down",
+            service_name(job)
+        );
+        let key = format!("{}/{}", job.namespace, job.name);
+        warn(
+            &context.global,
+            &format!("{what}: run quorate deployment rollback {key}, or resume to try again"),
+        );
+    }
+}
+
+/// Starts a job that is down as a whole, and returns it after the write. The etag keeps a concurrent update from being undone.
+async fn write(context: &Context, stack: &Stack, job: &Job) -> Result<Option<Job>, Failure> {
+    let is_stopped = job.status() == JobStatus::Stopped;
+    let tasks = if is_stopped { stack.tasks(context, &job.name, true).await? } else { Vec::new() };
+    match lifecycle::start(job, &tasks) {
+        Start::Nothing | Start::Refill | Start::RetryDeployment(_) => Ok(None),
+        Start::Resume(version) => resume(context, stack, job, version).await,
+        Start::Rerun => {
+            let namespace = stack.namespace.clone();
+            let name = job.name.clone();
+            let request = RestartJobRequest { namespace, name, etag: job.etag.clone(), ..Default::default() };
+            let response = context.client.restart_job(request).await?;
+            context.observe(response.meta.as_ref());
+            Ok(response.job)
+        }
     }
 }
 

@@ -116,7 +116,9 @@ step "volume rm does not succeed while a container from outside the cluster hold
 must q volume create held --size 16MiB --class ssd
 within 20 prints 'ready on m2' q volume inspect held
 must on m2 docker create --pull never --name outsider -v "$(on m2 docker volume ls -qf name=held):/data" quorate-test/busybox:1 true
-within 0 refuses 'its data is still on m2' on m1 quorate --yes --timeout 5s volume rm held
+for _ in first repeated; do
+    within 0 refuses 'its data is still on m2' on m1 quorate --yes --timeout 5s volume rm held
+done
 within 0 prints held on m2 ls /var/lib/ssd
 must on m2 docker rm outsider
 within 30 prints '^default_db[^[:space:]]*$' on m2 ls /var/lib/ssd

@@ -368,8 +368,8 @@ calls! {
     Write create_volume(CreateVolumeRequest) -> CreateVolumeResponse, VolumeServiceClient;
     /// Returns a volume.
     Read get_volume(GetVolumeRequest) -> GetVolumeResponse, VolumeServiceClient;
-    /// Returns the nodes that still have data of a deleted volume.
-    Read get_volume_deletion(GetVolumeDeletionRequest) -> GetVolumeDeletionResponse, VolumeServiceClient;
+    /// Lists the deleted volumes whose data is still on a node.
+    Read list_volume_deletions(ListVolumeDeletionsRequest) -> ListVolumeDeletionsResponse, VolumeServiceClient;
     /// Lists volumes by namespace and name.
     Read list_volumes(ListVolumesRequest) -> ListVolumesResponse, VolumeServiceClient;
     /// Deletes a volume and its data.

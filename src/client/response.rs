@@ -33,7 +33,7 @@ responses!(
     CreateConfigResponse,
     CreateVolumeResponse,
     GetVolumeResponse,
-    GetVolumeDeletionResponse,
+    ListVolumeDeletionsResponse,
     ListVolumesResponse,
     DeleteVolumeResponse,
     MoveVolumeResponse,

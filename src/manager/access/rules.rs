@@ -211,7 +211,7 @@ rules! { |c, r|
     VolumeService {
         Once CreateVolume(CreateVolumeRequest) => create_volume(c, &r);
         No GetVolume(GetVolumeRequest) => c.object(&r.namespace, &r.name).needs(ReadVolume);
-        No GetVolumeDeletion(GetVolumeDeletionRequest) => c.object(&r.namespace, &r.name).needs(DeleteVolume);
+        No ListVolumeDeletions(ListVolumeDeletionsRequest) => c.object(&r.namespace, &r.volume).needs(ReadVolume);
         No ListVolumes(ListVolumesRequest) => c.listing(&r.namespace, "").needs(ReadVolume);
         Once DeleteVolume(DeleteVolumeRequest) => c.object(&r.namespace, &r.name).needs(DeleteVolume)
             .detail(flag("force", r.force));

@@ -1,6 +1,7 @@
 //! `VolumeService`
 
 mod backups;
+mod deletions;
 mod describe;
 mod policies;
 mod transfers;
@@ -14,7 +15,7 @@ use quorate_model::{
 use quorate_state::{
     Command, Resource as _, State, Stored,
     pb::{NodeStorage, VolumeCreate, VolumeDelete, VolumeRecord, volume_operation::Action},
-    volume::{self, is_ready, not_found},
+    volume::{self, not_found},
 };
 use quorate_wire::{
     api::{
@@ -137,16 +138,6 @@ pub(super) fn of_stack(view: &State, namespace: &Name, stack: &Name) -> Vec<pb::
     records.filter(|record| record.spec().stack == stack.as_str()).map(describer(view)).collect()
 }
 
-/// The nodes that have yet to erase a deleted volume of this name.
-fn deletion(view: &State, namespace: &str, name: &str) -> pb::GetVolumeDeletionResponse {
-    let has = |storage: &&NodeStorage| {
-        storage.deleting.iter().any(|one| one.namespace == namespace && one.name == name)
-    };
-    let nodes = view.list::<NodeStorage>("").filter(has).map(|storage| storage.node.clone());
-    let (erasing_nodes, waiting_nodes) = nodes.partition(|node| is_ready(view, node));
-    pb::GetVolumeDeletionResponse { meta: None, waiting_nodes, erasing_nodes }
-}
-
 impl VolumeApi {
     /// The first view that satisfies `done`, or the latest after [`NODE_WAIT`].
     async fn settled(&self, done: &(dyn Fn(&State) -> bool + Sync)) -> State {
@@ -172,9 +163,11 @@ impl VolumeApi {
         let delete = VolumeDelete { namespace: namespace.clone(), name: name.clone(), force: request.force };
         let revision =
             written::commit(&self.core, &request.request_id, Action::Delete(delete).into()).await?;
-        let view = self.settled(&|view| deletion(view, &namespace, &name).erasing_nodes.is_empty()).await;
-        let pb::GetVolumeDeletionResponse { waiting_nodes, erasing_nodes, .. } =
-            deletion(&view, &namespace, &name);
+        let left = |view: &State| {
+            deletions::list(view, &namespace, |volume| volume.name == name).pop().unwrap_or_default()
+        };
+        let view = self.settled(&|view| left(view).erasing_nodes.is_empty()).await;
+        let pb::VolumeDeletion { waiting_nodes, erasing_nodes, .. } = left(&view);
         Ok(pb::DeleteVolumeResponse {
             meta: Some(self.core.meta(&view)),
             revision,
@@ -218,19 +211,22 @@ impl VolumeService for VolumeApi {
         Ok(Response::new(pb::GetVolumeResponse { meta: Some(self.core.meta(&view)), volume }))
     }
 
-    async fn get_volume_deletion(
+    async fn list_volume_deletions(
         &self,
-        request: Request<pb::GetVolumeDeletionRequest>,
-    ) -> Result<Response<pb::GetVolumeDeletionResponse>, Status> {
+        request: Request<pb::ListVolumeDeletionsRequest>,
+    ) -> Result<Response<pb::ListVolumeDeletionsResponse>, Status> {
         let body = request.into_inner();
         let namespace = namespace(&body.namespace)?;
-        check_name("name", &body.name, MAX_ID).map_err(invalid)?;
+        optional_names([("stack", &body.stack)])?;
+        if !body.volume.is_empty() {
+            check_name("volume", &body.volume, MAX_ID).map_err(invalid)?;
+        }
         let view = self.core.view(body.read.as_ref()).await?;
-        let meta = Some(self.core.meta(&view));
-        Ok(Response::new(pb::GetVolumeDeletionResponse {
-            meta,
-            ..deletion(&view, namespace.as_str(), &body.name)
-        }))
+        let matches = |filter: &str, value: &str| filter.is_empty() || filter == value;
+        let deletions = deletions::list(&view, namespace.as_str(), |volume| {
+            matches(&body.volume, &volume.name) && matches(&body.stack, &volume.stack)
+        });
+        Ok(Response::new(pb::ListVolumeDeletionsResponse { meta: Some(self.core.meta(&view)), deletions }))
     }
 
     async fn list_volumes(

@@ -295,6 +295,12 @@ pub(crate) fn has_reason(error: &ClientError, reason: Reason) -> bool {
     matches!(error, ClientError::Api { error, .. } if error.reason == reason)
 }
 
+/// Whether the manager is too old to know the method.
+pub(crate) fn is_from_older_manager(error: &ClientError) -> bool {
+    has_reason(error, Reason::Unsupported)
+        || matches!(error, ClientError::Foreign { code: tonic::Code::Unimplemented, .. })
+}
+
 #[cfg(test)]
 mod tests {
     use std::process::Command;

@@ -33,6 +33,7 @@ mod started;
 mod top;
 pub(super) mod up;
 mod version;
+mod volumes;
 
 use clap::{Args, Subcommand};
 

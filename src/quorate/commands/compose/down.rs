@@ -13,7 +13,7 @@ use serde_json::json;
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use super::shutdown::ShutdownArgs;
-use super::{no_meaning, pulled, removal};
+use super::{no_meaning, pulled, removal, volumes};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
@@ -22,7 +22,6 @@ use crate::cli::wait::group::{self, Member};
 use crate::cli::wait::has_reason;
 use crate::cli::with_client;
 use crate::commands::job::warn;
-use crate::commands::volume::erasure::{self, Deleted};
 use crate::render::stack::volume_location;
 
 const EXAMPLES: &str = "\
@@ -133,8 +132,8 @@ pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> 
     }
     if args.dry_run {
         removed.extend(plan.volumes.iter().map(|name| ("volume", name.clone())));
-    } else {
-        let (deleted, failed) = delete_volumes(context, stack, &plan.volumes).await;
+    } else if args.volumes || args.directories {
+        let (deleted, failed) = volumes::erase(context, stack, &plan.volumes).await;
         removed.extend(deleted.into_iter().map(|name| ("volume", name)));
         failures.extend(failed);
     }
@@ -230,34 +229,6 @@ pub(super) async fn prune(
         }
     }
     Ok(())
-}
-
-/// Deletes the volumes and waits until their data is erased. Returns those that are gone, and why the others are not.
-pub(super) async fn delete_volumes(
-    context: &Context,
-    stack: &Stack,
-    names: &[String],
-) -> (Vec<String>, Vec<Failure>) {
-    let mut gone = Vec::new();
-    let mut failures = Vec::new();
-    let mut volumes = Vec::new();
-    for name in names {
-        let namespace = stack.namespace.clone();
-        let request = api::DeleteVolumeRequest { namespace, name: name.clone(), ..Default::default() };
-        match Deleted::request(context, request).await {
-            Ok(volume) => volumes.push(volume),
-            Err(error) if has_reason(&error, Reason::ResourceNotFound) => gone.push(name.clone()),
-            Err(error) => failures.push(error.into()),
-        }
-    }
-    failures.extend(erasure::wait(context, &mut volumes).await.err());
-    for Deleted { name, response, .. } in volumes.into_iter().filter(|volume| !volume.is_pending()) {
-        for node in response.waiting_nodes {
-            warn(&context.global, &format!("node {node} keeps the data of volume {name} until it returns"));
-        }
-        gone.push(name);
-    }
-    (gone, failures)
 }
 
 async fn delete(context: &Context, stack: &Stack, kind: Kind, name: &str) -> Result<(), ClientError> {

@@ -10,7 +10,7 @@ use super::deployed::Stack;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
-use crate::cli::wait::has_reason;
+use crate::cli::wait::{has_reason, is_from_older_manager};
 
 /// The complete plan. `request` needs only the fields that say what to remove.
 pub(super) async fn plan(
@@ -33,12 +33,10 @@ pub(super) async fn plan(
 }
 
 fn listing_can_answer(error: &ClientError) -> bool {
-    let is_older_manager = has_reason(error, Reason::Unsupported)
-        || matches!(error, ClientError::Foreign { code: tonic::Code::Unimplemented, .. });
     let may_be_too_large = has_reason(error, Reason::ArgumentInvalid);
     // Planning here finds out which service it is, for the same message and hint as from other commands.
     let lacks_service = has_reason(error, Reason::JobNotFound);
-    is_older_manager || may_be_too_large || lacks_service
+    is_from_older_manager(error) || may_be_too_large || lacks_service
 }
 
 /// Lists only the kinds in `scope`, because the caller may have no permission for the others.

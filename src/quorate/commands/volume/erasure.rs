@@ -1,16 +1,18 @@
 //! Deletes volumes, and waits until their nodes have erased the data.
 
 use quorate_client::ClientError;
-use quorate_wire::api::{DeleteVolumeRequest, DeleteVolumeResponse, GetVolumeDeletionRequest};
+use quorate_wire::api::{
+    DeleteVolumeRequest, DeleteVolumeResponse, ListVolumeDeletionsRequest, VolumeDeletion,
+};
 use quorate_wire::status::Reason;
 
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::wait::display::Display;
-use crate::cli::wait::{has_reason, poll};
+use crate::cli::wait::{has_reason, is_from_older_manager, poll};
 
-const HINT: &str = "the node keeps trying, and its log says why it cannot; \
-                    a container from outside the cluster may have the volume mounted";
+const HINT: &str = "remove any container from outside the cluster that mounts the volume, or see the node's log; \
+                    the node keeps trying";
 
 /// A volume that the cluster has deleted.
 pub(crate) struct Deleted {
@@ -21,14 +23,27 @@ pub(crate) struct Deleted {
 }
 
 impl Deleted {
+    /// Deletes a volume, or takes up an earlier deletion that has not finished.
     pub(crate) async fn request(
         context: &Context,
         request: DeleteVolumeRequest,
     ) -> Result<Self, ClientError> {
         let namespace = request.namespace.clone();
         let name = request.name.clone();
-        let response = Box::pin(context.client.delete_volume(request)).await?;
-        Ok(Self { namespace, name, response })
+        match Box::pin(context.client.delete_volume(request)).await {
+            Ok(response) => Ok(Self { namespace, name, response }),
+            Err(error) if has_reason(&error, Reason::ResourceNotFound) => {
+                let request = ListVolumeDeletionsRequest { namespace, volume: name, ..Default::default() };
+                // A failure to look is no better an answer than the first one.
+                unfinished(context, request).await.unwrap_or_default().pop().ok_or(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn update(&mut self, deletion: VolumeDeletion) {
+        self.response.erasing_nodes = deletion.erasing_nodes;
+        self.response.waiting_nodes = deletion.waiting_nodes;
     }
 
     /// Whether a node that is up still has its data. One that is down is not awaited.
@@ -36,29 +51,45 @@ impl Deleted {
         !self.response.erasing_nodes.is_empty()
     }
 
-    fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let nodes = self.response.erasing_nodes.join(", ");
         format!("volume {}/{} is deleted, but its data is still on {nodes}", self.namespace, self.name)
     }
 
     async fn refresh(&mut self, context: &Context) -> Result<(), Failure> {
-        // Whatever --consistency says: a state from before the deletion would show nothing left to erase.
-        let request = GetVolumeDeletionRequest {
-            namespace: self.namespace.clone(),
-            name: self.name.clone(),
-            read: None,
-        };
-        match Box::pin(context.client.get_volume_deletion(request)).await {
-            Ok(deletion) => {
-                self.response.erasing_nodes = deletion.erasing_nodes;
-                self.response.waiting_nodes = deletion.waiting_nodes;
+        let namespace = self.namespace.clone();
+        // Linearizable whatever --consistency says: a state from before the deletion would show nothing left to erase.
+        let request =
+            ListVolumeDeletionsRequest { namespace, volume: self.name.clone(), ..Default::default() };
+        match Box::pin(context.client.list_volume_deletions(request)).await {
+            Ok(mut listed) => {
+                self.update(listed.deletions.pop().unwrap_or_default());
                 Ok(())
             }
             // A manager that is not upgraded yet. Another one may get the next call.
-            Err(error) if has_reason(&error, Reason::Unsupported) => Ok(()),
+            Err(error) if is_from_older_manager(&error) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// The earlier deletions that are [pending](Deleted::is_pending). An older manager knows of none.
+pub(crate) async fn unfinished(
+    context: &Context,
+    request: ListVolumeDeletionsRequest,
+) -> Result<Vec<Deleted>, ClientError> {
+    let namespace = request.namespace.clone();
+    let listed = match Box::pin(context.client.list_volume_deletions(request)).await {
+        Err(error) if is_from_older_manager(&error) => return Ok(Vec::new()),
+        listed => listed?,
+    };
+    let volume = |deletion: VolumeDeletion| {
+        let response = DeleteVolumeResponse { meta: listed.meta.clone(), ..Default::default() };
+        let mut volume = Deleted { namespace: namespace.clone(), name: deletion.name.clone(), response };
+        volume.update(deletion);
+        volume
+    };
+    Ok(listed.deletions.iter().cloned().map(volume).filter(Deleted::is_pending).collect())
 }
 
 /// Waits until none of the volumes is pending, or the command's time limit has passed.

@@ -55,7 +55,7 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
     match (method, field) {
         // A filter that matches nothing.
         ("ListAuditEvents", "namespace") => Vec::new(),
-        ("ListVolumeTransfers", "id") => malformed,
+        ("ListVolumeTransfers", "id") | ("ListVolumeDeletions", "volume" | "stack") => malformed,
         ("RevokeToken", "name") | (_, "id") => all(&["0123456789abcdef"], NotFound),
         ("CreateNetwork" | "CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => {
             required
@@ -67,7 +67,7 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         ("UpdateNetworkSettings", "settings") => {
             vec![(json!({"taskRange": "10.224.0.0/24"}), InvalidArgument)]
         }
-        ("CreateVolume" | "GetVolumeDeletion", "name") | (_, "reference") => required,
+        ("CreateVolume", "name") | (_, "reference") => required,
         ("CreateVolume", "size_bytes") => all(&["1", "18446744073709551615"], InvalidArgument),
         ("SetQuota", "limits") => {
             [json!({}), json!({"disk": 1}), json!({"device/": 1})].map(|one| (one, InvalidArgument)).to_vec()

@@ -14,10 +14,10 @@ use crate::cli::print::{confirm, say};
 use crate::cli::wait::group::{self, Member};
 use crate::cli::wait::has_reason;
 use crate::commands::compose::deployed::Stack;
-use crate::commands::compose::down;
 use crate::commands::compose::general::ChangeArgs;
 use crate::commands::compose::selection::{self, Selection};
 use crate::commands::compose::shutdown::ShutdownArgs;
+use crate::commands::compose::volumes;
 use crate::commands::job::warn;
 use crate::render::stack::service_name;
 
@@ -89,7 +89,11 @@ pub(super) async fn run(context: &Context, args: RmArgs) -> Result<(), Failure> 
         stop::in_order(context, &stack, &stop_waves(&all, &jobs), ShutdownArgs::default()).await?;
     }
     // The volumes go first: without their jobs, a repeated command would not find them.
-    delete_volumes(context, &stack, &volumes, dry_run).await?;
+    if dry_run {
+        report_dry_run(&names_of(volumes));
+    } else if args.volumes {
+        report_deleted(volumes::erase(context, &stack, &names_of(volumes)).await)?;
+    }
     if removes {
         purge(context, &stack, &jobs).await?;
     }
@@ -108,14 +112,16 @@ pub(crate) async fn discard_anonymous_volumes(
     let mut specs = stack.deployed(context).await?.0;
     specs.extend(project.services.iter().map(|service| service.spec.clone()));
     let volumes = only_anonymous(&project.name, &specs, names, stack.volumes(context).await?);
-    if !dry_run {
-        specs.retain(|spec| volumes.iter().any(|volume| is_anonymous_of(&project.name, spec, volume)));
-        let all = selection::services(context, &stack).await?;
-        let mut jobs = all.clone();
-        jobs.retain(|job| specs.iter().any(|spec| spec.name.as_str() == job.name));
-        stop::in_order(context, &stack, &stop_waves(&all, &jobs), ShutdownArgs::default()).await?;
+    if dry_run {
+        report_dry_run(&names_of(volumes));
+        return Ok(());
     }
-    delete_volumes(context, &stack, &volumes, dry_run).await
+    specs.retain(|spec| volumes.iter().any(|volume| is_anonymous_of(&project.name, spec, volume)));
+    let all = selection::services(context, &stack).await?;
+    let mut jobs = all.clone();
+    jobs.retain(|job| specs.iter().any(|spec| spec.name.as_str() == job.name));
+    stop::in_order(context, &stack, &stop_waves(&all, &jobs), ShutdownArgs::default()).await?;
+    report_deleted(volumes::discard(context, &stack, &names_of(volumes)).await)
 }
 
 /// Reads the jobs again. One that has been started meanwhile, as during the prompt, is an error.
@@ -147,24 +153,21 @@ async fn purge(context: &Context, stack: &Stack, jobs: &[Job]) -> Result<(), Fai
     Box::pin(group::wait(context, &members, revision)).await.map(drop)
 }
 
-async fn delete_volumes(
-    context: &Context,
-    stack: &Stack,
-    volumes: &[Volume],
-    dry_run: bool,
-) -> Result<(), Failure> {
-    let names: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
-    if dry_run {
-        for name in names {
-            say(&format!("would delete volume {name}"));
-        }
-        return Ok(());
+fn report_dry_run(volumes: &[String]) {
+    for name in volumes {
+        say(&format!("would delete volume {name}"));
     }
-    let (deleted, failures) = down::delete_volumes(context, stack, &names).await;
+}
+
+fn report_deleted((deleted, failures): volumes::Outcome) -> Result<(), Failure> {
     for name in deleted {
         say(&format!("deleted volume {name}"));
     }
     Failure::of_all(failures).map_or(Ok(()), Err)
+}
+
+fn names_of(volumes: Vec<Volume>) -> Vec<String> {
+    volumes.into_iter().map(|volume| volume.name).collect()
 }
 
 /// Keeps the anonymous volumes of `jobs`, apart from those that another of the `specs` mounts through `volumes_from`.

@@ -4,7 +4,7 @@
 //! stamp that is an hour ahead ends delays, starts periodic jobs and expires request ids early, and time then stands
 //! still for an hour. So a manager checks its clock against the others' before it uses it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -84,6 +84,8 @@ impl Reading {
 #[derive(Debug, Default)]
 pub(crate) struct PeerClocks {
     readings: BTreeMap<u64, Reading>,
+    /// The peers whose clocks may overrule ours. A learner's has not been accepted for a vote.
+    voters: BTreeSet<u64>,
     /// The replicated time, and when it was first seen. It stands still between writes.
     cluster_time: Option<Reading>,
 }
@@ -102,6 +104,14 @@ impl PeerClocks {
         self.readings.entry(peer).or_insert(Reading { shown, at: now });
     }
 
+    pub(crate) fn record_role(&mut self, peer: u64, is_voter: bool) {
+        if is_voter {
+            self.voters.insert(peer);
+        } else {
+            self.voters.remove(&peer);
+        }
+    }
+
     pub(crate) fn record_cluster_time(&mut self, shown: Timestamp, now: Mono) {
         if self.cluster_time.is_none_or(|last| last.shown != shown) {
             self.cluster_time = Some(Reading { shown, at: now });
@@ -110,6 +120,7 @@ impl PeerClocks {
 
     pub(crate) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
         self.readings.retain(|peer, _| is_member(*peer));
+        self.voters.retain(|peer| is_member(*peer));
     }
 
     /// The current offsets from our clock.
@@ -140,9 +151,10 @@ impl PeerClocks {
     /// The cluster's time decides between two managers, and keeps a correct leader from following a majority that has jumped.
     /// A time that is behind can be made up for, so it wins where that leaves a doubt.
     pub(crate) fn trusted(&self, own: Timestamp, now: Mono) -> Timestamp {
+        let of_voters = self.voters.iter().filter_map(|peer| self.readings.get(peer));
         // A manager that was cut off may lead again before it has new readings.
-        let is_cut_off = !self.readings.values().any(|reading| reading.is_current(now));
-        let witnesses = self.readings.values().filter(|reading| is_cut_off || reading.is_current(now));
+        let is_cut_off = !of_voters.clone().any(|reading| reading.is_current(now));
+        let witnesses = of_voters.filter(|reading| is_cut_off || reading.is_current(now));
         let medians = middle(own, witnesses.map(|reading| reading.shows(now)));
         let cluster_time = self.cluster_time.map_or(Timestamp::EPOCH, |reading| reading.shows(now));
         let distance = |time: &Timestamp| time.as_millis().abs_diff(cluster_time.as_millis());
@@ -182,6 +194,7 @@ mod tests {
         let mut clocks = PeerClocks::default();
         clocks.record_cluster_time(off_by(cluster_time), now);
         for (peer, offset) in (2..).zip(offsets) {
+            clocks.record_role(peer, true);
             clocks.record_response(peer, off_by(*offset), Duration::ZERO, now);
         }
         clocks
@@ -218,10 +231,19 @@ mod tests {
     fn a_time_without_writes_does_not_favor_a_peer_that_is_behind() {
         let last_write = Clock::system().monotonic();
         let now = last_write.saturating_add(Duration::from_secs(500));
-        let mut clocks = peers(&[], -500, last_write);
+        let mut clocks = peers(&[-800], -500, last_write);
         clocks.record_cluster_time(off_by(-500), now);
         clocks.record_response(2, off_by(-300), Duration::ZERO, now);
         assert_eq!(clocks.trusted(off_by(0), now), off_by(0));
+    }
+
+    #[test]
+    fn a_learner_overrules_no_clock() {
+        let now = Clock::system().monotonic();
+        let mut clocks = peers(&[-7_200], -7_200, now);
+        assert_eq!(clocks.overruled(off_by(0), now), Some(ClockOffset(7_200_000)));
+        clocks.record_role(2, false);
+        assert_eq!(clocks.overruled(off_by(0), now), None);
     }
 
     #[test]

@@ -208,6 +208,10 @@ impl Core {
         let is_other = |id: u64| others.iter().any(|(other, _)| **other == id);
         lock(&self.peer_statuses).others.retain(|id, _| is_other(*id));
         lock(&self.peer_clocks).retain(is_other);
+        for (id, _) in &others {
+            let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == **id);
+            lock(&self.peer_clocks).record_role(**id, is_voter);
+        }
         let warm = join_all(others.iter().map(|(_, peer)| self.peers.warm(&peer.addr, INTERVAL)));
         let exchange = join_all(others.iter().map(|(id, peer)| self.exchange_status(**id, peer)));
         futures::future::join(exchange, warm).await;

@@ -257,7 +257,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let response = self.call(RPCTypes::Vote, option.hard_ttl(), call).await?;
         if response.clock_ms > 0 {
             let shown = Timestamp::from_millis(response.clock_ms);
-            lock(&self.network.peer_clocks).record_first(self.target, shown, self.network.clock.monotonic());
+            let mut peer_clocks = lock(&self.network.peer_clocks);
+            peer_clocks.record_role(self.target, true);
+            peer_clocks.record_first(self.target, shown, self.network.clock.monotonic());
         }
         let response = get_vote_response(response).map_err(bad_response)?;
         if response.vote_granted

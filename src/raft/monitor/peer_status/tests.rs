@@ -165,7 +165,9 @@ async fn a_manager_keeps_the_others_time_from_the_moment_that_its_clock_jumps() 
     let jumping = Clock::system().corrected(move |now| now.saturating_add(*lock(&ahead)));
     let members = managers(3, &[jumping.clone(), Clock::system(), Clock::system()], &group).await;
     let checked = members[0].node.checked_clock(jumping);
-    until("readings", || (members[0].node.clock_offsets().len() == 2).then_some(())).await;
+    let a_day_ahead = || Clock::system().now().saturating_add(Duration::from_secs(86_400));
+    let overruled = || lock(&members[0].node.core.peer_clocks).overruled(a_day_ahead(), checked.monotonic());
+    until("a reading of a voter", overruled).await;
     let skew = || checked.now().as_millis().abs_diff(Clock::system().now().as_millis());
 
     *lock(&jump) = Duration::from_secs(365 * 86_400);

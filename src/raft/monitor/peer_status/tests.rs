@@ -2,12 +2,17 @@
 
 use std::sync::{Arc, Mutex};
 
+use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
+use openraft::raft::VoteRequest;
 use quorate_base::{Rng, TaskGroup, TaskKind};
 use quorate_pki::{Profile, Security};
 use quorate_state::{Actor, Command, Envelope};
 use quorate_storage::{LogOptions, MemoryDisk, Storage};
 
 use super::*;
+use crate::monitor::clocks::PeerClocks;
+use crate::transport::network::Network;
+use crate::types::Vote;
 use crate::{Advertised, ChangeOptions, MemberChange, MembershipError, RaftConfig, Setup, Timers};
 
 /// Nothing here takes longer unless it is stuck.
@@ -182,14 +187,26 @@ async fn a_manager_keeps_the_others_time_from_the_moment_that_its_clock_jumps() 
 async fn a_vote_shows_the_voters_clock_to_a_manager_that_has_no_reading() {
     let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
     let members = managers(2, &[Clock::system(), Clock::system()], &group).await;
-    let old = leader(&members).await;
-    let new = &members[1 - old].node;
-    let (revision, _) = members[old].node.propose(vec![consistency_check()]).await.unwrap().remove(0);
-    let is_ready = || new.view().applied().index >= revision && new.clock_offsets().len() == 1;
-    until("a reading, and the whole log", || is_ready().then_some(())).await;
-    // The exchange that gave the reading is not repeated for a second, and an election is quicker.
-    lock(&new.core.peer_clocks).retain(|_| false);
-    assert!(members[old].node.hand_over().await);
-    until("the other manager leads", || new.leadership().borrow().me.then_some(())).await;
-    assert_eq!(new.clock_offsets().len(), 1);
+    let voter = leader(&members).await;
+    let candidate = &members[1 - voter].node;
+    let core = &candidate.core;
+    until("the candidate has joined", || (candidate.status().members.len() == 2).then_some(())).await;
+    // Readings of its own, which no status exchange adds to.
+    let peer_clocks = Arc::<Mutex<PeerClocks>>::default();
+    let mut network = Network {
+        peers: core.peers.clone(),
+        me: core.id,
+        stall: DEADLINE,
+        timing: core.timing.clone(),
+        log: candidate.storage.log.clone(),
+        voters: Arc::default(),
+        clock: Clock::system(),
+        peer_clocks: peer_clocks.clone(),
+    };
+    let voter = &members[voter].node.core;
+    let request = VoteRequest::new(Vote::new(0, core.id), None);
+    let mut link = network.new_client(voter.id, &voter.peer).await;
+    link.vote(request, RPCOption::new(DEADLINE)).await.unwrap();
+    let a_day_ahead = Clock::system().now().saturating_add(Duration::from_secs(86_400));
+    assert!(lock(&peer_clocks).overruled(a_day_ahead, Clock::system().monotonic()).is_some());
 }

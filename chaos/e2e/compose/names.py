@@ -206,7 +206,8 @@ def two_projects(p: Project) -> None:
     p.observe("its service outside the shared network", p.resolve("front", "staging-db"))
 
 
-@scenario()
+# Alone, because Docker Engine 20.10 lifts the isolation of all its networks for a moment whenever it creates one.
+@scenario(exclusive=True)
 def separate_networks(p: Project) -> None:
     """A service in two networks, whose other members cannot reach each other."""
     p.define(

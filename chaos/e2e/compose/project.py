@@ -237,7 +237,7 @@ class Scenario:
     run: Callable[[Project], None]
     # Part of `--quick`. It needs neither root nor an image other than busybox.
     quick: bool
-    # It affects the whole cluster, so nothing runs beside it.
+    # It affects the whole cluster, or others affect it, so nothing runs beside it.
     exclusive: bool
 
     @property

@@ -36,8 +36,10 @@ impl ClusterVersion {
     pub const V2: Self = Self(2);
     /// Adds the records that keep serving tasks from being stopped: displaced tasks, refreshes and crash streaks.
     pub const V3: Self = Self(3);
+    /// Adds the records with which a cluster survives partial failures, such as a wrong clock or a dead tunnel.
+    pub const V4: Self = Self(4);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self::V3;
+    pub const NEWEST: Self = Self::V4;
 }
 
 const _: () = assert!(

@@ -116,6 +116,8 @@ pub struct NodeFacts {
     pub capacity: Resources,
     /// Resources reserved for the system.
     pub reserved: Resources,
+    /// The bytes of memory that the kernel allows all tasks together; 0 means no limit.
+    pub task_memory_limit: u64,
     /// Active conditions and their descriptions.
     pub conditions: BTreeMap<NodeCondition, String>,
     /// The maximum number of active tasks; 0 means unlimited.
@@ -130,7 +132,9 @@ impl NodeFacts {
     /// The cluster version needed to store these facts.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if NodeCondition::SINCE_V3.iter().any(|condition| self.conditions.contains_key(condition)) {
+        if self.task_memory_limit > 0 {
+            ClusterVersion::V4
+        } else if NodeCondition::SINCE_V3.iter().any(|condition| self.conditions.contains_key(condition)) {
             ClusterVersion::V3
         } else if self.kernel.is_empty()
             && self.capabilities.is_empty()
@@ -146,6 +150,9 @@ impl NodeFacts {
     /// These facts without what a cluster of `version` cannot store.
     #[must_use]
     pub fn limited_to(mut self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V4 {
+            self.task_memory_limit = 0;
+        }
         if version < ClusterVersion::V3 {
             self.conditions.retain(|condition, _| !NodeCondition::SINCE_V3.contains(condition));
         }
@@ -158,10 +165,20 @@ impl NodeFacts {
         self
     }
 
-    /// The resources available to tasks: capacity minus the system reservation.
+    /// The capacity minus the system reservation.
+    #[must_use]
+    pub fn unreserved(&self) -> Resources {
+        self.capacity.minus(self.reserved)
+    }
+
+    /// The resources available to tasks: the unreserved ones, within the memory limit of all tasks.
     #[must_use]
     pub fn allocatable(&self) -> Resources {
-        self.capacity.minus(self.reserved)
+        let mut available = self.unreserved();
+        if self.task_memory_limit > 0 {
+            available.memory_bytes = available.memory_bytes.min(self.task_memory_limit);
+        }
+        available
     }
 
     /// Checks lengths and counts, so that a broken agent cannot bloat the state.
@@ -342,5 +359,38 @@ impl Node {
     #[must_use]
     pub fn all_labels(&self) -> BTreeMap<String, String> {
         self.facts.labels.clone().into_iter().chain(self.labels.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_memory(reserved: u64, task_memory_limit: u64) -> NodeFacts {
+        NodeFacts {
+            capacity: Resources { cpu_millis: 2_000, memory_bytes: 1_000 },
+            reserved: Resources { cpu_millis: 0, memory_bytes: reserved },
+            task_memory_limit,
+            ..NodeFacts::default()
+        }
+    }
+
+    #[test]
+    fn tasks_get_the_lower_of_the_unreserved_memory_and_their_limit() {
+        for (reserved, limit, memory_bytes) in
+            [(100, 0, 900), (100, 600, 600), (500, 600, 500), (0, u64::MAX, 1_000)]
+        {
+            let facts = with_memory(reserved, limit);
+            assert_eq!(facts.allocatable(), Resources { cpu_millis: 2_000, memory_bytes });
+            assert_eq!(facts.unreserved().memory_bytes, 1_000 - reserved);
+        }
+    }
+
+    #[test]
+    fn the_memory_limit_is_stored_from_version_4() {
+        let facts = with_memory(0, 600);
+        assert_eq!(facts.required_version(), ClusterVersion::V4);
+        assert_eq!(facts.clone().limited_to(ClusterVersion::V4), facts);
+        assert_eq!(facts.limited_to(ClusterVersion::V3), with_memory(0, 0));
     }
 }

@@ -49,6 +49,22 @@ fn slice_unit() -> String {
     )
 }
 
+/// The bytes of memory that the tasks' slice may use, if it has a limit. They come from the kernel, so an operator's
+/// changes to the unit count.
+#[must_use]
+pub fn task_memory_limit() -> Option<u64> {
+    service()?;
+    memory_limit_in(Path::new("/sys/fs/cgroup"))
+}
+
+fn memory_limit_in(cgroups: &Path) -> Option<u64> {
+    let slice = Path::new("system.slice").join(TASK_SLICE);
+    let version_2 = cgroups.join(&slice).join("memory.max");
+    let version_1 = cgroups.join("memory").join(&slice).join("memory.limit_in_bytes");
+    let text = fs::read_to_string(version_2).or_else(|_| fs::read_to_string(version_1)).ok()?;
+    text.trim().parse().ok()
+}
+
 /// What must outlast the agent at a shutdown: the engines, a separate manager, and the storage and network of tasks.
 const NEEDED_TO_STOP: &str = "docker.service docker.socket containerd.service podman.service podman.socket \
     quorate-manager.service local-fs.target remote-fs.target remote-fs-pre.target nss-lookup.target tailscaled.service";
@@ -90,6 +106,10 @@ pub async fn prepare() {
         Err(error) => {
             tracing::warn!(%error, "cannot set up {TASK_SLICE}, so tasks can use up all memory and process IDs")
         }
+    }
+    // The first task would start it too, but the scheduler must know its limit before that.
+    if let Err(error) = systemctl(&["start", TASK_SLICE]).await {
+        tracing::warn!(%error, "cannot start {TASK_SLICE}, so its memory limit is unknown until a task runs");
     }
 }
 
@@ -202,5 +222,21 @@ mod tests {
         let command = ["/q".into(), "/data/$HOME".into()];
         let arguments = scope.arguments(&command);
         assert_eq!(arguments[arguments.len() - 4..], ["--expand-environment=no", "--", "/q", "/data/$HOME"]);
+    }
+
+    #[test]
+    fn the_limit_of_the_slice_is_read_from_either_cgroup_version() {
+        for (hierarchy, file, text, expected) in [
+            ("", "memory.max", "4096\n", Some(4096)),
+            ("", "memory.max", "max\n", None),
+            ("memory", "memory.limit_in_bytes", "8192\n", Some(8192)),
+            ("", "pids.max", "100\n", None),
+        ] {
+            let cgroups = tempfile::tempdir().unwrap();
+            let slice = cgroups.path().join(hierarchy).join("system.slice/system-quorate_tasks.slice");
+            fs::create_dir_all(&slice).unwrap();
+            fs::write(slice.join(file), text).unwrap();
+            assert_eq!(memory_limit_in(cgroups.path()), expected, "{file} {text}");
+        }
     }
 }

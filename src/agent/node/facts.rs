@@ -13,7 +13,7 @@ use crate::node::machine::MachineState;
 pub(crate) fn gather(
     config: &AgentConfig,
     runtimes: BTreeMap<RuntimeKind, String>,
-    MachineState { capacity, conditions }: MachineState,
+    MachineState { capacity, task_memory_limit, conditions }: MachineState,
 ) -> NodeFacts {
     NodeFacts {
         hostname: System::host_name().unwrap_or_default(),
@@ -25,6 +25,7 @@ pub(crate) fn gather(
         runtimes,
         capacity,
         reserved: config.reserved,
+        task_memory_limit,
         conditions,
         max_tasks: config.max_tasks,
         devices: config.runtimes.devices.clone(),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 use quorate_base::{Mono, Timestamp};
 use quorate_model::{NodeCondition, Resources, TaskId};
-use quorate_runtime::{Counters, proc};
+use quorate_runtime::{Counters, proc, systemd};
 use quorate_wire::common::{NodeUsage, TaskUsage, timestamp};
 use tokio::sync::watch;
 
@@ -40,6 +40,8 @@ pub(crate) struct Measured {
 pub(crate) struct MachineState {
     /// CPU and memory.
     pub(crate) capacity: Resources,
+    /// See [`quorate_model::NodeFacts::task_memory_limit`]. A configured capacity overrides it.
+    pub(crate) task_memory_limit: u64,
     /// Active pressure conditions.
     pub(crate) conditions: BTreeMap<NodeCondition, String>,
 }
@@ -75,9 +77,10 @@ impl Machine {
             dir,
             limits: config.pressure,
             configured: config.capacity.is_some(),
-            shape: watch::Sender::new(MachineState { capacity, conditions: BTreeMap::new() }),
+            shape: watch::Sender::new(MachineState { capacity, ..MachineState::default() }),
             usage: Mutex::default(),
         };
+        machine.limit_tasks(systemd::task_memory_limit());
         machine.evaluate(&[]);
         machine
     }
@@ -105,6 +108,7 @@ impl Machine {
             if !self.configured {
                 self.resize(capacity::detect());
             }
+            self.limit_tasks(systemd::task_memory_limit());
             let roots = worker.data_roots();
             self.evaluate(&roots);
             if self.needs_space(&roots) {
@@ -155,6 +159,12 @@ impl Machine {
         if changed {
             tracing::info!(%capacity, "node capacity changed");
         }
+    }
+
+    /// Updates the memory limit of all tasks, which an operator can change at any time.
+    fn limit_tasks(&self, limit: Option<u64>) {
+        let bytes = limit.filter(|_| !self.configured).unwrap_or(0);
+        self.shape.send_if_modified(|shape| std::mem::replace(&mut shape.task_memory_limit, bytes) != bytes);
     }
 
     /// Whether a disk that holds images is close to pressure, or under it.
@@ -226,15 +236,33 @@ mod tests {
         Counters { cpu: Duration::from_millis(millis), memory_bytes, pids: 1 }
     }
 
-    #[test]
-    fn only_a_changed_capacity_is_reported() {
-        let machine = Machine {
+    fn machine(configured: bool) -> Machine {
+        Machine {
             dir: None,
             limits: None,
-            configured: false,
+            configured,
             shape: watch::Sender::default(),
             usage: Mutex::default(),
-        };
+        }
+    }
+
+    #[test]
+    fn a_changed_memory_limit_is_reported_unless_the_capacity_is_configured() {
+        let detected = machine(false);
+        let mut shape = detected.shape();
+        for (limit, is_new, reported) in [(Some(600), true, 600), (Some(600), false, 600), (None, true, 0)] {
+            detected.limit_tasks(limit);
+            assert_eq!(shape.has_changed().unwrap(), is_new);
+            assert_eq!(shape.borrow_and_update().task_memory_limit, reported);
+        }
+        let configured = machine(true);
+        configured.limit_tasks(Some(600));
+        assert_eq!(configured.shape().borrow().task_memory_limit, 0);
+    }
+
+    #[test]
+    fn only_a_changed_capacity_is_reported() {
+        let machine = machine(false);
         let mut shape = machine.shape();
         for (cpu_millis, news) in [(2_000, true), (2_000, false), (4_000, true)] {
             machine.resize(Resources { cpu_millis, memory_bytes: 1 << 30 });

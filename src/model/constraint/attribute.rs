@@ -32,9 +32,10 @@ pub enum Attribute {
     RuntimeVersion(RuntimeKind),
     /// `node.runtime.NAME.healthy`: `true` or `false`
     RuntimeHealthy(RuntimeKind),
-    /// `node.resources.cpu`: the allocatable cores
+    /// `node.resources.cpu`: the unreserved cores
     Cpu,
-    /// `node.resources.memory`: the allocatable bytes
+    /// `node.resources.memory`: the unreserved bytes. The tasks' memory limit does not count, so that a node that
+    /// begins to report one keeps its tasks.
     Memory,
 }
 
@@ -82,8 +83,8 @@ impl Attribute {
             Self::RuntimeVersion(kind) => facts.runtimes.get(kind)?.as_str().into(),
             Self::RuntimeHealthy(kind) if facts.runtimes.contains_key(kind) => "true".into(),
             Self::RuntimeHealthy(_) => "false".into(),
-            Self::Cpu => quantity::cpu(facts.allocatable().cpu_millis).into(),
-            Self::Memory => facts.allocatable().memory_bytes.to_string().into(),
+            Self::Cpu => quantity::cpu(facts.unreserved().cpu_millis).into(),
+            Self::Memory => facts.unreserved().memory_bytes.to_string().into(),
         })
     }
 

@@ -23,6 +23,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
             os: value.os.clone(),
             arch: value.arch.clone(),
             kernel: value.kernel.clone(),
+            task_memory_limit: value.task_memory_limit,
             agent_version: value.agent_version.clone(),
             labels: value.labels.clone(),
             runtimes: value.runtimes.iter().map(|(kind, version)| runtime((*kind, version))).collect(),
@@ -50,6 +51,7 @@ impl TryFrom<pb::NodeFacts> for NodeFacts {
             os: value.os,
             arch: value.arch,
             kernel: value.kernel,
+            task_memory_limit: value.task_memory_limit,
             agent_version: value.agent_version,
             labels: value.labels,
             runtimes: runtimes

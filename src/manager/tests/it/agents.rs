@@ -40,6 +40,7 @@ pub(crate) fn hello(node: &str, agent: &str) -> pb::Hello {
         capabilities: Vec::new(),
         devices: Vec::new(),
         kernel: String::new(),
+        task_memory_limit: 0,
     };
     pb::Hello {
         node: node.to_owned(),

@@ -118,6 +118,7 @@ pub(crate) fn facts(zone: &str) -> NodeFacts {
         capabilities: [].into(),
         devices: Vec::new(),
         kernel: String::new(),
+        task_memory_limit: 0,
     }
 }
 

@@ -381,6 +381,7 @@ pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
             let (capacity, reserved, max_tasks) = room;
             NodeFacts {
                 kernel: os.chars().rev().collect(),
+                task_memory_limit: u64::from(max_tasks % 2) << 30,
                 hostname,
                 os,
                 arch,

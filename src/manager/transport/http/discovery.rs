@@ -10,6 +10,7 @@ use axum::{
 use prost::Message as _;
 use quorate_methods::method;
 use quorate_wire::api::{ListServicesRequest, ListServicesResponse, Service};
+use quorate_wire::status::{ApiError, Reason};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -45,7 +46,9 @@ pub(super) async fn prometheus(
         let request = bridge::request(parts.clone(), list.encode_to_vec().into());
         let page = bridge::unary(services.grpc.clone(), call, request).await?;
         let page = ListServicesResponse::decode(page).map_err(|error| Status::internal(error.to_string()))?;
-        groups.extend(page.services.iter().flat_map(|service| target_groups(service, &port)));
+        for service in &page.services {
+            groups.extend(target_groups(service, &port)?);
+        }
         if page.next_page_token.is_empty() {
             return Ok(([(header::CONTENT_TYPE, "application/json")], Value::Array(groups).to_string())
                 .into_response());
@@ -55,7 +58,18 @@ pub(super) async fn prometheus(
 }
 
 /// One group for each TCP port of each endpoint.
-fn target_groups(service: &Service, wanted: &str) -> Vec<Value> {
+///
+/// # Errors
+/// The service lacks endpoints. Prometheus keeps its targets after an error, but would drop those that a list omits.
+fn target_groups(service: &Service, wanted: &str) -> Result<Vec<Value>, ApiError> {
+    if service.omitted_endpoints > 0 {
+        let message = format!(
+            "service {}/{} is too large to list: {} of its tasks would be missing; split the job, declare fewer \
+             ports, or exclude it with the parameter namespace or selector",
+            service.namespace, service.name, service.omitted_endpoints
+        );
+        return Err(ApiError::new(Reason::WrongState, message));
+    }
     let ports =
         service.endpoints.iter().flat_map(|endpoint| endpoint.ports.iter().map(move |port| (endpoint, port)));
     let ports = ports.filter(|(_, port)| !port.udp && (wanted.is_empty() || port.name == wanted));
@@ -81,5 +95,27 @@ fn target_groups(service: &Service, wanted: &str) -> Vec<Value> {
         }));
         Some(json!({"targets": [target.to_string()], "labels": labels}))
     });
-    groups.collect()
+    Ok(groups.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_is_listed_completely_or_refused() {
+        let service = json!({"namespace": "shop", "name": "web", "endpoints": [{"ports": [{}]}]});
+        let mut service: Service = serde_json::from_value(service).unwrap();
+        service.endpoints[0].address = "10.210.0.2".to_owned();
+        service.endpoints[0].ports[0].container = 80;
+        assert_eq!(target_groups(&service, "").unwrap()[0]["targets"], json!(["10.210.0.2:80"]));
+
+        service.omitted_endpoints = 7;
+        // The omitted tasks may be of a version that has the wanted port.
+        for port in ["", "metrics"] {
+            let error = target_groups(&service, port).unwrap_err();
+            assert!(error.message.starts_with("service shop/web is too large to list: 7 of"), "{error}");
+            assert!(HttpError::from(error).into_response().status().is_client_error());
+        }
+    }
 }

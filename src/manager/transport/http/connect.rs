@@ -28,6 +28,8 @@ const PREFIX: &str = "/api";
 const TIMEOUT: HeaderName = HeaderName::from_static("connect-timeout-ms");
 const PROTOCOL: HeaderName = HeaderName::from_static("connect-protocol-version");
 const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
+/// How long after its deadline a service may still report its own, more precise error.
+const GRACE: Duration = Duration::from_millis(500);
 
 /// Serves one call. Without an account it has been refused, and the guard says why.
 pub(super) async fn serve(
@@ -58,12 +60,28 @@ pub(super) async fn serve(
         None => bridge::unary(grpc, method, request).await?,
         Some(timeout) => {
             request.set_timeout(timeout);
-            let call = tokio::time::timeout(timeout, bridge::unary(grpc, method, request));
-            call.await.map_err(|_| timed_out(timeout, &body))??
+            let call = within(timeout, bridge::unary(grpc, method, request));
+            call.await.ok_or_else(|| timed_out(timeout, &body))??
         }
     };
     let headers = [(header::CONTENT_TYPE, codec.content_type(method))];
     Ok((headers, codec.response(method, response)?).into_response())
+}
+
+/// Awaits a call that enforces `timeout` itself, and gives it up if it does not.
+///
+/// The service starts its timer later than this one, by any amount on a busy machine. The grace period has a timer of its
+/// own, so that one stall cannot use up both.
+async fn within<T>(timeout: Duration, call: impl Future<Output = T>) -> Option<T> {
+    let overdue = async {
+        tokio::time::sleep(timeout).await;
+        tokio::time::sleep(GRACE).await;
+    };
+    tokio::select! {
+        biased;
+        result = call => Some(result),
+        () = overdue => None,
+    }
 }
 
 fn find_method(path: &str) -> Result<&'static Method, HttpError> {
@@ -132,5 +150,38 @@ fn timed_out(timeout: Duration, body: &[u8]) -> ApiError {
     match id.filter(|id| !id.is_empty()) {
         Some(id) => error.with("request_id", id),
         None => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_base::Clock;
+    use tokio::time::{advance, sleep};
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_millis(50);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_service_that_starts_late_still_reports_its_own_timeout() {
+        for stall in [LIMIT / 2, GRACE * 10] {
+            let service = async {
+                sleep(Duration::from_millis(1)).await;
+                advance(stall).await;
+                sleep(LIMIT).await;
+                Reason::NoLeader
+            };
+            assert_eq!(within(LIMIT, service).await, Some(Reason::NoLeader), "{stall:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_service_that_ignores_its_deadline_is_given_up() {
+        let clock = Clock::system();
+        let start = clock.monotonic();
+        assert_eq!(within(LIMIT, std::future::pending::<()>()).await, None);
+        let waited = clock.monotonic().since(start);
+        // Tokio rounds timers up to whole milliseconds.
+        assert!(waited.abs_diff(LIMIT + GRACE) <= Duration::from_millis(2), "{waited:?}");
     }
 }

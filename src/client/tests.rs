@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::{Client, ClientError, Options};
 use fake::{Act, Fake, dead_address, options};
+use quorate_base::test_util::step_time;
 use quorate_base::{Clock, Rng, TaskGroup};
 use quorate_wire::api::{ApplyJobRequest, GetJobRequest, JobSpec, ScaleJobRequest};
 use quorate_wire::common::ContainerSpec;
@@ -105,8 +106,9 @@ async fn a_dead_endpoint_is_passed_over_and_then_left_alone() {
     assert_eq!(alive.seen().len(), 10);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_frozen_endpoint_is_left_with_the_same_request_id() {
+    step_time();
     let group = group();
     let frozen = Fake::start(&group).await;
     let alive = Fake::start(&group).await;
@@ -123,8 +125,9 @@ async fn a_frozen_endpoint_is_left_with_the_same_request_id() {
     assert_eq!(frozen.seen().len(), 1, "it stands behind the others for a while");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_manager_that_waits_for_a_registry_is_waited_for_unless_it_is_frozen() {
+    step_time();
     let group = group();
     let a = Fake::start(&group).await;
     let b = Fake::start(&group).await;
@@ -167,8 +170,9 @@ async fn an_overloaded_leader_is_not_asked_again_through_another_manager() {
     assert!(times[1].since(times[0]) >= WAIT);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_deadline_bounds_everything_and_says_what_is_known() {
+    step_time();
     let group = group();
     let frozen = Fake::start(&group).await;
     frozen.script(vec![Act::Hang; 100]);

@@ -25,6 +25,12 @@ use tonic::transport::Channel;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// How often a condition without a channel is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// For tests that move much data and must keep their leader: longer than the worst moment of a busy machine.
+pub(crate) const PATIENT_TIMERS: Timers = Timers {
+    heartbeat: Duration::from_millis(200),
+    election_min: Duration::from_secs(2),
+    election_max: Duration::from_secs(3),
+};
 
 /// An address that stays reserved until the test exits, so that a manager can restart on it.
 pub(crate) fn reserved_addr() -> SocketAddr {

@@ -10,7 +10,7 @@ use quorate_model::Revision;
 use quorate_raft::{ChangeOptions, FatalError, RaftConfig, StepDownReason};
 use quorate_state::{Actor, Envelope};
 
-use crate::cluster::{Acknowledged, Cluster, config, eventually, put, written};
+use crate::cluster::{Acknowledged, Cluster, PATIENT_TIMERS, config, eventually, put, written};
 
 /// Concurrent writers of a load.
 const WRITERS: u64 = 8;
@@ -165,8 +165,7 @@ async fn a_full_disk_stops_its_manager_with_the_reason() {
 
 #[tokio::test]
 async fn a_leader_whose_disk_hangs_hands_over_and_returns_when_it_recovers() {
-    let config = RaftConfig { stuck_after: Duration::from_millis(300), ..config() };
-    let cluster = Cluster::started(Cluster::new(3, true, 11, config)).await;
+    let cluster = Cluster::three(11).await;
     cluster.write_all(0..5).await;
     let old = cluster.leader().await;
     let disk = cluster.memory(old);
@@ -185,8 +184,7 @@ async fn a_leader_whose_disk_hangs_hands_over_and_returns_when_it_recovers() {
 
 #[tokio::test]
 async fn a_leader_that_cannot_apply_transfers_leadership() {
-    let config = RaftConfig { stuck_after: Duration::from_millis(300), ..config() };
-    let cluster = Cluster::started(Cluster::new(3, true, 12, config)).await;
+    let cluster = Cluster::three(12).await;
     let old = cluster.leader().await;
     let heir = cluster.follower().await;
     let disk = cluster.memory(heir);
@@ -227,7 +225,7 @@ async fn a_leader_that_cannot_apply_transfers_leadership() {
 
 #[tokio::test]
 async fn a_follower_that_loses_what_it_had_not_flushed_yet_catches_up_all_the_same() {
-    let keeps_all = RaftConfig { snapshot_every: 1 << 30, ..config() };
+    let keeps_all = RaftConfig { snapshot_every: 1 << 30, timers: PATIENT_TIMERS, ..config() };
     let mut cluster = Cluster::started(Cluster::new(3, true, 13, keeps_all)).await;
     let lagging = cluster.follower().await;
     cluster.kill(lagging);

@@ -1,13 +1,12 @@
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::stream;
 use quorate_model::{NodeFacts, Revision};
-use quorate_raft::{ProposeError, RaftConfig, Timers, Update};
+use quorate_raft::{ProposeError, RaftConfig, Update};
 use quorate_state::{Command, Envelope};
 use quorate_wire::raft::{AppendRequest, AppendResponse, LogEntry, LogId, Vote};
 
-use crate::cluster::{Cluster, call, config, eventually, put, written};
+use crate::cluster::{Cluster, PATIENT_TIMERS, call, config, eventually, put, written};
 
 /// Snapshots after few entries, and hardly any log behind them.
 fn often() -> RaftConfig {
@@ -82,10 +81,7 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
 
 #[tokio::test]
 async fn a_large_snapshot_arrives_while_heartbeats_go_on() {
-    // Longer than the worst moment of a busy machine.
-    let heartbeat = Duration::from_millis(200);
-    let election_min = Duration::from_secs(2);
-    let timers = Timers { heartbeat, election_min, election_max: Duration::from_secs(3) };
+    let timers = PATIENT_TIMERS;
     let mut cluster = Cluster::started(Cluster::new(3, true, 3, RaftConfig { timers, ..often() })).await;
     let away = cluster.follower().await;
     cluster.power_cut(away);

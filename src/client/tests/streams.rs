@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_base::sync::lock;
+use quorate_base::test_util::step_time;
 use quorate_base::{TaskGroup, TaskKind};
 use quorate_pki::{Profile, Security};
 use quorate_wire::api::task_service_server::{TaskService, TaskServiceServer};
@@ -220,8 +221,9 @@ async fn a_reader_that_paused_and_an_agent_on_its_way_are_no_end_of_a_log() {
     assert!(logs.next().await.is_err(), "nobody says that this one comes back");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_manager_that_gives_no_sign_of_life_is_left() {
+    step_time();
     let group = group();
     let fake = Fake::start(&group, [(vec![1], silent()), (vec![2], None)]).await;
     let mut logs = client(&[&fake.address], options()).read_logs(ReadLogsRequest::default());

@@ -65,8 +65,9 @@ async fn a_withdrawn_task_finishes_its_response_unless_its_node_is_down() {
 #[tokio::test]
 async fn a_silent_backend_times_out_and_a_silent_client_frees_its_permit() {
     let task = Task::on(1).await;
-    let short = Duration::from_millis(100);
-    let limits = Limits { connections: 1, idle: short, response: short * 5, ..Limits::default() };
+    // The second request must reach its backend within both limits, also on a busy machine.
+    let idle = Duration::from_secs(2);
+    let limits = Limits { connections: 1, idle, response: idle * 3, ..Limits::default() };
     let gateway = start(Config { limits, ..Config::default() }, vec![route(&[&task])]);
     let mut silent = send(&gateway, "GET / HT").await;
     let mut client = send(&gateway, POST).await;

@@ -255,32 +255,33 @@ async fn a_silent_node_goes_down_and_its_tasks_are_replaced() {
     let cluster = Cluster::start_with(1, |config| config.settings.node_lease = SHORT_LEASE).await;
     let mut lost = Agent::dial(&cluster, 0, hello("n1", "a")).await;
     let (_, complete) = lost.opened().await;
-    cluster.jobs(0).apply_job(apply(service("web", 1))).await.unwrap();
-    let (_, tasks) = lost.assigned(complete.results_in, 1).await;
-    lost.report(tasks[0].task_id, RUNNING, 1).await;
+    let first = with_heartbeats(lost.say.clone(), async {
+        cluster.jobs(0).apply_job(apply(service("web", 1))).await.unwrap();
+        let (_, tasks) = lost.assigned(complete.results_in, 1).await;
+        lost.report(tasks[0].task_id, RUNNING, 1).await;
+        tasks[0].task_id
+    })
+    .await;
     drop(lost);
     let mut other = Agent::dial(&cluster, 0, hello("n2", "b")).await;
-    let (welcome, complete) = other.opened().await;
-    let beat = {
-        let say = other.say.clone();
-        let every = welcome.heartbeat.unwrap();
-        let every = std::time::Duration::new(every.seconds as u64, every.nanos as u32);
-        async move {
-            let mut tick = tokio::time::interval(every);
-            loop {
-                tick.tick().await;
-                let heartbeat = session_request::Body::Heartbeat(pb::Heartbeat::default());
-                let _gone = say.send(pb::SessionRequest { body: Some(heartbeat) }).await;
-            }
+    let (_, complete) = other.opened().await;
+    let (_, tasks) = with_heartbeats(other.say.clone(), other.assigned(complete.results_in, 1)).await;
+    assert_ne!(tasks[0].task_id, first);
+}
+
+/// Keeps a session's node up for as long as `work` takes.
+async fn with_heartbeats<T>(session: mpsc::Sender<pb::SessionRequest>, work: impl Future<Output = T>) -> T {
+    let beat = async {
+        let mut tick = tokio::time::interval(SHORT_LEASE / 6);
+        loop {
+            tick.tick().await;
+            let heartbeat = session_request::Body::Heartbeat(pb::Heartbeat::default());
+            let _gone = session.send(pb::SessionRequest { body: Some(heartbeat) }).await;
         }
-    };
-    let replaced = async {
-        let (_, tasks) = other.assigned(complete.results_in, 1).await;
-        tasks[0].task_id
     };
     tokio::select! {
         () = beat => unreachable!(),
-        id = replaced => assert_ne!(id, tasks[0].task_id),
+        result = work => result,
     }
 }
 

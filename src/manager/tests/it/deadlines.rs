@@ -7,21 +7,19 @@ use quorate_wire::{
     api as pb,
     status::{ApiError, Reason},
 };
-use tonic::{Request, Status};
+use tonic::Status;
 
 use crate::{
     cluster::Cluster,
+    http::grpc_error,
     writes::{apply, service},
 };
 
 /// Longer than anything that a test waits for.
 const NEVER: Duration = Duration::from_secs(60);
 
-fn within<T>(body: T) -> Request<T> {
-    let mut request = Request::new(body);
-    request.set_timeout(Duration::from_secs(4));
-    request
-}
+/// Below the manager's own limits.
+const DEADLINE: &str = "4S";
 
 /// The error's reason. It must come from the manager, not from a transport timeout.
 fn reason(status: &Status) -> Reason {
@@ -40,22 +38,19 @@ async fn short_deadline_gets_a_specific_error() {
     })
     .await;
     let leader = cluster.leader().await;
-    cluster.jobs(leader).apply_job(within(apply(service("web", 0)))).await.expect("with a quorum it is fast");
+    cluster.jobs(leader).apply_job(apply(service("web", 0))).await.expect("with a quorum it is fast");
     for at in (0..3).filter(|at| *at != leader) {
         cluster.stop(at).await;
     }
     // It remains the leader but cannot reach a quorum.
-    let mut readers = cluster.jobs(leader);
-    let mut writers = cluster.jobs(leader);
+    let to = cluster.members[leader].addresses.api;
+    let list = pb::ListJobsRequest::default();
+    let write = pb::ApplyJobRequest { request_id: "r1".to_owned(), ..apply(service("web", 1)) };
     let (read, written) = tokio::join!(
-        readers.list_jobs(within(pb::ListJobsRequest::default())),
-        writers.apply_job(within(pb::ApplyJobRequest {
-            request_id: "r1".to_owned(),
-            ..apply(service("web", 1))
-        })),
+        grpc_error(to, "/quorate.api.v1.JobService/ListJobs", DEADLINE, list),
+        grpc_error(to, "/quorate.api.v1.JobService/ApplyJob", DEADLINE, write),
     );
-    assert_eq!(reason(&read.unwrap_err()), Reason::ReadTimeout);
-    let written = written.unwrap_err();
+    assert_eq!(reason(&read), Reason::ReadTimeout);
     assert_eq!(reason(&written), Reason::CommitTimeout);
     let named = ApiError::from_status(&written).metadata;
     assert_eq!(named.get("request_id").map(String::as_str), Some("r1"), "what to repeat");
@@ -68,7 +63,9 @@ async fn a_leader_that_lost_its_followers_says_that_nobody_leads_and_when_to_ask
     for at in (0..3).filter(|at| *at != leader) {
         cluster.stop(at).await;
     }
-    let read = cluster.jobs(leader).list_jobs(within(pb::ListJobsRequest::default())).await.unwrap_err();
+    let to = cluster.members[leader].addresses.api;
+    let read =
+        grpc_error(to, "/quorate.api.v1.JobService/ListJobs", DEADLINE, pb::ListJobsRequest::default()).await;
     assert_eq!(reason(&read), Reason::NoLeader);
     assert!(ApiError::from_status(&read).retry_after.is_some());
 }

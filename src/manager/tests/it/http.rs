@@ -96,6 +96,21 @@ fn request(to: SocketAddr, path: &str, headers: &[(&str, &str)], body: Bytes) ->
     request.body(Full::new(body)).unwrap()
 }
 
+/// The error of a gRPC call with a `grpc-timeout`. Unlike tonic's client, this has no timer that races with the manager's.
+pub(crate) async fn grpc_error(
+    to: SocketAddr,
+    path: &str,
+    timeout: &str,
+    message: impl prost::Message,
+) -> tonic::Status {
+    let mut body = vec![0];
+    body.extend(u32::try_from(message.encoded_len()).unwrap().to_be_bytes());
+    body.extend(message.encode_to_vec());
+    let headers = [("content-type", "application/grpc"), ("te", "trailers"), ("grpc-timeout", timeout)];
+    let response = Http::over(Version::HTTP_2).send(request(to, path, &headers, body.into())).await;
+    tonic::Status::from_header_map(&response.headers).expect("the call must fail")
+}
+
 fn web(replicas: u32) -> Value {
     serde_json::to_value(apply(service("web", replicas))).unwrap()
 }

@@ -78,7 +78,9 @@ fn reason<T: std::fmt::Debug>(answer: Result<T, Status>) -> Reason {
 async fn clients_and_agents_follow_a_cluster_that_grows_and_loses_its_first_manager() {
     let cluster = growing(1, 2).await;
     let seed = cluster.members[0].addresses.api.to_string();
-    let client = Client::new(std::slice::from_ref(&seed), Options::default()).unwrap();
+    let client =
+        Client::new(std::slice::from_ref(&seed), Options { deadline: PATIENCE, ..Options::default() })
+            .unwrap();
     let mut agent = Agent::dial(&cluster, 0, hello("n1", "a")).await;
     assert_eq!(agent.opened().await.0.managers.len(), 1);
 
@@ -167,7 +169,7 @@ async fn watch_survives_the_loss_of_its_only_seed() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let seed = cluster.members[leader].addresses.api.to_string();
-    let client = Client::new(&[seed], Options::default()).unwrap();
+    let client = Client::new(&[seed], Options { deadline: PATIENCE, ..Options::default() }).unwrap();
     let mut watch = client.watch(pb::WatchRequest::default());
     assert!(matches!(watch.next().await.unwrap(), WatchEvent::Snapshot { .. }));
     cluster.stop(leader).await;

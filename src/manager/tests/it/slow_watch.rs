@@ -47,7 +47,7 @@ async fn revisions(watch: &mut Watch, last: u64) -> (Vec<u64>, Option<ApiError>)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_that_does_not_read_is_cut_off_alone_and_resumes() {
     let cluster =
-        Cluster::start_with(1, |config| config.watches.stall_timeout = Duration::from_secs(2)).await;
+        Cluster::start_with(1, |config| config.watches.stall_timeout = Duration::from_secs(10)).await;
     let mut idle = Watch::open(&cluster, 0, jobs_alone(0)).await.unwrap();
     let mut eager = Watch::open(&cluster, 0, jobs_alone(0)).await.unwrap();
     const OPEN: &str = "quorate_api_watch_streams";

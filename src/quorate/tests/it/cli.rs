@@ -75,7 +75,7 @@ fn usage_omits_flags_set_by_the_environment() {
 
 #[test]
 fn stale_reads_are_not_hinted_at_where_the_read_was_stale() {
-    let args = ["-m", &nowhere(), "ps", "--consistency", "stale", "--timeout", "200ms"];
+    let args = ["-m", &nowhere(), "ps", "--consistency", "stale"];
     let (code, _, err) = quorate(&args);
     assert_eq!(code, 9);
     assert!(err.contains("UNREACHABLE") && !err.contains("--consistency stale"), "{err}");
@@ -135,8 +135,7 @@ fn contexts_are_saved_chosen_and_stand_behind_flags_and_environment() {
     assert_eq!(at(&["context", "set", "dev"], &[("QUORATE_MANAGERS", &dev)]).0, 0);
     let listed = format!("   NAME  MANAGERS         NAMESPACE\n   dev   {dev}\n*  prod  {prod}  shop\n");
     assert_eq!(at(&["context", "ls"], &[]).1, listed);
-    let asked =
-        |args: &[&str], env: &[(&str, &str)]| at(&[&["ps", "--timeout", "100ms"], args].concat(), env).2;
+    let asked = |args: &[&str], env: &[(&str, &str)]| at(&[&["ps"], args].concat(), env).2;
     assert!(asked(&[], &[]).contains(&prod));
     assert!(asked(&["--context", "dev"], &[("QUORATE_CONTEXT", "prod")]).contains(&dev));
     assert!(asked(&[], &[("QUORATE_CONTEXT", "dev")]).contains(&dev));
@@ -169,7 +168,7 @@ fn a_closed_pipe_is_not_an_error() {
 #[test]
 fn connection_errors_list_endpoints_and_hints() {
     let address = nowhere();
-    let (code, out, err) = quorate(&["-m", &address, "ps", "--timeout", "500ms"]);
+    let (code, out, err) = quorate(&["-m", &address, "ps"]);
     assert_eq!((code, out.as_str()), (9, ""));
     assert!(err.starts_with("error: no "), "{err}");
     assert!(err.contains(&format!("{address}: cannot connect")), "{err}");
@@ -178,7 +177,7 @@ fn connection_errors_list_endpoints_and_hints() {
 
 #[test]
 fn errors_are_json_where_results_are() {
-    let (code, out, err) = quorate(&["-m", &nowhere(), "job", "ls", "-o", "json", "--timeout", "500ms"]);
+    let (code, out, err) = quorate(&["-m", &nowhere(), "job", "ls", "-o", "json"]);
     assert_eq!((code, out.as_str()), (9, ""));
     let value: serde_json::Value = serde_json::from_str(&err).unwrap();
     assert_eq!(value["error"]["exitCode"], 9, "{err}");
@@ -213,7 +212,7 @@ fn file_errors_are_reported_before_connecting() {
 
 #[test]
 fn a_job_may_come_from_standard_input() {
-    let mut child = command(&["-m", &nowhere(), "run", "-", "--timeout", "300ms"])
+    let mut child = command(&["-m", &nowhere(), "run", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

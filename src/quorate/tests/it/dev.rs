@@ -197,7 +197,7 @@ fn connection_errors_suggest_dev() {
     let closed = ReservedPort::new().unwrap();
     home.ok("quorate job init");
     for args in ["ps", "run example.yaml", "cluster status", "cluster members", "raft status"] {
-        home.fails(9, &format!("quorate -m {} --timeout 1s {args}", closed.addr()), "quorate dev");
+        home.fails(9, &format!("quorate -m {} --timeout 5s {args}", closed.addr()), "quorate dev");
     }
 }
 

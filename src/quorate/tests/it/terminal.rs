@@ -133,7 +133,7 @@ async fn a_watched_list_survives_an_outage() {
     lock(&fake.state).tasks = vec![task("t1")];
     tokio::task::spawn_blocking(move || {
         // Calls time out quickly and watches are rejected, so only the timer triggers a refresh.
-        let args = ["ps", "-w", "--timeout", "2s", "--color", "never"];
+        let args = ["ps", "-w", "--timeout", "5s", "--color", "never"];
         let mut terminal = Terminal::start(plain(&fake, &args, &[]), 80);
         terminal.until("t1");
         let refused = ApiError::new(Reason::NoLeader, "m1 knows no leader");

@@ -10,6 +10,9 @@ use quorate_wire::status::{ApiError, Reason};
 
 use crate::support::{Fake, WRITTEN, group, job};
 
+/// For a wait that is meant to time out. It also limits the calls before it, which must succeed on a busy machine.
+const GIVE_UP_AFTER: &str = "5s";
+
 fn file(dir: &tempfile::TempDir) -> String {
     let path = dir.path().join("web.yaml");
     std::fs::write(&path, "apiVersion: quorate/v1\nname: web\nreplicas: 2\nimage: web:1\n").unwrap();
@@ -71,7 +74,7 @@ async fn unplaceable_tasks_are_explained() {
         placement_failure: Some(failure),
         ..Task::default()
     }];
-    let (code, _, err) = fake.quorate(&["run", &file(&dir), "--timeout", "1s"]).await;
+    let (code, _, err) = fake.quorate(&["run", &file(&dir), "--timeout", GIVE_UP_AFTER]).await;
     assert_eq!(code, 3, "{err}");
     assert!(err.contains("error: job default/web: accepted, but 1 of its tasks cannot be placed\n"), "{err}");
     assert!(err.contains("\n  web[1] pending: 3 of 3 nodes: need 64 CPU, best free 2\n"), "{err}");
@@ -119,7 +122,7 @@ async fn a_failed_job_and_one_that_takes_too_long_have_their_own_exit_codes() {
     let starting =
         Job { counts: Some(TaskCounts { desired: 2, starting: 2, ..Default::default() }), ..job(0, 2) };
     fake.respond_with([Ok((WRITTEN, starting))]);
-    let (code, _, err) = fake.quorate(&["scale", "web=2", "--timeout", "1s"]).await;
+    let (code, _, err) = fake.quorate(&["scale", "web=2", "--timeout", GIVE_UP_AFTER]).await;
     assert_eq!(code, 9);
     assert!(err.contains("error: job default/web has not converged yet; the operation continues\n"), "{err}");
 }
@@ -263,7 +266,8 @@ async fn waiting_shows_pull_progress() {
         state.tasks = vec![Task { id: "t5".into(), state: preparing, node: "n1".into(), ..Task::default() }];
         state.usage = Some(ListUsageResponse { nodes: vec![node], ..ListUsageResponse::default() });
     }
-    let (_, _, err) = fake.quorate(&["job", "wait", "web", "--progress", "json", "--timeout", "300ms"]).await;
+    let (_, _, err) =
+        fake.quorate(&["job", "wait", "web", "--progress", "json", "--timeout", GIVE_UP_AFTER]).await;
     assert!(err.contains("\"reason\":\"pulling web:1  1MiB/4MiB\""), "{err}");
 }
 

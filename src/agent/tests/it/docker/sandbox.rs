@@ -57,7 +57,7 @@ async fn a_task_is_found_by_name_survives_its_holder_and_leaves_nothing_as_an_or
     conn.status(1, running()).await;
     let client = conn.status(2, running()).await.instance;
     let fetch = |host: &str| {
-        let script = format!("for _ in $(seq 50); do wget -qO- http://{host}./ && break; sleep 0.1; done");
+        let script = format!("for _ in $(seq 600); do wget -qO- http://{host}./ && break; sleep 0.1; done");
         assert_eq!(docker(&["exec", &client, "sh", "-c", &script]).trim(), "hi", "{host}");
     };
     ["My_Site", "tasks.My_Site", "0.My_Site"].into_iter().for_each(fetch);

@@ -15,6 +15,8 @@ fn full_task(special: &str, env: &[(&str, &str)]) -> Assignment {
     let fake =
         |name, usual: &[(&str, &str)]| if name == special { fake_task(1, env) } else { fake_task(1, usual) };
     let probe = json!({"tcp": {"port": "80"}, "interval": "100ms", "failures": 1});
+    // Only the hook that hangs may time out.
+    let hook_timeout = if special == "poststop" { "300ms" } else { "1m" };
     let mut task = fake("main", &[]);
     add_container(&mut task, "prestart", fake("prestart", &[BRIEF]), json!({"hook": "prestart"}));
     add_container(
@@ -27,7 +29,7 @@ fn full_task(special: &str, env: &[(&str, &str)]) -> Assignment {
         &mut task,
         "poststop",
         fake("poststop", &[BRIEF]),
-        json!({"hook": "poststop", "hookTimeout": "300ms"}),
+        json!({"hook": "poststop", "hookTimeout": hook_timeout}),
     );
     task
 }

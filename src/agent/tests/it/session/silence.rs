@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_agent::config::Storage;
 use quorate_agent::{Agent, SessionState};
+use quorate_base::test_util::step_time;
 use quorate_runtime::fake::FakeStore;
 use quorate_wire::agent::{Heard, session_request, session_response};
 use quorate_wire::common::duration;
@@ -23,8 +24,9 @@ async fn lead(conn: &mut Conn, lease: Duration, managers: &[&str]) {
     conn.applied(1).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_slow_to_welcome_is_not_left_for_a_follower_that_names_it() {
+    step_time();
     let follower = Manager::start().await;
     let leader = Manager::start().await;
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&follower.address])).await;
@@ -39,8 +41,9 @@ async fn a_leader_that_is_slow_to_welcome_is_not_left_for_a_follower_that_names_
     soon("readiness", agent.wait_ready()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_falls_silent_is_left_for_the_one_that_the_others_name() {
+    step_time();
     let old = Manager::start().await;
     let follower = Manager::start().await;
     let new = Manager::start().await;
@@ -57,8 +60,9 @@ async fn a_leader_that_falls_silent_is_left_for_the_one_that_the_others_name() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_silent_leader_that_the_others_name_is_kept() {
+    step_time();
     let leader = Manager::start().await;
     let follower = Manager::start().await;
     let (_agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&leader.address])).await;
@@ -78,8 +82,9 @@ async fn dialled_twice(leader: &Manager) -> (Agent, Conn, Conn) {
     (agent, conn, second)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn heartbeats_continue_until_the_second_session_is_established() {
+    step_time();
     let leader = Manager::start().await;
     let (_agent, mut conn, mut second) = dialled_twice(&leader).await;
     for _ in 0..50 {
@@ -91,8 +96,9 @@ async fn heartbeats_continue_until_the_second_session_is_established() {
     conn.ended().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_may_end_the_first_session_before_it_welcomes_the_second() {
+    step_time();
     let leader = Manager::start().await;
     let (_agent, conn, mut second) = dialled_twice(&leader).await;
     conn.end().await;
@@ -101,8 +107,9 @@ async fn a_leader_may_end_the_first_session_before_it_welcomes_the_second() {
     second.applied(1).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_silent_leader_that_takes_no_second_session_is_left() {
+    step_time();
     let leader = Manager::start().await;
     let (_agent, mut conn, second) = dialled_twice(&leader).await;
     // One refusal is not enough, since the leader may only be overloaded.

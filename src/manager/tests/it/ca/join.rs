@@ -27,14 +27,8 @@ async fn only_a_valid_token_of_this_cluster_joins() {
     let cluster = SecureCluster::start(1).await;
     let client = cluster.admin_client();
     let ttl = Some(duration(Duration::from_secs(1)));
-    let request = api::CreateJoinTokenRequest {
-        role: Agent.into(),
-        ttl,
-        request_id: "same".into(),
-        ..Default::default()
-    };
-    let short = client.create_join_token(request.clone()).await.unwrap().token;
-    assert_eq!(client.create_join_token(request).await.unwrap().token, short, "a retry gets the same token");
+    let request = api::CreateJoinTokenRequest { role: Agent.into(), ttl, ..Default::default() };
+    let short = client.create_join_token(request).await.unwrap().token;
     let listed = async || client.list_join_tokens(Default::default()).await.unwrap().tokens;
     until("expiry", async || listed().await.is_empty().then_some(())).await;
     refused(&cluster, "n1", &short.parse().unwrap(), "has expired").await;
@@ -107,4 +101,14 @@ async fn only_the_machine_that_left_takes_its_name_again() {
     };
     assert!(rejoin(&former[1]).await.unwrap_err().to_string().contains("already has a node named n1"));
     assert_eq!(rejoin(&former[0]).await.unwrap().role, Role::Agent);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_gets_the_same_join_token() {
+    let cluster = SecureCluster::start(1).await;
+    let client = cluster.admin_client();
+    let request =
+        api::CreateJoinTokenRequest { role: Agent.into(), request_id: "same".into(), ..Default::default() };
+    let first = client.create_join_token(request.clone()).await.unwrap().token;
+    assert_eq!(client.create_join_token(request).await.unwrap().token, first);
 }

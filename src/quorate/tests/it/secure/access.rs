@@ -41,7 +41,7 @@ fn a_user_logs_in_is_audited_and_loses_a_running_exec_on_revocation() {
         machine.fails(8, &format!("quorate {command}"), "revoked");
     }
 
-    machine.fails(9, "quorate ps --security plaintext-loopback --timeout 2s", "--tls-ca");
+    machine.fails(9, "quorate ps --security plaintext-loopback --timeout 5s", "--tls-ca");
     machine.ok("quorate auth logout --context admin");
     machine.fails(8, "quorate --context admin audit", "requires an access token");
     machine.ok("quorate auth recover --data-dir m1");

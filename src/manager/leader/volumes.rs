@@ -7,9 +7,10 @@ mod backups;
 mod cluster_state;
 mod duty;
 mod moves;
+mod permits;
 mod standby;
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_base::{TaskGroup, TaskKind};
@@ -85,16 +86,10 @@ fn plan(duty: &Arc<Duty>, view: &State) {
     for start in drain::starts(view, duty.moment().now) {
         duty.propose_once(format!("drain {}/{}", start.namespace, start.name), Action::StartMove(start));
     }
-    let mut backups_by_node = BTreeMap::new();
-    let is_backup =
-        |transfer: &&VolumeTransfer| transfer.is_active() && transfer.kind() == VolumeTransferKind::Backup;
-    for transfer in view.list::<VolumeTransfer>("").filter(is_backup) {
-        *backups_by_node.entry(transfer.source_node.as_str()).or_default() += 1;
-    }
+    let mut running = backups::running(view);
     for (namespace, group) in protected(view) {
         standby::plan(duty, view, namespace, &group);
-        let running = backups_by_node.entry(group.node().unwrap_or_default()).or_default();
-        backups::plan(duty, view, namespace, &group, running);
+        backups::plan(duty, view, namespace, &group, &mut running);
     }
     for policy in view.list::<VolumePolicy>("").filter(|policy| policy.cluster_state) {
         cluster_state::plan(duty, policy);

@@ -19,7 +19,9 @@ use quorate_state::{
         BackupReport, BackupStart, SavedBackup, TransferStepKind as Step, VolumeRecord,
         backup_report::Outcome, volume_operation::Action,
     },
-    volume::{self, VolumeTransfer, backups::readable_group, groups::Group, policies, transfers},
+    volume::{
+        self, VolumeTransfer, VolumeTransferKind, backups::readable_group, groups::Group, policies, transfers,
+    },
 };
 use quorate_wire::{
     agent::{
@@ -32,7 +34,8 @@ use tokio::sync::OwnedRwLockWriteGuard;
 use tracing::{info, warn};
 
 use super::{
-    duty::{Attempts, Duty, Lane, TRANSFERS_PER_NODE, begin, engine_names},
+    duty::{Attempts, Duty, begin, engine_names},
+    permits::{Lane, Usage},
     standby::pause,
 };
 use crate::relay::copies::{Progress, location, tags};
@@ -41,20 +44,33 @@ const LOCK_POLL: Duration = Duration::from_millis(500);
 /// The pause after a staging copy could not be deleted.
 const DISCARD_RETRY: Duration = Duration::from_secs(600);
 
-/// `running` counts the backups on the group's node. Further ones start later, so that they hold up no move meanwhile.
-pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Group<'_>, running: &mut usize) {
+/// The lanes of the backups that have started.
+pub(super) fn running(view: &State) -> Usage {
+    let is_backup =
+        |transfer: &&VolumeTransfer| transfer.is_active() && transfer.kind() == VolumeTransferKind::Backup;
+    let mut usage = Usage::default();
+    for transfer in view.list::<VolumeTransfer>("").filter(is_backup) {
+        let options = policies::backup(view, &transfer.namespace, &transfers::group(view, transfer));
+        usage.admit(&Lane::of_backup(&transfer.source_node, &options.target));
+    }
+    usage
+}
+
+/// A backup that would wait for the `running` ones starts later, so that it holds up no move of its volumes meanwhile.
+pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Group<'_>, running: &mut Usage) {
     let name = first_name(group);
     let key = format!("backup {namespace}/{name}");
     let options = policies::backup(view, namespace, group);
     if !is_scheduled(&options) {
         return discard_staging(duty, view, namespace, group, key);
     }
-    if *running >= TRANSFERS_PER_NODE || !History::of(group).is_due(&options, duty.moment().now) {
+    let lanes = Lane::of_backup(group.node().unwrap_or_default(), &options.target);
+    if !running.has_room(&lanes) || !History::of(group).is_due(&options, duty.moment().now) {
         return;
     }
     let action = match readable_group(view, namespace, name) {
         Ok(_) => {
-            *running += 1;
+            running.admit(&lanes);
             Action::StartBackup(BackupStart {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
@@ -175,7 +191,7 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
     begin(progress, "waiting for other backups");
     let options = options(&duty.view(), transfer)?;
     let location = location(&options.target, node);
-    let _permits = duty.permits(Lane::Transfer, &[node]).await;
+    let _permit = duty.permits.acquire(Lane::of_backup(node, &options.target)).await;
     let (_lock, init) = lock_for_backup(duty, namespace, (&options.target, &location), transfer.init).await;
 
     let (order, history) = order(&duty.view(), transfer, &options, init)?;

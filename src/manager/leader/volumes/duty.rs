@@ -20,9 +20,10 @@ use quorate_wire::{
     agent::CopyProgress,
     status::{ApiError, Reason},
 };
-use tokio::sync::{OwnedSemaphorePermit, RwLock, Semaphore};
+use tokio::sync::RwLock;
 use tracing::debug;
 
+use super::permits::Permits;
 use crate::{
     agents::dispatcher::Dispatcher,
     core::Core,
@@ -30,22 +31,11 @@ use crate::{
     relay::copies::{Copies, Progress},
 };
 
-/// How many transfers use a node at a time.
-pub(super) const TRANSFERS_PER_NODE: usize = 2;
-/// How many updates of standby copies do. They have permits of their own, because a transfer can take hours.
-const UPDATES_PER_NODE: usize = 4;
 /// How often a waiting transfer looks at the state. The tasks of a move may be waiting too.
 const POLL: Duration = Duration::from_millis(50);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a proposal was refused. Each refusal is an entry in the log.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
-
-/// What a node's permit is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lane {
-    Transfer,
-    Standby,
-}
 
 pub(super) struct Duty {
     pub(super) copies: Copies,
@@ -53,7 +43,7 @@ pub(super) struct Duty {
     takeover: Timestamp,
     group: TaskGroup,
     running: Mutex<BTreeSet<String>>,
-    permits: Mutex<BTreeMap<(Lane, String), Arc<Semaphore>>>,
+    pub(super) permits: Permits,
     repositories: Mutex<BTreeMap<String, Arc<RwLock<()>>>>,
 }
 
@@ -65,7 +55,7 @@ impl Duty {
             takeover: core.clock.now(),
             group: group.clone(),
             running: Mutex::default(),
-            permits: Mutex::default(),
+            permits: Permits::default(),
             repositories: Mutex::default(),
         }
     }
@@ -152,18 +142,6 @@ impl Duty {
         // Only a move that has stopped its tasks is in a hurry.
         self.sleep(if transfer.phase() == volume::VolumeTransferPhase::Finishing { POLL } else { POLL * 5 })
             .await;
-    }
-
-    /// Waits for a permit of each node.
-    pub(super) async fn permits(&self, lane: Lane, nodes: &[&str]) -> Vec<OwnedSemaphorePermit> {
-        let count = if lane == Lane::Transfer { TRANSFERS_PER_NODE } else { UPDATES_PER_NODE };
-        let mut permits = Vec::new();
-        // In order, so that two copies between the same nodes cannot wait for each other.
-        for node in BTreeSet::from_iter(nodes) {
-            let semaphore = shared(&self.permits, (lane, (*node).to_owned()), || Semaphore::new(count));
-            permits.extend(semaphore.acquire_owned().await.ok());
-        }
-        permits
     }
 
     /// The lock of a repository. restic would refuse to prune beside a backup, and must not create one twice.

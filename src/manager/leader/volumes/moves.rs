@@ -15,7 +15,10 @@ use quorate_wire::{
 };
 use tracing::info;
 
-use super::duty::{Attempts, Duty, Lane, begin, engine_names};
+use super::{
+    duty::{Attempts, Duty, begin, engine_names},
+    permits::Lane,
+};
 use crate::relay::copies::{End, Progress};
 
 /// After a pass that took no longer, the last one will be about as short.
@@ -68,7 +71,8 @@ async fn copy_live(duty: &Duty, transfer: &VolumeTransfer, is_first: bool) -> Re
     let progress = Progress::default();
     let copy = async {
         begin(&progress, "waiting for other transfers");
-        let _permits = duty.permits(Lane::Transfer, &[&transfer.source_node, &transfer.node]).await;
+        let lanes = [Lane::Moves(transfer.source_node.clone()), Lane::Moves(transfer.node.clone())];
+        let _permit = duty.permits.acquire(lanes).await;
         if is_first {
             begin(&progress, "pulling images");
             let order = Order::Pull(images(&duty.view(), transfer));

@@ -23,8 +23,8 @@ use quorate_wire::{
 use tracing::warn;
 
 use super::{
-    duty::{Duty, Lane},
     moves::differs,
+    {duty::Duty, permits::Lane},
 };
 use crate::relay::copies::{End, Progress};
 
@@ -111,7 +111,8 @@ impl Update {
         let receiver = End { node: &self.node, order: order(true, copies) };
         let nodes = [sender.node, receiver.node];
         let copy = async {
-            let _permits = duty.permits(Lane::Standby, &nodes).await;
+            let lanes = [Lane::Standby(self.source_node.clone()), Lane::Standby(self.node.clone())];
+            let _permit = duty.permits.acquire(lanes).await;
             duty.copies.mirror(sender, receiver, self.options.limit_rate, &Progress::default()).await
         };
         let result = duty.watch(&nodes, &|view| self.is_wanted(view), copy.boxed()).await;

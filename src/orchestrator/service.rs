@@ -4,7 +4,7 @@
 //!
 //! 1. `scale` decides which slots stay, and `survey` describes each as a `Replica`.
 //! 2. `repair` looks after each slot on its own, with `surge` for its surge task and `node_loss` for a down node.
-//! 3. `turns` spends the job's disruption budget, first on `updates` and then on `moves`.
+//! 3. `turns` spends the job's disruption budget, first on `updates` and then on `moves`. A `stuck` slot holds up neither.
 //! 4. `removals` paces the tasks that a global job's update takes away.
 //! 5. `assess` judges the deployment, by its `progress` and the rules in `failure`.
 //! 6. `new_slots` opens the missing slots, and `rebalance` gets the budget if nothing else uses it.
@@ -23,6 +23,7 @@ mod removals;
 mod repair;
 mod replica;
 mod scale;
+mod stuck;
 mod surge;
 mod survey;
 mod turns;

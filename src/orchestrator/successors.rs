@@ -17,7 +17,7 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The slots of `changes` whose new task would find no node once the old tasks have stopped, each with the reason.
 ///
-/// The scheduler itself decides, on a copy of the state, so every placement rule and preemption count. So do the job's
+/// The scheduler itself decides, on a copy of the state, so placement rules, quotas and preemption count. So do the job's
 /// earlier successors that still wait for their room.
 pub(crate) fn unplaceable(
     view: &State,
@@ -27,8 +27,9 @@ pub(crate) fn unplaceable(
 ) -> BTreeMap<Slot, Arc<Explanation>> {
     let after = view.after_slot_changes(job, changes);
     let now = tick.moment(view);
-    let pending: Vec<TaskId> =
+    let mut pending: Vec<TaskId> =
         after.tasks_of(job).filter(|task| task.is_unplaced()).map(|task| task.id).collect();
+    let over_quota = crate::quota::hold_back(&after, &mut pending);
     let scheduled = schedule_around(&after, &pending, now, &[], tick.suspected);
     let nominations = if tick.allows_preemption() {
         preempt(&after, &scheduled, now, &[], Some(&BTreeSet::from([job]))).nominations
@@ -38,7 +39,7 @@ pub(crate) fn unplaceable(
     let preempting: BTreeSet<u64> =
         nominations.iter().filter(|one| one.node.is_some()).map(|one| one.task).collect();
     let mut found = BTreeMap::new();
-    for (why, tasks) in &scheduled.unplaced {
+    for (why, tasks) in scheduled.unplaced.iter().chain(&over_quota) {
         let successors = tasks.iter().filter(|id| view.task(**id).is_none() && !preempting.contains(&id.0));
         found.extend(successors.filter_map(|id| Some((after.task(*id)?.slot, why.clone()))));
     }

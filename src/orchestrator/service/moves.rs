@@ -1,88 +1,182 @@
 //! Chooses the slots that move next, off a draining node or one that breaks a placement rule.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use quorate_model::JobVersion;
+use quorate_model::{JobVersion, NodeId, Operator, Slot, Task};
 use quorate_scheduler::Relocation;
-use quorate_state::pb::SlotAction;
+use quorate_state::pb::{DeploymentStatus, SlotAction, SlotChange};
 
-use super::{Context, replica::Replica, turns::Turns};
-use crate::successors::RECHECK_INTERVAL;
+use super::{
+    Context,
+    replica::Replica,
+    stuck::{has_no_room, is_stuck},
+    turns::Turns,
+};
+use crate::successors::{self, RECHECK_INTERVAL, can_run_elsewhere};
+
+/// A pass that has begun this many moves makes no further trial placement. They change the job, so the next pass continues.
+const MAX_TRIAL_MOVES: usize = 32;
 
 /// Sets the change of each slot whose move begins now.
 pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
     let context = turns.context;
     let parallelism = context.migrate.parallelism.of(context.desired).max(1) as usize;
-    let moving = replicas.iter().filter(|replica| is_moving(context, replica)).count();
-    let stuck = StuckMoves::of(context, replicas);
-    let mut openings = parallelism.saturating_sub(moving - stuck.total());
-    let mut relocation = Relocation::avoiding(context.view, context.tick.suspected);
+    let moving = || replicas.iter().filter(|replica| is_moving(context, replica));
+    let stuck = moving().filter(|replica| lends_turn(context, replica)).count();
+    let mut plan = Plan {
+        openings: parallelism.saturating_sub(moving().count() - stuck),
+        stuck,
+        begun: Vec::new(),
+        misfits: BTreeSet::new(),
+        relocation: Relocation::avoiding(context.view, context.tick.suspected),
+    };
 
     for replica in replicas {
-        let is_busy = replica.change.is_some() || replica.surge.is_some();
-        if is_busy || halts_with_deployment(context, replica) {
+        let has_busy_surge = replica.surge.is_some() && !successor_gives_way(context, replica);
+        if replica.change.is_some() || has_busy_surge || halts_with_deployment(context, replica) {
             continue;
         }
         // Before the openings are checked, so that the obstacle is reported even if none is left.
         if replica.misplaced && turns.report_if_stranded(replica, context.spec) {
             continue;
         }
-        let task = replica.primary;
         // A task on a down node is left to `node_loss`.
-        if openings == 0 || !replica.must_move(context) || context.view.is_lost(task) {
-            continue;
-        }
-        if openings <= stuck.ahead_of(context, replica) {
-            continue;
-        }
-
-        let version = context.same_version(task);
-        if !is_single_instance(context, replica) {
-            replica.change = Some(Box::new(replica.start(SlotAction::Surge, version)));
-            openings -= 1;
-        } else if let Err(why) = relocation.reserve(task) {
-            turns.no_room(format!("task {} cannot move: {why}", task.id));
-            context.recheck_after(RECHECK_INTERVAL);
-            // The other replicas need the same room.
-            openings = 0;
-        } else if let Some(change) = turns.stop_first(replica, version) {
-            replica.change = Some(Box::new(change));
-            openings -= 1;
+        if plan.openings > 0 && replica.must_move(context) && !context.view.is_lost(replica.primary) {
+            replica.change = plan.begin(turns, replica).map(Box::new);
         }
     }
 }
 
-/// The number of moves whose new task has found no node, by its version.
-struct StuckMoves(BTreeMap<JobVersion, usize>);
+/// The moves of one pass.
+struct Plan<'a> {
+    /// How many more may begin, counting the turns that stuck moves lend.
+    openings: usize,
+    /// How many moves are stuck.
+    stuck: usize,
+    begun: Vec<SlotChange>,
+    /// What has found no room in this pass.
+    misfits: BTreeSet<Need>,
+    relocation: Relocation<'a>,
+}
 
-impl StuckMoves {
-    fn of(context: &Context<'_>, replicas: &[Replica<'_>]) -> Self {
-        let mut counts = BTreeMap::new();
-        for replica in replicas {
-            let Some(surge) = replica.surge else { continue };
-            let found_no_node = surge.is_unplaced() && surge.explanation.is_some();
-            let is_preempting = surge.tracking.nominated().is_some();
-            if found_no_node && !is_preempting && is_moving(context, replica) {
-                *counts.entry(surge.version).or_default() += 1;
-            }
+impl Plan<'_> {
+    /// The change that begins a slot's move, unless the slot must wait.
+    fn begin(&mut self, turns: &mut Turns<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
+        let context = turns.context;
+        let stops_first = is_single_instance(context, replica);
+        // The budget comes first, so that a slot that must wait for it reserves no room.
+        if stops_first && !turns.can_stop(replica) {
+            return None;
         }
-        Self(counts)
-    }
-
-    fn total(&self) -> usize {
-        self.0.values().sum()
-    }
-
-    /// How many of them the slot must wait for. A drain waits only for those with the same spec: another may fit, and the
-    /// deadline would stop it without a replacement.
-    fn ahead_of(&self, context: &Context<'_>, replica: &Replica<'_>) -> usize {
-        if !replica.draining {
-            return self.total();
+        let need = Need::of(context, replica.primary);
+        if self.misfits.contains(&need) {
+            return None;
         }
-        let rules = |version| context.view.rules_of_version(context.job, version);
-        let own_rules = rules(context.same_version(replica.primary));
-        self.0.iter().filter(|(version, _)| rules(**version) == own_rules).map(|(_, count)| count).sum()
+        let version = context.same_version(replica.primary);
+        let surge = replica.start(SlotAction::Surge, version);
+        let may_begin = if stops_first {
+            self.has_room_after_stop(turns, replica, version)
+        } else {
+            self.may_surge(context, replica, surge)
+        };
+        if !may_begin {
+            self.misfits.insert(need);
+            context.recheck_after(RECHECK_INTERVAL);
+            return None;
+        }
+        let change = if stops_first { turns.stop_first(replica, version)? } else { surge };
+        self.openings -= 1;
+        self.begun.push(change);
+        Some(change)
     }
+
+    /// Whether the replacement of a single instance will find a node. If there is none, records that as the obstacle.
+    fn has_room_after_stop(
+        &mut self,
+        turns: &mut Turns<'_>,
+        replica: &Replica<'_>,
+        version: JobVersion,
+    ) -> bool {
+        let task = replica.primary;
+        if let Err(why) = self.relocation.reserve(task) {
+            turns.no_room(format!("task {} cannot move: {why}", task.id));
+            return false;
+        }
+        // A stuck replica may be about to take that room.
+        self.stuck == 0 || self.passes_trial(turns.context, replica.start(SlotAction::Replace, version))
+    }
+
+    /// A copy may wait for room on a turn of its own. It takes the turn or the place of a stuck task only if it will get a node,
+    /// or every slot would get a pending copy, and all would start together once there is room.
+    fn may_surge(&mut self, context: &Context<'_>, replica: &Replica<'_>, change: SlotChange) -> bool {
+        let task = replica.primary;
+        let replaces_successor = replica.surge.is_some();
+        if replaces_successor {
+            // Only room that is free now counts, because the update takes the slot back from a copy that finds none.
+            let view = context.view;
+            let may_await_quota = view.holdings(&context.job.namespace).is_some()
+                && view.is_stopping(view.tasks_of(task.job).map(AsRef::as_ref));
+            return !may_await_quota
+                && self.relocation.reserve(task).is_ok()
+                && self.passes_trial(context, change);
+        }
+        let has_own_turn = self.openings > self.stuck;
+        // The estimate is much cheaper than the trial.
+        has_own_turn
+            || (can_run_elsewhere(context.view, context.tick, &mut self.relocation, task)
+                && self.passes_trial(context, change))
+    }
+
+    /// Whether the new task would get a node, after the job's pending tasks and the earlier moves of this pass.
+    fn passes_trial(&self, context: &Context<'_>, change: SlotChange) -> bool {
+        let changes = || [&self.begun[..], &[change]].concat();
+        self.begun.len() < MAX_TRIAL_MOVES
+            && successors::unplaceable(context.view, context.tick, context.job.id, &changes()).is_empty()
+    }
+}
+
+/// The replacements of tasks that agree in this fit on the same nodes.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Need {
+    version: JobVersion,
+    /// Under a `distinct` constraint, a replacement may use the domain of the node that it leaves.
+    node: Option<NodeId>,
+    /// Each slot may have cluster volumes of its own.
+    slot: Option<Slot>,
+}
+
+impl Need {
+    fn of(context: &Context<'_>, task: &Task) -> Self {
+        let spec = context.view.placement_spec(task).map_or(context.spec, AsRef::as_ref);
+        let is_distinct =
+            spec.placement.constraints.iter().any(|one| matches!(one.operator, Operator::Distinct(_)));
+        let has_volumes = spec.volume_requests().next().is_some();
+        Self {
+            version: task.version,
+            node: task.node.filter(|_| is_distinct),
+            slot: has_volumes.then_some(task.slot),
+        }
+    }
+}
+
+/// Whether the move of a slot is stuck, so that another slot may use its turn.
+fn lends_turn(context: &Context<'_>, replica: &Replica<'_>) -> bool {
+    if let Some(surge) = replica.surge {
+        return is_stuck(context, surge);
+    }
+    let is_given_up = !replica.primary.is_live() && replica.change.is_none();
+    // Between two crashes the budget counts a single instance as ready, so only its turn keeps another from being stopped.
+    !replica.ready && (is_given_up || is_stuck(context, replica.primary))
+}
+
+/// Whether a drain may replace the slot's stuck successor with a copy of the version that runs. A successor that has a node
+/// stays until its deployment has failed, which is judged by it. `updates::yields_to_move` keeps the two from alternating.
+fn successor_gives_way(context: &Context<'_>, replica: &Replica<'_>) -> bool {
+    let Some(successor) = replica.incoming(context) else { return false };
+    if !replica.draining || successor.status.is_ready() || is_single_instance(context, replica) {
+        return false;
+    }
+    has_no_room(successor) || (context.has_status(DeploymentStatus::Failed) && is_stuck(context, successor))
 }
 
 /// The moves that only a deployment's own rules ask for halt with it, because those rules may be the mistake. A drain goes on.

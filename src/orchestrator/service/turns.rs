@@ -61,18 +61,25 @@ pub(super) struct Turns<'a> {
 }
 
 impl Turns<'_> {
-    /// The change that stops a slot before its successor starts, if the budget allows that. A slot that is not ready is free.
-    pub(super) fn stop_first(&mut self, replica: &Replica<'_>, version: JobVersion) -> Option<SlotChange> {
-        let cost = usize::from(replica.ready);
-        if cost > self.spare {
+    /// Whether the budget allows stopping a slot. If not, records that as the reason to wait. A slot that is not ready is free.
+    pub(super) fn can_stop(&mut self, replica: &Replica<'_>) -> bool {
+        let is_allowed = !replica.ready || self.spare > 0;
+        if !is_allowed {
             let desired = self.context.desired;
             let budget = self.context.update.budget(desired);
             self.wait(format!(
                 "waiting for replicas to be ready: at most {budget} of {desired} may be unavailable"
             ));
+        }
+        is_allowed
+    }
+
+    /// The change that stops a slot before its successor starts, if the budget allows that.
+    pub(super) fn stop_first(&mut self, replica: &Replica<'_>, version: JobVersion) -> Option<SlotChange> {
+        if !self.can_stop(replica) {
             return None;
         }
-        self.spare -= cost;
+        self.spare -= usize::from(replica.ready);
         Some(replica.start(SlotAction::Replace, version))
     }
 

@@ -3,9 +3,14 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use quorate_model::{JobVersion, NodeId};
-use quorate_state::pb::{SlotAction, SlotChange};
+use quorate_state::pb::{DeploymentStatus, SlotAction, SlotChange};
 
-use super::{Context, node_loss, replica::Replica, turns::Turns};
+use super::{
+    Context, node_loss,
+    replica::Replica,
+    stuck::{has_no_room, is_stuck},
+    turns::Turns,
+};
 use crate::successors::{self, RECHECK_INTERVAL};
 
 /// How often a pass tries other slots after finding successors that do not fit. Each trial costs a placement pass.
@@ -18,27 +23,48 @@ struct Choice {
     change: SlotChange,
 }
 
+/// The slots that can proceed are chosen before those that cannot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Round {
+    /// Only successors that will get a node. They may use the turns of those that have none.
+    Fitting,
+    /// Also start-first successors without room. They stay pending, which shows the reason and starts their deadline.
+    Any,
+}
+
 /// Sets the change of each slot whose update begins now.
 pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
     let context = turns.context;
-    let openings = openings(context, replicas);
-    let mut queue = queue(context, replicas);
-    for trial in 1.. {
+    let mut choices = plan(turns, replicas, Round::Fitting);
+    // A choice changes the job, so the next pass gives out the turns that are left.
+    if choices.is_empty() && replicas.iter().any(|replica| starts_first(context, replica)) {
+        choices = plan(turns, replicas, Round::Any);
+    }
+    for choice in choices {
+        replicas[choice.position].change = Some(Box::new(choice.change));
+    }
+}
+
+/// The choices of one round.
+fn plan(turns: &mut Turns<'_>, replicas: &[Replica<'_>], round: Round) -> Vec<Choice> {
+    let context = turns.context;
+    let openings = openings(context, replicas, round);
+    let mut queue = queue(context, replicas, round);
+    let mut trials = 0;
+    loop {
+        trials += 1;
         // A trial spends a copy of the budget, which is kept only if all its successors fit.
         let mut trial_turns = turns.clone();
         let choices = choose(&mut trial_turns, replicas, &queue, openings);
-        let misfits = misfits(turns, replicas, &choices);
+        let misfits = misfits(turns, replicas, &choices, round);
         if misfits.is_empty() {
             *turns = trial_turns;
-            for choice in choices {
-                replicas[choice.position].change = Some(Box::new(choice.change));
-            }
-            return;
+            return choices;
         }
         context.recheck_after(RECHECK_INTERVAL);
         // Dropping a slot also drops the room that it would have freed, so the others are tried again. The queue shrinks each
         // time, which ends the loop.
-        if trial >= MAX_TRIALS {
+        if trials >= MAX_TRIALS {
             queue = choices.iter().map(|choice| choice.position).collect();
         }
         queue.retain(|position| !misfits.contains(&Footprint::of(&replicas[*position])));
@@ -55,13 +81,16 @@ pub(super) fn canaries(context: &Context<'_>, replicas: &[Replica<'_>]) -> usize
 }
 
 /// How many more slots may begin their update.
-fn openings(context: &Context<'_>, replicas: &[Replica<'_>]) -> usize {
+fn openings(context: &Context<'_>, replicas: &[Replica<'_>], round: Round) -> usize {
     if !context.is_promoted() {
         let started = replicas.iter().filter(|replica| replica.incoming(context).is_some()).count();
         return canaries(context, replicas).saturating_sub(started);
     }
     let parallelism = context.update.budget(context.desired) as usize;
-    let in_transition = replicas.iter().filter(|replica| is_in_transition(context, replica)).count();
+    let lends_turn =
+        |replica: &Replica<'_>| round == Round::Fitting && replica.incoming(context).is_some_and(has_no_room);
+    let in_transition =
+        replicas.iter().filter(|replica| is_in_transition(context, replica) && !lends_turn(replica)).count();
     parallelism.saturating_sub(in_transition)
 }
 
@@ -123,13 +152,27 @@ impl UpdateOrder {
 }
 
 /// The positions of the slots that wait for their update, in order. Among equals, the lowest slot goes first.
-fn queue(context: &Context<'_>, replicas: &[Replica<'_>]) -> Vec<usize> {
+fn queue(context: &Context<'_>, replicas: &[Replica<'_>], round: Round) -> Vec<usize> {
     let awaits_update =
         |replica: &Replica<'_>| !context.is_current(replica.primary) && replica.incoming(context).is_none();
     let mut queue: Vec<usize> =
         (0..replicas.len()).filter(|position| awaits_update(&replicas[*position])).collect();
+    queue.retain(|position| !yields_to_move(context, &replicas[*position], round));
     queue.sort_by_key(|position| UpdateOrder::of(context, &replicas[*position]));
     queue
+}
+
+/// Whether a slot's update waits for its move. It replaces a copy that is stuck, because the new version may be the remedy.
+fn yields_to_move(context: &Context<'_>, replica: &Replica<'_>, round: Round) -> bool {
+    let Some(copy) = replica.surge.filter(|copy| !has_no_room(copy)) else { return false };
+    // A drain would in turn replace a successor that has no room or has failed, and neither would ever back off.
+    let could_alternate = replica.draining && starts_first(context, replica);
+    if !copy.holds_resources() && !could_alternate {
+        return false;
+    }
+    let is_promising = round == Round::Fitting && !context.has_status(DeploymentStatus::Failed);
+    let copy_is_stuck = || !copy.is_live() || (!copy.status.is_ready() && is_stuck(context, copy));
+    !(is_promising && copy_is_stuck())
 }
 
 /// The changes of the first slots of `queue` that can begin, assuming that their successors fit.
@@ -159,10 +202,9 @@ fn begin(turns: &mut Turns<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
         Some(SlotAction::Refill | SlotAction::Displace) => overlaps,
         Some(_) => true,
     };
-    let is_moving = replica.surge.is_some_and(|surge| surge.holds_resources());
     // A canary that awaits promotion would occupy the surge role that the drain needs.
     let would_block_drain = replica.draining && !context.advances();
-    if has_other_change || is_moving || would_block_drain {
+    if has_other_change || would_block_drain {
         return None;
     }
     if turns.report_if_stranded(replica, spec) {
@@ -222,29 +264,44 @@ impl Footprint {
     }
 }
 
-/// The footprints of the choices that would stop a task for a successor without a node. Records the first as the obstacle.
-fn misfits(turns: &mut Turns<'_>, replicas: &[Replica<'_>], choices: &[Choice]) -> BTreeSet<Footprint> {
+/// The footprints of the choices whose successor needs a node and would get none. Records the first that would stop a task as
+/// the obstacle.
+fn misfits(
+    turns: &mut Turns<'_>,
+    replicas: &[Replica<'_>],
+    choices: &[Choice],
+    round: Round,
+) -> BTreeSet<Footprint> {
     let context = turns.context;
     let stops_task = |choice: &Choice| {
         let task = replicas[choice.position].primary;
         choice.change.action() == SlotAction::Replace && task.is_live() && task.node.is_some()
     };
+    let must_fit = |choice: &Choice| {
+        let replica = &replicas[choice.position];
+        // `surge` stops an idle task whose successor finds no room beside it.
+        let can_make_room =
+            context.is_promoted() && replica.is_idle(context) && replica.primary.holds_resources();
+        let needs_free_room = choice.change.action() == SlotAction::Surge && !can_make_room;
+        stops_task(choice) || (round == Round::Fitting && needs_free_room)
+    };
     let mut misfits = BTreeSet::new();
-    if !choices.iter().any(stops_task) {
+    if !choices.iter().any(must_fit) {
         return misfits;
     }
-    // The trial includes the choices that stop nothing, because their successors need room too.
+    // The trial includes the other choices, because their successors need room too.
     let changes: Vec<SlotChange> = choices.iter().map(|choice| choice.change).collect();
     let unplaceable = successors::unplaceable(context.view, context.tick, context.job.id, &changes);
-    for choice in choices.iter().filter(|choice| stops_task(choice)) {
+    for choice in choices.iter().filter(|choice| must_fit(choice)) {
         let replica = &replicas[choice.position];
-        if let Some(why) = unplaceable.get(&replica.slot.id) {
+        let Some(why) = unplaceable.get(&replica.slot.id) else { continue };
+        if stops_task(choice) {
             turns.no_room(format!(
                 "task {} keeps running, because its successor fits on no node: {why}",
                 replica.primary.id
             ));
-            misfits.insert(Footprint::of(replica));
         }
+        misfits.insert(Footprint::of(replica));
     }
     misfits
 }

@@ -15,7 +15,7 @@ use quorate_state::{
 
 use super::{destination, first_name};
 
-/// How many groups leave a node at a time.
+/// How many groups leave a node at a time, not counting those that are stuck.
 const PARALLELISM: usize = 2;
 /// The pause after a move has failed without stopping a task.
 const RETRY: Duration = Duration::from_secs(60);
@@ -50,11 +50,14 @@ pub fn starts(view: &State, now: Timestamp) -> Vec<MoveStart> {
         let is_leaving = |one: &&VolumeTransfer| {
             one.is_active() && one.kind() == Kind::Move && one.source_node == node.name.as_str()
         };
-        if view.list::<VolumeTransfer>("").filter(is_leaving).count() >= PARALLELISM {
+        let leaving: Vec<&VolumeTransfer> = view.list::<VolumeTransfer>("").filter(is_leaving).collect();
+        if leaving.iter().filter(|transfer| !is_stuck(view, transfer)).count() >= PARALLELISM {
             return None;
         }
+        // A stuck move lends its turn only to a group that would not get stuck too, with a copy that takes up space.
+        let has_turn = |group: &&Group<'_>| leaving.len() < PARALLELISM || can_stop_tasks(view, group);
         // One at a time, because each changes where the next one fits.
-        moves::to_drain(view, node.name.as_str()).iter().find_map(|group| {
+        moves::to_drain(view, node.name.as_str()).iter().filter(has_turn).find_map(|group| {
             match progress(view, node, group, now) {
                 Progress::Ready(start) => Some(start),
                 Progress::Busy(_) | Progress::Blocked(_) => None,
@@ -64,8 +67,25 @@ pub fn starts(view: &State, now: Timestamp) -> Vec<MoveStart> {
     view.nodes().map(AsRef::as_ref).filter(moves_volumes).filter_map(next_of).collect()
 }
 
+/// Whether a move depends on a destination that is out of service, or on tasks that may not be stopped.
+fn is_stuck(view: &State, transfer: &VolumeTransfer) -> bool {
+    let has_destination = volume::node(view, &transfer.node).is_some_and(|node| node.takes_tasks());
+    let has_yet_to_stop_tasks = transfer.phase() == Phase::Copying;
+    !has_destination || (has_yet_to_stop_tasks && !can_stop_tasks(view, &transfers::group(view, transfer)))
+}
+
+/// Whether a move of the group could stop its tasks now.
+fn can_stop_tasks(view: &State, group: &Group<'_>) -> bool {
+    let trial = VolumeTransfer { namespace: namespace_of(group).to_owned(), ..VolumeTransfer::default() };
+    moves::freeze_obstacle(view, &trial, group).is_none()
+}
+
+fn namespace_of<'a>(group: &Group<'a>) -> &'a str {
+    group.volumes.first().map_or("", |record| record.spec().namespace.as_str())
+}
+
 fn progress<'a>(view: &'a State, node: &Node, group: &Group<'a>, now: Timestamp) -> Progress<'a> {
-    let namespace = group.volumes.first().map_or("", |record| record.spec().namespace.as_str());
+    let namespace = namespace_of(group);
     let name = first_name(group);
     if let Some(transfer) = group.names().find_map(|member| transfers::active(view, namespace, member)) {
         return Progress::Busy(transfer);

@@ -174,7 +174,7 @@ fn crash_once(s: &mut Scenario) {
 fn a_new_job_that_keeps_crashing_fails_until_it_has_been_stable() {
     let mut cluster = Cluster::new(1);
     let job = cluster.submit(service(1));
-    let mut s = Scenario { cluster, job, passes: Default::default(), fewest: 0 };
+    let mut s = Scenario { cluster, job, passes: Default::default(), fewest: 0, broken_copy: None };
     (0..3).for_each(|_| crash_once(&mut s));
     assert_eq!(s.status(1), "running", "what it needs may still be starting");
     (0..3).for_each(|_| crash_once(&mut s));

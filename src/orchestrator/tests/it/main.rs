@@ -31,5 +31,6 @@ mod rollout;
 mod scale;
 mod scenario;
 mod stop;
+mod stuck;
 mod volume_copies;
 mod volumes;

@@ -39,7 +39,7 @@ fn running(spec: JobSpec) -> Scenario {
     let mut cluster = Cluster::new(2);
     cluster.lab.done(Action::Create(config("a")).into()).unwrap();
     let job = cluster.submit(spec);
-    let mut s = Scenario { cluster, job, passes: Passes::default(), fewest: 0 };
+    let mut s = Scenario { cluster, job, passes: Passes::default(), fewest: 0, broken_copy: None };
     s.wait(20);
     Scenario { fewest: s.ready().len(), ..s }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_model::{
-    HealthState, JobId, JobSpec, NodeId, Task, TaskHealth, TaskId, TaskState, TaskStatus, Volume,
+    HealthState, JobId, JobSpec, NodeId, SlotRole, Task, TaskHealth, TaskId, TaskState, TaskStatus, Volume,
     options::UpdateOptions,
 };
 use quorate_orchestrator::Passes;
@@ -20,6 +20,8 @@ pub(crate) struct Scenario {
     pub(crate) passes: Passes,
     /// The fewest ready slots since the job first settled.
     pub(crate) fewest: usize,
+    /// The image that the surge tasks of slot 0 behave like, instead of their own.
+    pub(crate) broken_copy: Option<&'static str>,
 }
 
 /// `spec` with another image and update policy. The images `missing`, `crash` (after 8 s) and `unready` are broken.
@@ -67,7 +69,7 @@ impl Scenario {
     pub(crate) fn new(nodes: u32, spec: JobSpec) -> Self {
         let mut cluster = Cluster::new(nodes);
         let job = cluster.submit(spec);
-        let mut scenario = Self { cluster, job, passes: Passes::default(), fewest: 0 };
+        let mut scenario = Self { cluster, job, passes: Passes::default(), fewest: 0, broken_copy: None };
         scenario.wait(20);
         Self { fewest: scenario.ready().len(), ..scenario }
     }
@@ -126,7 +128,9 @@ impl Scenario {
         let now = self.cluster.lab.now;
         for task in view.tasks().filter(|task| task.holds_resources() && !view.is_lost(task)) {
             let uptime = task.status.running_since.map(|since| now.since(since).as_secs());
-            let image = self.image(task);
+            let is_first_copy = task.slot.0 == 0 && task.tracking.role == SlotRole::Surge;
+            let image =
+                self.broken_copy.filter(|_| is_first_copy).map_or_else(|| self.image(task), str::to_owned);
             let state = match (image.as_str(), uptime) {
                 _ if !task.is_live() => TaskState::Shutdown,
                 ("missing", _) => TaskState::Rejected,

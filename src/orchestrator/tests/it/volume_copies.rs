@@ -2,7 +2,7 @@
 
 use quorate_base::Timestamp;
 use quorate_model::{
-    JobSpec, NodeId, NodeStatus, Volume, VolumeOptions,
+    JobKind, JobSpec, NodeId, NodeStatus, Volume, VolumeOptions,
     options::{BackupOptions, StandbyOptions},
     protection::is_scheduled,
 };
@@ -258,6 +258,43 @@ fn a_drain_moves_one_replica_at_a_time_and_ends_when_the_node_is_empty() {
     lead(&mut s, 60);
     assert!(is_drained(&s) && !places(&s).contains("n0"), "{}", places(&s));
     assert_eq!((s.nodes().len(), s.fewest), (2, 1));
+}
+
+/// Four jobs with a volume each on n0, which is being drained. `web` is the last in turn, and the others are of `kind`.
+fn draining_behind(kind: JobKind) -> Scenario {
+    let mut s = scenario(&[4, 0, 0]);
+    for name in ["a", "b", "c"] {
+        let mut spec = quorate_state::lab::spec(name, kind).unwrap();
+        spec.volumes
+            .insert("data".parse().unwrap(), Volume::Named { source: name.into(), options: sized(1) });
+        s.run(apply(spec), 0);
+    }
+    s.run(apply(database(1, 1)), 20);
+    s.run(Kind::Drain(pb::NodeDrain { node: "n0".into(), move_volumes: true, ..Default::default() }), 0);
+    s
+}
+
+fn active_phases(s: &Scenario) -> Vec<Phase> {
+    state(s).list::<VolumeTransfer>("").filter(|one| one.is_active()).map(VolumeTransfer::phase).collect()
+}
+
+#[test]
+fn moves_that_wait_for_a_batch_lend_their_turn_to_one_that_can_finish() {
+    let mut s = draining_behind(JobKind::Batch { completions: 1, parallelism: 1 });
+    lead(&mut s, 30);
+    assert_eq!((s.nodes(), active_phases(&s)), (vec![1], vec![Phase::Copying; 2]), "{}", places(&s));
+}
+
+#[test]
+fn moves_whose_destination_is_down_lend_their_turn() {
+    let mut s = draining_behind(JobKind::Service { replicas: 1 });
+    s.cluster.judge(NodeId(2), NodeStatus::Down);
+    lead(&mut s, 8);
+    assert_eq!(active_phases(&s), [Phase::Starting; 2]);
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    s.cluster.judge(NodeId(2), NodeStatus::Ready);
+    lead(&mut s, 30);
+    assert_eq!((s.nodes(), active_phases(&s)), (vec![2], vec![Phase::Starting; 2]));
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(crate) const URGENT: &str = "urgent";
 pub(crate) const DATA: &str = "settings";
 
 /// More CPU than any machine has, in millicores.
-const TOO_LARGE: u64 = 64_000;
+pub(crate) const TOO_LARGE: u64 = 64_000;
 
 /// The first version of a job in [`DEPLOYED`]. It can run.
 pub(crate) fn first_release(rng: &mut Rng, name: &str, tag: u64) -> Result<JobSpec, Invalid> {
@@ -124,7 +124,7 @@ fn node_loss(rng: &mut Rng) -> Option<NodeLossOptions> {
 }
 
 /// Deadlines that are short enough for several deployments to end within a run.
-fn deadlines() -> UpdateOptions {
+pub(crate) fn deadlines() -> UpdateOptions {
     UpdateOptions {
         min_healthy: "1s".to_owned(),
         healthy_deadline: "6s".to_owned(),
@@ -149,13 +149,13 @@ fn update_policy(rng: &mut Rng, spec: &JobSpec) -> UpdateOptions {
     update
 }
 
-fn quick_retries(mut spec: JobSpec) -> JobSpec {
+pub(crate) fn quick_retries(mut spec: JobSpec) -> JobSpec {
     spec.reschedule.delay = Duration::from_secs(1);
     spec.reschedule.max_delay = Duration::from_secs(8);
     spec
 }
 
-fn sized(mut spec: JobSpec, cpu_millis: u64) -> JobSpec {
+pub(crate) fn sized(mut spec: JobSpec, cpu_millis: u64) -> JobSpec {
     spec.containers.values_mut().for_each(|container| container.reserve.cpu_millis = cpu_millis);
     spec
 }

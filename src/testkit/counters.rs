@@ -99,12 +99,19 @@ sometimes! {
     GlobalMatchesNoNode: "a version of a global job matched no node",
     PreemptorNeverStarted: "a task was rejected after others were stopped for its slot",
     StuckScheduleEdited: "a schedule was edited while its run could not start",
+    // Only seeds of the drain workload reach these.
+    PassedMoveWithoutRoom: "a move began while another had no room",
+    PassedFailingMove: "a move began while the replacement of another was failing",
+    SingleInstancePassed: "a single instance moved while another replica had no room",
+    SuccessorGaveWay: "a drain replaced a stuck successor with the version that ran",
 }
 
 impl Sometimes {
     /// The workload that must reach it.
     fn workload(self) -> Workload {
-        if self >= Self::AllCutOff {
+        if self >= Self::PassedMoveWithoutRoom {
+            Workload::Drains
+        } else if self >= Self::AllCutOff {
             Workload::Combined
         } else if self >= Self::QuotaRefused {
             Workload::Tenants

@@ -18,6 +18,8 @@ pub const BATCHES: [&str; 2] = ["import", "report"];
 pub const GLOBAL: &str = "monitor";
 /// The name of the global batch.
 pub const GLOBAL_BATCH: &str = "cleanup";
+/// The node label that `distinct` constraints use.
+pub const RACK: &str = "rack";
 
 /// A random element of `choices`, or `fallback` if it is empty.
 pub fn pick<T: Copy>(rng: &mut Rng, choices: &[T], fallback: T) -> T {

@@ -12,6 +12,7 @@ mod converged;
 mod devices;
 mod exact_once;
 mod fenced_plans;
+mod held_up;
 mod indexes;
 mod justified_down;
 mod known_nodes;
@@ -110,7 +111,7 @@ pub struct Invariant {
     pub source: &'static str,
     /// Checked after every entry.
     pub step: Option<fn(&Step<'_>) -> Verdict>,
-    /// Checked whenever a container starts, and once a second in the combined workload.
+    /// Checked whenever a container starts, and once a second in the combined and drain workloads.
     pub always: Option<fn(&Scene<'_>) -> Verdict>,
     /// Checked after the cluster has had time to converge.
     pub at_rest: Option<fn(&Scene<'_>) -> Verdict>,
@@ -123,7 +124,7 @@ impl Invariant {
 }
 
 /// All of them.
-pub const ALL: [Invariant; 34] = [
+pub const ALL: [Invariant; 35] = [
     availability::INVARIANT,
     acknowledged_jobs::INVARIANT,
     back_off::INVARIANT,
@@ -158,6 +159,7 @@ pub const ALL: [Invariant; 34] = [
     serving::INVARIANT,
     ordered_releases::INVARIANT,
     progress::INVARIANT,
+    held_up::INVARIANT,
 ];
 
 /// The name of a violated invariant and a description.

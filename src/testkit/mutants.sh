@@ -3,8 +3,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-# The first seeds of the combined workload.
-first=2000000000000000
+# The first seed of each workload that a mutant can name.
+declare -A first_seed=([combined]=2000000000000000 [drains]=3000000000000000)
 count=256
 # The rarest mutant shows in about one seed of 120, so a single batch can miss it.
 max_batches=4
@@ -19,17 +19,18 @@ cargo build --quiet --locked --manifest-path "$base/workspace/Cargo.toml" --targ
     -p quorate-testkit --example survey
 survey=$base/target/debug/examples/survey
 
-# The number of batches that are known to pass without a mutant.
-sound_batches=0
+# The batches that are known to pass without a mutant, by their first seed.
+declare -A sound=()
 
-# detect NAME INVARIANT: runs batches of seeds with the mutant, until some break the invariant.
+# detect NAME INVARIANT WORKLOAD: runs batches of seeds with the mutant, until some break the invariant.
 detect() {
+    local first=${first_seed[$3]}
     local batch start report seeds
     for ((batch = 0; batch < max_batches; batch++)); do
         start=$((first + batch * count))
-        if ((batch == sound_batches)); then
+        if [[ -z ${sound[$start]:-} ]]; then
             SIM_BUG='' "$survey" "$start" "$count" || { echo "error: the seeds fail without a mutant" >&2; exit 1; }
-            sound_batches=$((batch + 1))
+            sound[$start]=1
         fi
         report=$(SIM_BUG=$1 "$survey" "$start" "$count" 2>/dev/null || true)
         seeds=$(awk -v suffix="break \"$2\"" 'index($0, suffix) { sum += $1 } END { print sum + 0 }' <<<"$report")
@@ -44,6 +45,7 @@ detect() {
 
 status=0
 for file in src/testkit/mutants/*.mutant; do
-    detect "$(basename "$file" .mutant)" "$(sed -n 's/^Breaks: //p' "$file")" || status=1
+    workload=$(sed -n 's/^Workload: //p' "$file")
+    detect "$(basename "$file" .mutant)" "$(sed -n 's/^Breaks: //p' "$file")" "${workload:-combined}" || status=1
 done
 exit "$status"

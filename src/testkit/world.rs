@@ -7,6 +7,7 @@ mod agent;
 mod combined;
 mod controller;
 mod dispatcher;
+mod drains;
 mod faults;
 mod journal;
 mod log;
@@ -51,7 +52,7 @@ const SAFETY_MS: u64 = 60_000;
 const LIVENESS_MS: u64 = 200_000;
 /// A run ends early once nothing was planned for this long, in milliseconds. It outlasts every fixed wait.
 const SETTLED_MS: u64 = 30_000;
-/// How often the combined workload lists what waits, in milliseconds.
+/// How often the combined and drain workloads list what waits, in milliseconds.
 const AUDIT_MS: u64 = 1_000;
 /// Machines of a world.
 const AGENTS: usize = 5;
@@ -196,7 +197,7 @@ impl World {
             let delay = self.rng.between(10, 2_000);
             self.at(delay, Event::AgentStart { agent });
         }
-        if self.workload != Workload::Combined {
+        if self.workload.has_random_jobs() {
             self.at(50, Event::User);
         }
         self.at(20, Event::Operator);
@@ -218,6 +219,12 @@ impl World {
                 self.at(AUDIT_MS, Event::Audit);
                 let first_outage = self.rng.between(combined::WARM_UP_MS, SAFETY_MS * 2 / 3);
                 self.at(first_outage, Event::Outage);
+            }
+            Workload::Drains => {
+                self.profile = self.profile.calmer();
+                self.assign_racks();
+                self.at(100, Event::Drainer);
+                self.at(AUDIT_MS, Event::Audit);
             }
         }
     }
@@ -286,6 +293,7 @@ impl World {
             Event::Operator => self.operator_acts(),
             Event::Tenant => self.tenant_acts(),
             Event::Combined => self.combined_acts(),
+            Event::Drainer => self.drainer_acts(),
             Event::Outage => self.outage(),
             Event::Wake => self.wake(),
             Event::Audit => self.audit(),

@@ -12,7 +12,7 @@ use quorate_state::{
     pb::{RolloutStep, SlotAction, SlotChange, rollout_operation::Kind},
 };
 
-use super::{Scene, Step, Verdict};
+use super::{Scene, Step, Verdict, waits};
 use crate::{
     tenant_jobs::gpus,
     world::{Agent, Container, Journal},
@@ -153,6 +153,17 @@ impl Case {
     pub(super) fn contain(&mut self, task: TaskId, agent: usize) {
         let (job, slot) = self.lab.state.task(task).map_or((JobId(9), Slot(9)), |t| (t.job, t.slot));
         self.agents[agent].containers.insert(task, Container::running(job, slot));
+    }
+
+    /// Records the waits of a cluster in which nothing happens for `millis`.
+    pub(super) fn idle(&mut self, millis: u64) {
+        self.journal.stable_since = Some(0);
+        self.journal.waits.clear();
+        for now_ms in [0, millis] {
+            let Self { lab, agents, journal, .. } = &*self;
+            let found = waits(&Scene { state: &lab.state, agents, journal, leader: None, now_ms });
+            self.journal.record_waits(now_ms, found);
+        }
     }
 
     pub(super) fn scene(&self, check: Option<fn(&Scene<'_>) -> Verdict>) -> Verdict {

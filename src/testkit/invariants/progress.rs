@@ -1,6 +1,6 @@
 //! Whatever can make progress does, or ends with a reason.
 //!
-//! Once a second, the combined workload lists the [`waits`] that a user would not accept for long. Each must end within
+//! Once a second, the combined and drain workloads list the [`waits`] that a user would not accept for long. Each must end within
 //! its limit, counted while one leader runs undisturbed.
 
 use std::sync::Arc;
@@ -8,39 +8,49 @@ use std::sync::Arc;
 use quorate_model::{Job, JobKind, JobSpec, JobStatus, Name, NodeStatus, SlotRole, Task, TaskState};
 use quorate_state::{State, pb::DeploymentStatus};
 
-use super::{Invariant, Scene, Verdict, ensure, room};
+use super::{Invariant, Scene, Verdict, ensure, held_up, room};
 use crate::world::{Container, Reach, release_of};
 
 pub(super) const INVARIANT: Invariant = Invariant {
-    always: Some(check),
+    always: Some(|scene| check_waits(scene, WaitKind::Progress)),
     ..Invariant::new(
         "work proceeds or ends with a reason",
-        "every wait has a deadline, and stuck work does not hold up work that could proceed",
+        "every wait has a deadline, and nothing waits without need",
     )
 };
 
 /// The time that a leader gets to act, in milliseconds. It covers the lease that a new leader waits for reports, and a
 /// clock that is 4 s behind its predecessor's.
-const REACTION_MS: u64 = 10_000;
+pub(super) const REACTION_MS: u64 = 10_000;
 
 /// Something that is not happening.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Wait {
+    pub(super) kind: WaitKind,
     /// A description that stays the same until there is progress.
-    what: String,
+    pub(super) what: String,
     /// How long it may last, in milliseconds.
-    limit_ms: u64,
+    pub(super) limit_ms: u64,
+}
+
+/// Which invariant limits a wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum WaitKind {
+    /// This one.
+    Progress,
+    /// [`held_up`].
+    Turn,
 }
 
 impl Wait {
     fn new(what: String) -> Self {
-        Self { what, limit_ms: REACTION_MS }
+        Self { kind: WaitKind::Progress, what, limit_ms: REACTION_MS }
     }
 }
 
-fn check(scene: &Scene<'_>) -> Verdict {
+pub(super) fn check_waits(scene: &Scene<'_>, kind: WaitKind) -> Verdict {
     let Some(stable_since) = scene.journal.stable_since else { return Ok(()) };
-    for (wait, since) in &scene.journal.waits {
+    for (wait, since) in scene.journal.waits.iter().filter(|(wait, _)| wait.kind == kind) {
         let waited = scene.journal.waits_listed_at.saturating_sub(stable_since.max(*since));
         ensure(waited <= wait.limit_ms, || format!("for {waited} ms, {}", wait.what))?;
     }
@@ -58,7 +68,7 @@ pub(crate) fn waits(scene: &Scene<'_>) -> Vec<Wait> {
             found.extend(endless_deployment(scene.state, job, spec));
             found.extend(needless_dependency_wait(scene, job, spec));
             found.extend(missing_replicas(scene, job, spec));
-            found.extend(held_up_drain(scene, job, spec));
+            found.extend(held_up::moves(scene, job, spec));
         }
     }
     found.extend(scene.state.unplaced().filter_map(|task| unused_room(scene.state, task)));
@@ -76,7 +86,11 @@ fn endless_deployment(state: &State, job: &Job, spec: &JobSpec) -> Option<Wait> 
         deployment.resumed_ms,
         deployment.peak_healthy
     );
-    Some(Wait { what, limit_ms: (policy.progress_deadline + policy.delay).as_millis() as u64 + REACTION_MS })
+    Some(Wait {
+        kind: WaitKind::Progress,
+        what,
+        limit_ms: (policy.progress_deadline + policy.delay).as_millis() as u64 + REACTION_MS,
+    })
 }
 
 /// A job does not wait for a service whose replicas all serve, or for a batch whose completion it has seen.
@@ -96,7 +110,7 @@ fn needless_dependency_wait(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Opt
     all_met.then(|| Wait::new(format!("{} has been {:?} without need", job.key(), progress.waiting)))
 }
 
-fn serves(scene: &Scene<'_>, task: &Task) -> bool {
+pub(super) fn serves(scene: &Scene<'_>, task: &Task) -> bool {
     let container = scene.agents.iter().find_map(|agent| agent.containers.get(&task.id));
     scene.state.is_ready(task) && container.and_then(Container::serving_since).is_some()
 }
@@ -147,26 +161,8 @@ fn awaits_dependency_without_fallback(state: &State, job: &Job) -> bool {
     update.from_version == 0 && is_blocked && !has_begun
 }
 
-/// A drain moves a serving replica that fits elsewhere, even while another replica's move is stuck.
-fn held_up_drain(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait> {
-    let state = scene.state;
-    if spec.stays_on_node() || spec.single_instance() {
-        return None;
-    }
-    let is_draining = |task: &Task| state.node_of(task).is_some_and(|node| node.drain.is_some());
-    let leaving: Vec<_> = state.tasks_of(job.id).filter(|task| task.is_live() && is_draining(task)).collect();
-    let could_move = |task: &Task| {
-        let alone = state.tasks_of_slot(job.id, task.slot).filter(|other| other.is_live()).count() == 1;
-        alone && serves(scene, task) && has_room(state, task)
-    };
-    let waiting = leaving.iter().find(|task| could_move(task))?;
-    let what = format!("{} has not begun to leave its node, and {} have stayed", waiting.id, leaving.len());
-    let deadline = state.update_policy(job, spec).progress_deadline;
-    Some(Wait { what, limit_ms: deadline.as_millis() as u64 + REACTION_MS })
-}
-
 /// Whether a node has room for a copy of the task even after every other pending task has been placed on it.
-fn has_room(state: &State, task: &Task) -> bool {
+pub(super) fn has_room(state: &State, task: &Task) -> bool {
     let Some(spec) = state.job(task.job).and_then(|job| job.rules_for(task.version)) else { return false };
     let rivals =
         state.unplaced().filter(|other| other.id != task.id).filter_map(|other| state.spec_of(other));
@@ -183,7 +179,10 @@ fn has_room(state: &State, task: &Task) -> bool {
     let rules = state.placement_spec(task);
     let mut nodes =
         nodes.filter(|node| rules.is_none_or(|rules| rules.placement.violated_by(node).is_none()));
-    nodes.any(|node| room::places(state, (task.job, spec), node, |_| true) > contested)
+    nodes.any(|node| {
+        !room::is_rack_taken(state, task, spec, node)
+            && room::places(state, (task.job, spec), node, |_| true) > contested
+    })
 }
 
 /// A pending task is placed if there is room for it.
@@ -225,7 +224,7 @@ mod tests {
     use quorate_model::{JobId, NodeId, TaskId};
     use quorate_state::{
         Command, lab,
-        pb::{BatchDispatch, NodeDrain, batch_operation::Action, rollout_operation::Kind},
+        pb::{BatchDispatch, batch_operation::Action},
     };
 
     use super::*;
@@ -236,19 +235,7 @@ mod tests {
 
     /// The verdict after nothing has happened for `millis`.
     fn after(case: &mut Case, millis: u64) -> String {
-        case.journal.stable_since = Some(0);
-        case.journal.waits.clear();
-        for now_ms in [0, millis] {
-            let scene = Scene {
-                state: &case.lab.state,
-                agents: &case.agents,
-                journal: &case.journal,
-                leader: None,
-                now_ms,
-            };
-            let found = waits(&scene);
-            case.journal.record_waits(now_ms, found);
-        }
+        case.idle(millis);
         case.scene(INVARIANT.always).err().unwrap_or_default()
     }
 
@@ -269,14 +256,6 @@ mod tests {
         assert!(after(&mut case, 20_000).contains("t1 has been pending beside free room"));
         case.start(TaskId(1), NodeId(1));
         assert_eq!(after(&mut case, 20_000), "");
-    }
-
-    #[test]
-    fn lists_a_drain_that_does_not_begin() {
-        let mut case = Case::serving(service(1));
-        case.observe(Kind::Drain(NodeDrain { node: "n0".into(), ..NodeDrain::default() }).into());
-        after(&mut case, 0);
-        assert!(case.journal.waits.keys().any(|wait| wait.what.contains("t0 has not begun to leave")));
     }
 
     #[test]

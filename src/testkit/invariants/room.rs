@@ -2,13 +2,24 @@
 //!
 //! It knows CPU, memory, host ports, constraints and `maxPerNode`. For a job with other needs it is an upper bound.
 
-use quorate_model::{JobId, JobSpec, Node, Task};
+use quorate_model::{JobId, JobSpec, Node, Operator, Task};
 use quorate_state::State;
+
+use crate::generate::RACK;
 
 /// Whether a matching node is large enough for one task.
 pub(crate) fn fits_empty_node(state: &State, spec: &JobSpec) -> bool {
     let mut matching = state.nodes().filter(|node| spec.placement.violated_by(node).is_none());
     matching.any(|node| spec.reserve().fits(node.facts.allocatable()))
+}
+
+/// Whether `spec` allows one replica per rack, and a slot other than that of `task` uses the node's rack.
+pub(super) fn is_rack_taken(state: &State, task: &Task, spec: &JobSpec, node: &Node) -> bool {
+    let is_distinct =
+        spec.placement.constraints.iter().any(|one| matches!(one.operator, Operator::Distinct(_)));
+    let others = state.tasks_of(task.job).filter(|other| other.slot != task.slot && other.holds_resources());
+    is_distinct
+        && others.filter_map(|other| state.node_of(other)).any(|used| used.label(RACK) == node.label(RACK))
 }
 
 /// How many more tasks of `spec` a node can take beside those for which `stays` holds.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_model::{NodeFacts, NodeId, NodeStatus, TaskId, TaskState, Term};
+use quorate_model::{NodeFacts, NodeId, NodeStatus, SlotRole, TaskId, TaskState, Term};
 use quorate_state::{Applied, Command, Receipt, Report, State};
 
 use super::{
@@ -240,6 +240,10 @@ fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Assignment> {
         "app:missing" => Some(Defect::Missing),
         "app:crash" => Some(Defect::Crashes),
         "app:unready" => Some(Defect::NeverReady),
+        // It runs, but two slots of three cannot start a second task.
+        "app:immobile" if record.tracking.role == SlotRole::Surge => {
+            [Some(Defect::NeverReady), Some(Defect::Missing), None][record.slot.0 as usize % 3]
+        }
         _ => None,
     };
     let batch = spec.kind.is_batch();

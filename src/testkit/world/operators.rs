@@ -8,7 +8,7 @@ use quorate_state::{
     pb::{self, DeploymentStatus, RolloutVerb, rollout_operation::Kind},
 };
 
-use super::{SAFETY_MS, Workload, World, queue::Event};
+use super::{SAFETY_MS, World, queue::Event};
 use crate::generate::{self, GLOBAL, GLOBAL_BATCH, SERVICES, pick};
 
 /// When the operators resume halted deployments: once the cluster has recovered from its last faults.
@@ -26,7 +26,7 @@ impl World {
             }
         } else if self.healed() {
             self.finish_deployments();
-        } else if self.workload != Workload::Combined {
+        } else if self.workload.has_random_jobs() {
             self.operate();
         }
     }

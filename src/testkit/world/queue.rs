@@ -141,6 +141,8 @@ pub(super) enum Event {
     Tenant,
     /// An operator of the combined workload acts.
     Combined,
+    /// An operator of the drain workload acts.
+    Drainer,
     /// A blip or a pause begins.
     Outage,
     /// A pause ends.
@@ -182,6 +184,7 @@ impl Event {
             Self::Outage => 13,
             Self::Wake => 14,
             Self::Audit => 15,
+            Self::Drainer => 16,
         }
     }
 

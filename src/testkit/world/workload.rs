@@ -9,6 +9,8 @@ pub enum Workload {
     Tenants,
     /// One application whose operators use every feature in every deployment state, through blips and pauses.
     Combined,
+    /// Several nodes are emptied at once, and only some replicas can move.
+    Drains,
 }
 
 impl Workload {
@@ -19,13 +21,19 @@ impl Workload {
             Self::Basic => 0,
             Self::Tenants => 1_000_000_000_000_000,
             Self::Combined => 2_000_000_000_000_000,
+            Self::Drains => 3_000_000_000_000_000,
         }
+    }
+
+    /// Whether users and operators submit random jobs and commands.
+    pub(super) fn has_random_jobs(self) -> bool {
+        matches!(self, Self::Basic | Self::Tenants)
     }
 
     /// The workload of a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
-        let later = [Self::Combined, Self::Tenants];
+        let later = [Self::Drains, Self::Combined, Self::Tenants];
         later.into_iter().find(|workload| seed >= workload.first_seed()).unwrap_or(Self::Basic)
     }
 }

@@ -54,6 +54,11 @@ fn seeds_that_combine_features_keep_every_invariant() {
 }
 
 #[test]
+fn seeds_with_stuck_drains_keep_every_invariant() {
+    shard(0, Workload::Drains);
+}
+
+#[test]
 fn rare_histories_keep_every_invariant() {
     let histories = [
         (37_768_346_715_931, "a global job is updated before its first task is known to run"),
@@ -113,7 +118,7 @@ fn rare_histories_keep_every_invariant() {
 
 #[test]
 fn a_seed_gives_the_same_history_each_time() {
-    let workloads = [Workload::Basic, Workload::Tenants, Workload::Combined];
+    let workloads = [Workload::Basic, Workload::Tenants, Workload::Combined, Workload::Drains];
     for seed in workloads.into_iter().flat_map(|workload| (workload.first_seed()..).take(4)) {
         let first = world::run(seed).unwrap();
         let second = world::run(seed).unwrap();

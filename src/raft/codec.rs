@@ -70,17 +70,19 @@ pub(crate) fn put_member(id: u64, peer: &Peer) -> pb::Member {
         stays_learner: peer.desired_role == DesiredRole::Learner,
         replaces: match peer.desired_role {
             DesiredRole::Replace(id) => id,
-            DesiredRole::Voter | DesiredRole::Learner => 0,
+            DesiredRole::Voter | DesiredRole::Learner | DesiredRole::Spare => 0,
         },
         follows: peer.supports,
+        spare: peer.desired_role == DesiredRole::Spare,
     }
 }
 
 pub(crate) fn get_member(member: pb::Member) -> (u64, Peer) {
-    let pb::Member { id, name, addr, api_addr, agent_addr, version, stays_learner, replaces, follows } =
+    let pb::Member { id, name, addr, api_addr, agent_addr, version, stays_learner, replaces, follows, spare } =
         member;
     let desired_role = match replaces {
         0 if stays_learner => DesiredRole::Learner,
+        0 if spare => DesiredRole::Spare,
         0 => DesiredRole::Voter,
         id => DesiredRole::Replace(id),
     };

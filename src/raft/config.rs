@@ -144,6 +144,8 @@ pub struct RaftConfig {
     /// The same limit for stalled API threads. It is much longer because on an overloaded machine a leader
     /// change adds load: every agent reconnects.
     pub stalled_after: Duration,
+    /// A voter that is silent, lags or has a blocked Raft port for this long loses its vote to a spare, if there is one.
+    pub replace_after: Duration,
     /// Updates that a watcher may lag behind before it has to start over. Each keeps the state of its revision alive.
     pub update_queue: usize,
     /// Must be false; the field exists to test that check. A leader that resumed its term after losing its
@@ -167,6 +169,7 @@ impl Default for RaftConfig {
             stall_timeout: Duration::from_secs(5),
             stuck_after: Duration::from_secs(3),
             stalled_after: Duration::from_secs(10),
+            replace_after: Duration::from_secs(30),
             update_queue: 256,
             leader_restore: false,
         }

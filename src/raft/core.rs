@@ -24,6 +24,8 @@ use crate::membership::claims::Claims;
 use crate::monitor::clocks::PeerClocks;
 use crate::monitor::digests::Digests;
 use crate::monitor::peer_status::PeerStatuses;
+use crate::monitor::port_probes::PortProbes;
+use crate::monitor::progress::Progress;
 use crate::read::batch::Rounds;
 use crate::read::confirm::{Confirmed, Probes, Unconfirmed};
 use crate::status::{self, LeaderInfo, Leadership, Metrics};
@@ -61,6 +63,9 @@ pub(crate) struct Core {
     pub(crate) fatal: watch::Sender<Option<FatalError>>,
     pub(crate) digests: Digests,
     pub(crate) peer_statuses: Mutex<PeerStatuses>,
+    pub(crate) port_probes: Mutex<PortProbes>,
+    /// By member; empty unless this node leads.
+    pub(crate) progress: Mutex<BTreeMap<u64, Progress>>,
     pub(crate) peer_clocks: Arc<Mutex<PeerClocks>>,
     /// Managers whose interrupted removal this leader completed, so that a retry reports success.
     pub(crate) completed_removals: Mutex<BTreeSet<String>>,
@@ -147,6 +152,8 @@ impl Core {
             fatal: watch::Sender::new(None),
             digests: Digests::default(),
             peer_statuses: Mutex::default(),
+            port_probes: Mutex::default(),
+            progress: Mutex::default(),
             peer_clocks,
             completed_removals: Mutex::default(),
             changing: tokio::sync::Mutex::new(()),

@@ -1,5 +1,6 @@
 //! Elections, leadership tracking, transfer and failover.
 
+pub(crate) mod blocked_ports;
 pub(crate) mod campaign;
 pub(crate) mod fast_failover;
 pub(crate) mod leadership;

@@ -22,6 +22,7 @@ use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
 use crate::config::{RaftConfig, Timers};
 use crate::core::{Core, Parts};
+use crate::election::blocked_ports;
 use crate::election::campaign;
 use crate::election::fast_failover;
 use crate::election::leadership;
@@ -34,6 +35,8 @@ use crate::membership::roster::MemberChange;
 use crate::monitor::clocks::PeerClocks;
 use crate::monitor::digests;
 use crate::monitor::peer_status;
+use crate::monitor::port_probes;
+use crate::monitor::progress;
 use crate::monitor::sampler;
 use crate::read::batch::{self, Reader};
 use crate::recovery::backup::Backup;
@@ -224,6 +227,9 @@ impl Node {
 
     fn spawn_tasks(&self, group: &TaskGroup, queue: mpsc::Receiver<Reader>, mut rng: Rng) {
         group.spawn(TaskKind::critical("raft-sampler"), sampler::run(self.clone()));
+        group.spawn(TaskKind::critical("raft-port-probes"), port_probes::run(self.core.clone()));
+        group.spawn(TaskKind::critical("raft-blocked-ports"), blocked_ports::watch(self.clone()));
+        group.spawn(TaskKind::critical("raft-progress"), progress::run(self.core.clone()));
         group.spawn(
             TaskKind::critical("raft-campaign"),
             campaign::run(self.core.clone(), rng.fork("campaign")),

@@ -102,10 +102,19 @@ pub(crate) enum DesiredRole {
     /// Voter, once it has caught up and the voter count stays odd.
     #[default]
     Voter,
+    /// Like `Voter`, for one whose vote went to a spare. It tells a leader that completes the swap to keep the member.
+    Spare,
     /// Permanent learner.
     Learner,
     /// Replaces the member with this id once it has caught up.
     Replace(u64),
+}
+
+impl DesiredRole {
+    /// Whether a member with this role stays in the cluster when it loses its vote.
+    pub(crate) fn outlasts_vote(self) -> bool {
+        matches!(self, DesiredRole::Learner | DesiredRole::Spare)
+    }
 }
 
 /// The log id of an entry.

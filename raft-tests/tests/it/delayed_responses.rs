@@ -162,6 +162,13 @@ impl RaftService for Follower {
         Err(Status::unimplemented("not played"))
     }
 
+    async fn exchange_probes(
+        &self,
+        _: Request<ExchangeProbesRequest>,
+    ) -> Result<Response<ExchangeProbesResponse>, Status> {
+        Err(Status::unimplemented("not played"))
+    }
+
     async fn greet(&self, _: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
         Err(Status::unimplemented("not played"))
     }

@@ -3,6 +3,7 @@
 //! A node is marked down when it has been silent for a lease, with these exceptions:
 //!
 //! - Only time in which the leader ran and had a quorum counts (`clock`), and not while it writes the node's record.
+//! - No time counts while the other managers cannot connect to the leader's agent port and no other machine is heard.
 //! - A new leader, or one that resumes after a long pause, gives every node a full lease. Thousands of agents may take
 //!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving.
 //! - Nodes that fall silent together are only suspected at first (`hold`), unless a new agent asks for the node's name.
@@ -176,13 +177,25 @@ impl Liveness {
         loop {
             self.clock.sleep(TICK).await;
             let has_quorum = leadership.borrow().me;
-            self.tick(has_quorum, stretched_lease(&node.view()));
+            let view = node.view();
+            let is_cut_off =
+                node.is_agent_port_failing() && !self.hears_other_machines(&view, &node.identity().name);
+            self.tick(has_quorum && !is_cut_off, stretched_lease(&view));
         }
     }
 
-    fn tick(&self, has_quorum: bool, lease: Duration) {
+    /// Whether a node other than the leader's `own` was heard within half a lease. If so, the agent port works for
+    /// agents, even if it is closed to the other managers.
+    fn hears_other_machines(&self, view: &State, own: &str) -> bool {
+        let contacts = lock(&self.contacts);
+        let since = self.now(&contacts).saturating_sub(stretched_lease(view) / 2);
+        let is_remote = |node: NodeId| view.node(node).is_some_and(|node| node.name.as_str() != own);
+        contacts.last.iter().any(|(node, last)| *last >= since && is_remote(*node))
+    }
+
+    fn tick(&self, listening: bool, lease: Duration) {
         let mut contacts = lock(&self.contacts);
-        let interruption = contacts.clock.tick(self.clock.monotonic(), has_quorum);
+        let interruption = contacts.clock.tick(self.clock.monotonic(), listening);
         // After that long, agents have given up their connections.
         if interruption >= lease {
             contacts.resumed = self.now(&contacts);

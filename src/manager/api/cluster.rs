@@ -167,6 +167,7 @@ impl ClusterService for ClusterApi {
             tasks_pending: view.unplaced_count() as u32,
             jobs: view.jobs().count() as u32,
             admin_address: self.admin.clone(),
+            failure_tolerance: self.core.node.failure_tolerance().map(|count| count as u32),
             divergences: super::raft_status::divergences(&self.core),
             notices: super::raft_status::notices(&self.core)
                 .into_iter()

@@ -84,6 +84,7 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
             Topic::Timers => pb::NoticeTopic::Timers,
             Topic::StepDown => pb::NoticeTopic::StepDown,
             Topic::Claimed => pb::NoticeTopic::Claimed,
+            Topic::Availability => pb::NoticeTopic::Availability,
         }
         .into(),
         words: notice.message,
@@ -197,6 +198,7 @@ impl RaftService for RaftApi {
                 meta: Some(self.core.meta(&self.core.node.view())),
                 committed_index: status.committed.map_or(0, |committed| committed.0),
                 members: self.members(&status.members),
+                failure_tolerance: self.core.node.failure_tolerance().map(|count| count as u32),
             }))
         };
         let forward = async |channel, request| RaftServiceClient::new(channel).get_replication(request).await;

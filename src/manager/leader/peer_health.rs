@@ -36,17 +36,18 @@ async fn follow(core: Core) -> Result<(), Infallible> {
         first_seen = status.members.iter().map(since).collect();
         let led = |member| first_seen.get(&member).map_or(Duration::ZERO, |at| now.since(*at));
         let limit = core.node.extend_deadline(UNREACHABLE_AFTER);
+        let tolerance = || core.node.failure_tolerance().unwrap_or(0);
         for transitions in poll(&status.members, status.id, led, limit, &mut missing) {
             match transitions {
-                Transition::Missing { peer, silent, spare: 0 } => warn!(
+                Transition::Missing { peer, silent } if tolerance() == 0 => warn!(
                     peer,
                     silent_for = %format_duration(silent),
                     "manager is unreachable; one more failure will stop all writes"
                 ),
-                Transition::Missing { peer, silent, spare } => warn!(
+                Transition::Missing { peer, silent } => warn!(
                     peer,
                     silent_for = %format_duration(silent),
-                    failures_tolerated = spare,
+                    failures_tolerated = tolerance(),
                     "manager is unreachable"
                 ),
                 Transition::Recovered(peer) => info!(peer, "manager is reachable again"),
@@ -58,12 +59,7 @@ async fn follow(core: Core) -> Result<(), Infallible> {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Transition<'a> {
-    Missing {
-        peer: &'a str,
-        silent: Duration,
-        /// How many more failures the quorum tolerates.
-        spare: usize,
-    },
+    Missing { peer: &'a str, silent: Duration },
     Recovered(&'a str),
 }
 
@@ -78,15 +74,12 @@ fn poll<'a>(
 ) -> Vec<Transition<'a>> {
     let silence = |member: &MemberStatus| member.last_answer.unwrap_or(Duration::MAX).min(led(member.id));
     let gone = |member: &MemberStatus| member.id != me && silence(member) >= limit;
-    let voters = members.iter().filter(|member| member.voter);
-    let answering = voters.clone().filter(|member| !gone(member)).count();
-    let spare = answering.saturating_sub(voters.count() / 2 + 1);
     missing.retain(|id| members.iter().any(|member| member.id == *id));
     let transitions =
         members.iter().filter_map(|member| match (gone(member), missing.contains(&member.id)) {
             (true, false) => {
                 missing.insert(member.id);
-                Some(Transition::Missing { peer: &member.name, silent: silence(member), spare })
+                Some(Transition::Missing { peer: &member.name, silent: silence(member) })
             }
             (false, true) => {
                 missing.remove(&member.id);
@@ -121,7 +114,7 @@ mod tests {
             "it has not led for long enough to miss anybody"
         );
         let lost = reported(4, &all(None, Some(0)));
-        assert_eq!(lost, [format!("{:?}", Transition::Missing { peer: "m2", silent: secs(4), spare: 0 })]);
+        assert_eq!(lost, [format!("{:?}", Transition::Missing { peer: "m2", silent: secs(4) })]);
         assert!(reported(5, &all(None, Some(0))).is_empty());
         assert_eq!(reported(6, &all(Some(0), Some(0))), [format!("{:?}", Transition::Recovered("m2"))]);
         // The last response dates from an earlier term.
@@ -133,16 +126,5 @@ mod tests {
         let members = [member(1, None), member(2, None)];
         let led = |id| Duration::from_secs(if id == RaftId(2) { 1 } else { 60 });
         assert_eq!(poll(&members, RaftId(1), led, UNREACHABLE_AFTER, &mut BTreeSet::new()), []);
-    }
-
-    #[test]
-    fn a_group_of_five_can_spare_another() {
-        let members = [1, 2, 3, 4, 5].map(|id| member(id, Some(if id == 5 { 7 } else { 0 })));
-        let transitions =
-            poll(&members, RaftId(1), |_| Duration::from_secs(60), UNREACHABLE_AFTER, &mut BTreeSet::new());
-        assert_eq!(
-            transitions,
-            [Transition::Missing { peer: "m5", silent: Duration::from_secs(7), spare: 1 }]
-        );
     }
 }

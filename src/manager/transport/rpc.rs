@@ -30,7 +30,7 @@ use self::failures::Failures;
 use crate::request::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
-const OTHERS: [&str; 26] = [
+const OTHERS: [&str; 27] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -46,6 +46,7 @@ const OTHERS: [&str; 26] = [
     "/quorate.raft.v1.KeyExchangeService/FetchKey",
     "/quorate.raft.v1.RaftService/Append",
     "/quorate.raft.v1.RaftService/CompareState",
+    "/quorate.raft.v1.RaftService/ExchangeProbes",
     "/quorate.raft.v1.RaftService/Greet",
     "/quorate.raft.v1.RaftService/Identify",
     "/quorate.raft.v1.RaftService/InstallSnapshot",

@@ -44,7 +44,9 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
 
         let mut nap = timers.heartbeat;
         let due = lock(&core.election).due(&timers, draw).filter(|_| !leads && may_campaign(&core, &metrics));
-        match due {
+        // A delay and not a ban: a manager with blocked ports may be the only one whose log can win.
+        let deferral = if core.defers_election() { timers.election_max * 2 } else { Duration::ZERO };
+        match due.map(|due| due.saturating_add(deferral)) {
             Some(due) if due <= now => {
                 let mut timer = lock(&core.election);
                 timer.polling(now);

@@ -35,6 +35,15 @@ const REFUSALS: u32 = 2;
 /// Timeout for another voter's probe, on a fast network; at least four heartbeats.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(400);
 
+/// A possible successor. The greatest is chosen, so the order of the fields matters.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    last_log: Option<LogId>,
+    /// As the candidate itself reports it, so that all followers choose the same one.
+    can_serve: bool,
+    id: u64,
+}
+
 /// Waits for streams that break, and acts if their leader is gone.
 pub(crate) async fn watch(core: Arc<Core>, mut broken: mpsc::Receiver<u64>) -> Result<(), FatalError> {
     while let Some(from) = broken.recv().await {
@@ -83,32 +92,37 @@ async fn successor(core: &Core, metrics: &Metrics, leader: u64) -> Option<u64> {
     if !is_gone(core, metrics, leader, core.timing.timers().election_max).await {
         return None;
     }
-    let mine = (core.last_log().await?, core.id);
+    let mine =
+        Candidate { last_log: core.last_log().await?, can_serve: !core.defers_election(), id: core.id };
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     let others = voters.iter().filter(|id| **id != core.id && **id != leader);
     let asked = join_all(others.map(|id| agrees(core, metrics, *id))).await;
-    let mut agreed: Vec<(Option<LogId>, u64)> = asked.into_iter().flatten().collect();
+    let mut agreed: Vec<Candidate> = asked.into_iter().flatten().collect();
     if voters.contains(&core.id) {
         agreed.push(mine);
     }
-    let by: BTreeSet<u64> = agreed.iter().map(|(_, id)| *id).collect();
+    let by: BTreeSet<u64> = agreed.iter().map(|candidate| candidate.id).collect();
     if !is_quorum(metrics.membership_config.get_joint_config(), &by) {
         return None;
     }
-    agreed.into_iter().max().map(|(_, id)| id)
+    agreed.into_iter().max().map(|candidate| candidate.id)
 }
 
 fn response_timeout(core: &Core) -> Duration {
     RESPONSE_TIMEOUT.max(core.config.timers.heartbeat * 4) + core.timing.delay() * (REFUSALS + 3)
 }
 
-async fn agrees(core: &Core, metrics: &Metrics, id: u64) -> Option<(Option<LogId>, u64)> {
+async fn agrees(core: &Core, metrics: &Metrics, id: u64) -> Option<Candidate> {
     let peer = metrics.membership_config.get_node(&id)?;
     let mut client = core.peers.member(id, &peer.addr).ok()?;
     let call =
         client.leader_gone(Request::new(pb::LeaderGoneRequest { leader: Some(put_vote(&metrics.vote)) }));
     let response = tokio::time::timeout(response_timeout(core), call).await.ok()?.ok()?.into_inner();
-    response.agreed.then(|| (response.last.map(get_log_id), id))
+    response.agreed.then(|| Candidate {
+        last_log: response.last.map(get_log_id),
+        can_serve: !response.defers,
+        id,
+    })
 }
 
 /// Asks the successor to start an election now.
@@ -143,6 +157,10 @@ impl Core {
             return pb::LeaderGoneResponse::default();
         }
         let last = self.last_log().await.flatten();
-        pb::LeaderGoneResponse { agreed: true, last: last.as_ref().map(put_log_id) }
+        pb::LeaderGoneResponse {
+            agreed: true,
+            last: last.as_ref().map(put_log_id),
+            defers: self.defers_election(),
+        }
     }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 
 use crate::core::Core;
-use crate::membership::roster::Roster;
 use crate::monitor::conditions::SLOW;
 use crate::types::Vote;
 
@@ -49,10 +48,13 @@ impl Core {
         false
     }
 
-    /// The most up-to-date other voter that is reachable and `wanted`, preferring those with a fast disk.
+    /// The most up-to-date other voter that is reachable and `wanted`, preferring those with the fewest blocked
+    /// ports, and then those with a fast disk.
     pub(crate) fn best_voter(&self, wanted: impl Fn(u64) -> bool) -> Option<u64> {
-        let mut roster = Roster::new(&self.metrics(), self.silence());
-        roster.members.retain(|id, _| wanted(*id));
+        let mut roster = self.monitored_roster(self.silence());
+        roster.members.retain(|id, member| *id != self.id && member.votes && member.answers && wanted(*id));
+        let fewest_blocked = roster.members.values().map(|member| member.blocked.len()).min()?;
+        roster.members.retain(|_, member| member.blocked.len() == fewest_blocked);
         let mut with_fast_disks = roster.clone();
         with_fast_disks.members.retain(|id, _| self.flush_time(*id) < SLOW);
         [with_fast_disks, roster].iter().find_map(|roster| roster.transfer_target(None).ok().flatten())

@@ -24,6 +24,8 @@ pub enum StepDownReason {
     Apply,
     /// The API threads are stalled.
     Stall,
+    /// The other managers cannot connect to one of its ports.
+    Unreachable,
 }
 
 impl StepDownReason {
@@ -34,6 +36,7 @@ impl StepDownReason {
             Self::Flush => "flush",
             Self::Apply => "apply",
             Self::Stall => "stall",
+            Self::Unreachable => "unreachable",
         }
     }
 }
@@ -44,6 +47,7 @@ impl fmt::Display for StepDownReason {
             Self::Flush => "a log flush is stalled",
             Self::Apply => "committed entries are not being applied",
             Self::Stall => "its API threads are stalled",
+            Self::Unreachable => "other managers cannot connect to it",
         })
     }
 }
@@ -145,27 +149,29 @@ pub(crate) async fn watch(node: Node) -> Result<(), FatalError> {
             continue;
         };
         tracing::warn!(term = term.0, reason = %reason, "the leader cannot make progress; transferring leadership");
-        if step_down(&node).await {
-            node.core.step_down.send_modify(|last| {
-                let count = last.map_or(0, |last| last.count) + 1;
-                *last = Some(StepDown { term, reason, count, at: clock.monotonic() });
-            });
-        } else {
-            tracing::warn!(reason = %reason, "no other voter can take over; this manager remains the leader");
-        }
+        step_down(&node, term, reason, |_| true).await;
         watchdog.handed_over(clock.monotonic());
     }
 }
 
-/// Transfers leadership and returns whether that succeeded.
+/// Transfers leadership of `term` to a `wanted` voter, and records why.
 ///
 /// openraft stores the new vote before it reports the change. With a hung disk, the change shows only when
 /// the quorum acknowledgement expires.
-async fn step_down(node: &Node) -> bool {
+pub(super) async fn step_down(node: &Node, term: Term, reason: StepDownReason, wanted: impl Fn(u64) -> bool) {
+    let core = &node.core;
     let mut leadership = node.leadership();
-    let limit = node.core.silence() + node.timers().election_max;
-    node.hand_over().await
-        || tokio::time::timeout(limit, leadership.wait_for(|now| !now.me)).await.is_ok_and(|now| now.is_ok())
+    let limit = core.silence() + node.timers().election_max;
+    let has_ended = core.hand_over(|| core.best_voter(&wanted)).await
+        || tokio::time::timeout(limit, leadership.wait_for(|now| !now.me)).await.is_ok_and(|now| now.is_ok());
+    if !has_ended {
+        tracing::warn!(reason = %reason, "no other voter can take over; this manager remains the leader");
+        return;
+    }
+    core.step_down.send_modify(|last| {
+        let count = last.map_or(0, |last| last.count) + 1;
+        *last = Some(StepDown { term, reason, count, at: core.clock.monotonic() });
+    });
 }
 
 fn vitals(node: &Node) -> Vitals {

@@ -11,7 +11,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use quorate_base::Timestamp;
 use quorate_base::sync::lock;
-use quorate_model::RaftId;
+use quorate_model::{ClusterVersion, RaftId};
 use quorate_wire::raft as pb;
 use tokio::sync::MutexGuard;
 use tonic::{Code, Request, Status};
@@ -67,6 +67,7 @@ impl Core {
         let step = match roster.step(id, &peer) {
             // Another disk replaced it while it was offline.
             Step::Add { .. } if request.was_member => Step::Unknown,
+            wait @ Step::Wait(_) => self.swap_in(&roster, id).map_or(wait, Step::Promote),
             step => step,
         };
         match step {
@@ -102,6 +103,16 @@ impl Core {
         Ok(pb::JoinResponse { cluster: put_cluster(cluster), epoch: header.epoch.max(1), voter, waits_for })
     }
 
+    /// The plan by which the waiting learner `id` takes the place of a lost voter, if there is one.
+    fn swap_in(&self, roster: &Roster, id: u64) -> Option<Plan> {
+        // An older leader that completed the swap would remove the voter from the cluster.
+        let is_supported = self.published.view().settings().version >= ClusterVersion::V4;
+        let plan = roster.swap_in(id).filter(|_| is_supported)?;
+        let spare = &roster.members.get(&id)?.peer.name;
+        tracing::warn!(spare, "a voter is lost; a spare manager takes its place");
+        Some(plan)
+    }
+
     /// Adds a manager at its own request, unless its name is in the membership.
     pub(crate) async fn add_invited(&self, member: &pb::Member) -> Result<(), Status> {
         if !self.metrics().membership_config.nodes().any(|(_, peer)| peer.name == member.name) {
@@ -126,7 +137,7 @@ impl Core {
         if let [former, .., next] = metrics.membership_config.get_joint_config().as_slice() {
             let leaves = |id: &&u64| {
                 let peer = metrics.membership_config.get_node(id);
-                !next.contains(id) && peer.is_some_and(|peer| peer.desired_role != DesiredRole::Learner)
+                !next.contains(id) && peer.is_some_and(|peer| !peer.desired_role.outlasts_vote())
             };
             let gone: BTreeSet<u64> = former.iter().filter(leaves).copied().collect();
             let peers = gone.iter().filter_map(|id| metrics.membership_config.get_node(id));
@@ -136,11 +147,7 @@ impl Core {
             lock(&self.completed_removals).extend(names);
         }
         self.hear_voters().await;
-        let mut roster = Roster::new(&self.metrics(), self.silence());
-        for (id, offset) in self.skewed_clocks() {
-            roster.members.entry(id).and_modify(|member| member.clock = Some(offset));
-        }
-        Ok(roster)
+        Ok(self.monitored_roster(self.silence()))
     }
 
     /// Completes a previous leader's joint change, if this node leads.

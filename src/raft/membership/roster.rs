@@ -5,12 +5,16 @@
 //!   keeps its vote, even after replacing its disk.
 //! - After a change, a quorum of voters must be reachable and caught up.
 
+mod spare;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{ChangeMembers, Instant as _};
 
 use crate::error::MembershipError;
 use crate::monitor::clocks::ClockOffset;
+use crate::monitor::reachability::{Port, Reachability};
+use crate::read::confirm::is_quorum;
 use crate::status::Metrics;
 use crate::types::{DesiredRole, Peer};
 
@@ -28,11 +32,26 @@ pub(crate) struct Member {
     pub(crate) behind: Option<u64>,
     /// Its clock offset, if excessive.
     pub(crate) clock: Option<ClockOffset>,
+    /// Its ports that most other voters cannot connect to.
+    pub(crate) blocked: BTreeSet<Port>,
+    /// Whether an entry has waited too long for it, however few it lacks.
+    pub(crate) stalled: bool,
+    /// Whether it has been unhealthy for long enough to be replaced.
+    pub(crate) lost: bool,
 }
 
 impl Member {
     fn is_ready(&self) -> bool {
         self.answers && self.behind.is_some_and(|behind| behind <= CAUGHT_UP)
+    }
+
+    pub(crate) fn is_keeping_up(&self) -> bool {
+        self.is_ready() && !self.stalled
+    }
+
+    /// Whether it would also keep up under another leader, which may need a new connection.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.is_keeping_up() && !self.blocked.contains(&Port::Raft)
     }
 }
 
@@ -107,7 +126,7 @@ impl Roster {
                 votes: voters.contains(id),
                 answers: me || heard.is_some_and(|at| at.elapsed() < silence),
                 behind: if me { Some(0) } else { matched.map(|m| last.saturating_sub(m.index)) },
-                clock: None,
+                ..Member::default()
             };
             (*id, member)
         };
@@ -179,6 +198,8 @@ impl Roster {
         if let Some(desired_role) = desired_role {
             steps.extend(self.set_desired_role(named.iter().copied(), desired_role));
         }
+        let filling_vacancies = after.difference(&voters).copied().filter(|id| !named.contains(id));
+        steps.extend(self.set_desired_role(filling_vacancies, DesiredRole::Voter));
         steps.extend(voter_changes(&voters, &after));
         if change == MemberChange::Remove {
             let learners: BTreeSet<u64> = named.difference(&voters).copied().collect();
@@ -238,13 +259,8 @@ impl Roster {
 
     /// The learners to promote, in name order, keeping the voter count odd.
     fn promotable(&self, voters: &BTreeSet<u64>, except: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let waits = |(id, member): &(&u64, &Member)| {
-            !member.votes
-                && !except.contains(id)
-                && self.is_to_vote(member)
-                && self.check_candidate(**id).is_ok()
-                && self.same_name(**id, &member.peer).is_empty()
-        };
+        let waits =
+            |(id, member): &(&u64, &Member)| !except.contains(id) && self.awaits_promotion(**id, member);
         let mut ready: Vec<(&u64, &Member)> = self.members.iter().filter(waits).collect();
         ready.sort_by_key(|(id, member)| (&member.peer.name, **id));
         if (voters.len() + ready.len()).is_multiple_of(2) {
@@ -253,9 +269,17 @@ impl Roster {
         ready.into_iter().map(|(id, _)| *id).collect()
     }
 
+    /// Whether the member is a learner that could get a vote now.
+    fn awaits_promotion(&self, id: u64, member: &Member) -> bool {
+        !member.votes
+            && self.is_to_vote(member)
+            && self.check_candidate(id).is_ok()
+            && self.same_name(id, &member.peer).is_empty()
+    }
+
     fn is_to_vote(&self, member: &Member) -> bool {
         match member.peer.desired_role {
-            DesiredRole::Voter => true,
+            DesiredRole::Voter | DesiredRole::Spare => true,
             DesiredRole::Learner => false,
             // The member to replace is gone, so this is an ordinary promotion.
             DesiredRole::Replace(old) => !self.members.contains_key(&old),
@@ -471,7 +495,31 @@ impl Roster {
         }
         let voter = ids.into_iter().find(|id| self.members.get(id).is_some_and(|m| m.votes));
         let voter = voter.ok_or_else(|| MembershipError::NotAVoter { name: name.to_owned() })?;
-        self.check_ready(voter).map(|()| Some(voter))
+        self.check_ready(voter)?;
+        self.check_ports(voter).map(|()| Some(voter))
+    }
+
+    /// Refuses a successor that lacks a port which the leader serves.
+    fn check_ports(&self, id: u64) -> Result<(), MembershipError> {
+        let (Some(member), Some(leader)) = (self.members.get(&id), self.members.get(&self.me)) else {
+            return Ok(());
+        };
+        let Some(port) = member.blocked.difference(&leader.blocked).next() else { return Ok(()) };
+        Err(MembershipError::Unreachable {
+            who: format!("manager {}", member.peer.name),
+            addr: port.address(&member.peer).to_owned(),
+            why: Some(format!("other managers cannot connect to its {port} port: check the firewalls")),
+        })
+    }
+
+    /// Whether voter `id` could commit as the leader. Open ports do not show that: a frozen voter has them too.
+    pub(crate) fn can_succeed(&self, id: u64, reachability: &Reachability) -> bool {
+        let mut supporters = self.voters();
+        supporters.retain(|voter| {
+            let is_reached = !reachability.blocked_for(id, *voter).contains(&Port::Raft);
+            is_reached && self.members.get(voter).is_some_and(Member::is_keeping_up)
+        });
+        supporters.contains(&id) && is_quorum(&reachability.configs, &supporters)
     }
 }
 

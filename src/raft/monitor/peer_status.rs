@@ -83,6 +83,8 @@ pub enum Topic {
     StepDown,
     /// Another cluster has a member at this manager's address.
     Claimed,
+    /// A running manager has a blocked port, or does not keep up with the log.
+    Availability,
 }
 
 /// A warning about a manager, for operators.
@@ -138,6 +140,7 @@ fn put_step_down(last: StepDown, now: Mono) -> pb::StepDown {
         StepDownReason::Flush => pb::Trouble::Flush,
         StepDownReason::Apply => pb::Trouble::Apply,
         StepDownReason::Stall => pb::Trouble::Stall,
+        StepDownReason::Unreachable => pb::Trouble::Unreachable,
     };
     pb::StepDown {
         term: last.term.0,
@@ -166,6 +169,7 @@ fn get_step_down(reported: pb::StepDown, now: Mono) -> Option<StepDown> {
         pb::Trouble::Flush => StepDownReason::Flush,
         pb::Trouble::Apply => StepDownReason::Apply,
         pb::Trouble::Stall => StepDownReason::Stall,
+        pb::Trouble::Unreachable => StepDownReason::Unreachable,
     };
     let at = now.checked_sub(Duration::from_millis(reported.ago_ms))?;
     Some(StepDown { term: Term(reported.term), reason, count: reported.count, at })
@@ -340,13 +344,15 @@ impl Node {
         metrics.membership_config.nodes().filter_map(notice).collect()
     }
 
-    /// Current warnings: [slowness](Node::slowness), clock skew, address conflicts, and step-downs in the last
-    /// day.
+    /// Current warnings: [slowness](Node::slowness), blocked ports, lag, clock skew, address conflicts, and
+    /// step-downs in the last day.
     pub fn notices(&self) -> Vec<Notice> {
         let core = &self.core;
         let metrics = core.metrics();
         let now = core.clock.monotonic();
         let mut notices = self.slowness();
+        notices.extend(core.blocked_port_notices());
+        notices.extend(core.lag_notices());
         notices.extend(core.claim_warning().map(|message| Notice {
             manager: core.peer.name.clone(),
             topic: Topic::Claimed,

@@ -187,6 +187,11 @@ impl Peers {
         Ok(client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
     }
 
+    /// Whether `addr` is valid, and the security mode allows connections to it.
+    pub(crate) fn may_dial(&self, addr: &str) -> bool {
+        self.security.dialer(Profile::Peer, addr).is_ok()
+    }
+
     /// A client for Identify and Join, before the peer's Raft id is known.
     pub(crate) fn non_member(&self, addr: &str) -> Result<RaftServiceClient<Channel>, EndpointError> {
         Ok(RaftServiceClient::new(self.channel(addr, Lane::Control)?))

@@ -288,6 +288,15 @@ impl RaftService for Service {
         }))
     }
 
+    async fn exchange_probes(
+        &self,
+        request: Request<pb::ExchangeProbesRequest>,
+    ) -> Result<Response<pb::ExchangeProbesResponse>, Status> {
+        let from = self.admit(request.metadata()).await?.from;
+        self.core.record_probe_report(from, request.into_inner().report);
+        Ok(Response::new(pb::ExchangeProbesResponse { report: Some(self.core.probe_report()) }))
+    }
+
     async fn compare_state(
         &self,
         request: Request<pb::CompareStateRequest>,

@@ -353,3 +353,15 @@ fn a_leader_that_moved_waits_only_for_the_nodes_that_have_not_found_it() {
     leader.run(secs(190), |index| index < 3);
     assert!(leader.down[&4] >= AFTER_MOVE, "{:?}", leader.down);
 }
+
+#[test]
+fn a_leader_notices_within_a_lease_that_it_hears_only_its_own_machine() {
+    let mut leader = Leader::of(3).settled();
+    let own = leader.lab.state.node(leader.nodes[0]).unwrap().name.to_string();
+    let hears_others = |leader: &Leader| leader.liveness.hears_other_machines(&leader.lab.state, &own);
+    assert!(hears_others(&leader));
+    leader.run(secs(3), |index| index == 0);
+    assert!(!hears_others(&leader));
+    leader.run(secs(1), |index| index == 1);
+    assert!(hears_others(&leader));
+}

@@ -1,6 +1,6 @@
 //! Gauges derived from Raft and the state at scrape time.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Filter, Job, JobKind, NodeStatus, Resources, Task, TaskState};
@@ -33,9 +33,6 @@ const PENDING_REASONS: [&str; 14] = [
     "tasks",
     "capability",
 ];
-
-/// A manager that has not responded to the leader for this long counts as failed.
-const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Updates the gauges and returns whether this manager is the leader. Only the leader exports those of the
 /// replicated state.
@@ -81,12 +78,7 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
             let matched = member.matched.map_or(0, |r| r.0);
             metrics::raft_replication_lag(&member.name, last.saturating_sub(matched));
         }
-        let answers = |member: &&MemberStatus| {
-            member.id == status.id || member.last_answer.is_some_and(|ago| ago <= PEER_TIMEOUT)
-        };
-        let voters = || status.members.iter().filter(|member| member.voter);
-        let quorum = voters().count() / 2 + 1;
-        metrics::raft_failure_tolerance(voters().filter(answers).count().saturating_sub(quorum));
+        metrics::raft_failure_tolerance(core.node.failure_tolerance().unwrap_or(0));
         count(&core.node.view());
         count_deployments(&core.node.view());
         let key = keys::data_key(core).ok();

@@ -3,15 +3,17 @@
 use openraft::ChangeMembers as C;
 
 use super::*;
+use crate::monitor::reachability::tests::network;
 
-/// Parses members: a one-letter name, then `v` (voter), `w` (awaits promotion), `l` (learner) or `r` and an
-/// id (replaces it). Flags: `-` unreachable, `~` lagging, `!` clock skew. Ids start at 1; the first member
-/// leads.
+/// Parses members: a one-letter name, then `v` (voter), `w` (awaits promotion), `s` (spare), `l` (learner) or `r` and an
+/// id (replaces it). Flags: `-` unreachable, `~` lagging, `!` clock skew, `x` lost, `=` stalled, `#` Raft port
+/// blocked. Ids start at 1; the first member leads.
 fn roster(text: &str) -> Roster {
     let member = |word: &str| {
         let (name, rest) = word.split_at(1);
         let desired_role = match rest.as_bytes()[0] {
             b'v' | b'w' => DesiredRole::Voter,
+            b's' => DesiredRole::Spare,
             b'l' => DesiredRole::Learner,
             _ => DesiredRole::Replace(rest[1..2].parse().unwrap()),
         };
@@ -21,6 +23,9 @@ fn roster(text: &str) -> Roster {
             answers: !rest.contains('-'),
             behind: Some(if rest.contains('~') { CAUGHT_UP + 1 } else { 0 }),
             clock: rest.contains('!').then_some(ClockOffset(3_600_000)),
+            blocked: rest.contains('#').then_some(Port::Raft).into_iter().collect(),
+            stalled: rest.contains('='),
+            lost: rest.contains('x'),
         }
     };
     Roster { me: 1, members: (1..).zip(text.split(' ').map(member)).collect() }
@@ -59,6 +64,7 @@ fn outcome(roster: &Roster, plan: Result<Plan, MembershipError>) -> String {
         let role = match m.peer.desired_role {
             _ if voters.contains(id) => "v".to_owned(),
             DesiredRole::Voter => "w".to_owned(),
+            DesiredRole::Spare => "s".to_owned(),
             DesiredRole::Learner => "l".to_owned(),
             DesiredRole::Replace(old) => format!("r{old}"),
         };
@@ -266,5 +272,51 @@ fn only_a_member_that_says_who_it_is_is_known_to_be_alive() {
     ];
     for (members, found, liveness) in cases {
         assert_eq!(roster(members).liveness(2, found), liveness, "{members} {found:?}");
+    }
+}
+
+#[test]
+fn a_spare_takes_the_place_of_a_lost_voter_only_when_that_is_safe() {
+    for (members, expected) in [
+        ("av bv cv-x dw", Some("av bv cs dv")),
+        ("av bv cv=x ds", Some("av bv cs dv")),
+        ("av bv-x cv-x dw ev fv", Some("av bs cv dv ev fv")),
+        ("av bv cv- dw", None),
+        ("av#x bv cv dw", None),
+        // The learner is unfit, or must not vote.
+        ("av bv cv-x dl", None),
+        ("av bv cv-x dw-", None),
+        ("av bv cv-x dw~", None),
+        ("av bv cv-x dw=", None),
+        ("av bv cv-x dw!", None),
+        ("av bv cv-x dw#", None),
+        // The change could not commit.
+        ("av bv= cv-x dw", None),
+        // The place is taken.
+        ("av bv cv-x dw cw~", None),
+        ("av bv cv-x dw er3~", None),
+    ] {
+        let roster = roster(members);
+        let swapped = roster.swap_in(4).map(|plan| outcome(&roster, Ok(plan)));
+        assert_eq!(swapped.as_deref(), expected, "{members}");
+    }
+}
+
+#[test]
+fn an_operator_cannot_make_a_blocked_voter_lead_unless_the_leader_is_blocked_too() {
+    let refusal = roster("av bv# cv").transfer_target(Some("b")).unwrap_err().to_string();
+    assert!(refusal.contains("cannot connect to its Raft port"), "{refusal}");
+    assert_eq!(roster("av# bv# cv").transfer_target(Some("b")).unwrap(), Some(2));
+}
+
+#[test]
+fn a_successor_needs_a_quorum_that_it_reaches_and_that_keeps_up() {
+    for (members, faults, expected) in [
+        ("av bv cv", "23>1:r", true),
+        ("av bv= cv", "23>1:a", false),
+        ("av bv cv-", "2>1:r -3", false),
+        ("av bv cv-", "2>1:a -3", true),
+    ] {
+        assert_eq!(roster(members).can_succeed(2, &network(3, faults)), expected, "{members}, {faults}");
     }
 }

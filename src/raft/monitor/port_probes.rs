@@ -1,0 +1,263 @@
+//! Probes the ports of the other managers, and exchanges the results with them.
+//!
+//! A probe is a new TCP connection. The kernel accepts it, so a busy manager passes, and a firewall that spares
+//! established connections is still found. Reports travel in requests and in responses, so a manager that nobody
+//! can dial still gets them.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::{join, join_all};
+use futures::stream::FuturesUnordered;
+use quorate_base::sync::lock;
+use quorate_base::time::Mono;
+use quorate_model::ClusterVersion;
+use quorate_wire::raft as pb;
+
+use crate::core::Core;
+use crate::monitor::peer_status::{Notice, Topic};
+use crate::monitor::reachability::{Port, Reachability, Report, describe};
+use crate::node::Node;
+use crate::types::Peer;
+
+/// Interval between the probes of an open port, and between exchanges.
+const INTERVAL: Duration = Duration::from_millis(400);
+/// On a fast network, a probe counts as failed after this time, and the next one starts.
+const RETRY: Duration = Duration::from_millis(250);
+/// How long a probe may still succeed after that, so that a link that turns slow does not look blocked.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a peer's report is used, in retry intervals.
+const REPORT_INTERVALS: u32 = 8;
+/// How long the addresses of a host name are used while they work.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// This manager's results, and the last report of each peer.
+#[derive(Debug, Default)]
+pub(crate) struct PortProbes {
+    own: Report,
+    received: BTreeMap<u64, Received>,
+}
+
+#[derive(Debug)]
+struct Received {
+    report: Report,
+    /// Identifies the peer's process.
+    run: u64,
+    at: Mono,
+}
+
+fn put_report(report: &Report, run: u64) -> pb::ProbeReport {
+    let failing = report.iter().map(|(&(member, port), &failures)| {
+        let port = match port {
+            Port::Api => pb::ManagerPort::Api,
+            Port::Agent => pb::ManagerPort::Agent,
+            Port::Raft => pb::ManagerPort::Raft,
+        };
+        pb::FailingPort { member, port: port.into(), failures }
+    });
+    pb::ProbeReport { run, failing: failing.collect() }
+}
+
+/// Skips unknown ports.
+fn get_report(reported: &pb::ProbeReport) -> Report {
+    let known = reported.failing.iter().filter_map(|failing| {
+        let port = match failing.port() {
+            pb::ManagerPort::Unspecified => return None,
+            pb::ManagerPort::Api => Port::Api,
+            pb::ManagerPort::Agent => Port::Agent,
+            pb::ManagerPort::Raft => Port::Raft,
+        };
+        Some(((failing.member, port), failing.failures))
+    });
+    known.collect()
+}
+
+impl Core {
+    /// The interval between the probes of a failing port, at the cluster's current speed.
+    pub(crate) fn probe_retry(&self) -> Duration {
+        RETRY.max(self.config.timers.heartbeat * 2).max(self.timing.delay())
+    }
+
+    fn is_current_report(&self, received: &Received) -> bool {
+        self.clock.monotonic().since(received.at) < self.probe_retry() * REPORT_INTERVALS
+    }
+
+    /// The current reports, including this manager's.
+    pub(crate) fn reachability(&self) -> Reachability {
+        let configs = self.metrics().membership_config.get_joint_config().clone();
+        let probes = lock(&self.port_probes);
+        let current = probes.received.iter().filter(|(_, received)| self.is_current_report(received));
+        let theirs = current.map(|(id, received)| (*id, received.report.clone()));
+        Reachability { configs, reports: theirs.chain([(self.id, probes.own.clone())]).collect() }
+    }
+
+    /// When the oldest current report of a peer arrived.
+    pub(crate) fn oldest_report(&self) -> Option<Mono> {
+        let probes = lock(&self.port_probes);
+        let current = probes.received.values().filter(|received| self.is_current_report(received));
+        current.map(|received| received.at).min()
+    }
+
+    /// This manager's results, for a peer.
+    pub(crate) fn probe_report(&self) -> pb::ProbeReport {
+        put_report(&lock(&self.port_probes).own, self.run)
+    }
+
+    /// Records the results of member `from`.
+    pub(crate) fn record_probe_report(&self, from: u64, reported: Option<pb::ProbeReport>) {
+        let is_member = self.metrics().membership_config.get_node(&from).is_some();
+        let Some(reported) = reported.filter(|_| is_member) else { return };
+        let received =
+            Received { report: get_report(&reported), run: reported.run, at: self.clock.monotonic() };
+        let mut probes = lock(&self.port_probes);
+        let has_started =
+            probes.received.insert(from, received).is_none_or(|before| before.run != reported.run);
+        if has_started {
+            // Its ports were closed because it was not running.
+            probes.own.retain(|(member, _), _| *member != from);
+        }
+    }
+
+    /// Names the ports of running managers that this one cannot connect to.
+    pub(crate) fn blocked_port_notices(&self) -> Vec<Notice> {
+        let reachability = self.reachability();
+        let now = self.clock.monotonic();
+        let notice = |(id, peer): (u64, Peer)| {
+            let ports = reachability.blocked_for(self.id, id);
+            // A manager that has died stopped reporting before its ports counted as blocked.
+            let is_running =
+                now.since(lock(&self.port_probes).received.get(&id)?.at) < self.probe_retry() * 3;
+            if ports.is_empty() || !is_running {
+                return None;
+            }
+            let who =
+                if ports.is_subset(&reachability.blocked(id)) { "other managers" } else { &self.peer.name };
+            let ports = describe(&ports, &peer);
+            let message =
+                format!("it is running, but {who} cannot connect to its {ports}; check the firewalls");
+            Some(Notice { manager: peer.name, topic: Topic::Availability, message, ago: None })
+        };
+        targets(self).into_iter().filter_map(notice).collect()
+    }
+}
+
+impl Node {
+    /// Whether most of the other voters failed in their last attempt to connect to this manager's agent port.
+    pub fn is_agent_port_failing(&self) -> bool {
+        self.core.reachability().failing(self.core.id).contains(&Port::Agent)
+    }
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
+    loop {
+        let members = targets(&core);
+        {
+            let mut probes = lock(&core.port_probes);
+            probes.own.retain(|(id, _), _| members.contains_key(id));
+            probes.received.retain(|id, _| members.contains_key(id));
+        }
+        let watching = join_all(members.iter().map(|(id, peer)| watch_member(&core, *id, peer)));
+        let changed = async {
+            while targets(&core) == members {
+                tokio::time::sleep(INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = changed => {}
+            _ = join(watching, std::future::pending::<()>()) => {}
+        }
+    }
+}
+
+/// The other members, each with the Raft address at which it was last found.
+fn targets(core: &Core) -> BTreeMap<u64, Peer> {
+    let metrics = core.metrics();
+    let removed = core.removed.load(Ordering::Relaxed);
+    let others = metrics.membership_config.nodes().filter(|(id, _)| **id != core.id && !removed);
+    let located = others.map(|(id, peer)| {
+        let addr = core.peers.address(*id).unwrap_or_else(|| peer.addr.clone());
+        (*id, Peer { addr, ..peer.clone() })
+    });
+    located.collect()
+}
+
+/// Every port and the exchange have a loop of their own, so that one that hangs delays no other.
+async fn watch_member(core: &Core, id: u64, peer: &Peer) {
+    let ports = join_all(Port::ALL.map(|port| watch_port(core, (id, port), port.address(peer))));
+    join(ports, exchange_reports(core, id)).await;
+}
+
+async fn exchange_reports(core: &Core, id: u64) {
+    loop {
+        let reported = request_report(core, id).await;
+        let is_about_us =
+            reported.iter().flat_map(|report| &report.failing).any(|port| port.member == core.id);
+        core.record_probe_report(id, reported);
+        tokio::time::sleep(if is_about_us { RETRY } else { INTERVAL }).await;
+    }
+}
+
+async fn request_report(core: &Core, id: u64) -> Option<pb::ProbeReport> {
+    let membership = core.metrics().membership_config;
+    let peer = membership.get_node(&id).filter(|peer| peer.supports >= ClusterVersion::V4.0)?;
+    let mut client = core.peers.member(id, &peer.addr).ok()?;
+    let call = client.exchange_probes(pb::ExchangeProbesRequest { report: Some(core.probe_report()) });
+    tokio::time::timeout(core.read_timeout(), call).await.ok()?.ok()?.into_inner().report
+}
+
+async fn watch_port(core: &Core, target: (u64, Port), address: &str) {
+    let mut probes = FuturesUnordered::new();
+    let mut addresses = Vec::new();
+    let mut resolve_at = core.clock.monotonic();
+    while core.peers.may_dial(address) {
+        if core.clock.monotonic() >= resolve_at {
+            addresses = resolve(address).await;
+            resolve_at = core.clock.monotonic().saturating_add(RESOLVE_INTERVAL);
+        }
+        probes.extend(addresses.iter().cloned().map(probe));
+        // A name that does not resolve says nothing about the port.
+        if addresses.is_empty()
+            || tokio::time::timeout(core.probe_retry(), success(&mut probes)).await.is_ok()
+        {
+            probes.clear();
+            lock(&core.port_probes).own.remove(&target);
+            tokio::time::sleep(INTERVAL).await;
+        } else {
+            // The host may have another address by now.
+            resolve_at = core.clock.monotonic();
+            let mut results = lock(&core.port_probes);
+            let failures = results.own.entry(target).or_default();
+            *failures = failures.saturating_add(1);
+        }
+    }
+    lock(&core.port_probes).own.remove(&target);
+}
+
+async fn probe(address: String) -> bool {
+    matches!(tokio::time::timeout(PROBE_TIMEOUT, quorate_pki::knock(&address)).await, Ok(Ok(())))
+}
+
+/// Completes only when one of the probes connects.
+async fn success(probes: &mut FuturesUnordered<impl Future<Output = bool>>) {
+    while let Some(connected) = probes.next().await {
+        if connected {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// Runs outside a probe's timeout: a lookup cannot be cancelled, so slow ones would pile up.
+async fn resolve(address: &str) -> Vec<String> {
+    if cfg!(quorate_sim) {
+        return vec![address.to_owned()];
+    }
+    let found = tokio::net::lookup_host(address).await;
+    found.into_iter().flatten().map(|address| address.to_string()).collect()
+}

@@ -1,0 +1,133 @@
+//! The leader's record of which members keep up, and the failure tolerance that follows from it.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_base::sync::lock;
+
+use crate::core::Core;
+use crate::membership::roster::{Member, Roster};
+use crate::monitor::peer_status::{Notice, Topic};
+use crate::node::Node;
+
+/// Interval between samples. Time is counted in samples, so a pause of the leader counts against nobody.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// A member that is silent for this long does not count towards the tolerance.
+const SILENT_AFTER: Duration = Duration::from_secs(3);
+/// Neither does one that takes this long to store an entry, in a cluster of normal speed.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+/// The recent history of one member under this leader.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// The log index that it has to reach next.
+    awaited: u64,
+    awaited_for: Duration,
+    unhealthy_for: Duration,
+}
+
+impl Progress {
+    /// Adds a sample, taken while the leader's log ends at `last`.
+    fn sampled(self, member: &Member, last: u64) -> Progress {
+        let unhealthy_for = if member.is_healthy() { Duration::ZERO } else { self.unhealthy_for + INTERVAL };
+        let has_arrived = member.behind.is_some_and(|behind| last.saturating_sub(behind) >= self.awaited);
+        if has_arrived {
+            return Progress { awaited: last, awaited_for: Duration::ZERO, unhealthy_for };
+        }
+        Progress { awaited_for: self.awaited_for + INTERVAL, unhealthy_for, ..self }
+    }
+}
+
+impl Core {
+    /// The roster with the findings of the monitors. A member is reachable for `silence` after its last response.
+    pub(crate) fn monitored_roster(&self, silence: Duration) -> Roster {
+        let mut roster = Roster::new(&self.metrics(), silence);
+        let reachability = self.reachability();
+        let skewed = self.skewed_clocks();
+        for (id, member) in &mut roster.members {
+            let progress = lock(&self.progress).get(id).copied().unwrap_or_default();
+            let is_overdue = progress.awaited_for >= self.timing.extend(STALLED_AFTER);
+            member.clock = skewed.get(id).copied();
+            member.blocked = reachability.blocked(*id);
+            // The samples are older than the metrics, so a member that has just recovered gets the benefit.
+            member.stalled = is_overdue && member.behind != Some(0);
+            member.lost = progress.unhealthy_for >= self.config.replace_after && !member.is_healthy();
+        }
+        roster
+    }
+
+    /// The roster by which health is judged; `None` unless this node leads.
+    fn health_roster(&self) -> Option<Roster> {
+        let leads = self.leadership.borrow().me;
+        leads.then(|| self.monitored_roster(SILENT_AFTER.max(self.silence())))
+    }
+
+    /// On the leader, names the voters that respond but do not keep up.
+    pub(crate) fn lag_notices(&self) -> Vec<Notice> {
+        let members = self.health_roster().unwrap_or_default().members.into_values();
+        let notice = |member: Member| {
+            let is_lagging = member.votes && member.answers && !member.is_keeping_up();
+            let behind = member.behind.filter(|_| is_lagging)?;
+            let message = format!(
+                "it is not keeping up with the log (lag {behind}) and adds no failure tolerance; if this lasts, \
+                 check its disk and network"
+            );
+            Some(Notice { manager: member.peer.name, topic: Topic::Availability, message, ago: None })
+        };
+        members.filter_map(notice).collect()
+    }
+}
+
+impl Node {
+    /// How many more voters may fail, whichever they are, before writes stop. It allows for voters that are silent,
+    /// lag or cannot connect to each other. `None` unless this node leads.
+    pub fn failure_tolerance(&self) -> Option<usize> {
+        let mut members = self.core.health_roster()?.members;
+        members.retain(|_, member| member.is_keeping_up());
+        Some(self.core.reachability().tolerance(&members.into_keys().collect()))
+    }
+}
+
+/// Samples until the node stops.
+pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        // Empty on a follower, which thereby forgets what it saw as the leader.
+        let members = core.health_roster().unwrap_or_default().members;
+        let last = core.metrics().last_log_index.unwrap_or(0);
+        let mut progress = lock(&core.progress);
+        let sampled: BTreeMap<u64, Progress> = members
+            .iter()
+            .map(|(id, member)| (*id, progress.get(id).copied().unwrap_or_default().sampled(member, last)))
+            .collect();
+        *progress = sampled;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn behind(entries: u64) -> Member {
+        Member { answers: true, behind: Some(entries), ..Member::default() }
+    }
+
+    #[test]
+    fn one_missing_entry_is_awaited_but_a_steady_lag_under_load_is_not() {
+        let stuck = (0..9).fold(Progress::default(), |progress, _| progress.sampled(&behind(1), 100));
+        assert_eq!(stuck.awaited_for, INTERVAL * 8);
+        let busy =
+            (1..9).fold(Progress::default(), |progress, step| progress.sampled(&behind(50), step * 100));
+        assert_eq!(busy.awaited_for, Duration::ZERO);
+    }
+
+    #[test]
+    fn one_healthy_sample_ends_an_absence() {
+        let silent = Member { answers: false, ..behind(0) };
+        let absent = (0..8).fold(Progress::default(), |progress, _| progress.sampled(&silent, 100));
+        assert_eq!(absent.unhealthy_for, INTERVAL * 8);
+        assert_eq!(absent.sampled(&behind(0), 100).unhealthy_for, Duration::ZERO);
+    }
+}

@@ -150,7 +150,21 @@ impl<'a> View<'a> {
 
     /// How many more managers may fail before writes stop.
     fn tolerates(&self) -> usize {
-        self.answering_voters.saturating_sub(self.quorum())
+        let Some(leader) = self.best.filter(|_| self.leads) else { return 0 };
+        // The leader knows of lag and blocked links, but takes a moment to miss a voter that has just died.
+        let by_responses = self.answering_voters.saturating_sub(self.quorum());
+        leader.failure_tolerance.map_or(by_responses, |reported| by_responses.min(reported as usize))
+    }
+
+    /// The names of a voter that does not respond to the leader, and of a spare that could take its place.
+    pub(crate) fn possible_swap(&self) -> Option<(&'a str, &'a str)> {
+        let managers = &self.best.filter(|_| self.leads)?.managers;
+        let responds =
+            |one: &Manager| one.leader || one.last_answer.is_some_and(|ago| span(&ago) < RECENT_ANSWER);
+        let lost = managers.iter().find(|one| one.role() == ManagerRole::Voter && !responds(one))?;
+        let is_spare = |one: &&Manager| one.to_vote && one.replaces.is_empty() && one.name != lost.name;
+        let spare = managers.iter().filter(is_spare).find(|one| responds(one))?;
+        Some((&lost.name, &spare.name))
     }
 
     pub(crate) fn health(&self) -> Health {

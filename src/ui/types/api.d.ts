@@ -333,7 +333,7 @@ interface Responses {
   "QuotaService/GetQuota": { quota: Quota; jobs?: (Usage & { job: string })[] };
   "QuotaService/ListQuotas": { quotas?: Quota[] };
   "RaftService/GetRaftStatus": { meta: Meta; members?: Member[]; divergences?: { manager: string }[] };
-  "RaftService/GetReplication": { meta: Meta; committedIndex?: string; members: Member[] };
+  "RaftService/GetReplication": { meta: Meta; committedIndex?: string; members: Member[]; failureTolerance?: number };
   "SchedulingService/ExplainTask": {
     summary: string;
     nodes?: { node: string; current?: boolean; rank?: number; reason?: string; scores?: { detail: string }[] }[];

@@ -28,12 +28,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     context.printer.list(&document, &managers, name, || view.to_text(&layout))?;
     match view.health() {
         Health::Good => Ok(()),
-        Health::Fragile if responses.iter().all(|one| one.answer.is_ok()) => {
-            Err(Failure::new(FRAGILE, "one more manager failure will stop all writes")
-                .hint("quorate cluster members    check that three or more voters have caught up"))
-        }
-        Health::Fragile => Err(Failure::new(FRAGILE, "one more manager failure will stop all writes")
-            .hint("start the unreachable managers")),
+        Health::Fragile => Err(fragile(&view, responses.iter().all(|one| one.answer.is_ok()))),
         Health::PartlyKnown => Err(Failure::new(
             FRAGILE,
             "the cluster has a leader, but the health of the other managers is unknown",
@@ -56,5 +51,20 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
         Health::NoLeader => Err(Failure::new(NO_LEADER, "the cluster has no leader")
             .hint("start the unreachable managers")
             .hint(TASKS_WITHOUT_LEADER)),
+    }
+}
+
+fn fragile(view: &View<'_>, all_respond: bool) -> Failure {
+    let remedy = if all_respond {
+        "quorate cluster members    check that three or more voters have caught up"
+    } else {
+        "start the unreachable managers"
+    };
+    let failure = Failure::new(FRAGILE, "one more manager failure will stop all writes").hint(remedy);
+    match view.possible_swap() {
+        Some((lost, spare)) => {
+            failure.hint(format!("quorate cluster demote {lost}    give its vote to {spare} now"))
+        }
+        None => failure,
     }
 }

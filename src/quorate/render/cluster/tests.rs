@@ -292,3 +292,31 @@ fn the_zones_that_managers_report_for_themselves_are_combined() {
     assert_eq!(view.health(), Health::Good);
     assert!(view.notes()[0].starts_with("zone b holds a quorum of the 3 voters (m2, m3)"));
 }
+
+#[test]
+fn the_tolerance_is_the_lower_of_the_leaders_and_what_the_responses_show() {
+    for (reported, third, expected) in [
+        (Some(1), response(3, "m1", 7, 100), 1),
+        (None, response(3, "m1", 7, 100), 1),
+        (Some(0), response(3, "m1", 7, 100), 0),
+        (Some(1), silent(3), 0),
+    ] {
+        let mut responses = [response(1, "m1", 7, 100), response(2, "m1", 7, 100), third];
+        responses[0].answer.as_mut().unwrap().failure_tolerance = reported;
+        assert_eq!(View::new(&responses).tolerates(), expected, "{reported:?}");
+    }
+    assert_eq!(View::new(&[1, 2, 3].map(|n| response(n, "", 7, 100))).tolerates(), 0, "without a leader");
+}
+
+#[test]
+fn a_responding_spare_is_offered_for_a_silent_voter() {
+    for (silences, expected) in [([0, 0, 9, 0], Some(("m3", "m4"))), ([0, 0, 9, 9], None), ([0; 4], None)] {
+        let mut responses = [response(1, "m1", 7, 100)];
+        let managers = &mut responses[0].answer.as_mut().unwrap().managers;
+        managers.push(Manager { name: "m4".into(), to_vote: true, ..Manager::default() });
+        for (manager, seconds) in managers.iter_mut().zip(silences) {
+            manager.last_answer = Some(duration(Duration::from_secs(seconds)));
+        }
+        assert_eq!(View::new(&responses).possible_swap(), expected, "{silences:?}");
+    }
+}

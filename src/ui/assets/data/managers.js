@@ -9,12 +9,18 @@ import { status } from "./status.js";
 /** A manager that has not responded to the leader for this many seconds is unreachable. */
 const SILENT_SECONDS = 3;
 
+/** The current leader's view of the members. */
+export function replication() {
+  const live = clusterState() === "live";
+  const latest = live && can("read", "cluster") ? query("RaftService/GetReplication", {}, 1000).data : undefined;
+  return latest?.meta.term === connection.status?.meta?.term ? latest : undefined;
+}
+
 /** @returns {(Member & Status & {voter: boolean, why: string})[]} */
 export function managers() {
   const meta = connection.status?.meta;
   const live = clusterState() === "live";
-  const latest = live && can("read", "cluster") ? query("RaftService/GetReplication", {}, 1000).data : undefined;
-  const view = latest?.meta.term === meta?.term ? latest : undefined;
+  const view = replication();
   const members = (view?.members ?? connection.status?.members ?? []).toSorted((a, b) => natural(a.name, b.name));
   return members.map((member) => {
     const voter = member.role === "MANAGER_ROLE_VOTER";

@@ -5,7 +5,7 @@ import { jobProgress, jobRows, noJobs, submitLink } from "../components/jobs.js"
 import { loaded } from "../components/states.js";
 import { table } from "../components/table.js";
 import { clusterState } from "../data/connection.js";
-import { managers } from "../data/managers.js";
+import { managers, replication } from "../data/managers.js";
 import { quotaStatus, quotas } from "../data/quotas.js";
 import { activeCount, nodeStatus, severity } from "../data/status.js";
 import { listedNodes, objects, tasksForStatus } from "../data/store.js";
@@ -28,12 +28,15 @@ function quorumTile() {
     const value = { live: "Held", electing: "Electing", "no-quorum": "Lost", offline: "Unknown" }[clusterState()];
     return tile("Quorum", "topology", value, requirement, meter(1, 1, value === "Lost" ? "bad" : "idle"));
   }
+  // Only the leader knows of stalled voters and blocked links. An older one reports no tolerance.
+  const tolerance = Math.min(up - needed, replication()?.failureTolerance ?? Infinity);
+  const degraded = up < voters.length || tolerance < up - needed;
   return tile(
     "Quorum",
     "topology",
     `${up} of ${voters.length}`,
-    up > needed ? `tolerates ${count(up - needed, "failure")}` : "tolerates no failure",
-    meter(up, voters.length, up < voters.length ? "warn" : "good"),
+    tolerance > 0 ? `tolerates ${count(tolerance, "failure")}` : "tolerates no failure",
+    meter(up, voters.length, degraded ? "warn" : "good"),
   );
 }
 

@@ -10,6 +10,7 @@ pub mod doctor;
 pub mod host;
 mod listeners;
 mod map;
+mod monitor;
 mod overlay;
 mod plan;
 mod plane;
@@ -25,4 +26,4 @@ mod tests;
 
 pub use map::Map;
 pub use plane::DataPlane;
-pub use state::{Config, Desired, Node, Status, parse_range};
+pub use state::{Config, Desired, Fault, Faults, Node, Status, parse_range};

@@ -12,7 +12,7 @@ use imbl::{OrdMap, OrdSet};
 use quorate_proto::agent::{MapEndpoint, MapPeer, MapService, NetworkMap, NetworkMapUpdate};
 use quorate_proto::common::NetworkSettings;
 
-/// A [`NetworkMap`] with indexes. Change its entries only through [`Self::apply`].
+/// A [`NetworkMap`] with indexes. Change its entries only through its methods.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Map {
     /// The revision of the state that it was computed from.
@@ -25,6 +25,8 @@ pub struct Map {
     pub services: OrdMap<u32, Arc<MapService>>,
     /// By task ID.
     pub endpoints: OrdMap<u64, Arc<MapEndpoint>>,
+    /// The addresses of the tasks that this node avoids because their tunnel is dead. No message carries them.
+    pub(crate) unreachable: OrdSet<Ipv4Addr>,
     tasks_by_service: OrdSet<(u32, u64)>,
     tasks_by_node: OrdSet<(u32, u64)>,
     /// A task's own address, and the stable one of its slot.
@@ -162,7 +164,7 @@ impl Map {
         reindex(&mut self.services_by_address, id, &old.as_deref().map(of).unwrap_or_default(), &wanted);
     }
 
-    fn set_endpoint(&mut self, id: u64, new: Option<MapEndpoint>) {
+    pub(crate) fn set_endpoint(&mut self, id: u64, new: Option<MapEndpoint>) {
         let keys = |task: Option<&MapEndpoint>| {
             let own = addresses(task.into_iter().flat_map(|task| [&task.address, &task.replica_address]));
             (task.map(|task| task.service), task.map(|task| task.node), own)
@@ -206,6 +208,10 @@ impl Map {
         }
         for (node, ..) in differences(&before.peers, &self.peers) {
             changed.extend(self.tasks_on(*node).map(|task| task.service));
+        }
+        for (one, other) in [(self, before), (before, self)] {
+            let only_here = one.unreachable.iter().filter(|address| !other.unreachable.contains(*address));
+            changed.extend(only_here.filter_map(|address| one.task_at(*address)).map(|task| task.service));
         }
         changed
     }

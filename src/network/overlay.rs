@@ -20,7 +20,7 @@ use crate::plan::ports::Ports;
 use crate::plan::reach::Host;
 use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink, control};
 use crate::socket::spawn;
-use crate::{Desired, Map, Node, Status, probe};
+use crate::{Desired, Faults, Map, Node, Status, monitor, probe};
 
 pub(crate) struct Overlay {
     dir: PathBuf,
@@ -48,8 +48,14 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    pub(crate) fn new(dir: PathBuf, sockets: Listeners, tasks: &TaskGroup) -> Self {
+    pub(crate) fn new(
+        dir: PathBuf,
+        sockets: Listeners,
+        faults: watch::Sender<Faults>,
+        tasks: &TaskGroup,
+    ) -> Self {
         let (loaded, changes) = watch::channel(None);
+        monitor::start(&dir, changes.clone(), faults, tasks);
         spawn(tasks, "conntrack", conntrack::sweep(changes));
         Self {
             dir,
@@ -220,10 +226,11 @@ impl Overlay {
         let was_linked = self.linked.take().as_ref() == Some(topology);
         firewall::enable_forwarding().await?;
         let key = self.key.as_ref().filter(|_| topology.wireguard);
-        let changed = match links::reconcile(topology, key).await {
+        let previous = self.established.as_deref();
+        let changed = match links::reconcile(topology, previous, key).await {
             Ok(changed) => changed,
             // A task's device can vanish between the listing and a command.
-            Err(_) => links::reconcile(topology, key).await?,
+            Err(_) => links::reconcile(topology, previous, key).await?,
         };
         if changed {
             let verb = if was_linked { "repaired" } else { "configured" };

@@ -2,6 +2,7 @@
 //!
 //! Every value is parsed before it is used, so no text from the map reaches a command.
 
+pub(crate) mod avoidance;
 pub(crate) mod control;
 pub(crate) mod firewall;
 pub(crate) mod flows;
@@ -51,6 +52,7 @@ pub(crate) struct Uplink {
 /// Another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
+    pub(crate) node: u32,
     pub(crate) address: IpAddr,
     pub(crate) subnet: Ipv4Net,
     pub(crate) wireguard_key: String,
@@ -82,7 +84,7 @@ impl Topology {
             // A VXLAN device has one address family.
             let usable = *id != node && (wireguard || address.is_ipv4() == uplink.local.is_ipv4());
             let subnet = peer.subnet.parse().ok().filter(|_| usable)?;
-            Some(Peer { address, subnet, wireguard_key: peer.wireguard_key.clone() })
+            Some(Peer { node: *id, address, subnet, wireguard_key: peer.wireguard_key.clone() })
         };
         let overhead = match (wireguard, uplink.local) {
             (true, _) => 80,

@@ -9,13 +9,13 @@ use tokio::sync::watch;
 use crate::budget::{self, Budget};
 use crate::listeners::Listeners;
 use crate::overlay::Overlay;
-use crate::plan::control;
 use crate::plan::incremental::PortPlanner;
 use crate::plan::ports::Ports;
 use crate::plan::withheld::{self, Withheld};
+use crate::plan::{avoidance, control};
 use crate::proxy::Proxy;
 use crate::routes::{self, Routes};
-use crate::{Desired, Status};
+use crate::{Desired, Faults, Status};
 
 /// How often the firewall is checked and failures are retried.
 const TICK: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ pub struct DataPlane {
     proxy: Proxy,
     routes: Routes,
     overlay: Option<Overlay>,
+    /// Stays empty without an overlay.
+    faults: watch::Sender<Faults>,
     budget: Budget,
     /// Whether the last update had a fault that may pass by itself.
     needs_retry: bool,
@@ -56,7 +58,7 @@ impl DataPlane {
         tasks: &TaskGroup,
     ) -> Self {
         let mut plane = Self::new(sockets.clone(), status, tasks);
-        plane.overlay = Some(Overlay::new(dir, sockets, &plane.tasks));
+        plane.overlay = Some(Overlay::new(dir, sockets, plane.faults.clone(), &plane.tasks));
         plane
     }
 
@@ -66,7 +68,19 @@ impl DataPlane {
         let proxy = Proxy::new(sockets.clone(), budget.proxied, &tasks);
         let routes = Routes::new(sockets.clone(), budget.gateway);
         let ports = PortPlanner::default();
-        Self { tasks, status, sockets, ports, proxy, routes, overlay: None, budget, needs_retry: false }
+        let faults = watch::Sender::default();
+        Self {
+            tasks,
+            status,
+            sockets,
+            ports,
+            proxy,
+            routes,
+            overlay: None,
+            faults,
+            budget,
+            needs_retry: false,
+        }
     }
 
     /// Follows `desired` until its sender is dropped. Maps that arrive during an update are coalesced.
@@ -74,6 +88,7 @@ impl DataPlane {
         let clock = Clock::system();
         let mut audited = clock.monotonic();
         let mut changed = true;
+        let mut faults = self.faults.subscribe();
         loop {
             // An audit waits for a pause between updates, but not forever.
             let audit = clock.monotonic().since(audited) >= AUDIT_INTERVAL * (1 + u32::from(changed));
@@ -82,24 +97,36 @@ impl DataPlane {
                 audited = clock.monotonic();
             }
             if changed || audit || drifted || self.needs_retry {
-                let current = desired.borrow_and_update().clone();
+                let mut current = desired.borrow_and_update().clone();
+                let failing = faults.borrow_and_update().clone();
                 let began = clock.monotonic();
-                Box::pin(self.apply(&current, audit || (drifted && !changed))).await;
+                avoidance::apply(&mut current.map, &failing);
+                Box::pin(self.apply(&current, failing, audit || (drifted && !changed))).await;
                 if changed && self.overlay.is_some() {
                     let took = clock.monotonic().since(began);
                     tokio::time::sleep(took.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE)).await;
                 }
             }
-            changed = match tokio::time::timeout(TICK, desired.changed()).await {
+            let change = async {
+                tokio::select! {
+                    result = desired.changed() => result,
+                    result = faults.changed() => result,
+                }
+            };
+            changed = match tokio::time::timeout(TICK, change).await {
                 Ok(Err(_closed)) => return,
                 result => result.is_ok(),
             };
         }
     }
 
-    async fn apply(&mut self, desired: &Desired, audit: bool) {
+    async fn apply(&mut self, desired: &Desired, faults: Faults, audit: bool) {
         self.route(desired);
-        let mut next = Status { applied: Some(desired.map.version()), ..Status::default() };
+        let mut next = Status {
+            applied: Some(desired.map.version()),
+            tunnel_faults: avoidance::unexpected(&desired.map, faults),
+            ..Status::default()
+        };
         if let Some(overlay) = &mut self.overlay {
             Box::pin(overlay.observe_host(audit)).await;
         }

@@ -12,7 +12,18 @@ const REQUEST: u8 = 0;
 const RESPONSE: u8 = 1;
 /// The IPv4 and UDP headers.
 const HEADERS: u32 = 28;
-const SMALLEST: u32 = 68;
+pub(crate) const SMALLEST: u32 = 68;
+
+/// The datagram that makes a packet of `size` bytes.
+pub(crate) fn request(size: u32) -> Vec<u8> {
+    vec![REQUEST; size.saturating_sub(HEADERS) as usize]
+}
+
+/// The size of the packet that carried a response.
+pub(crate) fn response_size(datagram: &[u8]) -> Option<u32> {
+    let length = u32::try_from(datagram.len()).ok()?;
+    (datagram.first() == Some(&RESPONSE)).then_some(length + HEADERS)
+}
 
 pub(crate) async fn respond(socket: UdpSocket) {
     let mut buffer = vec![0; MAX_DATAGRAM];
@@ -42,7 +53,7 @@ pub(crate) async fn path_mtu(peer: SocketAddr, mtu: u32) -> Option<u32> {
 
 async fn passes(peer: SocketAddr, size: u32, attempts: u32) -> bool {
     let Ok(socket) = connect_udp(peer).await else { return false };
-    let request = vec![REQUEST; size.saturating_sub(HEADERS) as usize];
+    let request = request(size);
     for _ in 0..attempts {
         let _lost = socket.send(&request).await;
         if let Ok(Ok(_)) = tokio::time::timeout(Duration::from_millis(300), socket.recv(&mut [0])).await {

@@ -118,6 +118,19 @@ impl Desired {
     }
 }
 
+/// What is wrong with the tunnel to a peer, from bad to worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Fault {
+    /// Only small packets make the round trip.
+    DropsLarge,
+    /// No packet does.
+    Dead,
+}
+
+/// The failing tunnels, by node ID.
+pub type Faults = BTreeMap<u32, Fault>;
+
 /// What a data plane has put into effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -146,6 +159,8 @@ pub struct Status {
     pub warnings: Vec<String>,
     /// Each address at which a task could reach the node's manager or agent.
     pub control_addresses: Vec<SocketAddrV4>,
+    /// The failing tunnels to nodes that are not down.
+    pub tunnel_faults: Faults,
     /// The gateway's totals, some seconds ago.
     pub routes: Vec<RouteMetrics>,
 }

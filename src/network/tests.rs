@@ -1,11 +1,13 @@
 //! Tests of the plan, the name server and the proxy, on a small map.
 
+mod avoidance;
 mod dns;
 mod doctor;
 mod firewall;
 mod incremental;
 mod links;
 mod listeners;
+mod monitor;
 mod proxy;
 mod reach;
 mod replicas;

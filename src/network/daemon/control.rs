@@ -105,6 +105,7 @@ fn without_daemon(last: &Status, desired: &Desired, problem: String) -> Status {
         wireguard_key: last.wireguard_key.clone(),
         gateway: last.gateway,
         mtu: last.mtu,
+        tunnel_faults: last.tunnel_faults.clone(),
         ..Status::default()
     };
     let Some(node) = desired.node_id() else { return next };

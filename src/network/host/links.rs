@@ -14,7 +14,11 @@ pub(crate) async fn routes() -> Result<Vec<Route>, String> {
 }
 
 /// Makes the changes that are needed, and returns whether there were any. `key` is set if the tunnel is WireGuard.
-pub(crate) async fn reconcile(topology: &Topology, key: Option<&Key>) -> Result<bool, String> {
+pub(crate) async fn reconcile(
+    topology: &Topology,
+    previous: Option<&Topology>,
+    key: Option<&Key>,
+) -> Result<bool, String> {
     let mut devices = list().await?;
     if batch("ip", &links::obsolete(topology, &devices)).await? {
         devices = list().await?;
@@ -26,7 +30,7 @@ pub(crate) async fn reconcile(topology: &Topology, key: Option<&Key>) -> Result<
         format!("{error}; check that UDP port {} is free, and run quorate doctor", topology.port)
     })?;
     if let Some(key) = key {
-        changed |= wireguard::configure(topology, key).await?;
+        changed |= wireguard::configure(topology, previous, key).await?;
     } else {
         let observed = json(&format!("bridge -json fdb show dev {VXLAN_DEVICE}")).await?;
         changed |= batch("bridge", &links::forwarding(topology, &observed)).await?;

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use quorate_base::Clock;
+
 use super::command::run;
 use crate::plan::wireguard::{changes, is_key};
 use crate::plan::{Topology, WIREGUARD_DEVICE};
@@ -36,9 +38,13 @@ pub(crate) async fn create() -> Result<(), String> {
 }
 
 /// Returns whether anything changed.
-pub(crate) async fn configure(topology: &Topology, key: &Key) -> Result<bool, String> {
-    let changes =
-        changes(topology, &key.public, &run(&format!("wg show {WIREGUARD_DEVICE} dump"), "").await?);
+pub(crate) async fn configure(
+    topology: &Topology,
+    previous: Option<&Topology>,
+    key: &Key,
+) -> Result<bool, String> {
+    let dump = run(&format!("wg show {WIREGUARD_DEVICE} dump"), "").await?;
+    let changes = changes(topology, previous, &key.public, &dump, Clock::system().now());
     for chunk in changes.chunks(500) {
         run(&format!("wg set {WIREGUARD_DEVICE} {}", chunk.join(" ")), &key.private).await?;
     }

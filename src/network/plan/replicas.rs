@@ -55,8 +55,11 @@ fn replica<'m>(
     };
     let ready = addresses(&|task| task.slot == slot && task.ready);
     let is_ready = !ready.is_empty();
-    let own = if is_ready { ready } else { addresses(&|task| task.slot == slot && is_started(map, task)) };
+    let mut own =
+        if is_ready { ready } else { addresses(&|task| task.slot == slot && is_started(map, task)) };
     let is_stopping = own.is_empty() && tasks.iter().any(|task| task.slot == slot && !task.primary);
+    // A refusal sends a client that has cached the address to its next one, without a timeout.
+    own.retain(|task| !map.unreachable.contains(task));
     // After a crash nobody stands in, so that whoever watches the replica notices.
     let is_replaced = !is_ready && (service.updating || is_stopping);
     if is_replaced && !service.replicas_have_data {

@@ -1,3 +1,4 @@
+use quorate_base::Timestamp;
 use serde_json::{from_value, json};
 
 use super::{sample, topology};
@@ -74,6 +75,8 @@ fn the_data_interface_follows_the_configuration() {
     }
 }
 
+const NOW: Timestamp = Timestamp::from_millis(1_000_000);
+
 #[test]
 fn wireguard_keeps_correct_peers_and_skips_malformed_keys() {
     let key = format!("{}=", "A".repeat(43));
@@ -81,10 +84,38 @@ fn wireguard_keeps_correct_peers_and_skips_malformed_keys() {
         |key: &str| topology(&sample(|map| map.peers.get_mut(&2).unwrap().wireguard_key = key.into()));
     let dump =
         format!("private\tpublic\t4790\toff\n{key}\t(none)\t10.0.0.2:4790\t10.210.2.0/24\t0\t0\t0\t25\n");
-    assert!(wireguard::changes(&with_key(&key), "public", &dump).is_empty());
+    assert!(wireguard::changes(&with_key(&key), None, "public", &dump, NOW).is_empty());
     assert_eq!(
-        wireguard::changes(&with_key("x allowed-ips ::/0"), "public", &dump),
+        wireguard::changes(&with_key("x allowed-ips ::/0"), None, "public", &dump, NOW),
         [format!("peer {key} remove")]
     );
-    assert_eq!(wireguard::changes(&with_key(&key), "public", "").len(), 3);
+    assert_eq!(wireguard::changes(&with_key(&key), None, "public", "", NOW).len(), 3);
+}
+
+#[test]
+fn a_learned_endpoint_stays_until_the_peer_moves_or_its_session_expires() {
+    let key = format!("{}=", "A".repeat(43));
+    let at = |address: &str| {
+        topology(&sample(|map| {
+            let peer = map.peers.get_mut(&2).unwrap();
+            peer.wireguard_key.clone_from(&key);
+            peer.address = address.into();
+        }))
+    };
+    let current = at("192.168.2.2");
+    let reset =
+        format!("peer {key} endpoint 192.168.2.2:4790 allowed-ips 10.210.2.0/24 persistent-keepalive 25");
+    for (previous, handshake, is_reset) in [
+        (Some("192.168.2.2"), 900, false),
+        (None, 900, false),
+        (Some("192.168.2.9"), 900, true),
+        (Some("192.168.2.2"), 800, true),
+        (None, 0, true),
+    ] {
+        let dump = format!(
+            "private\tpublic\t4790\toff\n{key}\t(none)\t203.0.113.7:61000\t10.210.2.0/24\t{handshake}\n"
+        );
+        let changes = wireguard::changes(&current, previous.map(at).as_ref(), "public", &dump, NOW);
+        assert_eq!(changes.first(), is_reset.then_some(&reset), "{previous:?} {handshake}");
+    }
 }

@@ -171,6 +171,9 @@ pub async fn running(dir: &Path, desired: &Desired, restart: &str) -> Vec<Check>
             .reach_warning()
             .map(|warning| Check::new("task isolation", Err(warning)).optional()),
     );
+    let addresses = desired.map.peers.values().map(|peer| (peer.name.as_str(), peer.address.as_str()));
+    let exposure = desired.map.settings().encryption_warning(addresses);
+    checks.extend(exposure.map(|warning| Check::new("encryption", Err(warning)).optional()));
     if status.gateway.is_some() {
         let port = desired.settings().tunnel_port;
         let peers = desired.map.peers.values().filter(|peer| peer.name != desired.node.name);

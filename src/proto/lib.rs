@@ -19,6 +19,7 @@ mod generated {
 
 pub mod codec;
 mod deployment;
+mod exposure;
 pub mod fields;
 pub mod footprint;
 pub mod htpasswd;

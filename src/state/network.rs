@@ -11,6 +11,7 @@ mod pool;
 mod replicas;
 pub(crate) mod service;
 mod settings;
+mod tunnels;
 
 use std::net::Ipv4Addr;
 
@@ -20,6 +21,7 @@ pub use self::{
     attachment::{NetworkNeed, declared_ports},
     attachment_table::Attachment,
     settings::merge_settings,
+    tunnels::{FailingTunnels, TunnelFault},
 };
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource,
@@ -63,6 +65,7 @@ impl From<Action> for Command {
 pub(crate) fn since(operation: &NetworkOperation) -> ClusterVersion {
     let uses_safeguards = match &operation.action {
         Some(Action::Configure(change)) => change.uses_safeguards(),
+        Some(Action::Announce(peer)) if !peer.tunnel_faults.is_empty() => return ClusterVersion::V4,
         Some(Action::Announce(peer)) => !peer.warnings.is_empty() || !peer.control_addresses.is_empty(),
         _ => false,
     };

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_base::Backoff;
+use quorate_network::Fault;
 use quorate_wire::agent::network_map_service_client::NetworkMapServiceClient;
 use quorate_wire::agent::sync_network_request::Body as Request;
 use quorate_wire::agent::sync_network_response::Body as Response;
 use quorate_wire::agent::{
     MapChecksums, MapScope, NetworkAnnouncement, NetworkApplied, NetworkHello, PartJoiner, SyncNetworkRequest,
 };
+use quorate_wire::common::TunnelFault;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -164,6 +166,11 @@ impl Feed {
     }
 
     fn reports(&self, status: quorate_network::Status) -> [Option<Request>; 2] {
+        let faults = status
+            .tunnel_faults
+            .iter()
+            .map(|(&peer, &fault)| TunnelFault { peer, large_only: fault == Fault::DropsLarge });
+        let tunnel_faults = faults.collect();
         let announcement =
             (status.applied.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
                 address: status.address.map(|address| address.to_string()).unwrap_or_default(),
@@ -171,6 +178,7 @@ impl Feed {
                 problem: status.problem.unwrap_or_default(),
                 warnings: status.warnings,
                 control_addresses: status.control_addresses.iter().map(ToString::to_string).collect(),
+                tunnel_faults,
             });
         let applied =
             status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.head.epoch);

@@ -8,6 +8,7 @@ mod frontier;
 mod publisher;
 mod stream;
 mod tls_feed;
+mod tunnel_reports;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 

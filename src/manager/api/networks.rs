@@ -250,14 +250,17 @@ impl NetworkService for NetworkApi {
     ) -> Result<Response<pb::GetNetworkSettingsResponse>, Status> {
         let view = self.core.view(request.get_ref().read.as_ref()).await?;
         let settings = view.network_settings();
-        let nodes = view
+        let tunnels = view.failing_tunnels();
+        let nodes: Vec<_> = view
             .nodes()
             .filter(|_| settings.is_enabled())
-            .map(|node| pb::network_node(&view, node))
+            .map(|node| pb::network_node(&view, node, &tunnels))
             .collect();
+        let addresses = nodes.iter().map(|node| (node.name.as_str(), node.address.as_str()));
+        let warnings = Vec::from_iter(settings.encryption_warning(addresses));
         let meta = Some(self.core.meta(&view));
         let settings = Some(settings.clone());
-        Ok(Response::new(pb::GetNetworkSettingsResponse { meta, settings, nodes }))
+        Ok(Response::new(pb::GetNetworkSettingsResponse { meta, settings, nodes, warnings }))
     }
 
     async fn update_network_settings(

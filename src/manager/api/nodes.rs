@@ -6,7 +6,7 @@ mod volumes;
 use std::sync::Arc;
 
 use quorate_model::{ClusterVersion, Name, Node, NodeId, Selector, TaskId};
-use quorate_state::State;
+use quorate_state::{State, network::FailingTunnels};
 use quorate_wire::{
     api::{
         self as pb, ByteBudget, Page,
@@ -55,7 +55,7 @@ impl LeaderRequest for pb::ListUsageRequest {}
 
 impl NodeApi {
     /// Converts a node, adding the fields that only the leader tracks.
-    fn node(&self, view: &State, node: &Node) -> pb::Node {
+    fn node(&self, view: &State, node: &Node, tunnels: &FailingTunnels<'_>) -> pb::Node {
         let mut reported = pb::node(view, node);
         if let Some(leading) = self.dispatcher.leading() {
             reported.last_heard = Some(duration(leading.liveness.quiet(node.id)));
@@ -66,6 +66,7 @@ impl NodeApi {
                 reported.warnings.push("suspected: its lease has expired".to_owned());
             }
         }
+        reported.warnings.extend(tunnels.warning(node.id));
         reported
     }
 
@@ -130,9 +131,15 @@ impl NodeApi {
             (statuses.is_empty() || statuses.contains(&pb::node_status(node.status)))
                 && (selector.is_empty() || selector.matches(&node.all_labels()))
         };
+        let tunnels = view.failing_tunnels();
         let rest = view.nodes_from(first).filter(wanted);
-        let (nodes, next_page_token) =
-            pages.cut(&view, rest, page, |node| node.id.0.to_string(), |node| Some(self.node(&view, node)));
+        let (nodes, next_page_token) = pages.cut(
+            &view,
+            rest,
+            page,
+            |node| node.id.0.to_string(),
+            |node| Some(self.node(&view, node, &tunnels)),
+        );
         Ok(pb::ListNodesResponse { meta: Some(self.core.meta(&view)), nodes, next_page_token })
     }
 }
@@ -203,7 +210,7 @@ impl NodeService for NodeApi {
         let wanted = name("name", &request.name)?;
         let view = self.core.view(request.read.as_ref()).await?;
         let node = view.node_named(&wanted).ok_or_else(|| not_found(&wanted))?;
-        let node = Some(self.node(&view, node));
+        let node = Some(self.node(&view, node, &view.failing_tunnels()));
         Ok(Response::new(pb::GetNodeResponse { meta: Some(self.core.meta(&view)), node }))
     }
 

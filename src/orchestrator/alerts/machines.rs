@@ -1,10 +1,11 @@
-//! Lost nodes and managers, and their filling disks.
+//! Lost nodes and managers, their filling disks, and failing tunnels.
 
 use std::time::Duration;
 
 use quorate_model::{Node, NodeCondition, NodeStatus, quantity};
 use quorate_state::{
     State,
+    network::FailingTunnels,
     notification::{AlertKind, with_reason},
 };
 
@@ -27,9 +28,12 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) 
         let own_disk = manager.checkup.as_ref().and_then(|checkup| checkup.disk);
         survey.judge(AlertKind::DiskFilling, "", &subject, disk(own_disk));
     }
+    let tunnels = view.failing_tunnels();
     for node in view.nodes() {
-        let subject = format!("node {}", node.name);
+        let subject = node_subject(node.name.as_str());
         survey.judge(AlertKind::NodeLost, "", &subject, liveness(node));
+        let verdict = tunnel(survey, node, &tunnels);
+        survey.judge(AlertKind::TunnelFailed, "", &subject, verdict);
         let verdict = node_disk(node, seen.node_disks.get(&node.id).copied());
         survey.judge(AlertKind::DiskFilling, "", &subject, verdict);
     }
@@ -51,6 +55,24 @@ fn liveness(node: &Node) -> Verdict {
     match node.status {
         NodeStatus::Down => Verdict::failing(with_reason("it is down", &node.reason)),
         NodeStatus::Ready => Verdict::Fine("it is ready again"),
+    }
+}
+
+fn node_subject(name: &str) -> String {
+    format!("node {name}")
+}
+
+fn tunnel(survey: &Survey<'_>, node: &Node, tunnels: &FailingTunnels<'_>) -> Verdict {
+    let peers = tunnels.peers(node.id);
+    let is_announced =
+        peers.iter().all(|peer| survey.is_open(AlertKind::TunnelFailed, "", &node_subject(peer)));
+    match tunnels.warning(node.id) {
+        // While reports come and go, a tunnel's warning can pass to its other end.
+        Some(_) if is_announced => Verdict::Undecided,
+        Some(warning) => Verdict::failing(warning),
+        // Neither going down nor being named in the other end's alert is a recovery.
+        None if node.status == NodeStatus::Down || !peers.is_empty() => Verdict::Undecided,
+        None => Verdict::Fine("none of its tunnels to ready nodes fails any longer"),
     }
 }
 

@@ -48,6 +48,10 @@ impl<'a> Survey<'a> {
         Self { open, judged: BTreeSet::new(), transitions: Vec::new() }
     }
 
+    pub(super) fn is_open(&self, kind: AlertKind, namespace: &str, subject: &str) -> bool {
+        self.open.contains_key(&alert_key(namespace, kind.as_str(), subject))
+    }
+
     pub(super) fn judge(&mut self, kind: AlertKind, namespace: &str, subject: &str, verdict: Verdict) {
         let key = alert_key(namespace, kind.as_str(), subject);
         let open = self.open.get(&key).copied();

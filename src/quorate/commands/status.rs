@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap_complete::ArgValueCandidates;
-use quorate_wire::api::ListNodesRequest;
+use quorate_wire::api::{GetNetworkSettingsRequest, ListNodesRequest};
 
 use super::job;
 use crate::cli::context::Context;
@@ -52,6 +52,12 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
             .filter(|node| !node.warnings.is_empty() || !node.conditions.is_empty())
         {
             print(&format!("warning: node {}: {}", node.name, crate::render::node::reason(node)))?;
+        }
+        // Nor may it be allowed to read the network settings.
+        let network =
+            context.client.get_network_settings(GetNetworkSettingsRequest { read: context.read() }).await;
+        for warning in network.iter().flat_map(|found| &found.warnings) {
+            print(&format!("warning: {}", crate::render::words::printable(warning)))?;
         }
         print("")?;
     }

@@ -2,7 +2,7 @@
 
 use quorate_base::Timestamp;
 use quorate_wire::Restricted;
-use quorate_wire::api::{Network, NetworkNode, Service, ServiceEndpoint};
+use quorate_wire::api::{GetNetworkSettingsResponse, Network, NetworkNode, Service, ServiceEndpoint};
 use quorate_wire::common::{HttpRoute, NetworkSettings, TaskPort};
 
 use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
@@ -68,6 +68,7 @@ const NODES: &[Column<NetworkNode>] = &[
     column("tasks", "TASKS", Align::Right, Keep::Until(1), |one, _| Cell::number(one.addresses)),
     column("status", "STATUS", Align::Left, Keep::Always, |one, _| match one.problem.as_str() {
         _ if one.down => "down".into(),
+        "" if !one.unreachable_peers.is_empty() => "degraded".into(),
         "" => "ready".into(),
         problem => printable(problem).into(),
     }),
@@ -222,12 +223,14 @@ fn reach(settings: &NetworkSettings, kind: Restricted) -> String {
     }
 }
 
-/// The warning about the settings, then those of the nodes that are up.
-pub(crate) fn warnings(settings: &NetworkSettings, nodes: &[NetworkNode]) -> Vec<String> {
-    let of_nodes = nodes.iter().filter(|node| !node.down).flat_map(|node| {
+/// The warnings about the settings, then those of the nodes that are up.
+pub(crate) fn warnings(found: &GetNetworkSettingsResponse) -> Vec<String> {
+    let reach = found.settings.as_ref().and_then(NetworkSettings::reach_warning);
+    let of_overlay = found.warnings.iter().map(|warning| printable(warning));
+    let of_nodes = found.nodes.iter().filter(|node| !node.down).flat_map(|node| {
         node.warnings.iter().map(|warning| format!("node {}: {}", node.name, printable(warning)))
     });
-    settings.reach_warning().into_iter().chain(of_nodes).map(|text| format!("warning: {text}")).collect()
+    reach.into_iter().chain(of_overlay).chain(of_nodes).map(|text| format!("warning: {text}")).collect()
 }
 
 pub(crate) fn nodes(nodes: &[NetworkNode], layout: &Layout, now: Timestamp) -> Result<String, String> {

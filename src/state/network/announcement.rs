@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddrV4};
 
 use quorate_model::{
-    Node, NodeId, NodeStatus,
+    ClusterVersion, Node, NodeId, NodeStatus,
     task::{MAX_REASON, cut},
 };
 
@@ -12,6 +12,8 @@ use crate::{ErrorKind, Receipt, Rejection, State, apply::Transaction, pb::Networ
 
 const MAX_WARNINGS: usize = 8;
 const MAX_CONTROL_ADDRESSES: usize = 64;
+/// A node that reaches nobody is also named by its peers, so the rest adds little.
+const MAX_TUNNEL_FAULTS: usize = 16;
 
 impl State {
     /// An announcement without what is too long, or too new for the cluster version.
@@ -20,6 +22,8 @@ impl State {
         let warnings = peer.warnings.iter().take(MAX_WARNINGS).map(|text| cut(text, MAX_REASON).to_owned());
         let control = peer.control_addresses.iter().filter_map(|text| text.parse::<SocketAddrV4>().ok());
         let control = control.take(MAX_CONTROL_ADDRESSES).map(|address| address.to_string());
+        let stores_faults = self.settings().version >= ClusterVersion::V4;
+        let faults = peer.tunnel_faults.iter().take(MAX_TUNNEL_FAULTS).copied();
         NetworkPeer {
             node: peer.node,
             address: peer.address.clone(),
@@ -28,6 +32,7 @@ impl State {
             subnet: 0,
             warnings: warnings.filter(|_| self.has_safeguards()).collect(),
             control_addresses: control.filter(|_| self.has_safeguards()).collect(),
+            tunnel_faults: faults.filter(|_| stores_faults).collect(),
         }
     }
 

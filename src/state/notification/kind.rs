@@ -19,11 +19,13 @@ pub enum AlertKind {
     CertificateExpiring,
     /// The disk of a node or a manager is nearly full.
     DiskFilling,
+    /// The tunnel between two ready nodes is dead, or loses large packets.
+    TunnelFailed,
 }
 
 impl AlertKind {
     /// Every kind.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::DeploymentFailed,
         Self::CrashLoop,
         Self::RunFailed,
@@ -32,6 +34,7 @@ impl AlertKind {
         Self::ManagerLost,
         Self::CertificateExpiring,
         Self::DiskFilling,
+        Self::TunnelFailed,
     ];
 
     /// Its name in messages and filters.
@@ -46,12 +49,13 @@ impl AlertKind {
             Self::ManagerLost => "manager-lost",
             Self::CertificateExpiring => "certificate-expiring",
             Self::DiskFilling => "disk-filling",
+            Self::TunnelFailed => "tunnel-failed",
         }
     }
 
     /// Whether its alerts can belong to a namespace.
     #[must_use]
     pub const fn is_namespaced(self) -> bool {
-        !matches!(self, Self::NodeLost | Self::ManagerLost | Self::DiskFilling)
+        !matches!(self, Self::NodeLost | Self::ManagerLost | Self::DiskFilling | Self::TunnelFailed)
     }
 }

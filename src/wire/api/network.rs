@@ -5,7 +5,7 @@ use quorate_base::time::Timestamp;
 use quorate_model::{JobId, Node, NodeStatus};
 use quorate_state::{
     State,
-    network::address_text,
+    network::{FailingTunnels, address_text},
     pb::{NetworkRecord, ServiceRecord},
 };
 
@@ -94,7 +94,9 @@ fn node_address(state: &State, node: &Node) -> String {
 
 /// A node's part in the data plane.
 #[must_use]
-pub fn network_node(state: &State, node: &Node) -> pb::NetworkNode {
+pub fn network_node(state: &State, node: &Node, tunnels: &FailingTunnels<'_>) -> pb::NetworkNode {
+    let mut warnings = state.network_peer(node.id).map(|peer| peer.warnings.clone()).unwrap_or_default();
+    warnings.extend(tunnels.warning(node.id));
     let addresses = state.attachments_on(node.id).filter(|attachment| attachment.address != 0).count();
     pb::NetworkNode {
         name: node.name.to_string(),
@@ -106,6 +108,7 @@ pub fn network_node(state: &State, node: &Node) -> pb::NetworkNode {
             .unwrap_or_default(),
         down: node.status == NodeStatus::Down,
         addresses: u32::try_from(addresses).unwrap_or(u32::MAX),
-        warnings: state.network_peer(node.id).map(|peer| peer.warnings.clone()).unwrap_or_default(),
+        warnings,
+        unreachable_peers: tunnels.peers(node.id),
     }
 }

@@ -17,6 +17,7 @@ use tonic::{Status, Streaming};
 use super::{
     feed::Subscription,
     frontier::{Frontier, Withdrawal},
+    tunnel_reports::TunnelReports,
 };
 use crate::{
     agents::{leading::Leading, liveness::stretched_lease},
@@ -36,8 +37,10 @@ pub(super) struct NodeStream {
     outbox: Outbox,
     /// An earlier release takes only whole messages, of up to 128 MiB.
     accepts_parts: bool,
-    /// The agent sends an announcement once, but its address may become free, or the cluster version rise.
+    /// The agent sends an announcement once, but its address may become free, a tunnel fault be confirmed, or the
+    /// cluster version rise.
     deferred: Option<NetworkPeer>,
+    tunnels: TunnelReports,
     subscription: Subscription,
     /// The tasks whose withdrawal the agent awaits.
     awaited: BTreeMap<u64, Withdrawal>,
@@ -61,6 +64,7 @@ impl NodeStream {
             node,
             outbox,
             deferred: None,
+            tunnels: TunnelReports::default(),
             awaited: BTreeMap::new(),
             frontier: None,
         }
@@ -139,8 +143,14 @@ impl NodeStream {
     async fn receive(&mut self, message: SyncNetworkRequest) -> Result<(), Status> {
         match message.body {
             Some(sync_network_request::Body::Announce(announcement)) => {
-                let NetworkAnnouncement { address, wireguard_key, problem, warnings, control_addresses } =
-                    announcement;
+                let NetworkAnnouncement {
+                    address,
+                    wireguard_key,
+                    problem,
+                    warnings,
+                    control_addresses,
+                    tunnel_faults,
+                } = announcement;
                 let node = self.node.id.0;
                 let peer = NetworkPeer {
                     node,
@@ -150,6 +160,7 @@ impl NodeStream {
                     subnet: 0,
                     warnings,
                     control_addresses,
+                    tunnel_faults,
                 };
                 Box::pin(self.announce(peer)).await?;
             }
@@ -172,7 +183,14 @@ impl NodeStream {
     /// Writes an announcement to the log if it changes anything.
     async fn announce(&mut self, announced: NetworkPeer) -> Result<(), Status> {
         let view = self.view()?;
-        let peer = view.bounded_announcement(&announced);
+        let mut peer = view.bounded_announcement(&announced);
+        let stored =
+            view.network_peer(self.node.id).map_or(&[][..], |stored| stored.tunnel_faults.as_slice());
+        let now = self.core.clock.monotonic();
+        let liveness = &self.leading.liveness;
+        peer.tunnel_faults =
+            self.tunnels.confirm(&peer.tunnel_faults, stored, now, |node| liveness.quiet(node));
+        let has_unstored_faults = peer.tunnel_faults != announced.tunnel_faults;
         // A node in bridge mode has no record until it has something to report.
         let blank = NetworkPeer { node: peer.node, ..NetworkPeer::default() };
         let is_known = view.announced_peer(&peer) == *view.network_peer(self.node.id).unwrap_or(&blank);
@@ -184,7 +202,7 @@ impl NodeStream {
         }
         let is_refused =
             self.view()?.network_peer(self.node.id).is_some_and(|stored| stored.problem != peer.problem);
-        self.deferred = (is_refused || !view.has_safeguards()).then_some(announced);
+        self.deferred = (is_refused || has_unstored_faults || !view.has_safeguards()).then_some(announced);
         Ok(())
     }
 }

@@ -47,7 +47,8 @@ impl NodeApi {
             dry_run(&self.core, command.clone()).map_err(|error| error.with("node", node.as_str()))?;
         }
         let done = written::operation(&self.core, command, idempotency, validate_only).await?;
-        let node = done.view.node_named(&node).map(|node| self.node(&done.view, node));
+        let node =
+            done.view.node_named(&node).map(|node| self.node(&done.view, node, &done.view.failing_tunnels()));
         Ok((Some(self.core.meta(&done.view)), node, done.revision))
     }
 
@@ -140,7 +141,7 @@ impl NodeApi {
         tasks.iter_mut().for_each(|task| pb::shorten(&mut task.detail, share));
         Ok(pb::PlanDrainResponse {
             meta: Some(self.core.meta(&view)),
-            node: Some(self.node(&view, node)),
+            node: Some(self.node(&view, node, &view.failing_tunnels())),
             tasks,
             volumes,
         })

@@ -10,9 +10,10 @@ use quorate_model::{
 use quorate_orchestrator::alerts::{
     CertificateObservation, DiskUse, ManagerObservation, Observations, Validity, transitions,
 };
+use quorate_state::network::TunnelFault;
 use quorate_state::pb::{
-    AlertTransitions, RolloutVerb, SecretKeyringInit, WebhookEndpoint, notification_operation::Action,
-    secret_operation,
+    AlertTransitions, NetworkPeer, RolloutVerb, SecretKeyringInit, WebhookEndpoint, network_operation,
+    notification_operation::Action, secret_operation,
 };
 
 use crate::{
@@ -272,6 +273,54 @@ fn a_disk_at_the_threshold_does_not_flap_and_an_unknown_one_changes_nothing() {
     assert_starts(&see(Some(85)), &["+disk-filling node n0: 85 %"]);
     assert_eq!([see(Some(84)), see(Some(86)), see(None), see(Some(80))].concat(), NOTHING);
     assert_starts(&see(Some(79)), &["-disk-filling node n0"]);
+}
+
+fn overlay(nodes: u32) -> Cluster {
+    let mut cluster = Scenario::new(nodes, service(1)).cluster;
+    add_webhook(&mut cluster);
+    let mut settings = cluster.lab.state.network_settings().clone();
+    settings.mode = "overlay".into();
+    cluster.lab.done(network_operation::Action::Configure(settings).into()).unwrap();
+    cluster
+}
+
+fn report_tunnels(cluster: &mut Cluster, node: u32, peers: &[u32], large_only: bool) {
+    let tunnel_faults = peers.iter().map(|&peer| TunnelFault { peer, large_only }).collect();
+    let peer = NetworkPeer { node, tunnel_faults, ..Default::default() };
+    cluster.lab.done(network_operation::Action::Announce(peer).into()).unwrap();
+}
+
+#[test]
+fn a_node_that_all_peers_report_is_one_alert() {
+    let mut cluster = overlay(7);
+    report_tunnels(&mut cluster, 1, &[0], false);
+    let opened = "+tunnel-failed node n0: the tunnel between n0 and n1 is dead: open UDP port 4790";
+    assert_starts(&pass(&mut cluster), &[opened]);
+    (2..7).for_each(|node| report_tunnels(&mut cluster, node, &[0], false));
+    report_tunnels(&mut cluster, 0, &[1, 2, 3, 4, 5, 6], false);
+    assert_eq!(pass(&mut cluster), NOTHING);
+    let warning = cluster.lab.state.failing_tunnels().warning(NodeId(0)).unwrap();
+    assert!(warning.contains("n0 and n1, n2, n3, n4 and 2 more"), "{warning}");
+    (1..7).for_each(|node| report_tunnels(&mut cluster, node, &[], false));
+    report_tunnels(&mut cluster, 0, &[6], false);
+    assert_eq!(pass(&mut cluster), NOTHING, "the last tunnel to recover is no new problem");
+    report_tunnels(&mut cluster, 0, &[], false);
+    assert_starts(&pass(&mut cluster), &["-tunnel-failed node n0"]);
+}
+
+#[test]
+fn only_tunnels_between_ready_nodes_are_announced() {
+    let mut cluster = overlay(3);
+    report_tunnels(&mut cluster, 0, &[1, 2, 99], true);
+    report_tunnels(&mut cluster, 2, &[1], false);
+    let down = quorate_state::Command::SetNodeStatus {
+        node: NodeId(2),
+        status: NodeStatus::Down,
+        reason: String::new(),
+    };
+    cluster.lab.done(down).unwrap();
+    let opened = "+tunnel-failed node n1: the tunnel between n1 and n0 drops large packets on UDP port 4790";
+    assert_starts(&pass(&mut cluster), &[opened, "+node-lost node n2"]);
 }
 
 #[test]

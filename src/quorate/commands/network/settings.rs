@@ -175,7 +175,7 @@ pub(super) async fn status(context: &Context) -> Result<(), Failure> {
         let table = render::nodes(&found.nodes, &context.printer.layout(&ListArgs::default()), context.now());
         text = format!("{text}\n\n{}", table.map_err(|why| Failure::new(1, why))?);
     }
-    let warnings = render::warnings(&settings, &found.nodes);
+    let warnings = render::warnings(&found);
     if !warnings.is_empty() {
         text = format!("{text}\n\n{}", warnings.join("\n"));
     }

@@ -1,0 +1,106 @@
+//! The failing tunnels that nodes have announced, grouped so that one blocked node is one problem.
+
+use std::collections::BTreeMap;
+
+use quorate_model::{NodeId, NodeStatus};
+pub use quorate_proto::common::TunnelFault;
+
+use crate::{State, pb::NetworkPeer};
+
+const MAX_NAMED: usize = 4;
+
+/// One end's side of a failing tunnel.
+#[derive(Clone, Copy, Debug, Default)]
+struct End {
+    /// Whether either end has found that small packets are lost too.
+    is_dead: bool,
+    /// Whether the other end has reported this one.
+    is_reported: bool,
+}
+
+/// The failing tunnels between ready nodes.
+pub struct FailingTunnels<'s> {
+    state: &'s State,
+    /// By node, then by its peer. Each tunnel is listed at both of its nodes.
+    ends: BTreeMap<NodeId, BTreeMap<NodeId, End>>,
+}
+
+impl State {
+    /// Reads the announcements of all nodes.
+    #[must_use]
+    pub fn failing_tunnels(&self) -> FailingTunnels<'_> {
+        let is_ready = |id: NodeId| self.node(id).is_some_and(|node| node.status == NodeStatus::Ready);
+        let has_tunnels = self.network_settings().is_overlay();
+        let mut ends = BTreeMap::<NodeId, BTreeMap<NodeId, End>>::new();
+        for record in self.list::<NetworkPeer>("").filter(|_| has_tunnels) {
+            let reporter = NodeId(record.node);
+            for fault in &record.tunnel_faults {
+                let peer = NodeId(fault.peer);
+                if peer == reporter || !is_ready(reporter) || !is_ready(peer) {
+                    continue;
+                }
+                for (node, other) in [(reporter, peer), (peer, reporter)] {
+                    let end = ends.entry(node).or_default().entry(other).or_default();
+                    end.is_dead |= !fault.large_only;
+                    end.is_reported |= node == peer;
+                }
+            }
+        }
+        FailingTunnels { state: self, ends }
+    }
+}
+
+impl FailingTunnels<'_> {
+    /// The names of the nodes to which a node's tunnel fails.
+    #[must_use]
+    pub fn peers(&self, node: NodeId) -> Vec<String> {
+        self.ends.get(&node).into_iter().flatten().map(|(peer, _)| self.name(*peer)).collect()
+    }
+
+    /// Describes the tunnels of which this node is the more suspect end. Each tunnel is in one node's warning.
+    #[must_use]
+    pub fn warning(&self, node: NodeId) -> Option<String> {
+        let mut dead = Vec::new();
+        let mut narrow = Vec::new();
+        for (peer, end) in self.ends.get(&node)? {
+            if self.suspicion(node, *peer) > self.suspicion(*peer, node) {
+                let group = if end.is_dead { &mut dead } else { &mut narrow };
+                group.push(*peer);
+            }
+        }
+        let settings = self.state.network_settings();
+        let port = settings.tunnel_port;
+        let mut parts = Vec::new();
+        if !dead.is_empty() {
+            let nat = if settings.is_wireguard() { "" } else { ", or use --tunnel wireguard behind NAT" };
+            let tunnel = self.tunnel(node, &dead);
+            parts.push(format!("{tunnel} is dead: open UDP port {port} in both directions{nat}"));
+        }
+        if !narrow.is_empty() {
+            let tunnel = self.tunnel(node, &narrow);
+            parts.push(format!(
+                "{tunnel} drops large packets on UDP port {port}: run quorate doctor there to find the MTU"
+            ));
+        }
+        (!parts.is_empty()).then(|| parts.join("; "))
+    }
+
+    /// Orders the ends of a tunnel: the one with more failing tunnels, else the reported one, else the newer node.
+    fn suspicion(&self, node: NodeId, peer: NodeId) -> Option<(usize, bool, NodeId)> {
+        let ends = self.ends.get(&node)?;
+        Some((ends.len(), ends.get(&peer)?.is_reported, node))
+    }
+
+    fn tunnel(&self, node: NodeId, peers: &[NodeId]) -> String {
+        let named: Vec<_> = peers.iter().take(MAX_NAMED).map(|peer| self.name(*peer)).collect();
+        let rest = match peers.len().saturating_sub(MAX_NAMED) {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        format!("the tunnel between {} and {}{rest}", self.name(node), named.join(", "))
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        self.state.node(node).map(|node| node.name.to_string()).unwrap_or_default()
+    }
+}

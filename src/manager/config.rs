@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 use quorate_model::{Name, Settings};
-use quorate_pki::Security;
+use quorate_pki::{LocalRoute, Security};
 use quorate_raft::RaftConfig;
 use quorate_telemetry::logging::LogHandle;
 
@@ -27,6 +27,12 @@ impl Address {
     #[must_use]
     pub fn advertised(&self, bound: SocketAddr) -> String {
         self.advertise.clone().unwrap_or_else(|| bound.to_string())
+    }
+
+    /// How this machine reaches the listener, if it advertises another address than the bound one.
+    #[must_use]
+    pub fn local_route(&self, bound: SocketAddr) -> Option<LocalRoute> {
+        Some(LocalRoute::new(self.advertise.as_ref()?, bound))
     }
 }
 

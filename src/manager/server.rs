@@ -295,7 +295,8 @@ fn fatal_message(fatal: &FatalError, data_dir: &Path) -> String {
     }
 }
 
-/// Checks the certificate's name, and requests the manager's host names for its next renewal.
+/// Checks the certificate's name, requests the manager's host names for its next renewal, and lets this process reach
+/// the manager locally.
 fn prepare_tls(config: &ManagerConfig, bound: Addresses) -> Result<(), PkiError> {
     let Some(tls) = config.security.tls() else { return Ok(()) };
     let holder = tls.identity().map(|identity| identity.name).unwrap_or_default();
@@ -310,6 +311,10 @@ fn prepare_tls(config: &ManagerConfig, bound: Addresses) -> Result<(), PkiError>
     let hosts =
         [&api, &agents].into_iter().filter_map(|address| address.rsplit_once(':')?.0.rsplit('/').next());
     tls.add_names(&hosts.chain(["localhost", "127.0.0.1", "::1"]).map(str::to_owned).collect::<Vec<_>>())?;
+    let listeners = [(&config.api, bound.api), (&config.agents, bound.agents), (&config.raft, bound.raft)];
+    tls.set_local_routes(
+        listeners.into_iter().filter_map(|(address, bound)| address.local_route(bound)).collect(),
+    );
     tls.set_local_manager(agents);
     Ok(())
 }

@@ -81,10 +81,20 @@ impl Dialer {
     }
 
     async fn tcp(&self) -> io::Result<TcpStream> {
-        let tcp =
-            TcpStream::connect((self.host(), self.endpoint.uri().port_u16().unwrap_or_default())).await?;
+        let tcp = match self.local_tcp().await {
+            Some(tcp) => tcp,
+            None => {
+                TcpStream::connect((self.host(), self.endpoint.uri().port_u16().unwrap_or_default())).await?
+            }
+        };
         tcp.set_nodelay(true)?;
         Ok(tcp)
+    }
+
+    /// Connects to this machine's manager, if the address is its own. Once it has stopped, another may have the address.
+    async fn local_tcp(&self) -> Option<TcpStream> {
+        let local = self.tls.as_ref()?.local_address(self.endpoint.uri().authority()?.as_str())?;
+        TcpStream::connect(local).await.ok()
     }
 
     fn connector(&self) -> Connector {

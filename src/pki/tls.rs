@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use crate::{
-    Certificate, Identity, MANAGER_NAME, Membership, PkiError, Profile, Role,
+    Certificate, Identity, LocalRoute, MANAGER_NAME, Membership, PkiError, Profile, Role,
     certificate::{canonical_hosts, parse_pem, tidy_pem},
     directory,
     verify::{Demand, PROVIDER, Roots},
@@ -48,11 +48,12 @@ pub(crate) struct Shared {
     pub(crate) local: watch::Sender<LocalManager>,
 }
 
-/// What renewal needs to know about the manager in this process.
+/// What renewal and the dialer need to know about the manager on this machine.
 #[derive(Clone, Default)]
 pub(crate) struct LocalManager {
     pub(crate) names: BTreeSet<String>,
     pub(crate) address: Option<String>,
+    pub(crate) routes: Vec<LocalRoute>,
 }
 
 #[derive(Clone, Default)]

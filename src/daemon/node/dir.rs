@@ -8,7 +8,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::Pid;
 use quorate_daemon_shared::{NodeOptions, quoted, user_files};
-use quorate_pki::{Membership, Mode, PkiError};
+use quorate_pki::{LocalRoute, Membership, Mode, PkiError, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::config::flags::{AgentRunArgs, LogArgs, ManagerRunArgs};
@@ -166,9 +166,18 @@ impl NodeDir {
         let _ = fs::write(self.0.join(HEALTH), serde_json::json!(health).to_string());
     }
 
-    /// Reads both configuration files and the environment.
-    pub fn config(&self, log: &LogArgs) -> Result<NodeConfig, Error> {
-        let text = |path: PathBuf| path.to_string_lossy().into_owned();
+    /// How other programs on this machine reach the node's manager. Empty if it has none, or its files are unreadable.
+    pub fn local_routes(&self) -> Vec<LocalRoute> {
+        let Some(membership) = self.membership().filter(|now| now.role == Role::Manager) else {
+            return Vec::new();
+        };
+        let Ok(manager) = self.manager_config(&LogArgs::default()) else { return Vec::new() };
+        let listeners = [&manager.config.api, &manager.config.agents, &manager.config.raft];
+        let routes = listeners.into_iter().filter_map(|address| address.local_route(address.listen));
+        routes.filter(|route| !route.is_shared(&membership.managers)).collect()
+    }
+
+    fn manager_config(&self, log: &LogArgs) -> Result<config::manager::Loaded, Error> {
         let args = ManagerRunArgs {
             config: vec![text(self.0.join(MANAGER_FILE))],
             data_dir: Some(text(self.manager())),
@@ -176,7 +185,12 @@ impl NodeDir {
             log: log.clone(),
             ..ManagerRunArgs::default()
         };
-        let manager = config::manager::load(&args, config::environment(), Some(Mode::Mtls))?;
+        Ok(config::manager::load(&args, config::environment(), Some(Mode::Mtls))?)
+    }
+
+    /// Reads both configuration files and the environment.
+    pub fn config(&self, log: &LogArgs) -> Result<NodeConfig, Error> {
+        let manager = self.manager_config(log)?;
         let args = AgentRunArgs {
             config: vec![text(self.0.join(AGENT_FILE))],
             name: Some(manager.config.name.to_string()),
@@ -233,6 +247,10 @@ impl NodeDir {
     pub fn clear(&self) -> Result<(), Error> {
         ENTRIES.iter().try_for_each(|name| files::remove(&self.0.join(name)))
     }
+}
+
+fn text(path: PathBuf) -> String {
+    path.to_string_lossy().into_owned()
 }
 
 fn default_path() -> Option<PathBuf> {

@@ -10,7 +10,7 @@ use quorate_agent::config::DockerConfig;
 use quorate_base::Clock;
 use quorate_network::doctor::{self, Check, ControlPort, Outcome};
 use quorate_network::{Desired, daemon};
-use quorate_pki::{Membership, Role};
+use quorate_pki::{LocalRoute, Membership, Role};
 use quorate_runtime::Runtime as _;
 use quorate_runtime::docker::DockerRuntime;
 use quorate_wire::agent::NetworkMap;
@@ -52,7 +52,7 @@ pub async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Error> {
     // After an address change, advice about the managers' firewalls would mislead.
     let has_address = !checks.iter().any(|check| check.name == "address" && check.result == Outcome::Failed);
     if let Some(membership) = membership.as_ref().filter(|_| has_address) {
-        checks.extend(managers(membership).await);
+        checks.extend(managers(membership, &dir.local_routes()).await);
     }
     let firewall = if config.is_none() && overlay.is_none() {
         doctor::check_firewall(&network_dir, &ControlPort::defaults(), Some(&default_overlay())).await
@@ -159,13 +159,15 @@ async fn engine(config: DockerConfig) -> Result<String, String> {
 }
 
 /// Connects to the ports that this node needs on each manager.
-async fn managers(membership: &Membership) -> Vec<Check> {
+async fn managers(membership: &Membership, routes: &[LocalRoute]) -> Vec<Check> {
     let checks = membership.managers.iter().map(async |manager| {
         let raft = (membership.role == Role::Manager).then_some(manager.raft.as_str());
         let mut addresses: Vec<_> = [manager.api.as_str(), &manager.agents].into_iter().chain(raft).collect();
         addresses.retain(|address| !address.is_empty());
         let attempts = addresses.iter().map(async |address| {
-            let knocked = tokio::time::timeout(TIMEOUT, quorate_pki::knock(address)).await;
+            let local = routes.iter().find_map(|route| route.resolve(address));
+            let target = local.map_or_else(|| (*address).to_owned(), |local| local.to_string());
+            let knocked = tokio::time::timeout(TIMEOUT, quorate_pki::knock(&target)).await;
             knocked.unwrap_or_else(|late| Err(late.into())).err().map(|error| (*address, error))
         });
         let closed: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();

@@ -80,7 +80,12 @@ pub(crate) fn security(saved: &Saved) -> Result<Security, Failure> {
         return Err(Failure::new(2, "a client certificate needs both --tls-cert and --tls-key"));
     }
     let tls = Tls::client(saved.ca.as_deref(), saved.cert.as_deref().zip(saved.key.as_deref()));
-    tls.map(Security::Tls).map_err(|error| Failure::new(5, error.to_string()))
+    let tls = tls.map_err(|error| Failure::new(5, error.to_string()))?;
+    #[cfg(feature = "server")]
+    if let Ok(dir) = quorate_daemon::node::dir::NodeDir::locate(saved.node_dir.as_deref()) {
+        tls.set_local_routes(dir.local_routes());
+    }
+    Ok(Security::Tls(tls))
 }
 
 /// Must be called within a runtime. A token is only ever sent over TLS.

@@ -19,6 +19,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A client that uses the node's own certificate.
 pub(crate) fn client(dir: &NodeDir, options: Options) -> Result<Client, Failure> {
     let security = Mode::Mtls.load(&dir.tls()).map_err(|error| Failure::new(5, error.to_string()))?;
+    if let Some(tls) = security.tls() {
+        tls.set_local_routes(dir.local_routes());
+    }
     let membership = dir.membership();
     let is_manager = membership.as_ref().is_some_and(|membership| membership.role == Role::Manager);
     let known = membership.map(|membership| membership.managers).unwrap_or_default();

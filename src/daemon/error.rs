@@ -17,6 +17,8 @@ pub enum ErrorKind {
     NotFound,
     /// The machine's current state forbids the operation.
     Conflict,
+    /// A network path does not work.
+    Unreachable,
 }
 
 /// An error, with what the operator can do about it.
@@ -57,6 +59,10 @@ impl Error {
 
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Conflict, message.into())
+    }
+
+    pub(crate) fn unreachable(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Unreachable, message.into())
     }
 
     /// Appends a hint.

@@ -1,16 +1,19 @@
 //! Joining and leaving a cluster.
 
+mod contact;
+
 use std::{path::Path, time::Duration};
 
 use quorate_proto::ca::{self as pb, enrollment_service_client::EnrollmentServiceClient};
 use tonic::{Code, Status, transport::Channel};
 
+pub use self::contact::Contact;
 use crate::{Certificate, JoinToken, Membership, PkiError, Profile, Security, Tls, directory, tls::Material};
 
 /// Time limit for one call that does not wait for changes.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to keep trying while no manager is available.
-const RETRY_WINDOW: Duration = Duration::from_secs(15);
+const RETRY_WINDOW: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Registers the key in `dir`, creating it if necessary, and stores the node's certificate there. `addresses` are
@@ -65,7 +68,13 @@ async fn join_at(
     };
     let mut response = client(&tls, &address)?.join(request.clone()).await?.into_inner();
     if !response.redirect.is_empty() {
-        response = client(&tls, &response.redirect)?.join(request).await?.into_inner();
+        let leader = response.redirect;
+        response = match client(&tls, &leader)?.join(request).await.map_err(PkiError::from) {
+            Err(PkiError::Unavailable(why)) => {
+                return Err(PkiError::Unavailable(format!("redirected to the leader at {leader}: {why}")));
+            }
+            joined => joined?.into_inner(),
+        };
     }
     response.enrollment.ok_or_else(|| PkiError::Unavailable("the leader changed".to_owned()))
 }
@@ -84,7 +93,13 @@ async fn pinned(address: &str, token: &JoinToken) -> Result<Tls, PkiError> {
                 "{address} is not a manager's agent port, which is 7421 by default"
             )));
         }
-        response => response?.into_inner().root,
+        Err(status) => {
+            return Err(match PkiError::from(status) {
+                PkiError::Invalid(why) => PkiError::Invalid(format!("cannot join through {address}: {why}")),
+                other => other,
+            });
+        }
+        Ok(response) => response.into_inner().root,
     };
     trust_pinned(&pem, token).ok_or_else(|| {
         PkiError::Refused(format!(
@@ -126,22 +141,39 @@ async fn at_any<T, F>(addresses: &[String], call: impl Fn(String) -> F) -> Resul
 where
     F: Future<Output = Result<T, PkiError>>,
 {
+    match try_in_turn(addresses, call).await {
+        Err(PkiError::Unavailable(failures)) => Err(no_manager(&failures)),
+        result => result,
+    }
+}
+
+fn no_manager(failures: &str) -> PkiError {
+    PkiError::Unavailable(format!("no manager is available ({failures})"))
+}
+
+/// Like [`at_any`], but `Unavailable` only lists the last failure of each address.
+async fn try_in_turn<T, F>(addresses: &[String], call: impl Fn(String) -> F) -> Result<T, PkiError>
+where
+    F: Future<Output = Result<T, PkiError>>,
+{
+    if addresses.is_empty() {
+        return Err(PkiError::invalid("a manager's address is required"));
+    }
     let clock = quorate_base::Clock::system();
     let started = clock.monotonic();
+    let mut failures = vec![String::new(); addresses.len()];
     loop {
-        let mut failures = Vec::new();
-        for address in addresses {
-            match tokio::time::timeout(CALL_TIMEOUT, Box::pin(call(address.clone()))).await {
-                Ok(Err(PkiError::Unavailable(why))) => failures.push(format!("{address}: {why}")),
+        for (index, address) in addresses.iter().enumerate() {
+            failures[index] = match tokio::time::timeout(CALL_TIMEOUT, Box::pin(call(address.clone()))).await
+            {
+                Ok(Err(PkiError::Unavailable(why))) => format!("{address}: {why}"),
                 Ok(result) => return result,
-                Err(_) => failures.push(format!("{address}: timed out")),
+                Err(_) => format!("{address}: timed out"),
+            };
+            let has_tried_all = !failures.iter().any(String::is_empty);
+            if has_tried_all && clock.monotonic().since(started) >= RETRY_WINDOW {
+                return Err(PkiError::Unavailable(failures.join("; ")));
             }
-        }
-        if failures.is_empty() {
-            return Err(PkiError::invalid("a manager's address is required"));
-        }
-        if clock.monotonic().since(started) > RETRY_WINDOW {
-            return Err(PkiError::Unavailable(format!("no manager is available ({})", failures.join("; "))));
         }
         clock.sleep(RETRY_PAUSE).await;
     }

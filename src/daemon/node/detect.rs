@@ -1,14 +1,20 @@
-//! Derives a node's name and address from the machine, without sending any traffic.
+//! Derives a node's name and address from the machine, without contacting another node.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
 
 use nix::net::if_::InterfaceFlags;
+use quorate_base::tasks::spawn_thread;
 use quorate_model::Name;
 
 use crate::error::Error;
 
 /// Name prefixes of container and VM bridges, which other machines cannot reach.
 const LOCAL_BRIDGES: [&str; 8] = ["qr-", "docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"];
+
+/// Long enough for the resolver to give up on its first name server.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The first label of the host name.
 pub fn name() -> Result<Name, Error> {
@@ -32,6 +38,33 @@ struct Interface {
     address: IpAddr,
 }
 
+/// The addresses of this machine's interfaces.
+pub(super) struct OwnAddresses {
+    pub(super) unicast: Vec<IpAddr>,
+    pub(super) broadcast: Vec<IpAddr>,
+}
+
+impl OwnAddresses {
+    pub(super) fn read() -> Self {
+        let all = nix::ifaddrs::getifaddrs().into_iter().flatten();
+        let broadcast = all.filter_map(|one| {
+            let address = one.address?.as_sockaddr_in()?.ip();
+            let host_bits = !one.netmask?.as_sockaddr_in()?.ip();
+            // A /31 or /32 network has none.
+            (host_bits.to_bits() > 1).then_some(IpAddr::V4(address | host_bits))
+        });
+        Self { unicast: interfaces().iter().map(|one| one.address).collect(), broadcast: broadcast.collect() }
+    }
+
+    pub(super) fn contains(&self, ip: IpAddr) -> bool {
+        ip.is_loopback() || self.unicast.contains(&ip)
+    }
+
+    pub(super) fn is_broadcast(&self, ip: IpAddr) -> bool {
+        self.broadcast.contains(&ip) && !self.unicast.contains(&ip)
+    }
+}
+
 /// The address at which other nodes can reach this machine: the source address for traffic to `manager`, else that of
 /// the default route's interface, else the only one.
 pub fn address(manager: Option<&str>) -> Result<IpAddr, Error> {
@@ -41,6 +74,16 @@ pub fn address(manager: Option<&str>) -> Result<IpAddr, Error> {
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
     choose(interfaces(), default_interface(&routes))
         .map_err(|why| Error::usage(why).hint("add --advertise with the address that other nodes should use"))
+}
+
+/// Resolves `HOST:PORT` within a time limit.
+pub(super) fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
+    let (reply, response) = sync_channel(1);
+    let address = address.to_owned();
+    // A lookup cannot be cancelled.
+    let _detached = spawn_thread("quorate-resolve", move || drop(reply.send(address.to_socket_addrs())));
+    let found = response.recv_timeout(RESOLVE_TIMEOUT).map_err(|_| "the name server does not respond")?;
+    found.map(Iterator::collect).map_err(|error| error.to_string())
 }
 
 /// Connecting a UDP socket only consults the routing table.

@@ -1,6 +1,6 @@
 //! The configuration files that the flags of `cluster init` and `cluster join` produce.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use quorate_daemon_shared::{NodeOptions, addresses};
@@ -26,7 +26,7 @@ pub fn render(options: &NodeOptions, seeds: &[String]) -> Result<[String; 2], Er
         (None, Some(ip)) => ip.to_string(),
         (None, None) => detect::address(seeds.first().map(String::as_str))?.to_string(),
     };
-    let listen = options.listen.or(host.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let listen = listen_address(&host, options.listen);
     let admin = options.admin_listen.unwrap_or(Ipv4Addr::LOCALHOST.into());
     let port = options.port.unwrap_or(DEFAULT_PORT);
     let at = |ip, offset: u16| SocketAddr::new(ip, port + offset).to_string();
@@ -77,6 +77,11 @@ pub fn render(options: &NodeOptions, seeds: &[String]) -> Result<[String; 2], Er
     Ok([manager, agent].map(|table| {
         format!("# Restart the node after editing. See docs/reference/configuration.md.\n{table}")
     }))
+}
+
+/// The value of `--listen`, or its default for the advertised `host`.
+pub(super) fn listen_address(host: &str, given: Option<IpAddr>) -> IpAddr {
+    given.or(host.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED.into())
 }
 
 fn render_network(options: &NodeOptions, agent: &mut Table) -> Result<(), Error> {

@@ -139,7 +139,7 @@ pub fn manager_at(manager: &ManagerAddresses, host: &str) -> ManagerAddresses {
     }
 }
 
-fn host_of(address: &str) -> &str {
+pub(super) fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host.trim_matches(['[', ']']))
 }
 

@@ -1,6 +1,7 @@
 //! `EnrollmentService`. Any manager renews certificates from its own state, so that managers with outdated ones can
 //! regain a quorum. Whatever must be written is redirected to the leader.
 
+mod check;
 mod departure;
 
 use std::time::Duration;
@@ -57,6 +58,13 @@ impl EnrollmentService for EnrollmentApi {
         Ok(Response::new(pb::GetRootResponse { root }))
     }
 
+    async fn check_join(
+        &self,
+        request: Request<pb::CheckJoinRequest>,
+    ) -> Result<Response<pb::CheckJoinResponse>, Status> {
+        Ok(Response::new(self.check_addresses(&request).await?))
+    }
+
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
         Ok(Response::new(self.join_node(&request).await?))
     }
@@ -97,12 +105,17 @@ impl EnrollmentService for EnrollmentApi {
 }
 
 impl EnrollmentApi {
-    async fn join_node(&self, request: &Request<pb::JoinRequest>) -> Result<pb::JoinResponse, ApiError> {
-        let pb::JoinRequest { token, name: node, csr } = request.get_ref();
+    fn valid_token(&self, view: &State, token: &str) -> Result<JoinToken, ApiError> {
         let token: JoinToken = token.parse().map_err(|error| refused(&bad_request(error).message))?;
-        let view = self.core.view(None).await?;
         let stored = view.get::<CaJoinToken>(token.id()).filter(|stored| token.matches(&stored.hash));
         quorate_state::ca::check_expiry(stored.ok_or_else(unknown_token)?, self.core.clock.now())?;
+        Ok(token)
+    }
+
+    async fn join_node(&self, request: &Request<pb::JoinRequest>) -> Result<pb::JoinResponse, ApiError> {
+        let pb::JoinRequest { token, name: node, csr } = request.get_ref();
+        let view = self.core.view(None).await?;
+        let token = self.valid_token(&view, token)?;
         name("name", node)?;
         let key = PublicKey::from_csr(csr).map_err(bad_request)?;
         if let Some(redirect) = self.leader_address(&view)? {

@@ -30,7 +30,7 @@ use self::failures::Failures;
 use crate::request::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
-const OTHERS: [&str; 27] = [
+const OTHERS: [&str; 28] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -39,6 +39,7 @@ const OTHERS: [&str; 27] = [
     "/quorate.agent.v1.AgentService/Session",
     "/quorate.agent.v1.NetworkMapService/SyncNetwork",
     "/quorate.agent.v1.SecretDeliveryService/FetchSecrets",
+    "/quorate.ca.v1.EnrollmentService/CheckJoin",
     "/quorate.ca.v1.EnrollmentService/GetRoot",
     "/quorate.ca.v1.EnrollmentService/Join",
     "/quorate.ca.v1.EnrollmentService/Leave",

@@ -40,6 +40,7 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "SetNotificationTargetRequest"),
     ("api", "SetNotificationTargetResponse"),
     ("api", "CreateJoinTokenResponse"),
+    ("ca", "CheckJoinRequest"),
     ("ca", "JoinRequest"),
 ];
 

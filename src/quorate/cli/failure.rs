@@ -231,6 +231,7 @@ impl From<quorate_daemon::Error> for Failure {
             ErrorKind::Invalid => 5,
             ErrorKind::NotFound => 6,
             ErrorKind::Conflict => 7,
+            ErrorKind::Unreachable => 9,
         };
         let report = Report { message, hints, problems, ..Report::default() };
         let first = Self { exit, report: Box::new(report), ..Self::default() };

@@ -1,7 +1,7 @@
 //! `cluster init` on this machine
 
 use quorate_client::{Client, Options};
-use quorate_daemon::node::kept_volumes;
+use quorate_daemon::node::{kept_volumes, preflight};
 use quorate_pki::{Mode, Role};
 use quorate_wire::api::{
     CertificateRole, CreateJoinTokenRequest, GetCaRequest, GetUnlockKeyRequest, ListCertificatesRequest,
@@ -34,6 +34,13 @@ pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
         setup.resume()?;
     } else {
         let name = setup.configure(Role::Manager, &[])?;
+        for ip in preflight::unverified_addresses(&setup.config()?) {
+            say(&format!(
+                "note: this machine does not have the address {ip}, so other nodes reach it only if a NAT forwards that \
+                 address here. If it is wrong, run {}",
+                setup.dir.command("node set-address")
+            ));
+        }
         if is_new {
             if let Some(volumes) = kept_volumes::inherited(&setup.config()?) {
                 say(&format!("note: the new cluster takes over the volumes on this machine: {volumes}"));

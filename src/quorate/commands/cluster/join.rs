@@ -3,8 +3,10 @@
 use quorate_base::format_duration;
 use quorate_daemon::node::dir::NodeConfig;
 use quorate_daemon::node::kept_volumes::{self, JoinRisk};
+use quorate_daemon::node::preflight::Joining;
 use quorate_daemon::{Signals, files};
-use quorate_pki::{Certificate, JoinToken, Role};
+use quorate_pki::{Certificate, Contact, JoinToken, PkiError, Role};
+use quorate_wire::ca::CheckJoinRequest;
 use serde_json::{Value, json};
 
 use super::local_setup::{Setup, interrupted};
@@ -12,7 +14,7 @@ use super::setup::{JoinArgs, parse_token};
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
-use crate::cli::print::{Printer, confirm, print};
+use crate::cli::print::{Printer, confirm, print, say};
 
 pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
     let token = parse_token(&args.given_token()?.unwrap_or_default())?;
@@ -22,14 +24,24 @@ pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
         check_repeat(&setup, &token)?;
         setup.resume()?;
     } else {
-        let name = setup.configure(token.role(), &args.addresses)?;
+        let contact = call_cluster(&setup, &args.addresses, async {
+            Contact::first_of(&args.addresses, &token).await.map_err(with_remedy)
+        })?;
+        let mut addresses = args.addresses.clone();
+        // The route to the first one decides this node's default address, so it must be one that works.
+        addresses.sort_by_key(|address| address != contact.address());
+        let name = setup.configure(token.role(), &addresses)?;
         if !setup.exists {
             confirm_kept_volumes(global, &setup.config()?, &token)?;
         }
         if setup.dir.manager().exists() {
             confirm(global, &format!("Discard the manager's data in {}?", setup.dir.manager().display()))?;
         }
-        crate::cli::runtime()?.block_on(enroll(&setup, name.as_str(), &token, &args.addresses))?;
+        call_cluster(
+            &setup,
+            &addresses,
+            Box::pin(enroll(&setup, name.as_str(), &token, &contact, &addresses)),
+        )?;
         // The cluster has now bound the name to this key, so the key must be kept until it is revoked.
         setup.commit();
         setup.record.token_id = Some(token.id().to_owned());
@@ -90,23 +102,54 @@ fn check_repeat(setup: &Setup<'_>, token: &JoinToken) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Checks the addresses in both directions, and then registers the node's key.
 async fn enroll(
     setup: &Setup<'_>,
     name: &str,
     token: &JoinToken,
+    contact: &Contact,
     addresses: &[String],
 ) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
+    let config = setup.config()?;
     let dir = setup.dir.tls();
-    let former = kept_volumes::former_identity(&setup.config()?, token);
+    let former = kept_volumes::former_identity(&config, token);
     let former = former.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
-    tokio::select! {
-        joined = Box::pin(quorate_pki::rejoin(&dir, name, token, addresses, former)) => joined.map(drop).map_err(Failure::from),
-        _ = signals.next() => Err(interrupted()),
-        () = tokio::time::sleep(setup.timeout) => {
-            let limit = format_duration(setup.timeout);
-            Err(Failure::new(9, format!("cannot join through {} within {limit}", addresses.join(", "))))
+    let join = async {
+        match contact.check(CheckJoinRequest::default()).await.map_err(with_remedy)? {
+            Some(cluster) => Joining { config: &config, token, contact, cluster }.check().await?,
+            None => say("note: the manager's release is too old to check this machine's addresses"),
         }
+        quorate_pki::rejoin(&dir, name, token, addresses, former).await.map(drop).map_err(with_remedy)
+    };
+    tokio::select! {
+        joined = Box::pin(join) => joined,
+        _ = signals.next() => Err(interrupted()),
+    }
+}
+
+/// Runs `call` within the command's time limit.
+fn call_cluster<T>(
+    setup: &Setup<'_>,
+    addresses: &[String],
+    call: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let runtime = crate::cli::runtime()?;
+    let result = runtime.block_on(async { tokio::time::timeout(setup.timeout, call).await });
+    // Dropping it would wait for name lookups that hang.
+    runtime.shutdown_background();
+    result.unwrap_or_else(|_| {
+        let limit = format_duration(setup.timeout);
+        Err(Failure::new(9, format!("cannot join through {} within {limit}", addresses.join(", "))))
+    })
+}
+
+fn with_remedy(error: PkiError) -> Failure {
+    match error {
+        PkiError::Unavailable(_) => Failure::from(error)
+            .hint("check the address: quorate cluster token create, on a manager, prints the whole command")
+            .hint("check that the manager runs, and that its firewall opens the agent port, 7421 by default"),
+        _ => error.into(),
     }
 }
 

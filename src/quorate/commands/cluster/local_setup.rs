@@ -129,7 +129,7 @@ impl<'a> Setup<'a> {
             self.record.options = self.args.options.clone();
         }
         let config = self.config()?;
-        preflight::check(&config, role)?;
+        preflight::check(&config, &options, role)?;
         self.install(&config.manager.config.name)?;
         Ok(config.manager.config.name)
     }

@@ -9,10 +9,10 @@ BENCH_ARGS ?=
 STAGES ?= fast
 ROUNDS ?= 20
 
-.PHONY: help demo dist test test-full check fix bench chaos fuzz mutants
+.PHONY: help demo dist test test-changed test-full check fix bench chaos fuzz mutants
 
 help: ## show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 demo: ## start a local cluster, deploy an application and kill the leader; runs until Ctrl-C unless DEMO_ARGS=--exit
 	@exec chaos/scripts/demo.sh $(DEMO_ARGS)
@@ -22,6 +22,9 @@ dist: ## build a Debian package and a tarball, with checksums, in target/dist
 
 test: ## the gate for every change: lints, all tests and a short drill (STAGES="clippy tests" selects stages)
 	@exec chaos/scripts/test.sh $(STAGES)
+
+test-changed: ## lint and test only the crates that differ from main (BASE=COMMIT compares with another)
+	@exec chaos/scripts/test.sh format changed
 
 test-full: ## the gate, then fresh seeds, rustdoc, the Raft simulation, the release build and every drill (needs root)
 	@exec chaos/scripts/test.sh full

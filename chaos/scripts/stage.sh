@@ -25,7 +25,7 @@ lint_python() {
     "$VENV/bin/ruff" format --check --no-cache --config .config/ruff.toml "${files[@]}"
     # The protobuf modules are generated when the drill runs.
     MYPYPATH=chaos "$VENV/bin/mypy" --strict --ignore-missing-imports --follow-imports=skip --cache-dir "$TARGET/mypy" "${files[@]}"
-    "$VENV/bin/python" -B -m doctest chaos/e2e/scheduling/soak_rule.py chaos/scripts/{layout,table}.py
+    "$VENV/bin/python" -B -m doctest chaos/e2e/scheduling/soak_rule.py chaos/scripts/{changed,layout,table}.py
 }
 
 lint_alerts() {
@@ -51,16 +51,42 @@ build_tests() {
     cargo nextest list "${WORKSPACE[@]}" --tests --list-type binaries-only --message-format json >"$TEST_BINARIES"
 }
 
-# run_tests [FILTER]: runs the tests that a nextest filter selects, by default all.
-run_tests() {
-    local filter=${1:-all()}
+# nextest FILTER COMMAND…: completes a nextest command with the filter, less what this user cannot run.
+nextest() {
+    local filter=$1
     local status=0
     need_registry
     # A test named *_as_root fails for any other user, rather than pass by checking less.
     ((EUID == 0)) || filter="($filter) & not test(/_as_root\$/)"
-    cargo nextest run --binaries-metadata "$TEST_BINARIES" -E "$filter" || status=$?
+    "${@:2}" -E "$filter" || status=$?
     ((EUID == 0)) || say "note: the tests named *_as_root need root and were left out; run this stage as root to include them"
     return "$status"
+}
+
+# run_tests [FILTER]: runs the tests that a nextest filter selects, by default all.
+run_tests() { nextest "${1:-all()}" cargo nextest run --binaries-metadata "$TEST_BINARIES"; }
+
+run_slowed_tests() {
+    nextest "${1:-all()}" python3 -B chaos/scripts/half_cpu.py cargo nextest run --binaries-metadata "$TEST_BINARIES"
+}
+
+check_changed_crates() {
+    local base=${BASE:-main}
+    local crates crate
+    local selection=(--locked)
+    crates=$(python3 -B chaos/scripts/changed.py "$base")
+    if [[ -z $crates ]]; then
+        say "no crate has changed since $base; set BASE to compare with another commit"
+        return
+    fi
+    say "changed since $base: ${crates//$'\n'/ }"
+    for crate in $crates; do
+        selection+=(--package "$crate")
+        [[ $crate != quorate ]] || selection+=(--features quorate/otel)
+    done
+    need_nextest
+    cargo clippy "${selection[@]}" --all-targets --no-deps -- -D warnings
+    nextest 'all()' cargo nextest run "${selection[@]}" --no-tests=warn
 }
 
 # Prints a nextest filter for the randomised tests: the modules that use proptest or read QUORATE_FRESH_SEEDS.

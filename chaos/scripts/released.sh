@@ -9,8 +9,9 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 declare -A COMMITS=(
     [0.1.0]=acb9814f1a4cd48729f33ee7ab018ae58711d179
     [0.2.0]=b5938aa1dd000affc8f1738b9b3542fcf22a0cf6
+    [0.3.0]=4968099a7d0a80a78f15c5792a6747d0fad10b98
 )
-version=0.2.0
+version=0.3.0
 profile=dev
 output=debug
 suffix=""

@@ -88,7 +88,7 @@ def deploy(cli: Cli) -> None:
 
 
 def remove_stack_with_new_cli(old: Cli, new: Cli) -> None:
-    """The old managers cannot plan a removal, so the new CLI must do it."""
+    """Managers of 0.2.0 cannot plan a removal, so the new CLI must then do it."""
     service = {
         "image": "quorate-test/busybox:1",
         "pull_policy": "never",

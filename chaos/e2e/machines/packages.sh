@@ -5,8 +5,8 @@ set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
-RELEASE=0.2.0
-COMMIT=b5938aa1dd000affc8f1738b9b3542fcf22a0cf6
+RELEASE=0.3.0
+COMMIT=4968099a7d0a80a78f15c5792a6747d0fad10b98
 out=$1
 
 case $2 in

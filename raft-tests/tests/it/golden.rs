@@ -73,6 +73,9 @@ fn released_golden_files_are_unchanged() {
         ("0.2.0/data.tar.zst", 4704, 0xefef_8a29),
         ("0.2.0/image.hex", 10_964, 0x1a60_5663),
         ("0.2.0/log.hex", 9419, 0x8e1d_19b7),
+        ("0.3.0/data.tar.zst", 4806, 0x5c0f_2f92),
+        ("0.3.0/image.hex", 10_964, 0x3414_bbe1),
+        ("0.3.0/log.hex", 9852, 0xaae3_2bf7),
     ] {
         let bytes = fs::read(directory().join(file)).unwrap();
         assert_eq!((bytes.len(), crc32fast::hash(&bytes)), (len, crc), "{file} must never be regenerated");

@@ -54,6 +54,7 @@ mod tests {
         match release {
             "0.1.0" => ClusterVersion(1),
             "0.2.0" => ClusterVersion(2),
+            "0.3.0" => ClusterVersion(3),
             RELEASE => ClusterVersion::NEWEST,
             _ => panic!("add the cluster version of release {release} here"),
         }

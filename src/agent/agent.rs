@@ -168,11 +168,15 @@ impl Agent {
         );
         let state = session.state();
         core.secrets.follow(session.state());
-        core.network.start(&config, &identity.agent_id, session.state(), session.channel(), &tasks);
+        let kept = core.secrets.kept().clone();
+        core.network.start(&config, &identity.agent_id, kept, session.state(), session.channel(), &tasks);
         spawn_volumes(&tasks, &core, storage, &session);
         worker.resume();
         relays.resume_hooks();
         spawn_loops(&tasks, &core, Arc::clone(&worker), machine);
+        if data_dir.is_some() {
+            spawn_kept(&tasks, Arc::clone(&worker));
+        }
         spawn_session(&tasks, &core, session, session_runtime);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");
         Ok(Self { node, identity, core, security, worker, session: state, tasks, data_dir, settings })
@@ -336,6 +340,13 @@ fn spawn_loops(tasks: &TaskGroup, core: &Arc<Core>, worker: Arc<Worker>, machine
     });
     tasks.spawn(TaskKind::critical("sweep"), async move {
         worker.sweep_when_needed().await;
+        Ok::<_, Infallible>(())
+    });
+}
+
+fn spawn_kept(tasks: &TaskGroup, worker: Arc<Worker>) {
+    tasks.spawn(TaskKind::critical("kept copies"), async move {
+        worker.maintain_kept().await;
         Ok::<_, Infallible>(())
     });
 }

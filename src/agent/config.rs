@@ -85,6 +85,8 @@ pub struct AgentConfig {
     pub pressure: Option<Pressure>,
     /// A directory on tmpfs for the secrets of tasks. `None` selects the default.
     pub secrets_dir: Option<PathBuf>,
+    /// Whether secrets and the gateway's certificates are kept on disk, for a reboot without managers.
+    pub keep_secrets: bool,
     /// Cluster networking.
     pub network: NetworkConfig,
 }
@@ -194,6 +196,7 @@ mod tests {
             standby_after: STANDBY_AFTER,
             pressure: None,
             secrets_dir: None,
+            keep_secrets: false,
             network: Default::default(),
         }
     }

@@ -143,6 +143,7 @@ fn member(config: &FleetConfig, node: Name, number: u32, store: &FakeStore) -> A
         standby_after: STANDBY_AFTER,
         pressure: None,
         secrets_dir: None,
+        keep_secrets: false,
         network: config
             .network_map
             .map(|scope| NetworkConfig::simulated(scope, address.into()))

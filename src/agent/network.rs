@@ -1,6 +1,7 @@
 //! The agent's side of the data plane: follows the network map, runs what the cluster's mode needs, and attaches tasks.
 
 mod feed;
+mod kept_tls;
 mod manager_hosts;
 mod mode;
 mod route_metrics;
@@ -11,6 +12,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::{TaskGroup, TaskKind};
@@ -24,6 +26,7 @@ use tonic::transport::Channel;
 
 use crate::config::{AgentConfig, NetworkConfig, ShimCommand, Storage};
 use crate::leader::SessionState;
+use crate::secrets::Kept;
 
 /// The shim's flag that selects the network daemon.
 pub(crate) const FLAG: &str = "--network";
@@ -48,6 +51,7 @@ impl Network {
         &self,
         config: &AgentConfig,
         agent_id: &str,
+        kept: Kept,
         session: watch::Receiver<SessionState>,
         channel: watch::Receiver<Option<Channel>>,
         tasks: &TaskGroup,
@@ -62,6 +66,10 @@ impl Network {
             _ => None,
         };
         if !enabled {
+            tasks.spawn(TaskKind::best_effort("kept certificates"), async move {
+                kept.save_gateway(Arc::default()).await;
+                Ok::<_, Infallible>(())
+            });
             self.status.send_modify(|status| status.problem = Some("network.enabled is false".to_owned()));
             if let Some(Supervisor { dir, .. }) = supervisor {
                 tasks.spawn(TaskKind::best_effort("network"), async move { daemon::remove(&dir).await });
@@ -76,14 +84,16 @@ impl Network {
             desired.node.build =
                 format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());
         }
+        desired.tls = kept.load_gateway().map(Arc::new);
         self.desired.send_replace(desired);
+        let kept_tls = Box::pin(kept_tls::follow(kept, self.desired.subscribe()));
         let feed = feed::Feed { network: self.clone(), channel, agent_id: agent_id.to_owned(), scope };
         let modes = mode::Modes { network: self.clone(), supervisor, proxy, simulated, tasks: tasks.clone() };
         let desired = self.desired.clone();
         let metrics = Box::pin(route_metrics::follow(self.status.subscribe()));
         tasks.spawn(TaskKind::critical("network"), async move {
             let hosts = Box::pin(manager_hosts::follow(&desired));
-            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()), hosts, metrics);
+            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()), hosts, kept_tls, metrics);
             Ok::<_, Infallible>(())
         });
     }

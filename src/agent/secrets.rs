@@ -1,9 +1,11 @@
 //! The secrets and configs of tasks.
 //!
 //! Values are fetched when a task first needs them, and kept on a tmpfs until it ends. They therefore outlive the
-//! agent's process, but not a reboot.
+//! agent's process, but not a reboot. After one, they come from a copy on disk if there is one, and else from a manager.
 
+mod kept;
 mod store;
+mod vault;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -12,13 +14,15 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 use quorate_model::Name;
 use quorate_pki::{Profile, Security};
+use quorate_runtime::secrets::RegistrySecret;
 use quorate_runtime::{Fault, Unit, Work};
 use quorate_wire::agent::secret_delivery_service_client::SecretDeliveryServiceClient;
 use quorate_wire::agent::{FetchSecretsRequest, FetchSecretsResponse};
 use tokio::sync::{Semaphore, watch};
 
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, Storage};
 use crate::leader::SessionState;
+pub(crate) use kept::Kept;
 use store::Store;
 pub use store::release_node;
 
@@ -35,6 +39,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 #[derive(Debug)]
 pub(crate) struct Secrets {
     store: Store,
+    kept: Kept,
     security: Security,
     agent_id: String,
     session: OnceLock<watch::Receiver<SessionState>>,
@@ -46,6 +51,10 @@ impl Secrets {
     pub(crate) fn new(config: &AgentConfig, agent_id: &str) -> Self {
         Self {
             store: Store::new(config.secrets_dir.as_deref()),
+            kept: match &config.storage {
+                Storage::Directory(dir) => Kept::open(dir, config.keep_secrets),
+                Storage::Memory => Kept::default(),
+            },
             security: config.security.clone(),
             agent_id: agent_id.to_owned(),
             session: OnceLock::new(),
@@ -65,16 +74,51 @@ impl Secrets {
             return Ok(());
         }
         if !self.store.contains(&work.unit)? {
-            let fetched = Box::pin(self.fetch(&work.unit)).await;
-            let fetched = fetched
-                .map_err(|why| Fault::unavailable(format!("waiting for secrets and configs: {why}")))?;
-            self.store.write(&work.unit, &work.spec, &fetched)?;
+            let values = match Box::pin(self.kept.load(&work.unit, &work.spec)).await {
+                Some(values) => values,
+                None => Box::pin(self.fetch_and_keep(work)).await?,
+            };
+            self.store.write(&work.unit, &work.spec, &values)?;
         }
         work.secrets = self.store.read(&work.unit, &work.spec)?;
         Ok(())
     }
 
-    /// Deletes the values of a container that will not run again.
+    /// After [`Self::prepare`], adds the registry credentials if the values came from a copy without them.
+    pub(crate) async fn prepare_pull(&self, work: &mut Work) -> Result<(), Fault> {
+        let Some(key) = work.spec.registry_secret().map(|reference| reference.key()) else { return Ok(()) };
+        if !self.store.has_registry(&work.unit) {
+            let fetched = Box::pin(self.fetch_and_keep(work)).await?;
+            work.secrets.registry = fetched.values.get(&key).and_then(|value| RegistrySecret::new(value));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the container had an intact copy, and otherwise tries to make one.
+    ///
+    /// The values come from a manager, because a process task can replace its files on the tmpfs.
+    pub(crate) async fn backfill(&self, work: &Work) -> bool {
+        let is_intact = self.kept.load(&work.unit, &work.spec).await.is_some();
+        if !is_intact && let Err(fault) = Box::pin(self.fetch_and_keep(work)).await {
+            tracing::debug!(unit = %work.unit, %fault, "cannot keep a copy yet");
+        }
+        is_intact
+    }
+
+    /// The copies on disk.
+    pub(crate) fn kept(&self) -> &Kept {
+        &self.kept
+    }
+
+    async fn fetch_and_keep(&self, work: &Work) -> Result<FetchSecretsResponse, Fault> {
+        let fetched = Box::pin(self.fetch(&work.unit)).await;
+        let fetched =
+            fetched.map_err(|why| Fault::unavailable(format!("waiting for secrets and configs: {why}")))?;
+        self.kept.save(&work.unit, &work.spec, &fetched).await;
+        Ok(fetched)
+    }
+
+    /// Deletes the values of a container that has ended from the tmpfs.
     pub(crate) fn release(&self, unit: &Unit) {
         self.store.remove(unit);
     }
@@ -107,7 +151,7 @@ impl Secrets {
     }
 
     /// Waits for a session and returns its manager's address.
-    async fn manager(&self) -> Option<String> {
+    pub(crate) async fn manager(&self) -> Option<String> {
         let mut session = self.session.get()?.clone();
         loop {
             if let SessionState::Connected { address, .. } = &*session.borrow_and_update() {

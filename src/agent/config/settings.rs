@@ -23,6 +23,7 @@ pub(crate) fn effective(config: &AgentConfig) -> Value {
         standby_after: _,
         pressure,
         secrets_dir,
+        keep_secrets,
         network,
     } = config;
     let data_dir = match storage {
@@ -59,6 +60,7 @@ pub(crate) fn effective(config: &AgentConfig) -> Value {
         })),
         "devices": runtimes.devices,
         "secrets_dir": secrets_dir,
+        "keep_secrets": keep_secrets,
         "network": network_settings,
         "logs": { "max_size": logs.file_bytes, "max_files": logs.files },
         "orphan_grace": format_duration(*orphan_grace),

@@ -77,6 +77,10 @@ impl Store {
         Ok(self.dir(unit).join(ENV).is_file())
     }
 
+    pub(super) fn has_registry(&self, unit: &Unit) -> bool {
+        self.dir(unit).join(REGISTRY).is_file()
+    }
+
     pub(super) fn write(
         &self,
         unit: &Unit,
@@ -96,7 +100,7 @@ impl Store {
         let dir = self.dir(unit);
         let mount =
             |reference: Reference<'_>| Some((dir.join(file_of(spec, &reference)?), reference.mount_point()?));
-        let registry = spec.registry_secret().map(|_| fs::read(dir.join(REGISTRY))).transpose();
+        let registry = self.has_registry(unit).then(|| fs::read(dir.join(REGISTRY))).transpose();
         Ok(Delivered {
             env: read_env(&dir.join(ENV)).map_err(|error| self.fault(error))?,
             env_file: Some(dir.join(ENV)),
@@ -169,11 +173,15 @@ fn populate(
     }
     for reference in spec.references() {
         let unusable = |why: &str| io::Error::other(format!("{} {why}", reference.key()));
-        let value = fetched.values.get(&reference.key()).ok_or_else(|| unusable("was not delivered"))?;
+        let value = fetched.values.get(&reference.key());
         let Some(options) = reference.options else {
-            create_file(&draft.join(REGISTRY), value, 0o600, (None, None))?;
+            // A copy of configs lacks the registry credentials.
+            if let Some(value) = value {
+                create_file(&draft.join(REGISTRY), value, 0o600, (None, None))?;
+            }
             continue;
         };
+        let value = value.ok_or_else(|| unusable("was not delivered"))?;
         if let Some(variable) = reference.env() {
             env.insert(variable, env_value(value).ok_or_else(|| unusable("is not text"))?.to_owned());
         }

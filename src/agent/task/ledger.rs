@@ -127,6 +127,11 @@ impl Ledger {
         (result, Change(*self.changed.borrow()))
     }
 
+    /// Notifies of every change.
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
     /// Waits until `change` is on disk or a write has failed.
     pub(crate) async fn durable(&self, change: Change) {
         if self.file.is_none() {

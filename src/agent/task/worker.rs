@@ -1,6 +1,7 @@
 //! Applies assignments to the ledger and manages one runner per task.
 
 mod halt;
+mod kept;
 mod measure;
 mod merge;
 mod sweep;

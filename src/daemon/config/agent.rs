@@ -40,6 +40,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "docker.auth_file",
         "docker.outage_grace",
         "secrets_dir",
+        "keep_secrets",
         "network.enabled",
         "network.interface",
         "network.address",
@@ -124,6 +125,7 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
     let runtimes = runtimes(layers, shim);
     let orphan_grace = layers.get("orphan_grace", fields::duration).unwrap_or(ORPHAN_GRACE);
     let secrets_dir = layers.get("secrets_dir", fields::text).map(PathBuf::from);
+    let keep_secrets = layers.get("keep_secrets", fields::flag).unwrap_or(false);
     let pressure = pressure(layers);
     // Simulated nodes have no resource pressure.
     let measured = runtimes.docker.is_some() || runtimes.process.is_some();
@@ -143,6 +145,7 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
         orphan_grace,
         standby_after: STANDBY_AFTER,
         secrets_dir,
+        keep_secrets,
         network,
     };
     Some(Loaded { config, log, tls, admin })

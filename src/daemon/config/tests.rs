@@ -127,6 +127,7 @@ fn every_agent_key_works_from_the_environment() {
         docker.auth_file = "auth.json"
         docker.outage_grace = "9s"
         secrets_dir = "memory"
+        keep_secrets = true
         volumes_dir = "/volumes"
         network.enabled = false
         network.interface = "eth1"

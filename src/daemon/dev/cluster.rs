@@ -231,6 +231,7 @@ impl DevCluster {
             orphan_grace: ORPHAN_GRACE,
             standby_after: STANDBY_AFTER,
             secrets_dir: None,
+            keep_secrets: false,
             network: quorate_agent::config::NetworkConfig::in_process(true),
             pressure: Some(PRESSURE),
         }

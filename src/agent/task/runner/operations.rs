@@ -120,7 +120,10 @@ impl Runner {
     async fn pull(&mut self) {
         let work = self.work();
         let core = Arc::clone(&self.core);
-        let Some(work) = self.with_secrets(Ok(work)).await else { return };
+        let Some(mut work) = self.with_secrets(Ok(work)).await else { return };
+        if let Err(fault) = core.secrets.prepare_pull(&mut work).await {
+            return self.cannot_proceed(fault);
+        }
         let part = self.start.as_ref().map(|start| start.begin("pull"));
         let activity = format!("pulling {}", work.spec.image.as_deref().unwrap_or_default());
         let pull = self.call(&activity, self.runtime.pull(&work));

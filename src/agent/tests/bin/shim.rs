@@ -41,6 +41,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
         secrets_dir: None,
+        keep_secrets: false,
         network: Default::default(),
     };
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {

@@ -32,6 +32,7 @@ pub(crate) fn config(dir: &Path, manager: &str, runtimes: RuntimeConfig) -> Agen
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
         secrets_dir: None,
+        keep_secrets: false,
         network: Default::default(),
     }
 }

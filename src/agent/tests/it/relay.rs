@@ -49,6 +49,7 @@ impl Fixture {
         let processes = process.then(|| ProcessConfig { shim: shim(), logs: LogLimits::default() });
         let config = AgentConfig {
             secrets_dir: None,
+            keep_secrets: false,
             network: Default::default(),
             node: name("n1"),
             storage,

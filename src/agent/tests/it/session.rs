@@ -41,6 +41,7 @@ fn config(storage: Storage, store: &FakeStore, managers: &[&str]) -> AgentConfig
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
         secrets_dir: None,
+        keep_secrets: false,
         network: Default::default(),
     }
 }

@@ -253,6 +253,40 @@ fn a_backup_and_the_unlock_key_restore_the_cluster_on_a_new_machine() {
     bed.sees("one");
 }
 
+#[test]
+fn kept_secrets_bring_a_task_back_without_a_manager_and_go_with_it() {
+    let (bed, manager, agent) = Bed::start("process");
+    let home = &bed.home;
+    bed.run_process();
+    let vault = home.path("n1/agent/kept-secrets");
+    let has_copy =
+        || files(&vault).iter().any(|path| path.file_name().unwrap().as_encoded_bytes()[0].is_ascii_digit());
+    assert!(!vault.exists());
+
+    // The running task has no copy, like one that an earlier release started.
+    drop(agent);
+    let settings = home.read("n1/agent.toml");
+    home.write("n1/agent.toml", &format!("keep_secrets = true\n{settings}"));
+    let agent = bed.spawn("n1", "node run");
+    bed.until("the running task has a copy", has_copy);
+    assert_eq!(bed.containing(MARKER), [""; 0]);
+
+    drop((manager, agent));
+    bed.clear_tmpfs();
+    bed.crash_task();
+    let agent = bed.spawn("n1", "node run");
+    bed.sees("one");
+
+    let _manager = bed.set_up("m1", &bed.init);
+    home.ok("quorate stop web -y");
+    bed.until("the copy goes with the task", || !has_copy());
+
+    drop(agent);
+    home.write("n1/agent.toml", &settings);
+    let _agent = bed.spawn("n1", "node run");
+    bed.until("the key goes with the setting", || !vault.exists());
+}
+
 mod docker {
     use super::*;
 

@@ -52,6 +52,7 @@ pub(super) async fn start(manager: &Manager, dir: &std::path::Path) -> Agent {
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
         secrets_dir: None,
+        keep_secrets: false,
         network: Default::default(),
     };
     Agent::start(config, Clock::system(), group()).await.unwrap()

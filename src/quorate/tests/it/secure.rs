@@ -7,5 +7,6 @@ mod ci_guide;
 mod harness;
 mod lifecycle;
 mod migration;
+mod reachability;
 mod service;
 mod setup;

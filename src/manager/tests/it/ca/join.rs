@@ -112,3 +112,22 @@ async fn a_retry_gets_the_same_join_token() {
     let first = client.create_join_token(request.clone()).await.unwrap().token;
     assert_eq!(client.create_join_token(request).await.unwrap().token, first);
 }
+
+#[tokio::test]
+async fn only_a_manager_token_has_listeners_probed() {
+    let cluster = SecureCluster::start(1).await;
+    let closed = quorate_base::test_util::ReservedPort::new().unwrap();
+    let address = closed.addr().to_string();
+    for (role, count, is_allowed) in [(Manager, 3, true), (Manager, 4, false), (Agent, 1, false)] {
+        let token = cluster.token(role, "").await;
+        let contact = quorate_pki::Contact::first_of(&cluster.agent_addresses(), &token).await.unwrap();
+        let listeners = vec![address.clone(); count];
+        let checked =
+            contact.check(quorate_wire::ca::CheckJoinRequest { listeners, ..Default::default() }).await;
+        if is_allowed {
+            assert_eq!(checked.unwrap().unwrap().unreachable[&address], "Connection refused");
+        } else {
+            assert!(checked.unwrap_err().to_string().contains("allows checking at most"));
+        }
+    }
+}

@@ -20,8 +20,8 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::world::{Seen, World};
 use crate::{churn, client, net, planner, watcher};
 
-const PEERS: u16 = 7422;
-const API: u16 = 7420;
+pub(crate) const PEERS: u16 = 7422;
+pub(crate) const API: u16 = 7420;
 /// Clients at each member.
 const CLIENTS: usize = 2;
 /// How often the observer looks without being woken.
@@ -104,10 +104,12 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
     };
     drop(log);
     let node = replica.core.node.clone();
+    let firewall = &world.firewalls[member];
     let mut peers = security.server(Profile::Peer);
-    let peers = peers.add_service(node.service()).serve_with_incoming(net::listen(PEERS).await?);
+    let peers =
+        peers.add_service(node.service()).serve_with_incoming(net::listen(PEERS, firewall.subscribe()));
     let mut api = security.server(Profile::Api);
-    let api = api.add_routes(replica.service()).serve_with_incoming(net::listen(API).await?);
+    let api = api.add_routes(replica.service()).serve_with_incoming(net::listen(API, firewall.subscribe()));
     let clients: Vec<_> = (0..CLIENTS).map(|_| client::run(&world, &replica, rng.fork("client"))).collect();
     let callers = async {
         let rest = (

@@ -6,20 +6,57 @@ use std::task::{Context, Poll};
 
 use futures::{Stream, stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
 use tonic::transport::server::Connected;
 use turmoil::net::{TcpListener, TcpStream};
 
-/// The connections to a port of this host.
-pub(crate) async fn listen(port: u16) -> io::Result<impl Stream<Item = io::Result<Accepted>>> {
-    let listener = TcpListener::bind(("0.0.0.0", port)).await?;
-    Ok(Box::pin(stream::unfold(listener, |listener| async move {
-        let accepted = listener.accept().await.map(|(tcp, _)| Accepted(tcp));
+use crate::firewall::Rule;
+
+/// The connections to a port of this host that pass its `firewall`.
+pub(crate) fn listen(port: u16, firewall: watch::Receiver<Rule>) -> impl Stream<Item = io::Result<Accepted>> {
+    Box::pin(stream::unfold(Listener { port, firewall, socket: None }, |mut listener| async move {
+        let accepted = listener.accept().await;
         Some((accepted, listener))
-    })))
+    }))
+}
+
+struct Listener {
+    port: u16,
+    firewall: watch::Receiver<Rule>,
+    socket: Option<TcpListener>,
+}
+
+impl Listener {
+    /// turmoil refuses a connection to a port that is not bound, and leaves it hanging until it is accepted.
+    async fn accept(&mut self) -> io::Result<Accepted> {
+        loop {
+            let rule = *self.firewall.borrow_and_update();
+            let is_blocked = rule.ports.contains(&self.port);
+            if is_blocked && rule.rejects {
+                self.socket = None;
+            } else if self.socket.is_none() {
+                self.socket = Some(TcpListener::bind(("0.0.0.0", self.port)).await?);
+            }
+            let Some(socket) = self.socket.as_ref().filter(|_| !is_blocked) else {
+                self.firewall.changed().await.map_err(io::Error::other)?;
+                continue;
+            };
+            let (tcp, _) = tokio::select! {
+                biased;
+                Ok(()) = self.firewall.changed() => continue,
+                accepted = socket.accept() => accepted?,
+            };
+            return Ok(Accepted { tcp, port: self.port, firewall: self.firewall.clone() });
+        }
+    }
 }
 
 /// A connection, as the server of gRPC wants it.
-pub(crate) struct Accepted(TcpStream);
+pub(crate) struct Accepted {
+    tcp: TcpStream,
+    port: u16,
+    firewall: watch::Receiver<Rule>,
+}
 
 impl Connected for Accepted {
     type ConnectInfo = ();
@@ -33,20 +70,24 @@ impl AsyncRead for Accepted {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+        let rule = *self.firewall.borrow();
+        if rule.cuts_established && rule.ports.contains(&self.port) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        Pin::new(&mut self.tcp).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Accepted {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        Pin::new(&mut self.tcp).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.tcp).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.tcp).poll_shutdown(cx)
     }
 }

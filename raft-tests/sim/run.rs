@@ -7,6 +7,7 @@ use turmoil::Sim;
 
 use crate::clock;
 use crate::comeback::Comeback;
+use crate::firewall::Firewall;
 use crate::host;
 use crate::nemesis::Nemesis;
 use crate::slow::SlowDisks;
@@ -35,6 +36,7 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
     }
     let mut nemesis = Nemesis::new(world.clone());
     let mut comeback = Comeback::default();
+    let mut firewall = Firewall::new(seed);
     let mut waits_since = Duration::ZERO;
     let mut slow_disks = SlowDisks::new(&world);
     while world.broken().is_none() {
@@ -48,6 +50,7 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
         }
         world.peace.set(now >= FAULTS);
         nemesis.act(&mut sim, now);
+        firewall.disturb(&world, now);
         let limit = FAULTS + PEACE + CONVERGED;
         if now < FAULTS + PEACE || !world.over.get() && !world.all_serve() && now < limit {
             continue;
@@ -61,8 +64,9 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
         let newest = converged(&world);
         let calm_for = now - FAULTS;
         let came_back = comeback.act(&mut sim, &world, now, calm_for, newest.is_some());
+        let is_settled = firewall.check(&world, now, calm_for, came_back);
         let is_slow = slow_disks.is_active();
-        if (came_back || is_slow) && slow_disks.act(&mut sim, &world, now, calm_for) {
+        if (is_settled || is_slow) && slow_disks.act(&mut sim, &world, now, calm_for) {
             world.judge(world.calls.conclude(&world, newest.unwrap_or_default()));
             break;
         }

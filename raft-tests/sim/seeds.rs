@@ -29,7 +29,7 @@ const HANGS: Duration = Duration::from_secs(1800);
 const TRIES: u64 = 200;
 
 /// The rare states that a set of seeds has to reach; a set that never did has proved little.
-const SOMETIMES: [&str; 30] = [
+const SOMETIMES: [&str; 31] = [
     "reads",
     "session reads",
     "bounded reads",
@@ -42,6 +42,7 @@ const SOMETIMES: [&str; 30] = [
     "torn tails",
     "partitions",
     "one-way partitions",
+    "replaced blocked leaders",
     "storms",
     "pauses",
     "sleeps",

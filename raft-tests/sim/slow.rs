@@ -21,7 +21,7 @@ const KEPT_FLUSHES: u32 = 4;
 const ELECTION: Duration = Duration::from_secs(1);
 const ELECTION_FLUSHES: u32 = 10;
 /// The time after which timers have forgotten the delays of earlier faults.
-const CALM: Duration = Duration::from_secs(11);
+pub(crate) const CALM: Duration = Duration::from_secs(11);
 
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) enum SlowDisks {

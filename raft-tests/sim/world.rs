@@ -15,8 +15,10 @@ use quorate_state::{Event, Object, State};
 use quorate_storage::MemoryDisk;
 use quorate_wire::agent::Fence;
 use quorate_wire::store::digest;
+use tokio::sync::watch;
 
 use crate::calls::{Calls, job_of};
+use crate::firewall;
 
 /// The whole state is compared at each index that this divides; entries are compared one by one.
 const DIGEST_EVERY: u64 = 32;
@@ -53,6 +55,7 @@ pub(crate) struct Rules {
 
 pub(crate) struct World {
     pub(crate) disks: Vec<MemoryDisk>,
+    pub(crate) firewalls: Vec<watch::Sender<firewall::Rule>>,
     /// How long a sound disk takes to flush. What it loses at a power cut is what came in meanwhile.
     pub(crate) flush: Duration,
     /// The Raft id on each disk.
@@ -98,6 +101,7 @@ impl World {
         Self {
             flush: Duration::from_millis(rng.below(10).saturating_sub(2)),
             disks: (0..size).map(|_| MemoryDisk::new()).collect(),
+            firewalls: (0..size).map(|_| watch::Sender::new(firewall::Rule::default())).collect(),
             ids: RefCell::new(vec![0; size]),
             churns,
             abandoned: Cell::default(),

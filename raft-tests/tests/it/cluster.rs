@@ -11,7 +11,7 @@ use quorate_base::time::Timestamp;
 use quorate_base::{Rng, TaskGroup, TaskKind};
 use quorate_model::{ClusterVersion, Manager, Name, RaftId, Revision};
 use quorate_pki::{Profile, Security};
-use quorate_raft::{Node, ProposeError, RaftConfig, Setup, StartError, Timers};
+use quorate_raft::{Advertised, Node, ProposeError, RaftConfig, Setup, StartError, Timers};
 use quorate_state::{Actor, Command, Envelope, State};
 use quorate_storage::{LogOptions, MemoryDisk, OpenError, Opened, Storage};
 use quorate_wire::raft::raft_service_client::RaftServiceClient;
@@ -76,6 +76,7 @@ pub(crate) struct Member {
     pub(crate) addr: SocketAddr,
     /// Where it listens, if a proxy is at `addr`.
     pub(crate) listen: Option<SocketAddr>,
+    pub(crate) advertised: Advertised,
     pub(crate) disk: Disk,
     /// Whose cluster it joins instead of forming one.
     pub(crate) join: Vec<String>,
@@ -100,6 +101,7 @@ impl Cluster {
             name: format!("m{}", n + 1),
             addr: reserved_addr(),
             listen: None,
+            advertised: Advertised::default(),
             disk: if memory {
                 Disk::Memory(MemoryDisk::new())
             } else {
@@ -190,7 +192,7 @@ impl Cluster {
         let setup = Setup {
             opened,
             addr: member.addr.to_string(),
-            advertised: Default::default(),
+            advertised: member.advertised.clone(),
             managers: self.listed.clone(),
             join: member.join.clone(),
             config: self.config.clone(),

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod addresses;
 #[cfg(test)]
+mod blocked_ports;
+#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod delayed_responses;

@@ -4,7 +4,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_raft::{ChangeOptions, MemberChange, MembershipError, Node};
+use quorate_model::ClusterVersion;
+use quorate_raft::{ChangeOptions, MemberChange, MembershipError, Node, RaftConfig};
+use quorate_state::{Command, Envelope};
 
 use crate::cluster::{Acknowledged, Cluster, config, eventually, put, reserved_addr, written};
 
@@ -12,7 +14,11 @@ pub(crate) const USUAL: ChangeOptions = ChangeOptions { allow_even: false, dry_r
 
 /// `formed` managers have a cluster; `others` are configured to join but not started.
 async fn growing(formed: usize, others: usize, seed: u64) -> Cluster {
-    let mut cluster = Cluster::new(formed + others, true, seed, config());
+    growing_with(formed, others, seed, config()).await
+}
+
+async fn growing_with(formed: usize, others: usize, seed: u64, config: RaftConfig) -> Cluster {
+    let mut cluster = Cluster::new(formed + others, true, seed, config);
     let first = cluster.members[0].addr.to_string();
     for n in formed..formed + others {
         cluster.listed.remove(&cluster.members[n].name);
@@ -387,4 +393,46 @@ async fn retrying_an_interrupted_removal_succeeds() {
     change(&cluster, MemberChange::Remove, &[&names[0], &names[1]]).await.unwrap();
     let unknown = change(&cluster, MemberChange::Remove, &["m9"]).await.unwrap_err();
     assert!(matches!(unknown, MembershipError::NotFound { .. }), "{unknown}");
+}
+
+async fn tolerates(cluster: &Cluster, expected: usize) {
+    let states_it = |n: &usize| cluster.node(*n).failure_tolerance() == Some(expected);
+    eventually("the leader states the tolerance", || cluster.running().into_iter().find(states_it)).await;
+}
+
+#[tokio::test]
+async fn a_spare_replaces_a_dead_voter_which_returns_as_the_spare() {
+    let mut cluster =
+        growing_with(3, 1, 72, RaftConfig { replace_after: Duration::from_secs(2), ..config() }).await;
+    let raise = Envelope { command: Command::RaiseVersion { version: ClusterVersion::V4 }, ..put(0) };
+    cluster.node(cluster.leader().await).propose(vec![raise]).await.unwrap();
+    cluster.start(3).await;
+    let spare = addr(&cluster, 3);
+    ask(&cluster, async |node| node.add_manager(&spare, false, USUAL).await).await.unwrap();
+    reaches(&cluster, "m1* m2* m3* m4").await;
+
+    cluster.kill(2);
+    reaches(&cluster, "m1* m2* m3 m4*").await;
+    tolerates(&cluster, 1).await;
+    cluster.start(2).await;
+    cluster.converged(cluster.write(1).await).await;
+    assert_eq!(members(&cluster).await, "m1* m2* m3 m4*");
+
+    cluster.kill(0);
+    reaches(&cluster, "m1 m2* m3* m4*").await;
+    assert_eq!(written(&cluster.converged(cluster.write(2).await).await), [1, 2].into());
+}
+
+#[tokio::test]
+async fn a_voter_that_responds_but_stores_nothing_adds_no_tolerance() {
+    // With this limit, it keeps responding to heartbeats while its disk hangs.
+    let cluster =
+        growing_with(3, 0, 73, RaftConfig { stuck_after: Duration::from_secs(600), ..config() }).await;
+    tolerates(&cluster, 1).await;
+    let disk = cluster.memory(cluster.follower().await);
+    disk.hold_flushes();
+    cluster.write(1).await;
+    tolerates(&cluster, 0).await;
+    disk.release_flushes();
+    tolerates(&cluster, 1).await;
 }

@@ -113,10 +113,11 @@ fn create_token(tx: &mut Transaction<'_>, record: &AccessTokenRecord) -> Result<
     let info = record.info.as_ref().ok_or_else(|| invalid("the token has no name"))?;
     check_bindings(tx.state, &info.policies)?;
     let now = tx.state.now();
+    let long_ago = tx.state.without_leaps(now).saturating_sub(EXPIRED_TOKEN_RETENTION);
     let full = tx.state.count::<AccessTokenRecord>() >= MAX_TOKENS;
     let (obsolete, kept): (Vec<_>, Vec<_>) = tx.state.access_tokens().partition(|old| {
         let in_the_way = full || old.name == info.name;
-        is_expired(old, if in_the_way { now } else { now.saturating_sub(EXPIRED_TOKEN_RETENTION) })
+        is_expired(old, if in_the_way { now } else { long_ago })
     });
     if let Some(old) = kept.iter().find(|old| old.name == info.name || old.id == info.id) {
         let message = format!("token {} already exists: revoke it, or use another name", old.name);

@@ -9,7 +9,7 @@ use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
     pb::{
-        AcmeAccount, AcmeCertificate, AcmeOperation, AcmeProgress, AcmeReschedule, AcmeSettings,
+        AcmeAccount, AcmeCertificate, AcmeIssued, AcmeOperation, AcmeProgress, AcmeReschedule, AcmeSettings,
         acme_operation::Action, acme_progress::Step,
     },
     resource::Kind,
@@ -70,6 +70,11 @@ pub const fn awaits_renewal(stored: &AcmeCertificate, now_ms: u64) -> bool {
     stored.failures == 0 && stored.due_ms > now_ms
 }
 
+/// When the last third of a certificate's validity begins.
+pub(crate) const fn renewal_time(issued: &AcmeIssued) -> u64 {
+    issued.not_after_ms - issued.not_after_ms.saturating_sub(issued.not_before_ms) / 3
+}
+
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &AcmeOperation) -> Result<Receipt, Rejection> {
     match &operation.action {
         Some(Action::Configure(settings)) => configure(tx, settings),
@@ -120,8 +125,7 @@ fn record(tx: &mut Transaction<'_>, progress: &AcmeProgress) -> Result<(), Rejec
         Some(Step::Challenge(challenge)) => stored.challenge = Some(challenge.clone()),
         Some(Step::Issued(issued)) => {
             check_key(tx.state, &issued.key_id)?;
-            let last_third = issued.not_after_ms.saturating_sub(issued.not_before_ms) / 3;
-            stored.due_ms = (issued.not_after_ms - last_third).max(now.saturating_add(MIN_RENEWAL_MS));
+            stored.due_ms = renewal_time(issued).max(now.saturating_add(MIN_RENEWAL_MS));
             stored.issued = Some(issued.clone());
             stored.failures = 0;
             stored.error = String::new();

@@ -26,11 +26,11 @@ pub struct Applied {
 
 /// Applies one envelope of the log entry at `at`.
 ///
-/// The envelopes of one entry share its position. A rejected command changes only the position, the replicated time and
-/// the request cache.
+/// The envelopes of one entry share its position. A rejected command changes only the position, the request cache
+/// and the replicated time, with what [follows from that](crate::clock).
 pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
     state.meta.applied = at;
-    state.meta.now = state.meta.now.max(envelope.proposed_at);
+    crate::clock::advance(state, envelope.proposed_at);
     if let Some(planned) = envelope.fence
         && planned != at.term
     {

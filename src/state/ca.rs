@@ -2,6 +2,7 @@
 
 mod nodes;
 
+use quorate_base::Timestamp;
 use quorate_proto::state::{
     CaAuthority, CaImport, CaJoinToken, CaNode, CaOperation, CaRotate, CaUser, ca_operation::Kind as Op,
 };
@@ -149,7 +150,7 @@ fn rotate(tx: &mut Transaction<'_>, sent: &CaRotate) -> Result<Receipt, Rejectio
 
 fn create_token(tx: &mut Transaction<'_>, token: &CaJoinToken) -> Result<Receipt, Rejection> {
     at_generation(tx.state, token.generation)?;
-    make_room::<CaJoinToken>(tx, MAX_TOKENS, "join tokens", |old| old.expires_ms <= token.created_ms)?;
+    make_room::<CaJoinToken>(tx, MAX_TOKENS, "join tokens", token.created_ms, |old| old.expires_ms)?;
     tx.put(CaJoinToken { created_by: tx.edit.by.to_string(), ..token.clone() });
     Ok(receipt(&token.id, false))
 }
@@ -161,7 +162,7 @@ fn add_user(tx: &mut Transaction<'_>, user: &CaUser) -> Result<Receipt, Rejectio
     if other_user || nodes::with_id(tx.state, &user.id).is_some() {
         return Err(key_in_use());
     }
-    make_room::<CaUser>(tx, MAX_USERS, "user certificates", |old| old.expires_ms <= user.created_ms)?;
+    make_room::<CaUser>(tx, MAX_USERS, "user certificates", user.created_ms, |old| old.expires_ms)?;
     tx.put(user.clone());
     Ok(receipt(&user.id, false))
 }
@@ -186,15 +187,20 @@ fn make_room<T: Resource>(
     tx: &mut Transaction<'_>,
     limit: usize,
     what: &str,
-    expired: impl Fn(&T) -> bool,
+    now_ms: u64,
+    expiry: impl Fn(&T) -> u64,
 ) -> Result<(), Rejection> {
-    if tx.state.list::<T>("").filter(|one| !expired(one)).count() >= limit {
+    if tx.state.list::<T>("").filter(|one| expiry(one) > now_ms).count() >= limit {
         return Err(Rejection::new(
             ErrorKind::WrongState,
             format!("a cluster can have at most {limit} {what}; revoke some"),
         ));
     }
-    delete_where(tx, expired);
+    // While there is room, those stay that may only seem expired to a clock that is ahead.
+    let is_full = tx.state.count::<T>() >= limit;
+    let certain = tx.state.without_leaps(Timestamp::from_millis(now_ms)).as_millis();
+    let cutoff = if is_full { now_ms } else { certain };
+    delete_where::<T>(tx, |one| expiry(one) <= cutoff);
     Ok(())
 }
 

@@ -19,6 +19,7 @@ pub mod apply;
 mod batch;
 pub mod ca;
 pub mod caps;
+pub mod clock;
 pub mod command;
 mod device;
 pub mod event;

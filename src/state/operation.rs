@@ -31,6 +31,7 @@ impl Operation {
             Area::Network(operation) => crate::network::since(operation),
             Area::Acme(operation) => crate::acme::since(operation),
             Area::Notification(_) => ClusterVersion::V3,
+            Area::Clock(_) => ClusterVersion::V4,
             _ => ClusterVersion::V2,
         }
     }
@@ -101,4 +102,5 @@ areas! {
     preemption: Preemption(PreemptionOperation),
     quota: Quota(QuotaOperation),
     notification: Notification(NotificationOperation),
+    clock: Clock(ClockOperation),
 }

@@ -94,7 +94,7 @@ impl State {
     /// stretch only one of these two intervals.
     fn has_expired(&self, record: &RequestRecord) -> bool {
         let now = self.meta.now;
-        let is_old = now.since(record.at) > MAX_AGE;
+        let is_old = now > self.after_running(record.at, MAX_AGE);
         // Managers of earlier releases go by age alone, and every replica must evict the same outcomes.
         if !is_old || self.meta.settings.version < ClusterVersion::V3 {
             return is_old;
@@ -104,7 +104,7 @@ impl State {
 
     /// The first request that followed `record` by more than [`RETRY_WINDOW`].
     fn first_request_well_after(&self, record: &RequestRecord) -> Option<&RequestRecord> {
-        // A binary search: replicated time never goes back, so the order of arrival is also that of time.
+        // A binary search: a rewind moves these times too, so the order of arrival is also that of time.
         let mut low = record.order;
         let mut high = self.meta.next_request;
         while low < high {

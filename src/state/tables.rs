@@ -90,7 +90,7 @@ impl State {
         self.meta.applied
     }
 
-    /// Replicated time: never goes back.
+    /// Replicated time. Only a [rewind](crate::clock) sets it back.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.meta.now
@@ -379,7 +379,7 @@ impl State {
         self.store_task(task)
     }
 
-    fn store_task(&mut self, task: Arc<Task>) -> Arc<Task> {
+    pub(crate) fn store_task(&mut self, task: Arc<Task>) -> Arc<Task> {
         if let Some(node) = task.node {
             self.tasks_on_node.insert((node, task.id), task.clone());
         }

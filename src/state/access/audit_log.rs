@@ -3,6 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use prost::Message as _;
+use quorate_base::Timestamp;
 use quorate_model::proto::timestamp;
 use quorate_proto::{
     api::{AuditEvent, AuditResult},
@@ -149,11 +150,12 @@ fn newest<T: Table>(state: &State) -> Option<u64> {
 }
 
 fn evict<T: Table>(tx: &mut Transaction<'_>) {
-    let cutoff = tx.state.now().saturating_sub(MAX_AGE).as_millis();
     for _ in 0..MAX_EVICTIONS {
         let Some(table) = tx.state.resources.get(&T::KIND) else { return };
         let Some((key, oldest)) = table.get_min() else { return };
-        let recent = oldest.downcast().and_then(T::record).is_some_and(|record| record.time_millis >= cutoff);
+        let recent = oldest.downcast().and_then(T::record).is_some_and(|record| {
+            tx.state.after_running(Timestamp::from_millis(record.time_millis), MAX_AGE) >= tx.state.now()
+        });
         if recent && table.len() <= T::CAPACITY {
             return;
         }

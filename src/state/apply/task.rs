@@ -78,7 +78,7 @@ pub(crate) fn new_task(
         node: None,
         desired: TaskState::Running,
         restarts_asked: 0,
-        not_before: group.not_before,
+        not_before: state.limit_planned(group.not_before),
         status: TaskStatus::by_manager(TaskState::Pending, now),
         explanation: None,
         created: at,

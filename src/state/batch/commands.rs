@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_base::Timestamp;
 use quorate_model::{Job, JobId, Name, task::cut};
 
 use super::{
@@ -59,7 +60,10 @@ pub(super) fn pause(tx: &mut Transaction<'_>, pause: &BatchPause) -> Result<Rece
 /// Moves the cursor and starts the run in one step, so no leader can do one without the other.
 pub(super) fn tick(tx: &mut Transaction<'_>, tick: &BatchTick) -> Result<Receipt, Rejection> {
     let id = JobId(tick.job);
+    let time = Timestamp::from_millis(tick.time_ms);
+    let is_from_before_rewind = tx.state.limit_planned(time) < time;
     let is_next = tick.time_ms > tick.cursor_ms
+        && !is_from_before_rewind
         && tx.state.template(id).is_some_and(|known| !known.paused && known.cursor_ms == tick.cursor_ms);
     let job =
         tx.state.job(id).filter(|job| is_next && job.version.0 == tick.version && job.status.wants_tasks());

@@ -110,7 +110,7 @@ impl State {
     pub fn deadline_of(&self, job: &Job) -> Option<Timestamp> {
         let deadline = job.spec()?.deadline()?;
         let clock = self.batch_record::<BatchDeadline>(job.id)?;
-        Some(Timestamp::from_millis(clock.started_ms).saturating_add(deadline))
+        Some(self.after_running(Timestamp::from_millis(clock.started_ms), deadline))
     }
 
     /// Whether a global batch has ended and is not reopened for further nodes.

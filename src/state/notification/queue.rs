@@ -42,7 +42,7 @@ pub fn pending<'a>(state: &'a State, webhook: &'a Webhook) -> impl Iterator<Item
 /// The events of the message that a webhook is due now. Empty if it is due none.
 #[must_use]
 pub fn due(state: &State, webhook: &Webhook, now: Timestamp) -> Vec<AlertEvent> {
-    // Replicated time never goes back, so it may be far ahead of a corrected clock. That must not hold messages back.
+    // Until it is rewound, replicated time may be far ahead of a corrected clock. That must not hold messages back.
     let has_passed =
         |since_ms: u64, wait: Duration| Duration::from_millis(now.as_millis().abs_diff(since_ms)) >= wait;
     let is_backing_off =

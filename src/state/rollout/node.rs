@@ -46,7 +46,7 @@ impl State {
         };
         self.has_deployments()
             && node.status == NodeStatus::Down
-            && now.since(node.status_since) >= COLLECT_AFTER
+            && now >= self.after_running(node.status_since, COLLECT_AFTER)
             && self.active_task_count(node.id) == 0
             && !self.tasks_on(node.id).any(has_volume)
             && self

@@ -82,7 +82,7 @@ pub(super) fn report(tx: &mut Transaction<'_>, report: &BackupReport) {
         return record(tx, &report.namespace, report.names.iter().map(String::as_str), outcome);
     }
     let Some(mut policy) = policies::of_namespace(tx.state, &report.namespace).cloned() else { return };
-    update(policy.cluster_state_status.get_or_insert_default(), outcome, tx.state.now());
+    update(policy.cluster_state_status.get_or_insert_default(), outcome, tx.state);
     tx.put::<VolumePolicy>(policy);
 }
 
@@ -94,13 +94,13 @@ fn record<'a>(
 ) {
     for name in names {
         let Some(mut volume) = tx.state.volume(namespace, name).cloned() else { continue };
-        update(volume.backup.get_or_insert_default(), outcome, tx.state.now());
+        update(volume.backup.get_or_insert_default(), outcome, tx.state);
         tx.put(volume);
     }
 }
 
-fn update(status: &mut BackupStatus, outcome: &Outcome, now: Timestamp) {
-    let now = Some(timestamp(now));
+fn update(status: &mut BackupStatus, outcome: &Outcome, state: &State) {
+    let now = Some(timestamp(state.now()));
     match outcome {
         Outcome::Saved(saved) => {
             // What was verified or pruned in another repository says nothing about this one.
@@ -108,7 +108,7 @@ fn update(status: &mut BackupStatus, outcome: &Outcome, now: Timestamp) {
                 *status = BackupStatus { location: clip(&saved.location), ..BackupStatus::default() };
             }
             status.backup_id = clip(&saved.id);
-            status.backup_time = Some(timestamp(Timestamp::from_millis(saved.time_ms)));
+            status.backup_time = Some(timestamp(Timestamp::from_millis(state.limit_past(saved.time_ms))));
             status.verify_time = if saved.verified { now } else { status.verify_time };
             status.attempt_time = now;
             status.error.clear();

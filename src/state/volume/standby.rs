@@ -126,7 +126,7 @@ fn named(state: &State, namespace: &str, names: &[String]) -> Result<Vec<VolumeR
 
 pub(super) fn report(tx: &mut Transaction<'_>, report: &StandbyReport) -> Result<(), Rejection> {
     for copy in named(tx.state, &report.namespace, &report.copies)? {
-        let copied_ms = report.copied_ms.unwrap_or(copy.copied_ms);
+        let copied_ms = report.copied_ms.map_or(copy.copied_ms, |at| tx.state.limit_past(at));
         tx.put(VolumeRecord { copied_ms, copy_error: clip(&report.error), ..copy });
     }
     Ok(())

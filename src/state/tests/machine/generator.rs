@@ -27,6 +27,10 @@ pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
     let rng = &mut generator.rng;
     // A rare leap lets long deadlines pass.
     let millis = if rng.chance(0.02) { 80 * 3_600_000 } else { rng.below(3_000) };
+    // Time stands still before a rewind.
+    let is_on_clock =
+        matches!(&command, Command::Operation(one) if matches!(one.area(), pb::operation::Area::Clock(_)));
+    let millis = if is_on_clock { 0 } else { millis };
     let id = RequestId::new(&format!("r{}", rng.below(200))).unwrap();
     Envelope {
         proposed_at: lab.state.now().max(lab.now).saturating_add(std::time::Duration::from_millis(millis)),
@@ -57,8 +61,18 @@ impl<'a> Generator<'a> {
             47..=48 => self.preemption(),
             49..=56 => self.volume_copy().into(),
             57..=58 => self.notification().into(),
+            _ if self.rng.chance(0.2) => self.clock().into(),
             _ => self.quota().into(),
         }
+    }
+
+    fn clock(&mut self) -> pb::clock_operation::Action {
+        if self.flag() {
+            return pb::clock_operation::Action::Tick(pb::ClockTick {});
+        }
+        let from_ms = self.state.now().as_millis();
+        let to_ms = from_ms.saturating_sub(self.one_of(&[20_000, 3_600_000, 80 * 3_600_000]));
+        pb::clock_operation::Action::Rewind(pb::ClockRewind { from_ms, to_ms })
     }
 
     fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod clock;
 mod cluster;
 mod coverage;
 mod generator;

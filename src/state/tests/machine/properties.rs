@@ -104,6 +104,11 @@ fn step(lab: &mut Lab, envelope: &Envelope) -> Applied {
     assert_eq!(twin.push(envelope), applied, "the same entry gives the same answer");
     let records = truth::records(&lab.state);
     assert_eq!(truth::records(&twin.state), records, "and the same state");
+    truth::check_indexes(&lab.state);
+    // A step of time rewrites stored times without events. The module `clock` checks those.
+    if lab.state.clock_history() != before.clock_history() {
+        return applied;
+    }
     if applied.outcome.is_err() || applied.replayed {
         let objects = |all: Vec<Record>| all.into_iter().filter(|r| !is_memory(r)).collect::<Vec<_>>();
         assert_eq!(objects(records), objects(old_records), "refused or replayed: no object changed");
@@ -116,7 +121,6 @@ fn step(lab: &mut Lab, envelope: &Envelope) -> Applied {
             check_task(&lab.state, old, new);
         }
     }
-    truth::check_indexes(&lab.state);
     applied
 }
 

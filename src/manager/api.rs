@@ -8,6 +8,7 @@ mod audit;
 mod auth;
 mod batch;
 mod ca;
+mod clock_notice;
 mod cluster;
 mod common;
 mod containers;

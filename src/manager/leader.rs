@@ -5,6 +5,7 @@
 
 mod acme;
 mod ca;
+mod clock;
 mod consistency_check;
 mod controller;
 mod members;
@@ -154,6 +155,7 @@ impl Duties {
         members::start(&self.core, term, group);
         peer_health::start(&self.core, group);
         version::start(&self.core, term, group);
+        clock::start(&self.core, term, group);
         ca::start(&self.core, term, group);
         acme::start(&self.core, term, group);
         consistency_check::start(&self.core, term, self.config.compare, group);

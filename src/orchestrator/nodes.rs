@@ -75,7 +75,7 @@ fn advance_drain(view: &State, node: &Node, now: Timestamp, outcome: &mut Outcom
 /// Returns the tasks of a node that has been down too long, or else schedules a wakeup for that time.
 fn orphaned(view: &State, node: &Node, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId> {
     let now = tick.moment(view);
-    let due = node.status_since.saturating_add(view.settings().orphan_after);
+    let due = view.after_running(node.status_since, view.settings().orphan_after);
     let mut found = Vec::new();
     if due > now {
         if view.active_task_count(node.id) > 0 {

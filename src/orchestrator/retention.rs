@@ -49,7 +49,7 @@ impl Reconciler for Retention {
         let mut outcome = Outcome::default();
         let now = tick.moment(view);
         for (job, keep) in expiring.into_values() {
-            let at = job.changed_at.saturating_add(keep);
+            let at = view.after_running(job.changed_at, keep);
             if at > now || outcome.commands.len() >= MAX_PURGES {
                 outcome.wake_job(job.id, at.max(now));
             } else {

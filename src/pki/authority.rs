@@ -211,6 +211,8 @@ impl Authority {
 
 fn root_params(key: &PrivateKey, now: Timestamp) -> Result<CertificateParams, PkiError> {
     let mut params = params("ca", &format!("Quorate CA {}", key.public().id()), now, ROOT_LIFETIME)?;
+    // Nothing renews a root, so one from a clock that was ahead must be valid once that is corrected.
+    params.not_before = OffsetDateTime::UNIX_EPOCH;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
@@ -237,6 +239,20 @@ fn params(unit: &str, name: &str, now: Timestamp, lifetime: Duration) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rotation_under_a_clock_that_was_ahead_leaves_a_valid_chain() {
+        let now = Timestamp::from_millis(1_800_000_000_000);
+        let ahead = now.saturating_add(Duration::from_secs(365 * DAY));
+        let old = Authority::generate(now).unwrap();
+        let new = Authority::generate(ahead).unwrap();
+        let key = PrivateKey::generate().unwrap().public();
+        let subject = Subject { name: "n1", role: Role::Agent, key: &key, hosts: &[], revision: None };
+        let chain =
+            new.issue(subject, now, DEFAULT_LIFETIME).unwrap() + &old.cross_sign(&new, ahead).unwrap();
+        let roots = crate::verify::Roots::parse(old.root()).unwrap();
+        assert_eq!(roots.verify_client(&Certificate::from_pem(&chain).unwrap(), now), Ok(()));
+    }
 
     #[test]
     fn handshakes_use_the_curves_that_ring_accelerates() {

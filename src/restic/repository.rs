@@ -356,14 +356,18 @@ impl Repository {
             ("monthly", monthly),
             ("yearly", yearly),
         ];
-        let rules = rules
-            .into_iter()
-            .filter(|(_, count)| *count > 0)
-            .map(|(rule, count)| format!("--keep-{rule}={count}"));
-        let rules: Vec<String> = rules.collect();
+        let rules: Vec<_> = rules.into_iter().filter(|(_, count)| *count > 0).collect();
         if rules.is_empty() || tags.is_empty() {
             return Ok(());
         }
+        // restic counts from the latest date, so those that a wrong clock dated ahead would push out the new ones.
+        let snapshots = self.snapshots(tags).await?;
+        let now = self.clock.now();
+        let ahead = snapshots.iter().filter(|snapshot| snapshot.time > now).count() as u64;
+        let rules: Vec<String> = rules
+            .into_iter()
+            .map(|(rule, count)| format!("--keep-{rule}={}", u64::from(count) + ahead))
+            .collect();
         let selection = ["--group-by", "", "--tag", &tags.join(",")].map(str::to_owned);
         self.exclusively("forget", &[&selection[..], &rules].concat()).await
     }

@@ -46,7 +46,7 @@ pub struct Request {
 /// A command and its proposer's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
-    /// The proposer's clock. Replicated time is the maximum seen, so it never goes back.
+    /// The proposer's clock. Replicated time advances to it.
     pub proposed_at: Timestamp,
     /// The term in which a controller planned; the command is refused in any other.
     pub fence: Option<Term>,

@@ -73,6 +73,8 @@ pub(crate) struct Runner {
     changes: Option<watch::Receiver<()>>,
     /// The health checks of the current run.
     checks: Option<Box<watching::Checks>>,
+    /// Only for a container with a time limit.
+    run_age: Option<Box<watching::RunAge>>,
     /// Since when the runtime has been unavailable to this task.
     unavailable: Option<Mono>,
     /// Whether the preStop hook has run for the current run.
@@ -127,6 +129,7 @@ impl Runner {
             start,
             changes,
             checks: None,
+            run_age: None,
             unavailable: None,
             hook_done: false,
             has_console: false,

@@ -183,7 +183,9 @@ pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
         lease_lapsed: view.lease_lapsed == Some(true),
         now,
     };
-    // A clock that was set back must not lengthen the window.
+    // A clock that was set back must not lengthen the window or the delay.
+    let latest_retry = now.saturating_add(goal.restart.max_delay);
+    transition.record.retry_at = transition.record.retry_at.map(|at| at.min(latest_retry));
     transition.record.recent.iter_mut().for_each(|at| *at = (*at).min(now));
     if let Some(kind) = view.done {
         transition.event(kind, None, "");
@@ -419,10 +421,10 @@ impl Transition<'_> {
         Action::Create
     }
 
-    /// The time until the pending retry, if any. It is capped at the maximum delay in case the clock was set back.
+    /// The time until the pending retry, if any.
     fn retry_delay(&self) -> Option<Duration> {
         let at = self.record.retry_at?;
-        Some(at.since(self.now).min(self.goal.restart.max_delay))
+        Some(at.since(self.now))
     }
 
     /// Records a running container, and stops it if it must not go on.

@@ -93,7 +93,7 @@ impl Credential {
                 (user.name.as_str().into(), view.grants(&user.policies), expires, 0)
             }
         };
-        if let Some(at) = expires.filter(|at| *at <= now) {
+        if let Some(at) = expires.filter(|at| *at <= view.credential_time(now)) {
             return Err(unauthenticated(format!("the {} expired at {at}", self.parts().0)));
         }
         Ok(Caller { credential: self, source, name, grants, expires, rate_limit })

@@ -45,6 +45,7 @@ pub(crate) fn holder(state: &State, certificate: &Certificate, now: Timestamp) -
     let foreign = || refused("the client certificate is not registered in this cluster");
     let Identity { name, role, id } = certificate.identity.clone().ok_or_else(foreign)?;
     if role == Role::User {
+        let now = state.credential_time(now);
         match state.get::<CaUser>(&id) {
             Some(user) if now.as_millis() < user.expires_ms => {
                 return Ok(Peer { name: user.name.clone(), role, id, policies: user.policies.clone() });

@@ -114,7 +114,8 @@ impl AuthApi {
         let wanted = match request.ttl.as_ref().map(|ttl| u64::try_from(ttl.seconds)) {
             None => None,
             Some(Ok(seconds @ 1..=MAX_TTL_SECONDS)) => {
-                Some(self.core.clock.now().saturating_add(Duration::from_secs(seconds)))
+                let now = self.core.node.view().credential_time(self.core.clock.now());
+                Some(now.saturating_add(Duration::from_secs(seconds)))
             }
             Some(_) => return Err(invalid(Invalid::new("ttl", "must be between 1 second and 10 years"))),
         };

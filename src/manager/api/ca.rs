@@ -63,7 +63,7 @@ impl CaService for CaApi {
         request: Request<pb::ListCertificatesRequest>,
     ) -> Result<Response<pb::ListCertificatesResponse>, Status> {
         let view = self.core.view(request.get_ref().read.as_ref()).await?;
-        let now = self.core.clock.now().as_millis();
+        let now = view.credential_time(self.core.clock.now()).as_millis();
         let users = view.list::<CaUser>("").filter(|user| now < user.expires_ms).map(views::user);
         let holders = view.list::<CaNode>("").map(views::node).chain(users).collect();
         Ok(Response::new(pb::ListCertificatesResponse { meta: Some(self.core.meta(&view)), holders }))
@@ -74,7 +74,7 @@ impl CaService for CaApi {
         request: Request<pb::ListJoinTokensRequest>,
     ) -> Result<Response<pb::ListJoinTokensResponse>, Status> {
         let view = self.core.view(request.get_ref().read.as_ref()).await?;
-        let now = self.core.clock.now().as_millis();
+        let now = view.credential_time(self.core.clock.now()).as_millis();
         let usable =
             view.list::<CaJoinToken>("").filter(|token| now < token.expires_ms && token.used_by.is_empty());
         let tokens = usable.map(views::token).collect();

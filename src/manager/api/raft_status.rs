@@ -90,7 +90,7 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
         words: notice.message,
         ago: notice.ago.map(duration),
     });
-    reported.chain(core.backups.notice(core.name.as_str())).collect()
+    reported.chain(super::clock_notice::notice(core)).chain(core.backups.notice(core.name.as_str())).collect()
 }
 
 impl RaftApi {

@@ -55,7 +55,10 @@ impl Directory {
         });
         saved.inspect_err(|_| _ = fs::remove_file(&partial))?;
         sync_directory(&self.path)?;
-        for old in self.list()?.iter().rev().filter(|old| **old != path).skip(keep.saturating_sub(1)) {
+        // Those with a later date were written before the clock was set back, and must not outlast the new ones.
+        let mut all = self.list()?;
+        all.sort_by_key(|other| *other <= path);
+        for old in all.iter().rev().filter(|old| **old != path).skip(keep.saturating_sub(1)) {
             fs::remove_file(old)
                 .map_err(|error| io::Error::other(format!("cannot delete {}: {error}", old.display())))?;
         }
@@ -118,7 +121,9 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let directory = Directory::new(temp.path(), "a", "m1");
         let [_, future, new] = [8, 9, 1].map(|time| add(&directory, time));
-        assert_eq!(directory.list().unwrap(), [new, future]);
+        assert_eq!(directory.list().unwrap(), [new.clone(), future]);
+        let next = add(&directory, 2);
+        assert_eq!(directory.list().unwrap(), [new, next]);
         assert_eq!(directory.newest(Timestamp::from_millis(1)), None);
         assert!(directory.newest(Timestamp::MAX).is_some());
     }

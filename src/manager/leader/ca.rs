@@ -54,7 +54,7 @@ async fn pass(core: &Core, tls: &Tls, term: Term) -> Result<(), ApiError> {
     let view = core.node.view();
     let members = core.node.status().members.into_iter().map(|member| member.name).collect();
     let operations = match view.authority() {
-        Some(ca) => plan(&view, ca, &members, core.clock.now()),
+        Some(ca) => plan(&view, ca, &members, view.planning_time(core.clock.now())),
         None if view.settings().version < ClusterVersion::V2 => Vec::new(),
         None => vec![import(core, tls).await?],
     };

@@ -26,7 +26,7 @@ use crate::{
         Core,
         proposer::{BacklogGauge, Committed, Lane, WriteError},
     },
-    leader::actor,
+    leader::{actor, clock::Tenure},
 };
 
 /// Minimum debounce delay between passes.
@@ -50,6 +50,7 @@ pub(super) fn start(core: &Core, term: Term, liveness: Arc<Liveness>, group: &Ta
         term,
         liveness: liveness.clone(),
         passes: Passes::new(track),
+        tenure: Tenure::default(),
         nodes,
         backlog,
     };
@@ -64,6 +65,7 @@ struct Driver {
     term: Term,
     liveness: Arc<Liveness>,
     passes: Passes,
+    tenure: Tenure,
     nodes: Nodes,
     /// Slows down submissions while jobs wait for a pass. Very large jobs are expected to wait, so they have none.
     backlog: Option<BacklogGauge>,
@@ -194,8 +196,10 @@ impl Driver {
         let (view, silence) = self.observe();
         let next_silence = silence.next;
         let leases = self.core.clock.monotonic().since(started);
-        let clock_now = self.core.clock.now();
-        let now = clock_now.max(view.now());
+        let now = view.planning_time(self.core.clock.now());
+        if self.tenure.observe(now, self.core.clock.monotonic()) {
+            self.passes = Passes::new(if self.is_bulk() { Track::Bulk } else { Track::Prompt });
+        }
         let mut passes = std::mem::take(&mut self.passes);
         passes.suspect(&silence.suspected);
         let clock = self.core.clock.clone();

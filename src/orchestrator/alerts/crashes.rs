@@ -76,6 +76,8 @@ fn period(job: &Job, tasks: &[&Task], now: Timestamp) -> Option<Duration> {
             times.push(task.status.at);
         }
     }
+    // A crash that an agent's wrong clock dated ahead would stay the last one.
+    times.retain(|at| at.since(now) <= MAX_PERIOD);
     times.sort_unstable();
     let [.., previous, last] = times[..] else { return None };
     let period = last.since(previous);

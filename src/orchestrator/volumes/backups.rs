@@ -75,7 +75,9 @@ impl History {
     /// Whether a scheduled backup starts now.
     #[must_use]
     pub fn is_due(&self, options: &BackupOptions, now: Timestamp) -> bool {
-        let is_wanted = self.wanted_at(options).is_some_and(|at| at <= now);
+        // A volume keeps its creation time when a clock that was ahead is corrected.
+        let is_dated_ahead = self.saved().is_none() && self.since > now;
+        let is_wanted = self.wanted_at(options).is_some_and(|at| at <= now || is_dated_ahead);
         let Some(attempted) = self.status.attempt_time.as_ref().map(moment) else { return is_wanted };
         // A backup that takes longer than the interval skips the ticks that it has missed.
         let has_ticked = tick_after(options, attempted).is_some_and(|tick| tick <= now);

@@ -1,8 +1,7 @@
 //! Clock skew between managers.
 //!
-//! Consensus does not depend on wall clocks, but replicated time is stamped by the leader and never goes back. One
-//! stamp that is an hour ahead ends delays, starts periodic jobs and expires request ids early, and time then stands
-//! still for an hour. So a manager checks its clock against the others' before it uses it.
+//! Consensus does not depend on wall clocks, but replicated time is stamped by the leader. One stamp that is an hour
+//! ahead ends delays and starts periodic jobs early. So a manager checks its clock against the others' before it uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +12,7 @@ use quorate_base::time::{Mono, format_duration};
 
 /// Maximum tolerated skew. It is well above the measurement error of a second or two, and small enough to
 /// have little effect on task delays.
-const FAR: Duration = Duration::from_secs(10);
+const FAR: Duration = quorate_state::clock::TOLERANCE;
 /// How long a reading is current. An unreachable peer's clock may have been corrected.
 const CURRENT: Duration = Duration::from_secs(60);
 /// A slower call, as across a pause of the process, says too little about when the peer read its clock.
@@ -129,6 +128,12 @@ impl PeerClocks {
         current.map(move |(peer, reading)| (*peer, ClockOffset::between(reading.shows(now), own)))
     }
 
+    /// The managers whose clocks show `time`. `me` is this node's id.
+    pub(crate) fn showing(&self, time: Timestamp, me: u64, own: Timestamp, now: Mono) -> BTreeSet<u64> {
+        let all = self.offsets(time, now).chain([(me, ClockOffset::between(own, time))]);
+        all.filter(|(_, offset)| !offset.is_far()).map(|(id, _)| id).collect()
+    }
+
     /// The offset of the median clock from ours.
     pub(crate) fn median(&self, own: Timestamp, now: Mono) -> ClockOffset {
         median(self.offsets(own, now).map(|(_, offset)| offset))
@@ -235,6 +240,18 @@ mod tests {
         clocks.record_cluster_time(off_by(-500), now);
         clocks.record_response(2, off_by(-300), Duration::ZERO, now);
         assert_eq!(clocks.trusted(off_by(0), now), off_by(0));
+    }
+
+    #[test]
+    fn only_current_readings_confirm_a_time() {
+        let now = Clock::system().monotonic();
+        let clocks = peers(&[5, 3_600], 3_600, now);
+        assert_eq!(clocks.showing(off_by(0), 1, off_by(0), now), BTreeSet::from([1, 2]));
+        assert_eq!(clocks.showing(off_by(0), 1, off_by(3_600), now), BTreeSet::from([2]));
+        assert_eq!(
+            clocks.showing(off_by(60), 1, off_by(60), now.saturating_add(CURRENT)),
+            BTreeSet::from([1])
+        );
     }
 
     #[test]

@@ -23,6 +23,7 @@ use crate::monitor::clocks::ClockOffset;
 use crate::monitor::conditions::{Conditions, Delays, network_problem, relevant_delay};
 use crate::monitor::latency::{Latency, Samples, TimerUsage};
 use crate::node::Node;
+use crate::read::confirm::is_quorum;
 use crate::status::Metrics;
 use crate::timing::{MAX_FLUSH, Measured};
 use crate::types::Peer;
@@ -287,6 +288,14 @@ impl Node {
         let peer_clocks = self.core.peer_clocks.clone();
         let timer = self.core.clock.clone();
         clock.corrected(move |own| lock(&peer_clocks).trusted(own, timer.monotonic()))
+    }
+
+    /// Whether the clocks of a quorum of voters show `time`.
+    pub fn quorum_shows(&self, time: Timestamp) -> bool {
+        let core = &self.core;
+        let showing =
+            lock(&core.peer_clocks).showing(time, core.id, core.clock.now(), core.clock.monotonic());
+        is_quorum(core.metrics().membership_config.get_joint_config(), &showing)
     }
 
     /// How far the clocks of the other managers are ahead of this one's, by name.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_base::format_duration;
+use quorate_base::time::Mono;
+use quorate_base::{Timestamp, format_duration};
 use quorate_model::HealthState;
 use quorate_model::group::Role;
 use quorate_runtime::{Fault, Observed};
@@ -22,6 +23,14 @@ const OUTAGE_POLL: Duration = Duration::from_millis(500);
 pub(super) struct Checks {
     run: Observed,
     monitor: Monitor,
+}
+
+/// How old a run was when it was first seen. From then on, setting the clock does not change its age.
+#[derive(Debug)]
+pub(super) struct RunAge {
+    since: Timestamp,
+    age: Duration,
+    at: Mono,
 }
 
 impl Runner {
@@ -74,10 +83,16 @@ impl Runner {
     }
 
     /// The time limit of the current run, if it has one, and how much of it is left.
-    fn time_limit(&self) -> Option<(Duration, Duration)> {
+    fn time_limit(&mut self) -> Option<(Duration, Duration)> {
         let limit = self.workload.spec.containers.get(&self.unit.container)?.time_limit()?;
         let Some(Observed::Running { since: Some(since), .. }) = self.view.seen else { return None };
-        Some((limit, limit.saturating_sub(self.core.clock.now().since(since))))
+        let clock = &self.core.clock;
+        let now = clock.monotonic();
+        self.run_age.take_if(|known| known.since != since);
+        let known = self
+            .run_age
+            .get_or_insert_with(|| Box::new(RunAge { since, age: clock.now().since(since), at: now }));
+        Some((limit, limit.saturating_sub(known.age + now.since(known.at))))
     }
 
     /// Waits as the action says, or until anything changes that a step depends on.
@@ -91,9 +106,9 @@ impl Runner {
             .then(|| if core.runtimes.is_down(kind) { OUTAGE_POLL } else { self.backoff.next_delay() });
         let retry_at = backoff.map(|span| core.clock.monotonic().saturating_add(span));
         let sleep = |span| core.clock.sleep(span).map(|()| None).boxed();
+        let expired = self.time_limit().map_or_else(|| pending().boxed(), |(_, left)| sleep(left));
         let runtime = &self.runtime;
         let unit = &self.unit;
-        let expired = self.time_limit().map_or_else(|| pending().boxed(), |(_, left)| sleep(left));
         let until = match action {
             Action::AwaitExit => async {
                 tokio::select! {

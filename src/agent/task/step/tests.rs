@@ -325,6 +325,7 @@ fn a_clock_set_back_neither_parks_a_task_nor_stretches_the_window() {
     let got = step(&goal(TaskState::Running), &parked, &view(exited(1)), NOW);
     assert_eq!(got.action, Action::Wait(Duration::from_secs(60)));
     assert_eq!(got.record.recent, [NOW]);
+    assert_eq!(got.record.retry_at, Some(NOW.saturating_add(Duration::from_secs(60))));
 }
 
 #[test]

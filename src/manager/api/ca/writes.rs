@@ -70,7 +70,7 @@ pub(super) async fn issue_certificate(
     let key =
         PublicKey::from_csr(&request.csr).map_err(|error| invalid(Invalid::new("csr", error.to_string())))?;
     let view = core.view(None).await?;
-    let now = core.clock.now();
+    let now = view.credential_time(core.clock.now());
     let signer = signer(core, &view)?;
     quorate_state::access::check_bindings(&view, &request.policies)?;
     let created_ms = now.as_millis();
@@ -115,7 +115,7 @@ pub(super) async fn create_join_token(
         name("node", &request.node)?;
     }
     let view = core.view(None).await?;
-    let now = core.clock.now();
+    let now = view.credential_time(core.clock.now());
     let id = JoinToken::new_id();
     let signer = signer(core, &view)?;
     let record = CaJoinToken {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use prost::Message as _;
+use quorate_base::Timestamp;
 use quorate_model::{
     ClusterVersion, Invalid, Node, NodeStatus,
     options::BackupOptions,
@@ -18,6 +19,7 @@ use quorate_state::{
 use quorate_wire::{
     agent::{BackupList, BackupSnapshot, backup_order},
     api as pb,
+    common::moment,
     status::{ApiError, Reason},
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -30,6 +32,8 @@ use crate::{
 
 /// The time for which a follower waits for the leader.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How far a backup's date may be ahead of replicated time, which lags in an idle cluster.
+const MAX_LEAD: Duration = Duration::from_secs(900);
 /// The length of a snapshot's full ID.
 const MAX_BACKUP_ID: usize = 64;
 
@@ -163,6 +167,27 @@ fn reader(view: &State, group: &Group<'_>, target: &str, wanted: &str) -> Result
     best.map(|node| node.name.to_string()).ok_or_else(none)
 }
 
+/// The ID of the backup that was made last, or an empty one. After a wrong clock, the dates alone do not show which.
+fn latest_id<'a>(
+    snapshots: &'a [BackupSnapshot],
+    recorded: Option<&str>,
+    now: Timestamp,
+) -> Result<&'a str, ApiError> {
+    let Some(last) = snapshots.last() else { return Ok("") };
+    let is_past =
+        |one: &&BackupSnapshot| one.time.as_ref().is_none_or(|at| moment(at).since(now) <= MAX_LEAD);
+    let last_past = snapshots.iter().rfind(is_past).unwrap_or(last);
+    if last_past.id == last.id {
+        return Ok(&last.id);
+    }
+    let is_recorded =
+        |one: &&BackupSnapshot| recorded.is_some_and(|id| !id.is_empty() && one.id.starts_with(id));
+    let problem =
+        "a backup is dated in the future, so the latest is unknown: choose one from quorate volume backups";
+    let latest = [last_past, last].into_iter().find(is_recorded);
+    latest.map(|one| one.id.as_str()).ok_or_else(|| invalid(Invalid::new("backup_id", problem)))
+}
+
 fn find<'a>(listing: &'a Listing, name: &str, id: &str) -> Result<&'a BackupSnapshot, ApiError> {
     let place = location(&listing.options.target, &listing.node);
     let mut matching =
@@ -188,7 +213,13 @@ fn plan_restore(
     listing: &Listing,
 ) -> Result<RestoreStart, ApiError> {
     let name = &request.name;
-    let snapshot = find(listing, name, &request.backup_id)?;
+    let id = if request.backup_id.is_empty() {
+        let status = view.volume(namespace, name).and_then(|record| record.backup.as_ref());
+        latest_id(&listing.snapshots, status.map(|status| status.backup_id.as_str()), view.now())?
+    } else {
+        request.backup_id.as_str()
+    };
+    let snapshot = find(listing, name, id)?;
     let is_in_place = request.new_name.is_empty();
     let group = if is_in_place { Group::containing(view, namespace, name) } else { Group::default() };
     let mut volumes = Vec::new();
@@ -242,4 +273,30 @@ fn plan_restore(
         limit_rate: request.limit_rate,
         only_new: !is_in_place,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::common::timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_that_is_dated_ahead_is_not_taken_for_the_latest() {
+        let hour = |count: u64| Timestamp::from_millis(count * 3_600_000);
+        let snapshots = [("a", 1), ("b", 2), ("c", 9)].map(|(id, at)| BackupSnapshot {
+            id: id.to_owned(),
+            time: Some(timestamp(hour(at))),
+            tags: Vec::new(),
+        });
+        for (recorded, now, expected) in [
+            (Some("a"), 9, Some("c")),
+            (Some("b"), 3, Some("b")),
+            (Some("c"), 3, Some("c")),
+            (Some("a"), 3, None),
+            (None, 3, None),
+        ] {
+            assert_eq!(latest_id(&snapshots, recorded, hour(now)).ok(), expected, "{recorded:?} at {now}");
+        }
+    }
 }

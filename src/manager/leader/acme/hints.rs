@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use futures::FutureExt as _;
 use instant_acme::Account;
-use quorate_base::{Timestamp, rand::Rng};
+use quorate_base::{Timestamp, rand::Rng, time::Mono};
 use quorate_state::{
     State,
     acme::awaits_renewal,
@@ -25,11 +25,11 @@ impl Duty {
     /// Asks about each served certificate as often as the authority suggests, until it is dropped.
     pub(super) async fn follow_hints(&self, settings: &AcmeSettings) {
         // By host and not by certificate, so that a hint that always says "now" cannot cause a loop of orders.
-        let mut next_request = BTreeMap::<String, Timestamp>::new();
+        let mut next_request = BTreeMap::<String, Mono>::new();
         loop {
             self.core.clock.sleep(SCAN_INTERVAL).await;
             let now = self.core.clock.now();
-            next_request.retain(|_, at| *at > now);
+            next_request.retain(|_, at| *at > self.core.clock.monotonic());
             let mut due = scheduled(&self.core.node.view(), now);
             due.retain(|stored| !next_request.contains_key(&stored.host));
             if due.is_empty() {
@@ -41,7 +41,7 @@ impl Duty {
                     Ok(account) => self.follow_hint(account, &stored).boxed().await,
                     Err(failure) => failure.retry_after.max(FAILURE_INTERVAL),
                 };
-                next_request.insert(stored.host, self.core.clock.now().saturating_add(pause));
+                next_request.insert(stored.host, self.core.clock.monotonic().saturating_add(pause));
             }
         }
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_base::{TaskGroup, TaskKind, Timestamp, sync::lock};
+use quorate_base::{TaskGroup, TaskKind, sync::lock};
 use quorate_model::Term;
 use quorate_orchestrator::volumes::Moment;
 use quorate_state::{
@@ -27,7 +27,7 @@ use super::permits::Permits;
 use crate::{
     agents::dispatcher::Dispatcher,
     core::Core,
-    leader::actor,
+    leader::{actor, clock::Tenure},
     relay::copies::{Copies, Progress},
 };
 
@@ -40,7 +40,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Duty {
     pub(super) copies: Copies,
     term: Term,
-    takeover: Timestamp,
+    tenure: Mutex<Tenure>,
     group: TaskGroup,
     running: Mutex<BTreeSet<String>>,
     pub(super) permits: Permits,
@@ -52,7 +52,7 @@ impl Duty {
         Self {
             copies: Copies { core: core.clone(), dispatcher: dispatcher.clone() },
             term,
-            takeover: core.clock.now(),
+            tenure: Mutex::default(),
             group: group.clone(),
             running: Mutex::default(),
             permits: Permits::default(),
@@ -69,7 +69,11 @@ impl Duty {
     }
 
     pub(super) fn moment(&self) -> Moment {
-        Moment { now: self.core().clock.now(), takeover: self.takeover }
+        let clock = &self.core().clock;
+        let mut tenure = lock(&self.tenure);
+        let now = self.view().planning_time(clock.now());
+        tenure.observe(now, clock.monotonic());
+        Moment { now, takeover: tenure.since() }
     }
 
     pub(super) async fn sleep(&self, span: Duration) {

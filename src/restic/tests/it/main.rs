@@ -10,10 +10,14 @@ use quorate_model::options::RetentionOptions;
 use quorate_restic::{Access, ErrorKind, Repository, Save};
 
 fn repository(path: &Path, password: &str) -> Repository {
+    repository_with(path, password, Clock::system())
+}
+
+fn repository_with(path: &Path, password: &str, clock: Clock) -> Repository {
     let target = path.to_str().unwrap();
     let access =
         Access { target, password: password.as_bytes(), credentials: b"", region: "", limit_rate: 0 };
-    Repository::new(access, None, Clock::system()).unwrap()
+    Repository::new(access, None, clock).unwrap()
 }
 
 #[tokio::test]
@@ -40,6 +44,11 @@ async fn snapshots_are_saved_retained_restored_and_found_damaged() {
         let save = Save { directory: &source, names: &names, tags: &tags(set), lock: None };
         ids.push(repository.save(&save, &|_, _| {}).await.unwrap());
     }
+    // To this clock, the last snapshot is in the future.
+    let earlier = Clock::manual(repository.snapshots(&tags("own")).await.unwrap()[0].time);
+    let corrected = repository_with(&target, "secret", earlier);
+    corrected.forget(&tags("own"), RetentionOptions { last: 1, ..Default::default() }).await.unwrap();
+    assert_eq!(repository.snapshots(&tags("own")).await.unwrap().len(), 2);
     repository.forget(&tags("own"), RetentionOptions { last: 1, ..Default::default() }).await.unwrap();
     let left = repository.snapshots(&["quorate".to_owned()]).await.unwrap();
     assert_eq!(Vec::from_iter(left.iter().map(|one| &one.id[..8])), [&ids[0][..8], &ids[2][..8]]);

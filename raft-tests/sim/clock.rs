@@ -6,10 +6,11 @@
 #![allow(unsafe_code, reason = "the C function has no other form")]
 
 use std::ffi::c_int;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
+use quorate_base::Timestamp;
 use quorate_base::sync::lock;
 use rustix::time::ClockId;
 use tokio::runtime::{Handle, Id};
@@ -19,6 +20,12 @@ static NOW: AtomicU64 = AtomicU64::new(0);
 
 /// How far the wall clocks of machines are off, in seconds. Each machine has a runtime of its own.
 static SKEWS: Mutex<Vec<(Id, i64)>> = Mutex::new(Vec::new());
+
+/// How far all wall clocks are off besides, in seconds.
+static COMMON_SKEW: AtomicI64 = AtomicI64::new(0);
+
+/// Since when all wall clocks are right. A process runs one seed.
+static CORRECTED_AT: OnceLock<Timestamp> = OnceLock::new();
 
 /// Long after the start of any machine and of 1970.
 const BEGIN: Duration = Duration::from_secs(1_800_000_000);
@@ -54,10 +61,34 @@ pub(crate) fn show(elapsed: Duration) {
     NOW.store(u64::try_from((BEGIN + elapsed).as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
 }
 
+/// What a correct wall clock shows.
+pub(crate) fn true_time() -> Timestamp {
+    Timestamp::from_millis(NOW.load(Ordering::Relaxed) / 1_000_000)
+}
+
+/// Sets all wall clocks off by so many seconds.
+pub(crate) fn set_all(seconds: i64) {
+    COMMON_SKEW.store(seconds, Ordering::Relaxed);
+}
+
+/// Corrects all wall clocks for the rest of the seed.
+pub(crate) fn correct_for_good() {
+    CORRECTED_AT.get_or_init(true_time);
+}
+
+pub(crate) fn corrected_at() -> Option<Timestamp> {
+    CORRECTED_AT.get().copied()
+}
+
 /// How far the wall clock of this machine is off.
 fn skew() -> i64 {
+    if corrected_at().is_some() {
+        return 0;
+    }
     let Ok(here) = Handle::try_current() else { return 0 };
-    lock(&SKEWS).iter().find(|(machine, _)| *machine == here.id()).map_or(0, |(_, seconds)| *seconds)
+    let own =
+        lock(&SKEWS).iter().find(|(machine, _)| *machine == here.id()).map_or(0, |(_, seconds)| *seconds);
+    own + COMMON_SKEW.load(Ordering::Relaxed)
 }
 
 /// As C has it on 64-bit Linux.

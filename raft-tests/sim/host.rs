@@ -18,7 +18,7 @@ use quorate_wire::agent::Fence;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::world::{Seen, World};
-use crate::{churn, client, net, planner, watcher};
+use crate::{churn, client, correction, net, planner, watcher};
 
 pub(crate) const PEERS: u16 = 7422;
 pub(crate) const API: u16 = 7420;
@@ -196,7 +196,8 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
             world.count("removed members");
         }
         let settled = settled && !status.changing && !status.removed;
-        let compared = compared.is_some();
+        let awaits_correction = correction::is_pending(world, member, &view);
+        let compared = compared.is_some() && !awaits_correction;
         world.sees(
             member,
             Some(Seen { applied, applied_term: view.applied().term.0, leads, settled, compared }),

@@ -25,6 +25,8 @@ mod clock;
 #[cfg(quorate_sim)]
 mod comeback;
 #[cfg(quorate_sim)]
+mod correction;
+#[cfg(quorate_sim)]
 mod firewall;
 #[cfg(quorate_sim)]
 mod host;

@@ -8,7 +8,8 @@ use quorate_base::Rng;
 use quorate_wire::agent::Fence;
 use turmoil::Sim;
 
-use crate::clock::Leap;
+use crate::clock::{self, Leap};
+use crate::correction;
 use crate::host::name;
 use crate::world::World;
 
@@ -41,6 +42,8 @@ enum Fault {
     Storm,
     /// A wall clock is set.
     WallClock,
+    /// All wall clocks are far off together, and are then corrected.
+    ClockCorrection,
     /// A machine wakes from a sleep that nobody else noticed: all its timers are late.
     Sleep,
     /// A leader of before a disaster recovery, with a high term, speaks to an agent.
@@ -49,7 +52,7 @@ enum Fault {
     NewDisk,
 }
 
-const FAULTS: [Fault; 16] = [
+const FAULTS: [Fault; 17] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::Blackout,
@@ -63,6 +66,7 @@ const FAULTS: [Fault; 16] = [
     Fault::FailedFlush,
     Fault::Storm,
     Fault::WallClock,
+    Fault::ClockCorrection,
     Fault::Sleep,
     Fault::Revenant,
     Fault::NewDisk,
@@ -78,6 +82,7 @@ enum End {
     Start(usize),
     Mend,
     Quick,
+    CorrectClocks,
     SoundDisk(usize),
     /// Its power, with all that its disk did not flush.
     Power(usize),
@@ -206,6 +211,11 @@ impl Nemesis {
                 let off = self.rng.below(2 * MAX_SKEW) as i64 - MAX_SKEW as i64;
                 self.world.leaps.borrow_mut()[member] = Some(Leap::Wall(off));
             }
+            Fault::ClockCorrection => {
+                correction::begin(&self.world, &mut self.rng);
+                // Often long enough for the managers to learn that their clocks agree.
+                self.after(now, spell * 3, End::CorrectClocks);
+            }
             Fault::Sleep => {
                 self.world.count("sleeps");
                 self.world.leaps.borrow_mut()[member] = Some(Leap::Still(spell));
@@ -264,6 +274,7 @@ impl Nemesis {
                     }
                 }
             }
+            End::CorrectClocks => clock::set_all(0),
             End::Quick => sim.set_max_message_latency(CALM_LATENCY),
             End::SoundDisk(member) => {
                 self.world.disks[member].slow_flushes(self.world.flush);
@@ -310,6 +321,7 @@ impl Nemesis {
         for end in [End::Mend, End::Quick].into_iter().chain((0..self.down.len()).map(End::SoundDisk)) {
             self.end(sim, now, end);
         }
+        clock::correct_for_good();
         self.next = Duration::MAX;
     }
 }

@@ -29,7 +29,7 @@ const HANGS: Duration = Duration::from_secs(1800);
 const TRIES: u64 = 200;
 
 /// The rare states that a set of seeds has to reach; a set that never did has proved little.
-const SOMETIMES: [&str; 31] = [
+const SOMETIMES: [&str; 32] = [
     "reads",
     "session reads",
     "bounded reads",
@@ -47,6 +47,7 @@ const SOMETIMES: [&str; 31] = [
     "pauses",
     "sleeps",
     "set clocks",
+    "clock corrections",
     "slow disks",
     "elections on slow disks",
     "failed disks",

@@ -80,6 +80,8 @@ pub(crate) struct World {
     obeyed: Cell<Fence>,
     /// How many disks there ever were in a member's place, the present one included.
     replaced: RefCell<Vec<u64>>,
+    /// Whether the cluster has begun to record steps of its time.
+    pub(crate) records_leaps: Cell<bool>,
     /// How far clocks leap at the next look, by member.
     pub(crate) leaps: RefCell<Vec<Option<crate::clock::Leap>>>,
     members: RefCell<Vec<Option<Seen>>>,
@@ -113,6 +115,7 @@ impl World {
             rules: RefCell::default(),
             obeyed: Cell::default(),
             replaced: RefCell::new(vec![0; size]),
+            records_leaps: Cell::new(false),
             leaps: RefCell::new(vec![None; size]),
             members: RefCell::new(vec![None; size]),
             moments: Cell::new(0),

@@ -10,15 +10,15 @@ use quorate_base::{Clock, Rng, Timestamp};
 use super::{ActiveFault, LIMIT};
 use crate::harness::cluster::Cluster;
 use crate::harness::term::Note;
-use crate::harness::wait::{Poll, until};
+use crate::harness::wait::{Poll, retry, until};
 use crate::harness::workload::NAMESPACE;
 
 /// How long a fault lasts, in milliseconds.
 const SPAN: (u64, u64) = (2_000, 4_000);
 /// Timeout for the managers to report clock skew.
 const SEEN: Duration = Duration::from_secs(30);
-/// Less than the leader's jump, and more than that of all clocks together, which the cluster follows.
-const MAX_AHEAD: Duration = Duration::from_secs(1_800);
+/// Less than any jump.
+const MAX_AHEAD: Duration = Duration::from_secs(300);
 /// The setting of a correct clock.
 const RIGHT: &str = "+0";
 
@@ -179,11 +179,11 @@ impl Clocks {
                 restart(cluster, index).await?;
             }
         }
-        Ok(())
+        retry("the cluster's time to be corrected", SEEN, async || expect_right_time(cluster).await).await
     }
 }
 
-/// Fails if the writes have taken the time of a clock that is ahead. The cluster's time would never go back.
+/// Fails if the writes have taken the time of a clock that is ahead.
 async fn expect_right_time(cluster: &Cluster) -> Result<()> {
     let jobs = cluster.api(0)?.jobs(NAMESPACE).await?;
     let created = jobs.iter().filter_map(|job| u64::try_from(job.create_time?.seconds).ok());

@@ -459,7 +459,7 @@ impl From<GetClusterStatusResponse> for ManagerStatus {
             clock_notices: response
                 .notices
                 .into_iter()
-                .filter(|notice| notice.topic() == NoticeTopic::Clock)
+                .filter(|notice| notice.topic() == NoticeTopic::Clock && notice.ago.is_none())
                 .map(|notice| format!("{}: {}", notice.manager, notice.words))
                 .collect(),
         }

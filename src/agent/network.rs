@@ -80,6 +80,7 @@ impl Network {
         let scope = upgraded_scope.filter(|_| !desired.node.began_with_scopes).unwrap_or(scope);
         desired.node.name = config.node.to_string();
         desired.node.config = node;
+        desired.node.has_leaders_map = false;
         if let Ok(executable) = std::fs::metadata("/proc/self/exe") {
             desired.node.build =
                 format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());

@@ -2,6 +2,7 @@
 
 mod applier;
 mod exchange;
+mod history;
 mod link;
 mod redial;
 mod set;
@@ -271,7 +272,7 @@ impl Session {
     /// Whether a stream's first message is a welcome with an acceptable fence.
     fn is_valid_welcome(&self, (_, first): &Opened) -> bool {
         let session_response::Body::Welcome(welcome) = first else { return false };
-        self.check_fence(welcome.fence.unwrap_or_default()).is_ok()
+        self.check_leader(welcome).is_ok()
     }
 
     /// The number of distinct manager addresses.
@@ -412,6 +413,7 @@ impl Session {
             facts: Some((&facts).into()),
             cluster_id: contents.cluster.to_string(),
             fence: Some(contents.fence),
+            position: contents.position,
             standby: false,
             shares_specs: true,
             caches_specs: true,
@@ -425,6 +427,10 @@ impl Session {
         let welcome = match first {
             session_response::Body::Welcome(welcome) => welcome,
             session_response::Body::Redirect(redirect) => return Err(self.redirected(address, redirect)),
+            // Unlike other refusals it calls for no long wait, since another manager may have the newer state.
+            session_response::Body::Refusal(refusal) if refusal.older_state => {
+                return Err(End::Broken(refusal.message));
+            }
             session_response::Body::Refusal(refusal) => {
                 if refusal.duplicate {
                     *lock(&self.set) = Set::default();
@@ -440,7 +446,6 @@ impl Session {
             }
         };
         let fence = welcome.fence.unwrap_or_default();
-        self.check_fence(fence)?;
         let cluster = Arc::clone(&self.core.ledger.read().cluster);
         if welcome.cluster_id.is_empty() {
             return Err(End::Broken("the welcome has no cluster ID".to_owned()));
@@ -453,12 +458,14 @@ impl Session {
                 welcome.cluster_id
             )));
         }
+        self.check_leader(&welcome)?;
         let heartbeat =
             welcome.heartbeat.map(|sent| link::span(sent.seconds, sent.nanos)).filter(|span| !span.is_zero());
         let heartbeat =
             heartbeat.ok_or_else(|| End::Broken("the welcome has no heartbeat interval".to_owned()))?;
         let lease =
             welcome.lease.map(|sent| link::span(sent.seconds, sent.nanos)).unwrap_or_default().max(heartbeat);
+        self.follow_leader(&welcome).await;
         let ((), change) = self.core.ledger.change(|contents| {
             contents.cluster = welcome.cluster_id.into();
             contents.fence = contents.fence.max(fence);

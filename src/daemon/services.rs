@@ -27,6 +27,8 @@ use crate::process::{Signals, group};
 /// Intervals between health checks.
 const WHILE_UNREADY: Duration = Duration::from_millis(100);
 const WHILE_READY: Duration = Duration::from_secs(2);
+/// How often a stopped manager tries to start again.
+const RESTART_ATTEMPTS: u32 = 100;
 
 pub(crate) struct Services {
     name: Name,
@@ -117,12 +119,41 @@ impl Services {
         Ok(())
     }
 
-    /// Runs until a signal or a fatal error.
-    pub(crate) async fn serve(self, mut signals: Signals) -> Result<(), Error> {
+    /// Whether the manager has stopped because it was rolled back, which starting it again repairs.
+    pub(crate) fn manager_must_rejoin(&self) -> bool {
+        self.manager.as_ref().is_some_and(|manager| manager.node().must_rejoin())
+    }
+
+    async fn restart_manager(&mut self, config: &ManagerConfig) -> Result<(), Error> {
+        if let Some(manager) = self.manager.take() {
+            manager.shutdown().await;
+        }
+        // The old manager's threads release its ports and its directory a moment after it has stopped.
+        for _ in 1..RESTART_ATTEMPTS {
+            if self.try_start_manager(config.clone()).await.is_ok() {
+                return Ok(());
+            }
+            tokio::time::sleep(WHILE_UNREADY).await;
+        }
+        self.start_manager(config.clone()).await
+    }
+
+    /// Runs until a signal or a fatal error. A rolled-back manager is started again with the configuration `manager`.
+    pub(crate) async fn serve(
+        mut self,
+        mut signals: Signals,
+        manager: Option<ManagerConfig>,
+    ) -> Result<(), Error> {
         let mut notifier = Notifier::start(&self.background);
-        let signal = tokio::select! {
-            signal = signals.next() => signal,
-            error = self.supervise(|health| _ = notifier.report(health)) => return Err(error),
+        let signal = loop {
+            let error = tokio::select! {
+                signal = signals.next() => break signal,
+                error = self.supervise(|health| _ = notifier.report(health)) => error,
+            };
+            match manager.as_ref().filter(|_| self.manager_must_rejoin()) {
+                Some(config) => self.restart_manager(config).await?,
+                None => return Err(error),
+            }
         };
         signals.unless_interrupted(self.stop(Some(signal))).await;
         Ok(())

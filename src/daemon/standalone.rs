@@ -22,8 +22,8 @@ pub fn run_manager(args: &ManagerRunArgs, mode: Option<Mode>) -> Result<(), Erro
         let signals = Signals::new()?;
         let own = config.agents.advertised(config.agents.listen);
         let mut services = Services::new(name.clone(), config.security.clone(), vec![own]);
-        services.start_manager(config).await?;
-        services.serve(signals).await
+        services.start_manager(config.clone()).await?;
+        services.serve(signals, Some(config)).await
     };
     runtime()?.block_on(traced("quorate-manager", name.as_str(), Box::pin(serve)))
 }
@@ -39,7 +39,7 @@ pub fn run_agent(args: &AgentRunArgs, mode: Option<Mode>) -> Result<(), Error> {
         let signals = Signals::new()?;
         let mut services = Services::new(name.clone(), config.security.clone(), config.managers.clone());
         services.start_agent(config, admin, log).await?;
-        services.serve(signals).await
+        services.serve(signals, None).await
     };
     runtime()?.block_on(traced("quorate-agent", name.as_str(), Box::pin(serve)))
 }

@@ -335,13 +335,18 @@ async fn open_store(config: &ManagerConfig, mut rng: Rng) -> Result<Opened, Star
     let opened = tokio::task::spawn_blocking(move || Storage::open(&path, &name, options, &mut rng));
     let opened = opened.await.map_err(|e| ConsensusError::Core { reason: e.to_string() })??;
     if let Some(quarantined) = &opened.quarantined {
+        let is_rolled_back =
+            opened.rolled_back.as_ref().is_some_and(|found| found.raft_id == quarantined.raft_id);
+        let what = if is_rolled_back { "rolled-back" } else { "damaged" };
         warn!(moved_to = %quarantined.path.display(), reason = quarantined.reason,
-              "quarantined a damaged store; this manager will rejoin with a new Raft ID");
+              "quarantined a {what} store; this manager will rejoin with a new Raft ID");
     }
     let header = opened.storage.header.get();
     let formed = header.cluster.is_some() && header.epoch > 0;
     let empty = opened.recovered.end == 0 && opened.storage.snapshots.newest().is_none();
-    if config.join.is_empty() && config.managers.len() == 1 && formed && empty {
+    // Only another manager can have found a rollback, and that one keeps calling.
+    let is_alone = config.join.is_empty() && config.managers.len() == 1 && opened.rolled_back.is_none();
+    if is_alone && formed && empty {
         return Err(StartError::OnlyCopyLost { path: config.data_dir.clone() });
     }
     for snapshot in &opened.damaged_snapshots {

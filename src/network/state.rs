@@ -57,6 +57,10 @@ pub struct Node {
     /// Whether the node's first saved map came from a release with map scopes. Earlier releases do not write this field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub began_with_scopes: bool,
+    /// Whether a leader has sent the map since the agent started. It then replaces even one with a later revision, which a
+    /// rolled-back manager must have sent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_leaders_map: bool,
 }
 
 /// What a data plane is to put into effect.
@@ -94,7 +98,8 @@ impl Desired {
 
     /// Takes over `next`, except where it knows less: a restarted agent has an older map and no certificates.
     pub(crate) fn merge(&mut self, next: Self) {
-        if next.map.head.cluster_id != self.map.head.cluster_id || next.map.version() >= self.map.version() {
+        let is_other_cluster = next.map.head.cluster_id != self.map.head.cluster_id;
+        if is_other_cluster || next.node.has_leaders_map || next.map.version() >= self.map.version() {
             self.map = next.map;
         }
         self.node = next.node;

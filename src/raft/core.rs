@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use quorate_base::sync::lock;
 use quorate_base::time::Mono;
@@ -28,11 +29,12 @@ use crate::monitor::port_probes::PortProbes;
 use crate::monitor::progress::Progress;
 use crate::read::batch::Rounds;
 use crate::read::confirm::{Confirmed, Probes, Unconfirmed};
+use crate::rollback::history::NodesAhead;
 use crate::status::{self, LeaderInfo, Leadership, Metrics};
 use crate::store::state_machine::Published;
 use crate::timing::Timing;
 use crate::transport::peers::Peers;
-use crate::types::{LogId, Peer, Raft, Vote};
+use crate::types::{LogId, Peer, Raft, StoredMembership, Vote};
 
 /// The shared state of one node.
 pub(crate) struct Core {
@@ -54,6 +56,9 @@ pub(crate) struct Core {
     /// Distinguishes this process from one that runs on a copy of its data directory.
     pub(crate) run: u64,
     pub(crate) claims: Mutex<Claims>,
+    /// Why the store before this one was found to be rolled back, and when this one started.
+    pub(crate) set_aside: Mutex<Option<(String, Mono)>>,
+    pub(crate) nodes_ahead: Mutex<NodesAhead>,
     /// Whether the cluster has removed this manager.
     pub(crate) removed: AtomicBool,
     /// Whether the disk was empty at startup and no membership since has included this node. Not persisted: a
@@ -82,7 +87,7 @@ pub(crate) struct Core {
     /// The term that this node led last, and since when.
     leading: Mutex<Option<(u64, Mono)>>,
     /// Triggers a re-evaluation of leadership after a leader appears or is found dead.
-    pub(crate) heard_again: Notify,
+    pub(crate) heard_again: Arc<Notify>,
     /// The last time that the watchdog ended this node's leadership.
     pub(crate) step_down: watch::Sender<Option<StepDown>>,
     /// The last liveness signal from the API threads.
@@ -131,6 +136,7 @@ impl Core {
         } = parts;
         let id = header.get().raft_id;
         let leadership = watch::Sender::new(Leadership::default());
+        let heard_again = peers.witness.changed.clone();
         Core {
             raft,
             published,
@@ -146,6 +152,8 @@ impl Core {
             join,
             run,
             claims: Mutex::default(),
+            set_aside: Mutex::default(),
+            nodes_ahead: Mutex::default(),
             removed: AtomicBool::new(false),
             newcomer: AtomicBool::new(false),
             leadership,
@@ -163,7 +171,7 @@ impl Core {
             confirmed: Mutex::default(),
             led_at: Mutex::default(),
             leading: Mutex::new(None),
-            heard_again: Notify::new(),
+            heard_again,
             step_down: watch::Sender::new(None),
             pulse: Mutex::new(None),
         }
@@ -171,6 +179,11 @@ impl Core {
 
     pub(crate) fn metrics(&self) -> Metrics {
         status::current(&self.raft)
+    }
+
+    /// The effective membership. Cheaper than all metrics.
+    pub(crate) fn membership(&self) -> Arc<StoredMembership> {
+        self.raft.server_metrics().borrow_watched().membership_config.clone()
     }
 
     /// The last log id; `None` once Raft has stopped.
@@ -276,6 +289,9 @@ impl Core {
     /// partitioned leader does not block the read.
     pub(crate) async fn read_index(&self) -> Result<u64, ReadError> {
         loop {
+            if !self.peers.witness.may_serve() {
+                return Err(ReadError::NoLeader);
+            }
             let leadership = self.leadership.subscribe();
             let leader = match self.confirm_leadership().await {
                 Ok(led) => return Ok(led.index),
@@ -321,7 +337,7 @@ impl Core {
     pub(crate) fn evaluate_leadership(&self, metrics: &Metrics) -> (Leadership, Option<Duration>) {
         let mut leadership = status::leadership(metrics);
         let quiet = if leadership.me {
-            if self.is_forming() {
+            if self.is_forming() || !self.peers.witness.may_serve() {
                 leadership.leader = None;
                 leadership.me = false;
                 return (leadership, None);

@@ -106,6 +106,21 @@ pub enum FatalError {
         /// The other process's address.
         addr: String,
     },
+    /// The data is an old copy of that of a member at another address.
+    #[error(
+        "this data directory is an outdated copy of that of the manager at {addr}. To replace that manager, stop it, \
+         move this directory away and start again; to add another, join under a new name"
+    )]
+    OutdatedCopy {
+        /// The member's address.
+        addr: String,
+    },
+    /// The store has forgotten votes or entries. The next start sets it aside, and the manager rejoins.
+    #[error("this manager's disk was rolled back: {reason}")]
+    RolledBack {
+        /// How that was found.
+        reason: String,
+    },
     /// The cluster permanently rejected this manager.
     #[error("the cluster rejected this manager: {0}")]
     Refused(String),

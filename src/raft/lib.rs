@@ -20,6 +20,7 @@ mod monitor;
 mod node;
 mod read;
 mod recovery;
+mod rollback;
 mod status;
 mod store;
 mod timing;

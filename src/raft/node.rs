@@ -40,6 +40,7 @@ use crate::monitor::progress;
 use crate::monitor::sampler;
 use crate::read::batch::{self, Reader};
 use crate::recovery::backup::Backup;
+use crate::rollback::{self, witness::Witness};
 use crate::status::{self, Leadership, PeerCalls, RaftStatus};
 use crate::store::log::Log;
 use crate::store::retention;
@@ -154,7 +155,7 @@ impl Node {
         clock: Clock,
     ) -> Result<(Node, T), StartError> {
         let Setup { opened, addr, advertised, managers, join, config, security, mut rng } = setup;
-        let Opened { storage, recovered, .. } = opened;
+        let Opened { storage, recovered, rolled_back, .. } = opened;
         let header = storage.header.get();
         let Advertised { api_addr, agent_addr, version } = advertised;
         let supports = ClusterVersion::NEWEST.0;
@@ -175,14 +176,16 @@ impl Node {
         let failed = |e: std::io::Error| StartError::Core { reason: e.to_string() };
         let log = Log::new(storage.log.clone(), &recovered, config.batch_bytes).map_err(failed)?;
         let election = Arc::new(Mutex::new(ElectionTimer::new(header.raft_id, clock.monotonic())));
-        let log = log.reporting_to(election.clone(), clock.clone());
+        let run = rng.next_u64();
+        let witness = Arc::new(Witness::new(&storage, run));
+        let log = log.reporting_to(election.clone(), clock.clone()).witnessed_by(witness.clone());
         let timing = Arc::new(Timing::new(&config));
         let snapshots = storage.snapshots.clone();
         let queue = config.update_queue;
         let machine = blocking("quorate-snap", move || StateMachine::open(snapshots, queue)).await?;
         let published = machine.published();
         let watching = watch(published.baseline());
-        let peers = Arc::new(Peers::new(security, storage.header.clone(), peer.addr.clone()));
+        let peers = Arc::new(Peers::new(security, storage.header.clone(), peer.addr.clone(), witness));
         let peer_clocks = Arc::<Mutex<PeerClocks>>::default();
         let network = Network {
             peers: peers.clone(),
@@ -198,7 +201,6 @@ impl Node {
         let raft = raft.map_err(|e| StartError::Core { reason: e.to_string() })?;
         let header = storage.header.clone();
         let listed = if join.is_empty() { managers } else { BTreeMap::new() };
-        let run = rng.next_u64();
         let parts = Parts {
             raft,
             published,
@@ -222,6 +224,7 @@ impl Node {
         group.spawn(TaskKind::critical("raft-failover"), fast_failover::watch(node.core.clone(), streams));
         group.spawn(TaskKind::critical("raft-watchdog"), watchdog::watch(node.clone()));
         group.spawn(TaskKind::best_effort("raft-peer-status"), peer_status::run(node.clone()));
+        group.spawn(TaskKind::critical("raft-rollback"), rollback::run(node.core.clone(), rolled_back));
         Ok((node, watching))
     }
 
@@ -316,7 +319,7 @@ impl Node {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), limit });
         }
         // openraft would accept it long after the quorum is lost, and the outcome would be unknown.
-        if !self.core.leadership.borrow().me {
+        if !self.core.leadership.borrow().me || !self.may_serve() {
             return Err(ProposeError::NotLeader { leader: self.core.other_leader() });
         }
         let write = self.core.raft.client_write(Commands(bytes));
@@ -466,6 +469,11 @@ impl Node {
         }
     }
 
+    /// Whether the node has failed with [`FatalError::RolledBack`], so that starting it again repairs it.
+    pub fn must_rejoin(&self) -> bool {
+        matches!(*self.core.fatal.borrow(), Some(FatalError::RolledBack { .. }))
+    }
+
     /// Adds a member without a vote, on the leader.
     pub async fn add_learner(&self, id: RaftId, name: &str, addr: &str) -> Result<(), MembershipError> {
         let peer = Peer { name: name.to_owned(), addr: addr.to_owned(), ..Peer::default() };
@@ -553,6 +561,7 @@ impl Node {
         if let Err(error) = self.core.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
+        self.core.peers.witness.save().await;
         self.storage.clone().close().await;
     }
 }

@@ -180,3 +180,15 @@ pub(crate) fn replace(files: &dyn Files, name: &str, content: &[u8]) -> io::Resu
     files.rename(&tmp, name)?;
     files.sync_names()
 }
+
+/// Reads a whole file; `None` if it is missing.
+pub(crate) fn read(files: &dyn Files, name: &str) -> io::Result<Option<Vec<u8>>> {
+    let mut file = match files.open(name) {
+        Ok(file) => file,
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(e) => return Err(e),
+    };
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
+}

@@ -154,14 +154,7 @@ impl HeaderStore {
 
 /// Reads the header of a directory; `None` if it has none.
 pub(crate) fn read(files: &dyn Files) -> io::Result<Option<Vec<u8>>> {
-    let mut file = match files.open(HEADER) {
-        Ok(file) => file,
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(e),
-    };
-    let mut bytes = Vec::new();
-    io::Read::read_to_end(&mut file, &mut bytes)?;
-    Ok(Some(bytes))
+    crate::files::read(files, HEADER)
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ mod read_only;
 mod record;
 mod recover;
 mod reserve;
+mod rollback;
 mod sled_store;
 mod snapshot;
 mod snapshot_file;
@@ -39,11 +40,12 @@ mod writer;
 pub use error::StorageError;
 pub use header::{DATA_VERSION, Header, HeaderStore};
 pub use log::{Bounds, Durable, LogOptions, LogStats, LogStore, OnDurable};
-pub use memory::MemoryDisk;
+pub use memory::{DiskCopy, MemoryDisk};
 pub use open::{OpenError, Opened, Quarantined, Storage};
 pub use read_only::{ReadOnlyLog, ReadOnlyStore};
 pub use record::MAX_ENTRY_BYTES;
 pub use recover::{Recovered, TornTail};
+pub use rollback::{Rollback, RollbackStore};
 pub use snapshot::{
     DamagedSnapshot, OnSnapshot, SnapshotFile, SnapshotHeader, SnapshotId, SnapshotReceiver, SnapshotStore,
     blocking, write_snapshot,

@@ -58,7 +58,7 @@ fn rename(names: &mut BTreeMap<String, u64>, op: &NameOp) {
     };
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct FileState {
     next: u64,
     contents: BTreeMap<u64, Content>,
@@ -102,6 +102,13 @@ struct Inner {
 /// The disk. A cheap handle: keep one to cut the power and to open again.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk(Arc<Inner>);
+
+/// What a disk held at one moment, like a snapshot of a virtual machine.
+#[derive(Debug, Clone)]
+pub struct DiskCopy {
+    trees: Trees,
+    files: FileState,
+}
 
 impl MemoryDisk {
     /// An empty disk.
@@ -219,6 +226,20 @@ impl MemoryDisk {
         Some(MemoryClaim { disk: self.clone(), boot: state.boot })
     }
 
+    /// Copies the files and the flushed log.
+    pub fn copy(&self) -> DiskCopy {
+        let state = lock(&self.0.state);
+        DiskCopy { trees: state.durable.clone(), files: state.files.clone() }
+    }
+
+    /// Replaces the contents with a copy; whoever has the disk open gets errors.
+    pub fn restore(&self, copy: &DiskCopy) {
+        self.wipe();
+        let state = &mut *lock(&self.0.state);
+        state.durable = copy.trees.clone();
+        state.files = copy.files.clone();
+    }
+
     /// Empties the disk, as if it had been replaced.
     pub fn wipe(&self) {
         let state = &mut *lock(&self.0.state);
@@ -272,6 +293,17 @@ impl MemoryClaim {
     /// A flat directory whose names all begin with `prefix`.
     pub(crate) fn directory(&self, prefix: &'static str) -> Arc<dyn Files> {
         Arc::new(MemoryDirectory { access: self.access(), prefix })
+    }
+
+    /// Durably drops the log, and the files whose names begin with `prefix`.
+    pub(crate) fn discard(&self, prefix: &str) {
+        let state = &mut *lock(&self.disk.0.state);
+        state.durable = Trees::default();
+        state.view = Trees::default();
+        state.pending.clear();
+        state.files.pending.clear();
+        state.files.names.retain(|name, _| !name.starts_with(prefix));
+        state.files.durable_names = state.files.names.clone();
     }
 
     fn access(&self) -> Access {

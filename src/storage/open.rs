@@ -15,6 +15,7 @@ use crate::log::{LogOptions, LogStore};
 use crate::memory::{MemoryClaim, MemoryDisk};
 use crate::recover::{Recovered, check_owner, recover};
 use crate::reserve::{RESERVE, Reserve};
+use crate::rollback::{Rollback, RollbackStore};
 use crate::snapshot::{DamagedSnapshot, SnapshotStore};
 use crate::{StorageError, fsync, journaled, staged};
 
@@ -131,7 +132,7 @@ impl OpenError {
     }
 }
 
-/// A store that would not open and was moved aside.
+/// A store that was moved aside, because it would not open or was rolled back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quarantined {
     /// Where its files are now.
@@ -151,6 +152,8 @@ pub struct Storage {
     pub snapshots: SnapshotStore,
     /// The directory's header.
     pub header: HeaderStore,
+    /// What shows that this or another manager was rolled back.
+    pub rollback: RollbackStore,
     _owner: Arc<Owner>,
 }
 
@@ -172,13 +175,15 @@ pub struct Opened {
     pub damaged_snapshots: Vec<DamagedSnapshot>,
     /// Set if the old store was moved aside, and this one is new and empty.
     pub quarantined: Option<Quarantined>,
+    /// Set if an earlier store was rolled back, and the manager has not rejoined since.
+    pub rolled_back: Option<Rollback>,
 }
 
 impl Storage {
     /// Opens the data directory of manager `node`, or makes one in an empty or
     /// missing directory. Draws the Raft id of a new store from `rng`. Blocks.
     ///
-    /// A store that is damaged is moved to `quarantine/` and replaced by an
+    /// A store that is damaged or was rolled back is moved to `quarantine/` and replaced by an
     /// empty one with a new Raft id: starting empty under the old id would
     /// forget votes.
     pub fn open(path: &Path, node: &str, options: LogOptions, rng: &mut Rng) -> Result<Opened, OpenError> {
@@ -207,9 +212,13 @@ impl Storage {
             Some(bytes) => owned(path, node, &bytes)?,
             None => first_header(path, node, rng)?,
         };
+        let rollback = RollbackStore::new(root.clone());
+        let found = rollback.recorded()?.filter(|found| found.raft_id == header.raft_id);
         let header = HeaderStore::new(root, header);
+        let reason = found.map(|found| format!("it was rolled back: {}", found.reason));
+        let set_aside = reason.map(|reason| quarantine(path, &header, reason, rng)).transpose()?;
         let (parts, quarantined) = match open_parts(path, &header, options, reserve) {
-            Ok(parts) => (parts, None),
+            Ok(parts) => (parts, set_aside),
             Err(e) if e.is_damage() => {
                 let quarantined = quarantine(path, &header, e.to_string(), rng)?;
                 (open_parts(path, &header, options, reserve)?, Some(quarantined))
@@ -218,10 +227,10 @@ impl Storage {
         };
         make_private(path)?;
         let owner = Owner::Directory { _lock: lock };
-        Ok(parts.into_opened(header, quarantined, owner))
+        parts.into_opened(header, rollback, quarantined, owner)
     }
 
-    /// Opens a memory disk the same way; a damaged store is an error here.
+    /// Opens a memory disk the same way; a damaged store is an error here, and a rolled-back one is not kept.
     /// Blocks while flushes are held.
     pub fn open_memory(
         disk: &MemoryDisk,
@@ -237,12 +246,18 @@ impl Storage {
             Some(bytes) => owned(path, node, &bytes)?,
             None => new_header(node, rng),
         };
+        let rollback = RollbackStore::new(root.clone());
+        let is_rolled_back = rollback.recorded()?.is_some_and(|found| found.raft_id == header.raft_id);
         let header = HeaderStore::new(root, header);
+        if is_rolled_back {
+            claim.discard("images/");
+            start_over(&header, rng)?;
+        }
         let mut backend = claim.backend();
         // What a killed process left unflushed counts as stored from now on.
         backend.sync().map_err(|e| StorageError::io_at("flushing the log store", path, e))?;
         let parts = Parts::start(backend, claim.directory("images/"), &header, options)?;
-        Ok(parts.into_opened(header, None, Owner::Memory { _claim: claim }))
+        parts.into_opened(header, rollback, None, Owner::Memory { _claim: claim })
     }
 
     /// Finishes what is queued and closes the log. The directory is free for
@@ -278,9 +293,23 @@ impl Parts {
         Ok(Parts { log, recovered, snapshots, damaged })
     }
 
-    fn into_opened(self, header: HeaderStore, quarantined: Option<Quarantined>, owner: Owner) -> Opened {
-        let storage = Storage { log: self.log, snapshots: self.snapshots, header, _owner: Arc::new(owner) };
-        Opened { storage, recovered: self.recovered, damaged_snapshots: self.damaged, quarantined }
+    fn into_opened(
+        self,
+        header: HeaderStore,
+        rollback: RollbackStore,
+        quarantined: Option<Quarantined>,
+        owner: Owner,
+    ) -> Result<Opened, OpenError> {
+        let rolled_back = rollback.recorded()?;
+        let storage =
+            Storage { log: self.log, snapshots: self.snapshots, header, rollback, _owner: Arc::new(owner) };
+        Ok(Opened {
+            storage,
+            recovered: self.recovered,
+            damaged_snapshots: self.damaged,
+            quarantined,
+            rolled_back,
+        })
     }
 }
 
@@ -460,8 +489,14 @@ fn quarantine(
         durable::sync_directory(&place)?;
         durable::sync_directory(path)
     };
-    moved().map_err(|e| StorageError::io_at("moving a damaged store aside", &place, e))?;
-    let raft_id = new_header(&old.node, rng).raft_id;
-    header.write(Header { raft_id, ready: false, ..old.clone() })?;
+    moved().map_err(|e| StorageError::io_at("moving the store aside", &place, e))?;
+    start_over(header, rng)?;
     Ok(Quarantined { path: place, reason, raft_id: old.raft_id })
+}
+
+/// Gives a directory whose log and snapshots are gone a new Raft id.
+fn start_over(header: &HeaderStore, rng: &mut Rng) -> Result<(), StorageError> {
+    let old = header.get();
+    let raft_id = new_header(&old.node, rng).raft_id;
+    header.write(Header { raft_id, ready: false, ..old })
 }

@@ -5,6 +5,7 @@ mod devices;
 mod ledger;
 mod network;
 mod payload;
+mod position;
 mod status;
 pub mod volume_pages;
 mod volumes;
@@ -17,6 +18,7 @@ pub use assignment::{
 pub use network::{
     MapChecksums, MapMessage, MapRouter, PartJoiner, endpoint, network_map, network_update, split_response,
 };
+pub use position::{has_outgrown, is_older_state};
 pub use quorate_state::Report;
 pub use status::shows_failure;
 pub use workload::{SharedSpec, Workload};

@@ -29,6 +29,8 @@ mod recovery;
 #[cfg(test)]
 mod replication;
 #[cfg(test)]
+mod rollback;
+#[cfg(test)]
 mod slow;
 #[cfg(test)]
 mod versions;

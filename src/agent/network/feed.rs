@@ -99,12 +99,18 @@ impl Feed {
         let Network { desired, withdrawing, following, .. } = &self.network;
         match response {
             Response::Complete(map) => {
-                desired.send_modify(|desired| desired.map.replace(map));
+                desired.send_modify(|desired| {
+                    desired.map.replace(map);
+                    desired.node.has_leaders_map = true;
+                });
                 following.send_replace(true);
             }
             Response::Update(update) => {
                 let starts_stream = update.head.is_some();
-                desired.send_modify(|desired| desired.map.apply(update));
+                desired.send_modify(|desired| {
+                    desired.map.apply(update);
+                    desired.node.has_leaders_map = true;
+                });
                 if starts_stream {
                     following.send_replace(true);
                 }

@@ -278,6 +278,7 @@ impl Session {
     }
 
     fn take_heard(&self, exchange: &mut Exchange<'_>, heard: Heard) {
+        self.advance(heard.position);
         self.learn(heard.managers);
         self.worker.follow_version(heard.cluster_version);
         self.core.orphans.expire(|unit| heard.replaced_orphans.contains(&unit.to_string()));
@@ -292,6 +293,7 @@ impl Session {
 
     fn take_set(&self, exchange: &Exchange<'_>, message: AssignmentSet, complete: bool) -> Result<(), End> {
         self.check_fence(message.fence.unwrap_or_default())?;
+        self.advance(message.position);
         let urgent = message.assignments.iter().filter(|task| task.urgent);
         self.core.reporter.expedite(urgent.map(|task| TaskId(task.task_id)));
         let number = message.results_in;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 use quorate_base::{Backoff, Clock, Rng, durable};
 use quorate_model::{Epoch, Name, TaskId};
-use quorate_wire::agent::{AssignedTask, Fence};
+use quorate_wire::agent::{AssignedTask, Fence, StatePosition};
 use tokio::sync::watch;
 
 use crate::task::step::Record;
@@ -56,6 +56,8 @@ pub(crate) struct Contents {
     pub(crate) cluster: Arc<str>,
     /// The newest accepted fence.
     pub(crate) fence: Fence,
+    /// The newest state that a leader has shown.
+    pub(crate) position: Option<StatePosition>,
     /// Agent addresses of the managers, from the last leader.
     pub(crate) managers: Vec<String>,
     /// The tasks.

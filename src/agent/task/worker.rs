@@ -1,5 +1,6 @@
 //! Applies assignments to the ledger and manages one runner per task.
 
+mod disown;
 mod halt;
 mod kept;
 mod measure;
@@ -68,6 +69,8 @@ pub(crate) struct Worker {
     version: AtomicU32,
     /// False if no task needs the single-instance lease. It changes only under the ledger's lock.
     may_need_lease: AtomicBool,
+    /// See [`Worker::verify_next_set`].
+    verifies_next_set: AtomicBool,
     /// The epoch of the last complete set. Until there is one, no container counts as an orphan.
     synced_epoch: watch::Sender<Option<u64>>,
     /// See [`Changes::awaited`]. Their containers are no orphans.
@@ -83,6 +86,7 @@ impl Worker {
             started: core.clock.now(),
             version: AtomicU32::new(1),
             may_need_lease: AtomicBool::new(true),
+            verifies_next_set: AtomicBool::new(false),
             core,
             node,
             tasks,
@@ -145,29 +149,12 @@ impl Worker {
         self.core.amend(task, |status| status.with_event(event));
     }
 
-    /// Leaves all tasks to another agent with this identity. On the `same_machine`, the containers that this agent only
-    /// adopted are the other's, and keep running.
-    pub(crate) async fn disown(&self, same_machine: bool) {
-        self.synced_epoch.send_replace(None);
-        let since = if same_machine { self.started } else { Timestamp::EPOCH };
-        let runners: Vec<_> = lock(&self.intents).values().cloned().collect();
-        for runner in &runners {
-            runner.send_modify(|intent| intent.disowned = Some(since));
-        }
-        for runner in &runners {
-            runner.closed().await;
-        }
-        // Statuses of the duplicates must never reach the managers.
-        for (task, _) in self.core.reporter.take(usize::MAX) {
-            self.core.reporter.acknowledge(task, u64::MAX);
-        }
-    }
-
     /// Persists the changes and notifies the runners.
     pub(crate) async fn apply(self: &Arc<Self>, changes: Changes) {
         for unreadable in &changes.unreadable {
             self.reject(unreadable.task, unreadable.observed_seq, &unreadable.reason);
         }
+        self.disown_reused_ids(&changes).await;
         let adopted = self.adoptable(&changes).await;
         let complete_epoch = changes.complete.then_some(changes.fence.epoch);
         // A task stays awaited until it is in the ledger, so that no sweep sees it in neither.

@@ -102,6 +102,7 @@ enum Event {
     RoleChanged,
     ManagerRemoved,
     AddressLost,
+    RolledBack,
     /// A waiting manager should try again.
     RetryDue,
     AdminAddressAppeared,
@@ -129,7 +130,9 @@ impl Node<'_> {
             let event = tokio::select! {
                 signal = &mut end => break signal,
                 event = self.next_event(delay) => event,
-                error = self.services.supervise(report) => {
+                error = self.services.supervise(report) => if self.services.manager_must_rejoin() {
+                    Event::RolledBack
+                } else {
                     let demoted = tokio::time::timeout(DEMOTION_GRACE, self.role_changed(Duration::ZERO));
                     if !is_manager || demoted.await.is_err() {
                         return Err(error);
@@ -180,7 +183,7 @@ impl Node<'_> {
                 self.suspended = true;
                 return self.change_role().await;
             }
-            Event::AddressLost => {
+            Event::AddressLost | Event::RolledBack => {
                 if let Some(manager) = self.services.manager.take() {
                     manager.shutdown().await;
                 }

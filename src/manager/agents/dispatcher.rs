@@ -11,6 +11,7 @@ mod changes;
 mod duplicates;
 mod feed;
 pub(crate) mod heartbeats;
+mod history;
 mod inbox;
 mod orphans;
 mod outbox;
@@ -244,10 +245,10 @@ impl Dispatcher {
         let view = self.core.node.view();
         let leader = self.core.node.leadership().borrow().leader.clone().map(|l| l.name).unwrap_or_default();
         let leader_address = view.manager_named(&leader).map(|m| m.agent_addr.clone()).unwrap_or_default();
+        let is_outdated = self.core.node.is_removed() || !self.core.node.may_serve();
         session_response::Body::Redirect(pb::Redirect {
             leader_address,
-            // A removed manager's list is out of date.
-            managers: if self.core.node.is_removed() { Vec::new() } else { agent_addresses(&view) },
+            managers: if is_outdated { Vec::new() } else { agent_addresses(&view) },
         })
     }
 }
@@ -291,6 +292,13 @@ impl AgentService for Dispatcher {
         };
         speaks_for(caller.as_ref(), &hello.node)?;
         let leading = self.leading.borrow().clone();
+        // A sole voter that has just started should find out before it serves. A leader's session checks for itself.
+        if leading.is_none()
+            && let Some(refusal) = self.check_history(&hello).await
+        {
+            let body = Some(session_response::Body::Refusal(refusal));
+            return Ok(Response::new(Box::pin(stream::iter([Ok(pb::SessionResponse { body })]))));
+        }
         Ok(Response::new(match leading {
             Some(leading) => self.begin(leading, hello, inbound),
             None if hello.standby => self.stand_by(hello, inbound),

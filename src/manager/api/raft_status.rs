@@ -84,6 +84,7 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
             Topic::Timers => pb::NoticeTopic::Timers,
             Topic::StepDown => pb::NoticeTopic::StepDown,
             Topic::Claimed => pb::NoticeTopic::Claimed,
+            Topic::Rollback => pb::NoticeTopic::Rollback,
             Topic::Availability => pb::NoticeTopic::Availability,
         }
         .into(),

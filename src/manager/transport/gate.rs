@@ -3,7 +3,12 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use axum::{extract::Request, http::Extensions, middleware::map_request, response::Response};
+use axum::{
+    extract::Request,
+    http::{Extensions, request::Parts},
+    middleware::map_request,
+    response::Response,
+};
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_model::Revision;
 use quorate_pki::{Certificate, Connection, Connections, Identity, Profile, Role, Tls};
@@ -11,9 +16,12 @@ use quorate_state::{
     Resource as _, State,
     pb::{CaAuthority, CaNode},
 };
-use quorate_wire::status::{ApiError, Reason};
+use quorate_wire::{
+    agent::StatePosition,
+    status::{ApiError, Reason},
+};
 use tokio::sync::watch;
-use tonic::{Status, service::Routes};
+use tonic::{Status, metadata::MetadataMap, service::Routes};
 
 use crate::{
     access::certificate::{Peer, holder, is_ahead, refused},
@@ -71,11 +79,32 @@ impl Gate {
         let gate = std::sync::Arc::new(self.clone());
         let check = move |mut request: Request| {
             let checked = gate.check(port, request.extensions_mut());
-            std::future::ready(
-                checked.map(|()| request).map_err(|error| -> Response { Status::from(error).into_http() }),
-            )
+            let gate = gate.clone();
+            async move {
+                let Err(error) = checked else { return Ok(request) };
+                Box::pin(gate.hear_refused(port, request.into_parts().0)).await;
+                Err::<_, Response>(Status::from(error).into_http())
+            }
         };
         routes.into_axum_router().layer(map_request(check)).into()
+    }
+
+    /// Lets a refused caller show that this manager was rolled back to before the caller joined.
+    async fn hear_refused(&self, port: Profile, request: Parts) {
+        let Ok(certificate) = client_certificate(&request.extensions) else { return };
+        let node = &self.core.node;
+        if port == Profile::Peer && self.tls.trusts_manager(certificate) {
+            node.hear_unregistered_manager(&MetadataMap::from_headers(request.headers)).await;
+        } else if let (Some(who), Some(revision)) = (&certificate.identity, certificate.revision)
+            && who.role != Role::User
+            && is_ahead(&node.view(), certificate)
+            && self.tls.trusts(certificate, self.core.clock.now())
+        {
+            // A certificate does not say who led. If a rolled-back sole voter issued it, it must not stop the others.
+            let epoch = node.identity().epoch;
+            let seen = StatePosition { epoch, revision, sole_voter: true, ..StatePosition::default() };
+            node.lacks(&who.name, seen).await;
+        }
     }
 
     /// Checks a request, and adds the caller's identity to it.

@@ -23,6 +23,7 @@ use crate::codec::{get_member, put_member};
 use crate::core::Core;
 use crate::error::FatalError;
 use crate::membership::changes::LEADER;
+use crate::rollback::witness::{self, EVIDENCE};
 use crate::transport::peers::epoch_of;
 use crate::transport::service::{get_cluster, put_cluster};
 use crate::types::{DesiredRole, LogId, Peer, StoredMembership};
@@ -323,7 +324,7 @@ async fn join(core: &Core) -> Result<JoinOutcome, FatalError> {
         }
         tried.push(addr);
     }
-    if core.metrics().current_leader == Some(core.id) {
+    if core.metrics().current_leader == Some(core.id) && core.peers.witness.may_serve() {
         // This node is the leader and updates its own record.
         if let Ok(response) = core.join(request).await {
             return joined(core, response).await;
@@ -334,7 +335,9 @@ async fn join(core: &Core) -> Result<JoinOutcome, FatalError> {
 
 async fn ask(core: &Core, addr: &str, request: pb::JoinRequest) -> Result<pb::JoinResponse, Status> {
     let mut client = core.peers.non_member(addr).map_err(|e| Status::unavailable(e.to_string()))?;
-    let call = client.join(Request::new(request));
+    let mut request = Request::new(request);
+    witness::put(request.metadata_mut(), EVIDENCE, &core.peers.witness.evidence(None));
+    let call = client.join(request);
     let deadline = core.propose_timeout() * 2;
     let response = tokio::time::timeout(deadline, call).await;
     response.map_err(|_| Status::deadline_exceeded("timed out"))?.map(tonic::Response::into_inner)

@@ -21,6 +21,7 @@ use crate::core::Core;
 use crate::error::MembershipError;
 use crate::membership::roster::{Liveness, Member, MemberChange, Plan, Roster, Step};
 use crate::monitor::clocks::ClockOffset;
+use crate::rollback::witness::broken;
 use crate::status::{Metrics, leader_info};
 use crate::transport::peers::{epoch_of, outdated};
 use crate::transport::service::{get_cluster, put_cluster};
@@ -55,6 +56,9 @@ impl Core {
             )));
         }
         same_epoch(epoch_of(header.epoch), request.epoch)?;
+        if self.metrics().state == ServerState::Leader {
+            self.refuse_moving_copy(member.id, &member.addr).await?;
+        }
         let _one = self.changing.lock().await;
         let roster = self.roster().await.map_err(|e| self.refused(e))?;
         let (id, peer) = get_member(member);
@@ -66,7 +70,10 @@ impl Core {
         let mut waits_for = String::new();
         let step = match roster.step(id, &peer) {
             // Another disk replaced it while it was offline.
-            Step::Add { .. } if request.was_member => Step::Unknown,
+            Step::Add { old, .. } if request.was_member => {
+                self.refuse_earlier_disk(&roster, &old, id).await?;
+                Step::Unknown
+            }
             wait @ Step::Wait(_) => self.swap_in(&roster, id).map_or(wait, Step::Promote),
             step => step,
         };
@@ -79,6 +86,13 @@ impl Core {
             Step::Add { old, desired_role } => {
                 for id in &old {
                     refuse_if_alive(&roster, *id, self.liveness(&roster, *id).await)?;
+                }
+                // A clone advertises its original's address, and would displace the original while that restarts.
+                if self.identify(&peer.addr).await.is_none_or(|there| there.raft_id != id) {
+                    return Err(Status::unavailable(format!(
+                        "the leader cannot reach this manager at {}",
+                        peer.addr
+                    )));
                 }
                 let plan = roster.replace_disk(old, id, &peer, desired_role);
                 self.execute(plan).await.map_err(|e| self.refused(e))?;
@@ -224,6 +238,24 @@ impl Core {
             refuse_if_alive(roster, old, liveness)?;
         }
         Ok(())
+    }
+
+    /// Makes the former member `id` start over if it runs where its `successors` ran: their machine was rolled back.
+    async fn refuse_earlier_disk(
+        &self,
+        roster: &Roster,
+        successors: &BTreeSet<u64>,
+        id: u64,
+    ) -> Result<(), Status> {
+        for successor in successors.iter().filter_map(|successor| roster.members.get(successor)) {
+            if self.identify(&successor.peer.addr).await.is_none_or(|there| there.raft_id != id) {
+                return Ok(());
+            }
+        }
+        // A former leader may have the order of the disks wrong.
+        let led = self.confirm_leadership().await.map_err(|_| not_leader(&self.metrics()))?;
+        let promise = pb::Promise { run: 0, term: led.term, log_end: led.index + 1 };
+        Err(broken(format!("manager {} knows a later store at its address", self.peer.name), &promise))
     }
 
     async fn are_gone(&self, roster: &Roster, members: &BTreeSet<u64>) -> bool {

@@ -34,7 +34,7 @@ struct Claim {
 }
 
 impl Core {
-    /// Records a call from another cluster to a former member at this address.
+    /// Records a call to a former member at this address.
     pub(crate) fn note_claim(&self, cluster: ClusterId, by: Option<&str>) {
         if let Some(by) = by {
             lock(&self.claims).last = Some(Claim { cluster, by: by.to_owned(), at: self.clock.monotonic() });
@@ -48,9 +48,11 @@ impl Core {
         (claims.void != Some(last.cluster) && now.since(last.at) < CURRENT).then_some(last)
     }
 
-    /// The Raft address of the claiming manager, if this one has no cluster yet.
+    /// The Raft address of the claiming manager, unless this one belongs to another cluster.
     pub(crate) fn claimant(&self) -> Option<String> {
-        self.claim().filter(|_| self.header.cluster().is_none()).map(|claim| claim.by)
+        self.claim()
+            .filter(|claim| self.header.cluster().is_none_or(|ours| ours == claim.cluster))
+            .map(|claim| claim.by)
     }
 
     /// Dismisses the claim because its cluster does not know this name. Returns false if there is none.

@@ -5,6 +5,7 @@
 
 use futures::future::join_all;
 use quorate_wire::raft as pb;
+use tonic::Status;
 
 use crate::core::Core;
 use crate::error::FatalError;
@@ -44,11 +45,34 @@ impl Core {
         let metrics = self.metrics();
         let before = metrics.membership_config.get_node(&self.id).map(|peer| &peer.addr);
         let Some(addr) = before.filter(|addr| **addr != self.peer.addr) else { return Ok(()) };
+        self.refuse_copy_at(addr).await
+    }
+
+    /// Fails if another process runs with this Raft id at `addr`.
+    pub(crate) async fn refuse_copy_at(&self, addr: &str) -> Result<(), FatalError> {
         let other = self.identify(addr).await;
         match other.is_some_and(|other| other.raft_id == self.id && ![0, self.run].contains(&other.run)) {
-            true => Err(FatalError::Copied { addr: addr.clone() }),
+            true => Err(FatalError::Copied { addr: addr.to_owned() }),
             false => Ok(()),
         }
+    }
+
+    /// Refuses to move member `id` to `addr` while it still runs where it was. A copy may not reach its original to find
+    /// that out itself.
+    pub(crate) async fn refuse_moving_copy(&self, id: u64, addr: &str) -> Result<(), Status> {
+        let membership = self.membership();
+        let Some(member) = membership.get_node(&id).filter(|member| member.addr != addr) else {
+            return Ok(());
+        };
+        let (original, moved) = tokio::join!(self.identify(&member.addr), self.identify(addr));
+        let Some(original) = original.filter(|original| original.raft_id == id) else { return Ok(()) };
+        if moved.is_some_and(|moved| moved.run == original.run) {
+            return Ok(());
+        }
+        Err(Status::unavailable(format!(
+            "manager {} still responds at {}, and the same process does not respond at {addr}",
+            member.name, member.addr
+        )))
     }
 }
 

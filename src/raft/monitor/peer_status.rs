@@ -36,8 +36,8 @@ const CONDITIONS_CURRENT: Duration = Duration::from_secs(10);
 const REMIND_RETURNED: Duration = Duration::from_secs(60);
 /// Interval at which a persistent warning is logged again.
 const REMIND: Duration = Duration::from_secs(3600);
-/// How long a step-down is reported.
-const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
+/// How long a step-down or a rollback is reported.
+pub(crate) const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
 /// Local measurements and the status of each peer.
 #[derive(Debug, Default)]
@@ -84,6 +84,8 @@ pub enum Topic {
     StepDown,
     /// Another cluster has a member at this manager's address.
     Claimed,
+    /// This manager, or another, went back in time.
+    Rollback,
     /// A running manager has a blocked port, or does not keep up with the log.
     Availability,
 }
@@ -227,7 +229,10 @@ impl Core {
         let mut client = self.peers.member(id, &peer.addr).ok()?;
         let begun = self.clock.monotonic();
         let call = client.greet(Request::new(pb::GreetRequest { greeting: Some(self.own_status()) }));
-        let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?.ok()?.into_inner();
+        let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?;
+        let response = response.inspect_err(|status| self.peers.witness.check_rejection(status)).ok()?;
+        self.peers.witness.record_response(id, &response);
+        let response = response.into_inner();
         let now = self.clock.monotonic();
         let reported = response.greeting?;
         let took = now.since(begun);
@@ -368,6 +373,7 @@ impl Node {
             message,
             ago: None,
         }));
+        notices.extend(core.rollback_notices());
         let step_downs = self.step_downs();
         let mut skewed = core.skewed_clocks();
         let overruled = lock(&core.peer_clocks).overruled(core.clock.now(), now);

@@ -96,7 +96,7 @@ impl Core {
         let begun = self.clock.monotonic();
         let led = self.led().await?;
         // The Raft core published this before it responded.
-        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let membership = self.membership();
         let mut probes = std::mem::take(&mut *lock(&self.probes));
         probes.round += 1;
         let asked = self.confirm(&mut probes, led.term, &membership);

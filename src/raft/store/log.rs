@@ -19,6 +19,7 @@ use quorate_wire::raft as pb;
 
 use crate::codec::{decode_entry, encode_entry, get_log_id, get_vote, put_log_id, put_vote};
 use crate::election::timer::ElectionTimer;
+use crate::rollback::witness::Witness;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The log, vote and metadata. Clones share the log and serve as readers.
@@ -33,6 +34,7 @@ pub(crate) struct Log {
     batch_bytes: usize,
     /// The election timer, which must know of a vote while it is being flushed, and its clock.
     election: Option<(Arc<Mutex<ElectionTimer>>, Clock)>,
+    witness: Option<Arc<Witness>>,
 }
 
 impl Log {
@@ -42,12 +44,17 @@ impl Log {
         let marker = recovered.purged.as_ref().filter(|marker| !marker.is_empty());
         let purged = Arc::new(Mutex::new(marker.map(id).transpose()?));
         let committed = recovered.committed.as_ref().map(id).transpose()?;
-        Ok(Log { store, purged, committed, voted: None, batch_bytes, election: None })
+        Ok(Log { store, purged, committed, voted: None, batch_bytes, election: None, witness: None })
     }
 
     /// Reports votes to `timer`.
     pub(crate) fn reporting_to(self, timer: Arc<Mutex<ElectionTimer>>, clock: Clock) -> Log {
         Log { election: Some((timer, clock)), ..self }
+    }
+
+    /// Reports flushed entries to `witness`.
+    pub(crate) fn witnessed_by(self, witness: Arc<Witness>) -> Log {
+        Log { witness: Some(witness), ..self }
     }
 
     fn report(&self, event: impl FnOnce(&mut ElectionTimer, Mono)) {
@@ -197,9 +204,11 @@ impl RaftLogStorage<TypeConfig> for Log {
         I::IntoIter: OptionalSend,
     {
         let mut first = None;
+        let mut last = None;
         let mut encoded = Vec::new();
         for entry in entries {
             first.get_or_insert(entry.log_id.index);
+            last = Some(entry.log_id);
             encoded.push(encode_entry(&entry));
         }
         let Some(first) = first else {
@@ -207,7 +216,11 @@ impl RaftLogStorage<TypeConfig> for Log {
             return Ok(());
         };
         self.begin_at(first).await?;
+        let on_flush = self.witness.as_ref().zip(last).map(|(witness, last)| witness.on_flush(last));
         let done = Box::new(move |result: Result<quorate_storage::Durable, _>| {
+            if let Some(report) = on_flush.filter(|_| result.is_ok()) {
+                report();
+            }
             flushed.io_completed(result.map(drop).map_err(io::Error::from));
         });
         Ok(self.store.append(first, encoded, done).await?)

@@ -131,6 +131,10 @@ impl Published {
         lock(&self.inner).clone()
     }
 
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
+        lock(&self.inner).applied
+    }
+
     /// What a restart would have to do.
     pub(crate) fn work(&self) -> Work {
         let inner = lock(&self.inner);

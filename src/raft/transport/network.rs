@@ -141,7 +141,10 @@ impl Link {
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RpcError> {
         match tokio::time::timeout(deadline, call).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Ok(response)) => {
+                self.network.peers.witness.record_response(self.target, &response);
+                Ok(response.into_inner())
+            }
             Ok(Err(status)) => Err(self.failed(self.rpc_error(&status))),
             Err(_) => Err(self.failed(RPCError::Timeout(self.timeout(action, deadline)))),
         }
@@ -198,6 +201,19 @@ impl Link {
         match status.code() {
             Code::Cancelled | Code::DeadlineExceeded => RPCError::Network(NetworkError::new(status)),
             _ => RPCError::Unreachable(Unreachable::new(status)),
+        }
+    }
+
+    /// Records that the process which made `promise` has acknowledged the log up to `last`. This must precede openraft's
+    /// learning of it, so that a member which loses those entries is never asked to append after them.
+    fn acknowledged(&self, promise: Option<pb::Promise>, vote: &Vote, last: Option<LogId>) {
+        if let (Some(promise), Some(last)) = (promise, last) {
+            self.network.peers.witness.record_acknowledgement(
+                self.target,
+                promise.run,
+                vote.leader_id.term,
+                last,
+            );
         }
     }
 
@@ -302,8 +318,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
             response = call => response,
         };
         let response = response.map_err(|status| StreamingError::from(self.rpc_error(&status)))?;
-        let vote = get_vote(response.into_inner().vote).map_err(|e| StreamingError::from(bad_response(e)))?;
-        Ok(SnapshotResponse::new(vote))
+        let promise = self.network.peers.witness.record_response(self.target, &response);
+        let theirs =
+            get_vote(response.into_inner().vote).map_err(|e| StreamingError::from(bad_response(e)))?;
+        if theirs == vote {
+            self.acknowledged(promise, &vote, snapshot.meta.last_log_id);
+        }
+        Ok(SnapshotResponse::new(theirs))
     }
 
     async fn transfer_leader(
@@ -399,10 +420,12 @@ impl Link {
         let stall = self.network.stall();
         let timeout = move |link: &Link| RPCError::Timeout(link.timeout(RPCTypes::AppendEntries, stall));
         let responses = match tokio::time::timeout(stall, client.stream_append(requests)).await {
-            Ok(Ok(response)) => response.into_inner(),
+            Ok(Ok(response)) => response,
             Ok(Err(status)) => return Err(self.failed(self.rpc_error(&status))),
             Err(_) => return Err(self.failed(timeout(self))),
         };
+        let promise = self.network.peers.witness.record_response(self.target, &responses);
+        let responses = responses.into_inner();
         let link: &Link = self;
         let results = stream::unfold(Some(responses), move |responses| {
             let open = open.clone();
@@ -424,7 +447,12 @@ impl Link {
                                 link.compare(get_log_id(end), &vote).await;
                             }
                             match get_append_result(response) {
-                                Ok(result) => Some((Ok(result), Some(responses))),
+                                Ok(result) => {
+                                    if let Ok(last) = &result {
+                                        link.acknowledged(promise, &vote, *last);
+                                    }
+                                    Some((Ok(result), Some(responses)))
+                                }
                                 Err(e) => Some((Err(bad_response(e)), None)),
                             }
                         }
@@ -450,6 +478,7 @@ mod tests {
 
     use super::*;
     use crate::codec::encode_entry;
+    use crate::rollback::witness::Witness;
     use crate::types::{Entry, log_id};
 
     /// The network of a manager with an empty log.
@@ -457,7 +486,8 @@ mod tests {
         let disk = MemoryDisk::new();
         let options = LogOptions::default();
         let storage = Storage::open_memory(&disk, "m1", options, &mut Rng::seeded(1)).unwrap().storage;
-        let peers = Arc::new(Peers::new(Security::PlaintextLoopback, storage.header, String::new()));
+        let witness = Arc::new(Witness::new(&storage, 1));
+        let peers = Arc::new(Peers::new(Security::PlaintextLoopback, storage.header, String::new(), witness));
         let stall = Duration::from_secs(5);
         let voters = Arc::default();
         let timing = Arc::new(Timing::new(&crate::RaftConfig::default()));

@@ -2,13 +2,14 @@
 //! nor snapshots ever delay a heartbeat.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_base::ClusterId;
 use quorate_base::sync::lock;
 use quorate_pki::{EndpointError, Profile, Security};
 use quorate_storage::HeaderStore;
+use quorate_wire::raft::Evidence;
 use quorate_wire::raft::raft_service_client::RaftServiceClient;
 use tokio::sync::watch;
 use tonic::codegen::InterceptedService;
@@ -18,6 +19,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::membership::bootstrap::FORMED;
+use crate::rollback::witness::{self, EVIDENCE, Witness};
 use crate::status::PeerCalls;
 use crate::types::LogId;
 
@@ -72,6 +74,7 @@ pub(crate) struct Peers {
     snapshots: Mutex<BTreeMap<u64, u64>>,
     /// A later epoch reported by a peer.
     later: watch::Sender<Option<u64>>,
+    pub(crate) witness: Arc<Witness>,
 }
 
 /// A member's address.
@@ -83,14 +86,14 @@ struct Address {
 }
 
 impl Peers {
-    pub(crate) fn new(security: Security, header: HeaderStore, addr: String) -> Peers {
+    pub(crate) fn new(security: Security, header: HeaderStore, addr: String, witness: Arc<Witness>) -> Peers {
         let me = header.get().raft_id;
         let pool = Mutex::default();
         let addresses = Mutex::default();
         let calls = Mutex::default();
         let snapshots = Mutex::default();
         let later = watch::Sender::new(None);
-        Peers { security, header, me, addr, pool, addresses, calls, snapshots, later }
+        Peers { security, header, me, addr, pool, addresses, calls, snapshots, later, witness }
     }
 
     /// Overrides the `listed` address of member `id` with `addr`.
@@ -114,8 +117,9 @@ impl Peers {
         lock(&self.addresses).get(&id).map(|place| place.now.clone())
     }
 
-    /// Checks a rejection for a later epoch.
+    /// Checks a rejection for a later epoch or a broken promise.
     pub(crate) fn refused(&self, status: &Status) {
+        self.witness.check_rejection(status);
         let reported = status.metadata().get(EPOCH).and_then(|epoch| epoch.to_str().ok()?.parse().ok());
         if let Some(epoch) = reported.filter(|epoch| *epoch > epoch_of(self.header.epoch())) {
             self.heard_of(epoch);
@@ -183,6 +187,8 @@ impl Peers {
     pub(crate) fn client(&self, to: u64, addr: &str, lane: Lane) -> Result<Client, EndpointError> {
         let mut route = Route::new(self.header.cluster(), self.header.epoch(), self.me, to);
         route.at = self.addr.parse().ok();
+        route.evidence = self.witness.evidence(Some(to));
+        route.is_rolled_back = self.witness.is_rolled_back();
         let client = RaftServiceClient::with_interceptor(self.channel(addr, lane)?, route);
         Ok(client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
     }
@@ -252,6 +258,9 @@ pub(crate) struct Route {
     to: Option<MetadataValue<Ascii>>,
     at: Option<MetadataValue<Ascii>>,
     epoch: MetadataValue<Ascii>,
+    evidence: Evidence,
+    /// A rolled-back manager makes no calls: the callee may not know, and would count its vote.
+    is_rolled_back: bool,
 }
 
 impl Route {
@@ -259,7 +268,15 @@ impl Route {
         // Hexadecimal digits and ULIDs are always valid metadata.
         let id = |id: u64| format!("{id:016x}").parse().ok();
         let cluster = cluster.and_then(|c| c.to_string().parse().ok());
-        Route { cluster, from: id(from), to: id(to), at: None, epoch: epoch_of(epoch).into() }
+        Route {
+            cluster,
+            from: id(from),
+            to: id(to),
+            at: None,
+            epoch: epoch_of(epoch).into(),
+            evidence: Evidence::default(),
+            is_rolled_back: false,
+        }
     }
 }
 
@@ -279,7 +296,11 @@ pub(crate) fn outdated(theirs: u64, ours: u64) -> Status {
 
 impl Interceptor for Route {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if self.is_rolled_back {
+            return Err(Status::unavailable("this manager was rolled back"));
+        }
         let metadata = request.metadata_mut();
+        witness::put(metadata, EVIDENCE, &self.evidence);
         for (name, value) in [(CLUSTER, &self.cluster), (FROM, &self.from), (TO, &self.to), (AT, &self.at)] {
             if let Some(value) = value {
                 metadata.insert(name, value.clone());
@@ -340,12 +361,17 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_member_is_where_it_was_found_until_the_membership_says_something_new() {
+    fn peers() -> Peers {
         let opened =
             Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
-        let header = opened.unwrap().storage.header;
-        let peers = Peers::new(Security::PlaintextLoopback, header, String::new());
+        let storage = opened.unwrap().storage;
+        let witness = Arc::new(Witness::new(&storage, 1));
+        Peers::new(Security::PlaintextLoopback, storage.header, String::new(), witness)
+    }
+
+    #[test]
+    fn a_member_is_where_it_was_found_until_the_membership_says_something_new() {
+        let peers = peers();
         peers.is_listed_at(2, "old:1");
         peers.is_at(2, "old:1", "new:1");
         peers.is_listed_at(2, "old:1");
@@ -356,9 +382,7 @@ mod tests {
 
     #[tokio::test]
     async fn calls_follow_a_member_that_moved() {
-        let opened =
-            Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
-        let peers = Peers::new(Security::PlaintextLoopback, opened.unwrap().storage.header, String::new());
+        let peers = peers();
         peers.is_at(2, "127.0.0.1:1", "127.0.0.1:2");
         drop(peers.member(2, "127.0.0.1:1").unwrap());
         assert_eq!(lock(&peers.pool).keys().collect::<Vec<_>>(), ["127.0.0.1:2"]);

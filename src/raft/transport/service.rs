@@ -1,6 +1,7 @@
 //! The gRPC service for peers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -21,6 +22,7 @@ use crate::codec::{
     put_append_result, put_log_id, put_member, put_transfer_response, put_vote, put_vote_response,
 };
 use crate::core::Core;
+use crate::rollback::calls::CallerRole;
 use crate::transport::peers::{CallMetadata, caller, epoch_of, outdated};
 use crate::transport::snapshot;
 use crate::types::{Snapshot, TypeConfig, seeded};
@@ -82,10 +84,33 @@ impl Service {
         }
     }
 
+    /// Admits a call that any member may make.
+    async fn admit(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
+        self.admit_as(CallerRole::Member, metadata).await
+    }
+
+    /// Admits a call unless it is misdirected, or one of its ends was rolled back.
+    async fn admit_as(&self, role: CallerRole, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
+        let arrival = CallMetadata::read(metadata)?;
+        // First, because the call may be for a Raft id that this manager had after its disk was copied.
+        self.core.check_own_disk(&arrival, metadata).await;
+        let arrival = self.check_route(arrival, metadata).await?;
+        self.core.check_caller(arrival.from, role, metadata)?;
+        Ok(arrival)
+    }
+
+    /// A response that carries this member's promise.
+    fn promising<T>(&self, message: T) -> Response<T> {
+        self.core.peers.witness.respond(message)
+    }
+
     /// Rejects calls for another member, cluster or epoch. A manager without a cluster adopts that of the
     /// first caller that uses its Raft id.
-    async fn admit(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
-        let arrival = CallMetadata::read(metadata)?;
+    async fn check_route(
+        &self,
+        arrival: CallMetadata,
+        metadata: &MetadataMap,
+    ) -> Result<CallMetadata, Status> {
         let me = self.header.get();
         let ours = epoch_of(me.epoch);
         // Check the epoch first: a caller from an earlier one uses obsolete Raft ids.
@@ -93,7 +118,7 @@ impl Service {
             return Err(outdated(arrival.epoch, ours));
         }
         if arrival.to != me.raft_id {
-            if me.cluster != Some(arrival.cluster) {
+            if me.cluster != Some(arrival.cluster) || self.core.newcomer.load(Ordering::Relaxed) {
                 self.core.note_claim(arrival.cluster, caller(metadata));
             }
             return Err(Status::failed_precondition(format!(
@@ -137,8 +162,9 @@ impl RaftService for Service {
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendResponse>, Status> {
-        self.admit(request.metadata()).await?;
+        self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
         let request = get_append(request.into_inner()).map_err(malformed)?;
+        self.core.check_leader(&request, &self.log)?;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(RaftEntry::log_id).or(previous);
         let is_current = self.core.heard(request.vote);
@@ -148,20 +174,22 @@ impl RaftService for Service {
             response = self.core.raft.append_entries(request) => response.map_err(stopped)?,
             () = self.disk_is_slow(), if is_current && is_heartbeat => AppendEntriesResponse::Success,
         };
-        Ok(Response::new(put_append_response(response, previous, last)))
+        Ok(self.promising(put_append_response(response, previous, last)))
     }
 
     async fn stream_append(
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<AppendStream>, Status> {
-        let from = self.admit(request.metadata()).await?.from;
+        let from = self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?.from;
         let requests = request.into_inner().map(|request| match request {
             Ok(request) => get_append(request).map_err(malformed),
             Err(status) => Err(status),
         });
-        // The stream ends at the first request that can't be read.
-        let requests = requests.scan(self.core.clone(), |core, request| {
+        // The stream ends at the first request that can't be read or followed.
+        let log = self.log.clone();
+        let requests = requests.scan(self.core.clone(), move |core, request| {
+            let request = request.and_then(|request| core.check_leader(&request, &log).map(|()| request));
             let request =
                 request.inspect_err(|status| tracing::debug!(%status, "replication stream ended")).ok();
             if let Some(request) = &request {
@@ -189,22 +217,22 @@ impl RaftService for Service {
                 Ok(response)
             }
         });
-        Ok(Response::new(Box::pin(responses)))
+        Ok(self.promising(Box::pin(responses) as AppendStream))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
-        self.admit(request.metadata()).await?;
+        self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
         let request = get_vote_request(request.into_inner()).map_err(malformed)?;
         let response = self.core.on_vote(request).await?;
         let clock_ms = self.core.clock.now().as_millis();
-        Ok(Response::new(pb::VoteResponse { clock_ms, ..put_vote_response(&response) }))
+        Ok(self.promising(pb::VoteResponse { clock_ms, ..put_vote_response(&response) }))
     }
 
     async fn pre_vote(
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
-        self.admit(request.metadata()).await?;
+        self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
         let request = get_vote_request(request.into_inner()).map_err(malformed)?;
         let response = self.core.on_pre_vote(request).await?;
         Ok(Response::new(put_vote_response(&response)))
@@ -214,7 +242,7 @@ impl RaftService for Service {
         &self,
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
-        self.admit(request.metadata()).await?;
+        self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
         let Ok(_turn) = self.receiving.try_acquire() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
@@ -224,7 +252,7 @@ impl RaftService for Service {
         let meta = get_meta(snapshot.meta()).map_err(malformed)?;
         let installed = self.core.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
         let response = installed.map_err(|e: Fatal<TypeConfig>| stopped(e))?;
-        Ok(Response::new(pb::SnapshotResponse { vote: Some(put_vote(&response.vote)) }))
+        Ok(self.promising(pb::SnapshotResponse { vote: Some(put_vote(&response.vote)) }))
     }
 
     async fn transfer_leader(
@@ -252,6 +280,9 @@ impl RaftService for Service {
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexResponse>, Status> {
         self.admit(request.metadata()).await?;
+        if !self.core.peers.witness.may_serve() {
+            return Err(Status::unavailable("this manager may have been rolled back"));
+        }
         match self.core.confirm_leadership().await {
             Ok(led) => Ok(Response::new(pb::ReadIndexResponse { index: led.index })),
             Err(reason) => Err(Status::unavailable(format!("the read cannot be confirmed: {reason}"))),
@@ -307,7 +338,7 @@ impl RaftService for Service {
 
     async fn greet(&self, request: Request<pb::GreetRequest>) -> Result<Response<pb::GreetResponse>, Status> {
         let from = self.admit(request.metadata()).await?.from;
-        Ok(Response::new(self.core.on_peer_status(from, request.into_inner().greeting)))
+        Ok(self.promising(self.core.on_peer_status(from, request.into_inner().greeting)))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
@@ -323,6 +354,9 @@ impl RaftService for Service {
             if caller.invited {
                 self.core.add_invited(member).await?;
             }
+        }
+        if let Some(member) = &request.get_ref().member {
+            self.core.check_caller(member.id, CallerRole::Member, request.metadata())?;
         }
         self.core.join(request.into_inner()).await.map(Response::new)
     }

@@ -46,6 +46,8 @@ struct Snapshot {
     /// The specs that `Assignment.spec_id` refers to.
     #[prost(btree_map = "uint64, message", tag = "5")]
     specs: BTreeMap<u64, agent::TaskSpec>,
+    #[prost(message, optional, tag = "6")]
+    position: Option<agent::StatePosition>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -83,6 +85,7 @@ pub(super) fn encode(contents: &Contents) -> Vec<u8> {
     let snapshot = Snapshot {
         cluster: contents.cluster.to_string(),
         fence: Some(contents.fence),
+        position: contents.position,
         managers: contents.managers.clone(),
         tasks: contents.tasks.iter().map(|(id, entry)| encode_task(*id, entry, &ids)).collect(),
         specs,
@@ -185,6 +188,7 @@ fn decode(bytes: &[u8]) -> Result<Contents, String> {
     Ok(Contents {
         cluster: Arc::from(snapshot.cluster),
         fence: snapshot.fence.unwrap_or_default(),
+        position: snapshot.position,
         managers: snapshot.managers,
         tasks,
     })

@@ -46,6 +46,7 @@ fn contents() -> Contents {
     record.status.state = TaskState::Orphaned;
     record.ends = vec![Timestamp::from_millis(700), Timestamp::from_millis(900)];
     Contents {
+        position: Some(StatePosition { epoch: 1, term: 2, revision: 3, ..StatePosition::default() }),
         cluster: "01ARYZ6S41TSV4RRFFQ69G5FAV".into(),
         fence: Fence { epoch: 1, term: 4 },
         managers: vec!["127.0.0.1:7421".to_owned()],

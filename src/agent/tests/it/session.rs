@@ -5,6 +5,7 @@ mod assignments;
 mod fencing;
 mod group;
 mod health;
+mod history;
 mod overload;
 mod silence;
 mod standby;

@@ -97,6 +97,7 @@ impl Holder {
                 hello.node
             ),
             duplicate: true,
+            older_state: false,
             // An older agent sends no boot ID. Assume the case in which fewer containers are stopped.
             same_machine: self.boot_id.is_empty() || self.boot_id == hello.boot_id,
         }

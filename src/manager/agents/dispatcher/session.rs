@@ -16,7 +16,8 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use quorate_model::{Name, NodeId, NodeStatus};
+use quorate_model::{ClusterVersion, Name, NodeId, NodeStatus};
+use quorate_state::State;
 use quorate_telemetry::metrics;
 use quorate_wire::{
     agent::{self as pb, session_request, session_response},
@@ -198,6 +199,7 @@ impl Session {
                 managers: agent_addresses(&view),
                 node_id: open.node.0,
                 cluster_version: view.settings().version.0,
+                position: self.position(&view),
             }
         };
         // An agent that cannot read its first set never sends a heartbeat.
@@ -279,6 +281,12 @@ impl Session {
     async fn confirm_leadership(&self) -> Result<(), SessionError> {
         let leads = self.dispatcher.core.node.still_leads(self.leading.fence.term).await;
         if leads { Ok(()) } else { Err(SessionError::Deposed) }
+    }
+
+    /// `None` while a manager may be of a release without positions, so that agents can take a missing one as a rollback.
+    fn position(&self, view: &State) -> Option<pb::StatePosition> {
+        let is_supported = view.settings().version >= ClusterVersion::V4;
+        is_supported.then(|| self.dispatcher.core.node.position(view, self.leading.fence.term))
     }
 
     fn fence(&self) -> pb::Fence {

@@ -15,7 +15,7 @@ pub(super) fn single(id: u64) -> Assignment {
     task
 }
 
-async fn runs(store: &FakeStore, task: u64) -> bool {
+pub(super) async fn runs(store: &FakeStore, task: u64) -> bool {
     let seen = FakeRuntime::new(store.clone(), Clock::system()).inspect(&unit(task)).await;
     matches!(seen, Ok(Observed::Running { .. }))
 }

@@ -266,6 +266,7 @@ impl Conn {
             managers: Vec::new(),
             node_id: 1,
             cluster_version: 0,
+            position: None,
         };
         change(&mut welcome);
         self.send(session_response::Body::Welcome(welcome)).await;

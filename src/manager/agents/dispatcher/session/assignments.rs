@@ -144,7 +144,13 @@ impl Session {
         let new_tasks = set.assignments.iter().filter(|task| task.observed_state == unreported).count();
         self.dispatcher.pace.sent(open.node, new_tasks, clock.monotonic());
         let sequence = open.advance(feed).sequence;
-        pb::AssignmentSet { fence: Some(self.fence()), applies_to: sequence - 1, results_in: sequence, ..set }
+        pb::AssignmentSet {
+            fence: Some(self.fence()),
+            applies_to: sequence - 1,
+            results_in: sequence,
+            position: self.position(view),
+            ..set
+        }
     }
 
     /// Has the complete set sent from time to time, when no other work waits.

@@ -152,6 +152,7 @@ impl Session {
             replaced_orphans: self.dispatcher.heartbeats.replaced_orphans(view, node),
             cluster_version: view.settings().version.0,
             stretch: liveness::stretch(view),
+            position: self.position(view),
         };
         // Do not block: the next response carries the same information.
         if self.outbox.try_send(Queued::control(session_response::Body::Heard(heard))).is_ok() {

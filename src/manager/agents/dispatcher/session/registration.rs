@@ -69,13 +69,19 @@ impl Open {
 }
 
 impl Session {
-    /// Checks the agent's identity and registers its node. `None` if the agent is gone first.
+    /// Checks the agent's identity and registers its node. `None` if the agent is gone first, or knows a newer state.
     pub(super) async fn admit(&self, hello: &pb::Hello) -> Result<Option<Admitted>, SessionError> {
         let claim = tokio::select! {
             biased;
             claim = self.claim_identity(hello) => claim?,
             () = self.outbox.closed() => return Ok(None),
         };
+        // After the claim, so that what the agent of a cloned machine has seen does not count.
+        if let Some(refusal) = self.dispatcher.check_history(hello).await {
+            // No error, which would be logged at each of the agent's attempts. The cluster's status reports it.
+            self.send(pb::session_response::Body::Refusal(refusal)).await?;
+            return Ok(None);
+        }
         // The write goes on if the agent stops waiting, so that its next attempt needs none.
         let registered = self.register(hello).await;
         if let Err(SessionError::Write(_)) = registered {

@@ -1,0 +1,205 @@
+//! Disks that go back in time, and copies of them.
+
+use quorate_model::RaftId;
+use quorate_raft::{FatalError, Node, ProposeError, Topic};
+use quorate_storage::DiskCopy;
+use quorate_wire::agent::StatePosition;
+
+use crate::cluster::{Cluster, config, eventually, put, written};
+
+impl Cluster {
+    /// Restarts a manager on a copy of a disk.
+    async fn roll_back(&mut self, n: usize, copy: &DiskCopy) {
+        if self.is_running(n) {
+            self.kill(n);
+        }
+        self.memory(n).restore(copy);
+        self.start(n).await;
+    }
+
+    /// Waits until a manager knows of its rollback, and restarts it as its daemon would.
+    async fn set_aside(&mut self, n: usize) {
+        let old = self.node(n).identity().id;
+        eventually("the rollback is recognised", || self.node(n).must_rejoin().then_some(())).await;
+        assert!(matches!(self.node(n).propose(vec![put(999)]).await, Err(ProposeError::NotLeader { .. })));
+        assert!(self.node(n).read_index().await.is_err());
+        self.stop(n).await;
+        self.start(n).await;
+        let new = self.node(n).identity().id;
+        assert_ne!(new, old);
+    }
+
+    /// Waits until the running managers, and no others, are voters.
+    async fn all_vote(&self) {
+        let ids: Vec<RaftId> = self.running().into_iter().map(|n| self.node(n).identity().id).collect();
+        let is_settled = |n: usize| {
+            let status = self.node(n).status();
+            let are_current = status.members.iter().all(|member| member.voter && ids.contains(&member.id));
+            are_current && status.members.len() == ids.len() && !status.changing
+        };
+        eventually("all managers vote", || self.running().into_iter().all(is_settled).then_some(())).await;
+    }
+
+    /// A write that only the leader and `follower` have, and that the latter has therefore acknowledged.
+    async fn write_with_only(&mut self, follower: usize, id: u64) -> (usize, usize) {
+        let leader = self.leader().await;
+        let absent = self.running().into_iter().find(|n| ![leader, follower].contains(n)).unwrap();
+        self.stop(absent).await;
+        self.write(id).await;
+        (leader, absent)
+    }
+}
+
+/// A cluster that lists only the first of its `size` managers, which runs.
+async fn alone(size: usize, seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(size, true, seed, config());
+    cluster.listed.retain(|name, _| name == "m1");
+    for member in &mut cluster.members[1..] {
+        member.join = cluster.listed.values().cloned().collect();
+    }
+    cluster.start(0).await;
+    cluster.write(1).await;
+    cluster
+}
+
+fn position(node: &Node) -> StatePosition {
+    // These states have no settings, and so no epoch of their own.
+    StatePosition { epoch: node.identity().epoch, ..node.position(&node.view(), node.status().term) }
+}
+
+fn warns(node: &Node, text: &str) -> bool {
+    node.notices().iter().any(|notice| notice.topic == Topic::Rollback && notice.message.contains(text))
+}
+
+#[tokio::test]
+async fn a_follower_that_lost_one_acknowledgement_votes_again_only_under_a_new_id() {
+    let mut cluster = Cluster::three(1).await;
+    cluster.converged(cluster.write(1).await).await;
+    let follower = cluster.follower().await;
+    let copy = cluster.memory(follower).copy();
+    let (leader, absent) = cluster.write_with_only(follower, 2).await;
+    // The promise must survive a restart of the only manager that has it.
+    cluster.kill(follower);
+    cluster.stop(leader).await;
+    cluster.start(leader).await;
+    cluster.roll_back(follower, &copy).await;
+    cluster.set_aside(follower).await;
+    assert!(cluster.node(leader).read_index().await.is_err(), "the two are no quorum");
+
+    cluster.start(absent).await;
+    cluster.all_vote().await;
+    assert!(warns(cluster.node(follower), "its disk was rolled back"));
+    // The same snapshot again, whose Raft id is no member any more.
+    cluster.roll_back(follower, &copy).await;
+    cluster.set_aside(follower).await;
+    cluster.all_vote().await;
+    assert_eq!(written(&cluster.converged(cluster.write(3).await).await), [1, 2, 3].into());
+}
+
+#[tokio::test]
+async fn the_first_manager_rejoins_however_much_it_has_written_alone() {
+    let mut cluster = alone(3, 2).await;
+    let copy = cluster.memory(0).copy();
+    for n in [1, 2] {
+        cluster.start(n).await;
+        let addr = cluster.members[n].addr.to_string();
+        cluster.node(0).add_manager(&addr, false, Default::default()).await.unwrap();
+    }
+    cluster.all_vote().await;
+    cluster.converged(cluster.write(2).await).await;
+    for n in 0..3 {
+        cluster.kill(n);
+    }
+    cluster.roll_back(0, &copy).await;
+    cluster.write_all(100..130).await;
+    let seen_alone = position(cluster.node(0));
+    // After this restart, its disk keeps every promise by the numbers.
+    cluster.stop(0).await;
+    for n in 0..3 {
+        cluster.start(n).await;
+    }
+    cluster.set_aside(0).await;
+    cluster.all_vote().await;
+    assert_eq!(written(&cluster.converged(cluster.write(3).await).await), [1, 2, 3].into());
+    assert!(!cluster.node(cluster.leader().await).lacks("m1", seen_alone).await, "its agent is taken back");
+}
+
+#[tokio::test]
+async fn a_single_manager_stops_serving_when_a_node_knows_better() {
+    let mut cluster = alone(1, 3).await;
+    let before = position(cluster.node(0));
+    let copy = cluster.memory(0).copy();
+    cluster.write(2).await;
+    let seen = position(cluster.node(0));
+    cluster.roll_back(0, &copy).await;
+    // Its term and its revision are now past those that the node has seen.
+    cluster.write_all(100..110).await;
+    let node = cluster.node(0);
+    assert!(!node.lacks("n1", before).await && node.may_serve());
+    assert!(node.lacks("n2", seen).await);
+    assert!(matches!(node.propose(vec![put(3)]).await, Err(ProposeError::NotLeader { .. })));
+    assert!(warns(node, "a newer one was seen by n2") && !node.must_rejoin());
+}
+
+#[tokio::test]
+async fn it_takes_two_nodes_to_stop_a_quorum() {
+    let cluster = Cluster::three(4).await;
+    let node = cluster.node(cluster.leader().await);
+    let seen = StatePosition { revision: 1000, ..position(node) };
+    for _ in 0..2 {
+        assert!(node.lacks("n1", seen).await && node.may_serve());
+    }
+    assert!(warns(node, "node n1 has seen a newer state"));
+    assert!(node.lacks("n2", seen).await && !node.may_serve());
+}
+
+#[tokio::test]
+async fn a_leader_that_an_unnoticed_rollback_elected_overwrites_no_committed_entry() {
+    let mut cluster = Cluster::three(5).await;
+    cluster.converged(cluster.write(1).await).await;
+    let follower = cluster.follower().await;
+    let copy = cluster.memory(follower).copy();
+    let (leader, absent) = cluster.write_with_only(follower, 2).await;
+    // The commit of one entry is stored with the next.
+    cluster.write_all(3..5).await;
+    cluster.kill(follower);
+    cluster.stop(leader).await;
+    cluster.roll_back(follower, &copy).await;
+    cluster.start(absent).await;
+    cluster.converged(cluster.write(100).await).await;
+    cluster.kill(follower);
+
+    cluster.start(leader).await;
+    eventually("it refuses the leader", || warns(cluster.node(leader), "stopped following").then_some(()))
+        .await;
+    let kept = written(&cluster.node(leader).view());
+    assert!(kept.contains(&2) && !kept.contains(&100), "{kept:?}");
+}
+
+#[tokio::test]
+async fn an_outdated_copy_does_not_displace_its_stopped_original() {
+    let mut cluster = Cluster::new(4, true, 6, config());
+    cluster.listed.remove("m4");
+    for n in 0..3 {
+        cluster.start(n).await;
+    }
+    cluster.converged(cluster.write(1).await).await;
+    let original = cluster.follower().await;
+    let id = cluster.node(original).identity().id;
+    let copy = cluster.memory(original).copy();
+    let (_, absent) = cluster.write_with_only(original, 2).await;
+    cluster.start(absent).await;
+    cluster.converged(cluster.write(3).await).await;
+    cluster.stop(original).await;
+
+    cluster.members[3].name = cluster.members[original].name.clone();
+    cluster.members[3].join = cluster.listed.values().cloned().collect();
+    cluster.roll_back(3, &copy).await;
+    let error = cluster.node(3).fatal().await;
+    assert!(matches!(error, FatalError::OutdatedCopy { .. }), "{error}");
+    cluster.kill(3);
+    cluster.start(original).await;
+    cluster.converged(cluster.write(4).await).await;
+    cluster.all_vote().await;
+    assert_eq!(cluster.node(original).identity().id, id);
+}

@@ -1,0 +1,117 @@
+//! Checks the state that a node has seen against the leader's log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use quorate_base::sync::lock;
+use quorate_base::time::Mono;
+use quorate_model::Term;
+use quorate_state::State;
+use quorate_wire::agent::{StatePosition, has_outgrown};
+
+use super::witness::Finding;
+use super::{index_of, is_sole_voter};
+use crate::node::Node;
+use crate::transport::peers::epoch_of;
+use crate::types::term_of;
+
+/// How long a node's report counts. A refused agent repeats it within seconds.
+const CURRENT: Duration = Duration::from_secs(60);
+/// The nodes that it takes to stop a leader that has a quorum of several voters. One faulty node must not.
+const NODES_AGAINST_A_QUORUM: usize = 2;
+
+/// The nodes that have seen a state which this manager lacks, and when they last said so.
+#[derive(Debug, Default)]
+pub(crate) struct NodesAhead(BTreeMap<String, Mono>);
+
+impl NodesAhead {
+    fn current(&mut self, now: Mono) -> Vec<&str> {
+        self.0.retain(|_, at| now.since(*at) < CURRENT);
+        self.0.keys().map(String::as_str).collect()
+    }
+
+    pub(super) fn warning(&mut self, now: Mono) -> Option<String> {
+        let node = *self.current(now).first()?;
+        Some(format!(
+            "node {node} has seen a newer state than the managers have, so it keeps its tasks and takes no orders. If \
+             the managers were rolled back, start any that was not, or run quorate cluster recover to continue from \
+             this state. Otherwise remove the node, and join it again"
+        ))
+    }
+}
+
+impl Node {
+    /// The position of `view`, as the leader of `term` shows it to agents.
+    pub fn position(&self, view: &State, term: Term) -> StatePosition {
+        let applied = view.applied();
+        let membership = self.core.raft.server_metrics().borrow_watched().committed_membership_config.clone();
+        StatePosition {
+            epoch: view.epoch().0,
+            term: applied.term.0,
+            revision: applied.index.0,
+            // A deposed leader's view can have entries of its successor.
+            leader_run: if applied.term == term { self.core.run } else { 0 },
+            membership_index: index_of(&membership),
+            sole_voter: is_sole_voter(&membership, self.core.id),
+        }
+    }
+
+    /// Whether this manager may give its state out as current. It may not if it is, or may yet turn out to be, rolled back.
+    pub fn may_serve(&self) -> bool {
+        self.core.peers.witness.may_serve()
+    }
+
+    /// Whether this manager leads although its log lacks the state that `node` has `seen`, in which a term of 0 stands for
+    /// any. It stops serving if enough nodes show that.
+    pub async fn lacks(&self, node: &str, seen: StatePosition) -> bool {
+        let core = &self.core;
+        let Some(term) = self.term_without(seen).await else { return false };
+        // A leader that was only deposed lacks later states as well.
+        let is_confirmed = core.confirm_leadership().await.is_ok_and(|led| led.term == term);
+        if is_confirmed && core.peers.witness.finding().is_none() {
+            let now = core.clock.monotonic();
+            let mut ahead = lock(&core.nodes_ahead);
+            ahead.0.insert(node.to_owned(), now);
+            let nodes = ahead.current(now);
+            if nodes.len() >= NODES_AGAINST_A_QUORUM || is_sole_voter(&core.membership(), core.id) {
+                core.peers.witness.find(Finding::BehindNodes(nodes.join(" and ")));
+            }
+        }
+        true
+    }
+
+    /// The term that this manager leads, if its log lacks `seen`.
+    async fn term_without(&self, seen: StatePosition) -> Option<u64> {
+        let core = &self.core;
+        let epoch = epoch_of(core.header.epoch());
+        let leads = core.raft.server_metrics().borrow_watched().state == ServerState::Leader;
+        if !leads || seen.epoch < epoch {
+            return None;
+        }
+        let me = core.id;
+        let run = core.run;
+        let missed_membership = core.missed_own_membership(seen.membership_index).await;
+        let inspected = core.raft.with_raft_state(move |state| {
+            let term = state.vote_ref().leader_id.term;
+            let has_entry = match (state.log_ids.get(seen.revision), state.log_ids.purged()) {
+                (Some(entry), _) => seen.term == 0 || seen.term == term_of(&entry),
+                (None, Some(purged)) => seen.revision <= purged.index && seen.term <= term_of(purged),
+                (None, None) => false,
+            };
+            let is_term_repeated = seen.term == term && ![0, run].contains(&seen.leader_run);
+            let lacks = seen.epoch > epoch || !has_entry || is_term_repeated || missed_membership;
+            let membership = state.membership_state.effective();
+            let own = StatePosition {
+                epoch,
+                membership_index: index_of(membership),
+                sole_voter: is_sole_voter(membership, me),
+                ..StatePosition::default()
+            };
+            let still_leads = state.server_state == ServerState::Leader;
+            (still_leads && lacks && !has_outgrown(&own, &seen)).then_some(term)
+        });
+        inspected.await.ok().flatten()
+    }
+}

@@ -18,7 +18,7 @@ use quorate_wire::agent::Fence;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::world::{Seen, World};
-use crate::{churn, client, correction, net, planner, watcher};
+use crate::{churn, client, correction, net, planner, rollback, watcher};
 
 pub(crate) const PEERS: u16 = 7422;
 pub(crate) const API: u16 = 7420;
@@ -78,6 +78,7 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
         world.count("torn tails");
     }
     world.starts(member, opened.storage.header.get().raft_id);
+    let copying = rollback::take_copy(&world, member, opened.storage.clone());
     let log = opened.storage.log.clone();
     let security = Security::PlaintextAnywhere;
     let api_addr = format!("{}:{API}", name(member));
@@ -118,13 +119,16 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
             churn::run(&world, &node, rng.fork("churn")),
             keep_disks_busy(&world, &replica),
         );
-        tokio::join!(join_all(clients), rest.0, rest.1, rest.2, rest.3);
+        tokio::join!(join_all(clients), rest.0, rest.1, rest.2, rest.3, copying);
         std::future::pending::<()>().await;
     };
     tokio::select! {
         biased;
         fatal = node.fatal() => {
             world.say(|| format!("member {member} ends: {fatal}"));
+            if node.must_rejoin() {
+                rollback::sets_aside(&world, node.identity().id.0);
+            }
             world.count(if fatal.to_string().contains("storage") { "failed disks" } else { "ends" });
         }
         served = peers => served?,
@@ -195,7 +199,8 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
         if status.removed {
             world.count("removed members");
         }
-        let settled = settled && !status.changing && !status.removed;
+        let settled =
+            settled && !status.changing && !status.removed && !world.rollbacks.was_restored(status.id.0);
         let awaits_correction = correction::is_pending(world, member, &view);
         let compared = compared.is_some() && !awaits_correction;
         world.sees(

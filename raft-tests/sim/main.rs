@@ -37,6 +37,8 @@ mod net;
 #[cfg(quorate_sim)]
 mod planner;
 #[cfg(quorate_sim)]
+mod rollback;
+#[cfg(quorate_sim)]
 mod run;
 #[cfg(quorate_sim)]
 mod seeds;

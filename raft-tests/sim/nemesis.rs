@@ -11,6 +11,7 @@ use turmoil::Sim;
 use crate::clock::{self, Leap};
 use crate::correction;
 use crate::host::name;
+use crate::rollback;
 use crate::world::World;
 
 /// What can go wrong.
@@ -50,9 +51,11 @@ enum Fault {
     Revenant,
     /// A disk is replaced by an empty one.
     NewDisk,
+    /// A disk is replaced by an earlier copy of it.
+    RollBack,
 }
 
-const FAULTS: [Fault; 17] = [
+const FAULTS: [Fault; 18] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::Blackout,
@@ -70,6 +73,7 @@ const FAULTS: [Fault; 17] = [
     Fault::Sleep,
     Fault::Revenant,
     Fault::NewDisk,
+    Fault::RollBack,
 ];
 
 const CALM_LATENCY: Duration = Duration::from_millis(3);
@@ -108,7 +112,7 @@ impl Nemesis {
         let mut rng = world.rng("nemesis");
         let mut mix = FAULTS.to_vec();
         // A removed member takes a replica away, so disks must not be lost as well.
-        mix.retain(|fault| *fault != Fault::NewDisk || !world.churns);
+        mix.retain(|fault| !matches!(fault, Fault::NewDisk | Fault::RollBack) || !world.churns);
         rng.shuffle(&mut mix);
         mix.truncate(usize::try_from(rng.between(3, 10)).unwrap_or(5));
         let pause = rng.duration_between(Duration::from_millis(400), Duration::from_millis(2000));
@@ -221,14 +225,24 @@ impl Nemesis {
                 self.world.leaps.borrow_mut()[member] = Some(Leap::Still(spell));
             }
             Fault::Revenant => self.world.orders(Fence { epoch: 0, term: self.rng.between(1, 1000) }),
+            Fault::RollBack => {
+                if self.can_spare_a_disk() && self.world.rollbacks.is_detectable(member) {
+                    self.crash(sim, now, member, spell, false);
+                    rollback::restore(&self.world, member);
+                }
+            }
             Fault::NewDisk => {
-                // All others have to have a copy of everything, and to know each other.
-                if self.world.members().iter().all(|seen| seen.is_some_and(|seen| seen.settled)) {
+                if self.can_spare_a_disk() {
                     self.crash(sim, now, member, spell, false);
                     self.world.replace_disk(member);
                 }
             }
         }
+    }
+
+    /// Whether all members have a copy of everything, and know each other.
+    fn can_spare_a_disk(&self) -> bool {
+        self.world.members().iter().all(|seen| seen.is_some_and(|seen| seen.settled))
     }
 
     /// Disturbs the network of a member.

@@ -52,6 +52,8 @@ const SOMETIMES: [&str; 32] = [
     "elections on slow disks",
     "failed disks",
     "replaced disks",
+    "rolled-back disks",
+    "clock corrections",
     "installed snapshots",
     "changed members",
     "removed members",

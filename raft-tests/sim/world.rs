@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use crate::calls::{Calls, job_of};
 use crate::firewall;
+use crate::rollback::Rollbacks;
 
 /// The whole state is compared at each index that this divides; entries are compared one by one.
 const DIGEST_EVERY: u64 = 32;
@@ -75,6 +76,7 @@ pub(crate) struct World {
     /// Which members have served a write, and which a linearizable read, since the faults are over.
     served: RefCell<Vec<[bool; 2]>>,
     pub(crate) calls: Calls,
+    pub(crate) rollbacks: Rollbacks,
     pub(crate) rules: RefCell<Rules>,
     /// What an agent obeys.
     obeyed: Cell<Fence>,
@@ -112,6 +114,7 @@ impl World {
             over: Cell::new(false),
             served: RefCell::new(vec![[false; 2]; size]),
             calls: Calls::default(),
+            rollbacks: Rollbacks::default(),
             rules: RefCell::default(),
             obeyed: Cell::default(),
             replaced: RefCell::new(vec![0; size]),
@@ -200,7 +203,9 @@ impl World {
         self.say(|| format!("member {member} starts as {id:016x}"));
         self.ids.borrow_mut()[member] = id;
         let disk = self.replaced.borrow()[member] * self.disks.len() as u64 + member as u64;
-        self.judge(self.rules.borrow_mut().identities.starts(id, disk));
+        if !self.rollbacks.was_restored(id) {
+            self.judge(self.rules.borrow_mut().identities.starts(id, disk));
+        }
     }
 
     /// A member gets another disk, an empty one.
@@ -243,7 +248,9 @@ impl World {
         {
             self.count("cut logs");
         }
-        self.judge(rules.durable.knows(id, memory));
+        if !self.rollbacks.was_restored(id) {
+            self.judge(rules.durable.knows(id, memory));
+        }
     }
 
     /// R6: a member has this state. Not each index is worth the encoding.

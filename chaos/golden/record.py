@@ -17,6 +17,7 @@ OUT = Path(sys.argv[1])
 ARCHIVE = BED / "archive"
 # The same path on each host. It holds the directories of the daemons and the CLI's contexts.
 ROOT = "/var/lib/golden"
+REPOSITORY = "/var/lib/golden-backups"
 # The tests start the data on the machine's own network, where it must only ever dial loopback addresses.
 ADDRESS = "127.10.1.1"
 PORT = 17420
@@ -36,6 +37,9 @@ LISTINGS = [
     "volume ls",
     "quota ls",
     "compose ls",
+    "volume policy ls",
+    "notify ls",
+    "notify alerts",
 ]
 SECURE_LISTINGS = ["auth policy ls", "auth token ls", "ca ls"]
 
@@ -93,7 +97,11 @@ class Recording:
         self.cli("config create motd", stdin="hello")
         self.cli("network create shop/back --internal --label team=shop")
         self.cli("volume create shop/archive --size 8MiB --label backup=daily")
-        self.cli("quota set shop --cpu 8 --memory 16GiB --tasks 50 --jobs 10 --device gpu=2")
+        self.cli("quota set shop --cpu 8 --memory 16GiB --tasks 50 --jobs 10 --device gpu=2 --cap ports=4096")
+        self.cli("network configure --allow-control-ports shop")
+        self.cli("secret create restic", stdin="example")
+        self.cli("secret create s3", stdin="AWS_ACCESS_KEY_ID=example\nAWS_SECRET_ACCESS_KEY=example\n")
+        self.cli("secret create staff", stdin="ann:{SHA}w0mcJylzCn+AfvuGdqkty2+KP48=\n")
         self.cli("node label m1 rack=r1")
         self.cli("cluster preemption on")
         # What the stack every-key declares as external.
@@ -113,6 +121,23 @@ class Recording:
         until("the canary to await promotion", lambda: "promot" in self.cli("deployment ls canary"))
         self.cli("context set prod -m m1.example:7420,m2.example:7420 --namespace shop --security plaintext-anywhere")
 
+    def deploy_project_files(self) -> None:
+        """Owners and modes are part of the files' version, so the project is archived as it was deployed."""
+        shutil.copytree(OUT / "compose/site", self.root / "site")
+        self.cli(f"compose up -f {ROOT}/site/compose.yaml")
+
+    def back_up_a_volume(self) -> None:
+        """The policy has no schedule, so a test that starts this data never writes to the target."""
+        run("on", self.host, "mkdir", REPOSITORY)
+        self.cli(f"volume policy set --volume shop_data --target {REPOSITORY} --password-secret restic --keep-last 3")
+        self.cli("volume backup shop_data")
+
+    def open_an_alert(self) -> None:
+        """Nothing listens at the webhook's address, so the event stays in the queue."""
+        self.cli(f"notify set ops http://{ADDRESS}:{PORT + 3}/alerts")
+        self.cli("job trigger failing -d")
+        until("the alert", lambda: "run-failed" in self.cli("notify alerts"))
+
     def save_listings(self) -> None:
         expected = self.root / "expected"
         expected.mkdir()
@@ -130,6 +155,9 @@ class Recording:
 
     def record(self) -> None:
         self.fill()
+        self.deploy_project_files()
+        self.back_up_a_volume()
+        self.open_an_alert()
         (self.root / "unlock.key").write_text(self.cli("cluster unlock-key"))
         self.save_listings()
         task = int(re.findall(r"pid=(\d+)", self.cli("logs reader"))[-1])

@@ -100,14 +100,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_records_of_0_2_0_load_without_loss() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.2.0/agent");
-        let records = load(&root);
-        let mut sizes: Vec<u64> = records.iter().map(|held| held.image_bytes).collect();
-        sizes.sort_unstable();
-        assert_eq!(sizes, [0, 8 << 20]);
-        for held in records {
-            assert_eq!(held.encode_to_vec(), fs::read(held.file(&root)).unwrap());
+    fn the_records_of_releases_load_without_loss() {
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden");
+        for (release, expected) in [("0.2.0", vec![0, 8 << 20]), ("0.3.0", vec![0, 0, 8 << 20])] {
+            let root = golden.join(release).join("agent");
+            let records = load(&root);
+            let mut sizes: Vec<u64> = records.iter().map(|held| held.image_bytes).collect();
+            sizes.sort_unstable();
+            assert_eq!(sizes, expected);
+            for held in records {
+                assert_eq!(held.encode_to_vec(), fs::read(held.file(&root)).unwrap());
+            }
         }
     }
 }

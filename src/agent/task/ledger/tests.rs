@@ -173,15 +173,18 @@ fn a_released_ledger_loads_without_loss() {
 }
 
 #[test]
-fn the_ledger_of_0_2_0_loads_without_loss() {
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.2.0/agent/ledger");
-    let contents = file::read(&path).unwrap();
-    for job in ["reader", "canary", "shop-web", "shop-db"] {
-        let running = |task: &TaskEntry| task.record.status.state == TaskState::Running;
-        assert!(
-            contents.tasks.values().any(|task| task.assigned.job.as_str() == job && running(task)),
-            "{job}"
-        );
+fn the_ledgers_of_releases_load_without_loss() {
+    let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden");
+    for release in ["0.2.0", "0.3.0"] {
+        let path = golden.join(release).join("agent/ledger");
+        let contents = file::read(&path).unwrap();
+        for job in ["reader", "canary", "shop-web", "shop-db"] {
+            let running = |task: &TaskEntry| task.record.status.state == TaskState::Running;
+            assert!(
+                contents.tasks.values().any(|task| task.assigned.job.as_str() == job && running(task)),
+                "{job}"
+            );
+        }
+        assert_eq!(file::encode(&contents), std::fs::read(&path).unwrap());
     }
-    assert_eq!(file::encode(&contents), std::fs::read(&path).unwrap());
 }

@@ -1,7 +1,9 @@
 //! This build opens everything that each release wrote (`chaos/golden`).
 
+mod clusters;
 mod v0_1;
 mod v0_2;
+mod v0_3;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -15,8 +17,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
-/// The manager's addresses in the recorded data.
-const RECORDED: [&str; 3] = ["127.10.1.1:17420", "127.10.1.1:17421", "127.10.1.1:17422"];
+/// The manager's addresses in the recorded data, and that of its webhook.
+const RECORDED: [&str; 4] = ["127.10.1.1:17420", "127.10.1.1:17421", "127.10.1.1:17422", "127.10.1.1:17423"];
 
 /// An unpacked copy of the golden data, and the daemons that run on it.
 struct Released {
@@ -29,7 +31,7 @@ struct Released {
     ports: [ReservedPort; 4],
     daemons: Vec<Child>,
     /// The agent and `snapshot restore` dial the recorded addresses. These bound sockets refuse them.
-    _recorded: [TcpSocket; 3],
+    _recorded: [TcpSocket; 4],
 }
 
 impl Released {

@@ -1,0 +1,200 @@
+//! Checks of the data of each release since 0.2.0: an mTLS and a plaintext cluster with the same objects.
+
+use std::fs;
+
+use quorate_raft::{Backup, OfflineStore};
+use serde_json::Value;
+
+use super::{Released, includes, succeed, wait_for};
+
+pub(super) const MTLS: &str = "mtls";
+pub(super) const PLAINTEXT: &str = "plaintext";
+/// The listings that neither time nor a new leader changes, each with the key of its objects.
+const STABLE_LISTINGS: [(&str, &str); 5] = [
+    ("secret ls", "secrets"),
+    ("config ls", "configs"),
+    ("network ls", "networks"),
+    ("volume ls", "volumes"),
+    ("quota ls", "quotas"),
+];
+
+pub(super) fn golden(release: &str) -> String {
+    format!("{}/../../chaos/golden/{release}", env!("CARGO_MANIFEST_DIR"))
+}
+
+pub(super) fn unpack(release: &str, cluster: &'static str) -> Released {
+    let mut released = Released::unpack(&golden(release), cluster);
+    // The agent must not program this machine's network.
+    released.environment.push(("QUORATE_AGENT_NETWORK__ENABLED", "false".into()));
+    released.environment.push(("QUORATE_MANAGER_NODES__LEASE", "10m".into()));
+    if cluster == MTLS {
+        let keys = released.path("tls");
+        released.environment.extend([
+            ("QUORATE_MANAGER_TLS__MODE", MTLS.into()),
+            ("QUORATE_MANAGER_TLS__DIR", keys.clone().into()),
+            ("QUORATE_AGENT_TLS__MODE", MTLS.into()),
+            ("QUORATE_AGENT_TLS__DIR", keys.into()),
+        ]);
+    }
+    released
+}
+
+fn recorded(released: &Released, name: &str) -> Value {
+    serde_json::from_slice(&fs::read(released.path(&format!("expected/{name}.json"))).unwrap()).unwrap()
+}
+
+/// The release's own listing of `command` and this build's.
+pub(super) fn listings(released: &Released, command: &str, key: &str) -> [Vec<Value>; 2] {
+    let words: Vec<&str> = command.split(' ').collect();
+    [&recorded(released, "listings")[command], &released.json(&words)].map(|listing| {
+        listing[key].as_array().unwrap_or_else(|| panic!("{command} has no {key}: {listing}")).clone()
+    })
+}
+
+fn assert_objects_are_listed(released: &Released) {
+    for (command, key) in STABLE_LISTINGS {
+        let [expected, actual] = listings(released, command, key);
+        assert_eq!(actual.len(), expected.len(), "{command}");
+        for (expected, actual) in expected.iter().zip(&actual) {
+            assert!(includes(actual, expected), "{command}:\n{expected}\n{actual}");
+        }
+    }
+    let [expected, actual] = listings(released, "deployment ls", "deployments");
+    let open = |all: &[Value]| all.iter().find(|one| one["job"] == "canary" && one["version"] == 2).cloned();
+    let expected = open(&expected).unwrap();
+    let actual = open(&actual).unwrap();
+    assert!(includes(&actual, &expected), "the open deployment:\n{expected}\n{actual}");
+}
+
+/// Applies every file again. A file that converts to another spec than it did would give its job a new version.
+pub(super) fn assert_files_are_unchanged(release: &str, released: &Released) {
+    let golden = golden(release);
+    succeed(&mut released.client(&["run", "-d", &format!("{golden}/jobs")]));
+    for project in ["shop", "every-key"] {
+        let file = format!("{golden}/compose/{project}/compose.yaml");
+        succeed(&mut released.client(&["compose", "up", "-d", "-f", &file]));
+    }
+    let [expected, actual] = listings(released, "job ls", "jobs");
+    // Runs come and go with time.
+    let is_run = |job: &&Value| job["name"].as_str().unwrap().starts_with("parameterized-");
+    for job in expected.iter().filter(|job| !is_run(job)) {
+        let now =
+            actual.iter().find(|now| now["name"] == job["name"] && now["namespace"] == job["namespace"]);
+        let now = now.unwrap_or_else(|| panic!("{job} is missing"));
+        assert!(job["spec"].is_object() && job["version"].is_number(), "{job}");
+        assert!(now["version"] == job["version"] && includes(&now["spec"], &job["spec"]), "\n{job}\n{now}");
+    }
+}
+
+/// Reading a backup verifies the digest that the release computed, which covers every stored field.
+pub(super) fn the_log_and_the_backup_give_the_state_that_the_release_had(release: &str) {
+    for cluster in [MTLS, PLAINTEXT] {
+        let released = unpack(release, cluster);
+        let backup = Backup::read(&released.path("cluster.backup")).unwrap();
+        let store = OfflineStore::open(&released.path("manager")).unwrap();
+        assert_eq!(backup.version, release);
+        assert!(store.damage.is_empty(), "{cluster}: {:?}", store.damage);
+        // The log goes on after the backup, with audit records and task statuses.
+        let replayed = store.state().unwrap();
+        assert!(replayed.applied().index >= backup.state().applied().index, "{cluster}");
+        assert_eq!(replayed.jobs().count(), backup.state().jobs().count(), "{cluster}");
+        for (job, saved) in replayed.jobs().zip(backup.state().jobs()) {
+            assert_eq!((&job.specs, &job.history), (&saved.specs, &saved.history), "{cluster}");
+        }
+    }
+}
+
+pub(super) fn a_manager_opens_its_data_directory_and_reapplying_changes_nothing(release: &str) {
+    for cluster in [MTLS, PLAINTEXT] {
+        let mut released = unpack(release, cluster);
+        released.start_manager("manager");
+        assert_objects_are_listed(&released);
+        assert_files_are_unchanged(release, &released);
+    }
+}
+
+pub(super) fn a_backup_is_restored_completely(release: &str) {
+    for cluster in [MTLS, PLAINTEXT] {
+        let mut released = unpack(release, cluster);
+        let restore = ["snapshot", "restore", "cluster.backup", "--unlock-key-file", "unlock.key"];
+        succeed(&mut released.manager_command(&restore, "restored"));
+        if cluster == MTLS {
+            // The restore makes the directory of a whole node, with new keys.
+            released.environment.push(("QUORATE_MANAGER_TLS__DIR", released.path("restored/tls").into()));
+            released.start_manager("restored/manager");
+        } else {
+            released.start_manager("restored");
+        }
+        assert_objects_are_listed(&released);
+        assert_files_are_unchanged(release, &released);
+    }
+}
+
+/// The task's delivered secrets were in memory, so it may be replaced instead of restarted in place.
+pub(super) fn an_agent_keeps_its_identity_and_reports_the_exit_that_it_missed(release: &str) {
+    for cluster in [MTLS, PLAINTEXT] {
+        let mut released = unpack(release, cluster);
+        released.start_manager("manager");
+        let tasks = |released: &Released| released.json(&["ps", "--all", "reader"])["tasks"].take();
+        let recorded = tasks(&released)[0].take();
+        released.start_agent("m1");
+        wait_for("the job to run again with its secret", || {
+            let now = tasks(&released);
+            let is_new_run =
+                |task: &&Value| task["ready"] == true && task["runningSince"] != recorded["runningSince"];
+            now.as_array().unwrap().iter().find(is_new_run).is_some_and(|task| {
+                let logs = released.client(&["logs", task["id"].as_str().unwrap()]).output().unwrap().stdout;
+                String::from_utf8_lossy(&logs).contains("password=second motd=hello")
+            })
+        });
+        let all = tasks(&released);
+        succeed(&mut released.client(&["stop", "reader", "--yes"]));
+        let old = all.as_array().unwrap().iter().find(|task| task["id"] == recorded["id"]).unwrap();
+        assert!(old["restarts"].as_u64() > Some(0), "{cluster}: the ledger's task was not resumed: {old}");
+    }
+}
+
+pub(super) fn the_saved_state_of_the_network_daemon_is_read(release: &str) {
+    let released = unpack(release, MTLS);
+    let saved = quorate_network::daemon::load(&released.path("agent/network")).unwrap();
+    assert_eq!(saved.node.name, "m1");
+    assert_eq!(saved.node.config.interface.as_deref(), Some("eth0"));
+    assert_eq!(saved.settings().mode, "overlay");
+    assert_eq!(saved.map.peers.len(), 1);
+    let (id, web) = saved.map.services.iter().find(|(_, service)| service.name == "shop-web").unwrap();
+    assert_eq!(web.ingress[0].port, 8080);
+    let ready = saved.map.endpoints.values().filter(|endpoint| endpoint.service == *id && endpoint.ready);
+    assert_eq!(ready.count(), 2);
+}
+
+pub(super) fn the_contexts_files_are_read(release: &str) {
+    for cluster in [MTLS, PLAINTEXT] {
+        let released = unpack(release, cluster);
+        let listed = succeed(&mut released.command(&["context", "ls", "-o", "json"]));
+        assert_eq!(serde_json::from_str::<Value>(&listed).unwrap(), recorded(&released, "contexts"));
+    }
+}
+
+/// Makes a test of each check for one release.
+macro_rules! tests_of {
+    ($release:expr) => {
+        tests_of!(
+            $release,
+            the_log_and_the_backup_give_the_state_that_the_release_had,
+            a_manager_opens_its_data_directory_and_reapplying_changes_nothing,
+            a_backup_is_restored_completely,
+            an_agent_keeps_its_identity_and_reports_the_exit_that_it_missed,
+            the_saved_state_of_the_network_daemon_is_read,
+            the_contexts_files_are_read
+        );
+    };
+    ($release:expr, $($check:ident),+) => {
+        $(
+            #[test]
+            fn $check() {
+                super::clusters::$check($release);
+            }
+        )+
+    };
+}
+pub(super) use tests_of;

@@ -71,11 +71,17 @@ impl Proxies {
         let cuts = self.cuts.subscribe();
         self.group.spawn(TaskKind::critical("wire"), async move {
             while let Ok((near, _)) = listener.accept().await {
-                // The agent has already exited.
-                let Some(agent) = owner(&near, &agents) else { continue };
-                let wire = Connection { agent, cuts: cuts.clone() };
+                let agents = agents.clone();
+                let cuts = cuts.clone();
                 let to = to.clone();
                 group.spawn(TaskKind::best_effort("connection"), async move {
+                    // A manager's port probe sends nothing, and is not worth a search for its owner.
+                    if !matches!(near.peek(&mut [0]).await, Ok(1)) {
+                        return Ok(());
+                    }
+                    // The agent has already exited.
+                    let Some(agent) = owner(&near, &agents) else { return Ok(()) };
+                    let wire = Connection { agent, cuts };
                     // Both sides see the connection close, whatever the cause.
                     drop(wire.join(near, &to).await);
                     Ok::<(), io::Error>(())

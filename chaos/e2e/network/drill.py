@@ -14,6 +14,8 @@ from e2e.harness.bed import BED, HOSTS, address, kill, run, spawn, start, until
 from e2e.harness.checks import exit_on_failure, expect, passed
 from e2e.harness.cli import quorate
 from e2e.harness.tasks import Task, job, tasks
+from e2e.network.hosts import daemon, shell
+from e2e.network.tunnels import Tunnels, public_address, reports
 
 PEER = ["/usr/bin/python3", "-BS", str(BED / "bin/peer.py")]
 UPSTREAM = "10.0.0.254"
@@ -36,17 +38,9 @@ def same(found: object, wanted: object) -> None:
         raise AssertionError(f"expected {wanted}, found {found}")
 
 
-def shell(host: str, line: str) -> str:
-    return run("on", host, "sh", "-ec", line)
-
-
 def doctor(host: str, code: int, pattern: str) -> None:
     report = shell(host, f"quorate doctor && code=0 || code=$?; test $code = {code}")
     expect(re.search(pattern, report), f"doctor did not report {pattern}:\n{report}")
-
-
-def daemon(host: str) -> int:
-    return int((BED / "hosts" / host / "var/lib/quorate/node/agent/network/lock").read_text() or 0)
 
 
 def footprint(host: str) -> str:
@@ -138,7 +132,7 @@ class Drill:
         [vip] = dig(client, "echo")
         for words in ("ECHO.default", "old_NAME", "+tcp echo", "@127.0.0.11 echo", "@127.0.0.11 +tcp echo"):
             same(dig(client, *words.split()), [vip])
-        same(dig(client, "tasks.echo"), self.backends)
+        until("both replicas", lambda: dig(client, "tasks.echo") == self.backends)
         same(dig(client, "1.echo"), [self.echo[1].address])
         same(dig(client, "-x", self.echo[1].address), ["1.echo."])
         same(dig(client, "outside.test") + dig(client, "+tcp", "outside.test"), ["192.0.2.1"] * 2)
@@ -323,9 +317,16 @@ def main() -> None:
     drill.taken_port()
     drill.flows()
     drill.starts()
+    tunnels = Tunnels(drill.client)
+    reports(UPSTREAM)
+    public_address()
+    tunnels.avoidance("VXLAN", 4790)
+    tunnels.absent_daemon()
     drill.repair()
     drill.outage()
     drill.wireguard()
+    tunnels.avoidance("WireGuard", 51821)
+    tunnels.home_router()
     pid = daemon("n2")
     shell("n2", "quorate cluster leave --yes")
     same(footprint("n2"), untouched)

@@ -1,4 +1,4 @@
-"""A webhook receiver on loopback, which can refuse messages or never respond."""
+"""A webhook receiver, which can refuse messages or never respond."""
 
 import base64
 import hashlib
@@ -31,14 +31,14 @@ class Message:
 
 
 class Receiver(ThreadingHTTPServer):
-    def __init__(self, certificate: Path | None = None) -> None:
+    def __init__(self, certificate: Path | None = None, host: str = "127.0.0.1") -> None:
         """`certificate` is a PEM file with a chain and its key, for HTTPS."""
-        super().__init__(("127.0.0.1", 0), Handler)
+        super().__init__((host, 0), Handler)
         if certificate:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(certificate)
             self.socket = context.wrap_socket(self.socket, server_side=True)
-        self.url = f"{'https' if certificate else 'http'}://127.0.0.1:{self.server_port}{PATH}"
+        self.url = f"{'https' if certificate else 'http'}://{host}:{self.server_port}{PATH}"
         # None means no response at all.
         self.status: int | None = 200
         self.accepted: list[Message] = []

@@ -361,8 +361,7 @@ impl Client {
         if !set.has_older_list(revision) {
             return;
         }
-        let read = ReadOptions { consistency: Consistency::Stale.into(), ..ReadOptions::default() };
-        let mut request = self.message(ListManagersRequest { read: Some(read) });
+        let mut request = self.members_request();
         request.set_timeout(PROBE);
         let mut client = ClusterServiceClient::new(channel);
         match tokio::time::timeout(PROBE.min(limit), client.list_managers(request)).await {
@@ -374,6 +373,12 @@ impl Client {
             }
             _ => set.forget_list(),
         }
+    }
+
+    /// A request that every caller may send, and that a manager serves without the others.
+    pub(crate) fn members_request(&self) -> Request<ListManagersRequest> {
+        let read = ReadOptions { consistency: Consistency::Stale.into(), ..ReadOptions::default() };
+        self.message(ListManagersRequest { read: Some(read) })
     }
 
     /// Adds the session token to a stale or bounded read that has none, for read-your-writes consistency.
@@ -404,7 +409,7 @@ impl Client {
         false
     }
 
-    fn gives_up(&self, attempts: &Attempts, start: Mono) -> bool {
+    pub(crate) fn gives_up(&self, attempts: &Attempts, start: Mono) -> bool {
         self.shared.clock.monotonic().since(start) >= self.options.unreachable_after
             && attempts.all_unreachable(UNREACHABLE_TRIES)
     }

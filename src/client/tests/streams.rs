@@ -252,3 +252,29 @@ async fn a_command_is_started_elsewhere_only_when_it_was_not_started() {
     assert!(failed.err().unwrap().to_string().contains("may or may not"));
     assert_eq!(*lock(&second.started), 1, "it might run already");
 }
+
+#[tokio::test]
+async fn a_command_is_not_sent_to_a_manager_that_is_connected_but_silent() {
+    let group = group();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent_address = silent.local_addr().unwrap().to_string();
+    let healthy = Fake::start(&group, []).await;
+    let try_limit = std::time::Duration::from_millis(100);
+    let deadline = std::time::Duration::from_secs(120);
+    let client = client(
+        &[&silent_address, &healthy.address],
+        crate::Options { try_limit, deadline, unreachable_after: deadline, ..options() },
+    );
+    let mut exec = client.exec(ExecStart::default()).await.unwrap();
+    assert_eq!(exec.next().await.unwrap(), Some(exec_response::Body::ExitCode(3)));
+    assert_eq!(*lock(&healthy.started), 1);
+}
+
+#[tokio::test]
+async fn a_command_waits_for_an_election() {
+    let group = group();
+    let manager = Fake::start(&group, vec![(vec![], refusal(Reason::NoLeader)); 2]).await;
+    let mut exec = client(&[&manager.address], options()).exec(ExecStart::default()).await.unwrap();
+    assert_eq!(exec.next().await.unwrap(), Some(exec_response::Body::ExitCode(3)));
+    assert_eq!(*lock(&manager.started), 3);
+}

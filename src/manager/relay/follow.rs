@@ -205,7 +205,7 @@ async fn follow_to_end(
                 let passing = match error.reason {
                     // Do not wait for an ended task on a node that is down.
                     Reason::AgentUnreachable => !ended || heard,
-                    Reason::Overloaded => true,
+                    Reason::Overloaded | Reason::NoLeader => true,
                     Reason::TaskNotRunning | Reason::LogNotFound | Reason::TaskNotFound => !ended,
                     _ => false,
                 };

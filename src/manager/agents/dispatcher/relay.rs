@@ -3,7 +3,12 @@
 //! Agents accept no RPCs, so the leader sends [`pb::OpenRelay`] over the session and the agent dials back with the
 //! relay's id. A relay carries one operation, such as logs, exec or a file transfer.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use quorate_base::{id::RequestIds, sync::lock};
 use quorate_model::{Name, NodeId, NodeStatus};
@@ -17,7 +22,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     access::certificate::speaks_for,
-    agents::dispatcher::{Dispatcher, outbox::Queued},
+    agents::dispatcher::{Dispatcher, Handle, outbox::Queued},
     request::RETRY_AFTER,
 };
 
@@ -69,16 +74,12 @@ impl Relays {
 }
 
 impl Dispatcher {
-    /// Whether a node's agent has a session here, and is not silent.
+    /// Whether a node's agent was welcomed here, and is not silent. A suspected node keeps its session, but is unlikely to
+    /// dial back.
     pub(crate) fn has_session(&self, node: NodeId) -> bool {
-        self.responsive_session(node).is_some()
-    }
-
-    /// The outbox of a welcomed agent. A suspected node keeps its session, but is unlikely to dial back.
-    fn responsive_session(&self, node: NodeId) -> Option<mpsc::WeakSender<Box<Queued>>> {
         let is_suspected =
             self.leading.borrow().as_ref().is_some_and(|leading| leading.liveness.is_suspected(node));
-        lock(&self.sessions).get(&node).filter(|_| !is_suspected)?.outbox.get().cloned()
+        !is_suspected && lock(&self.sessions).get(&node).is_some_and(|session| session.outbox.get().is_some())
     }
 
     /// Waits briefly until one of these nodes has a session on this manager.
@@ -93,14 +94,14 @@ impl Dispatcher {
     ///
     /// # Errors
     /// [`Reason::AgentUnreachable`] when the agent has no session here or does not dial back, [`Reason::Overloaded`]
-    /// when too many relays wait.
+    /// when too many relays wait, [`Reason::NoLeader`] when the term ends first. The agent never has the order then.
     pub(crate) async fn open_relay(
         &self,
         node: NodeId,
         name: &Name,
         order: pb::relay_order::Order,
     ) -> Result<Link, ApiError> {
-        let session = self.session_of(node, name).await?;
+        self.require_session(node, name).await?;
         let id = self.relays.ids.generate().to_string();
         let (taken, mut link) = oneshot::channel();
         let order = pb::RelayOrder { order: Some(order) };
@@ -113,34 +114,68 @@ impl Dispatcher {
             waiting.insert(id.clone(), PendingRelay { node: name.clone(), order, taken });
         }
         let _entry = PendingGuard { relays: &self.relays, id: &id };
-        let body = session_response::Body::OpenRelay(pb::OpenRelay { relay_id: id.clone() });
-        let asked = match session.upgrade() {
-            Some(outbox) => outbox.send_timeout(Queued::control(body), DIAL_DEADLINE).await.is_ok(),
-            None => false,
+        let dialled = tokio::select! {
+            biased;
+            link = &mut link => Some(link),
+            never = self.request_relay(node, &id) => match never {},
+            () = self.off_duty() => None,
+            () = tokio::time::sleep(self.core.at_most(DIAL_DEADLINE)) => None,
         };
-        if !asked {
-            return Err(unreachable(name, format!("the session of node {name} ended")));
-        }
-        let link = match tokio::time::timeout(self.core.at_most(DIAL_DEADLINE), &mut link).await {
-            Ok(link) => link.ok(),
-            Err(_) if lock(&self.relays.waiting).remove(&id).is_some() => None,
-            // The agent connected just at the deadline and already has the order.
-            Err(_) => link.await.ok(),
+        let link = match dialled {
+            Some(link) => link.ok(),
+            None if lock(&self.relays.waiting).remove(&id).is_some() => None,
+            // The agent connected at the last moment and already has the order.
+            None => link.await.ok(),
         };
-        link.ok_or_else(|| unreachable(name, format!("the agent of node {name} did not dial back in time")))
+        link.ok_or_else(|| match self.leading() {
+            Some(_) => unreachable(name, format!("the agent of node {name} did not dial back in time")),
+            None => self.core.no_leader(),
+        })
     }
 
-    /// Returns the outbox of a node's session, waiting briefly for it unless the node is down.
-    async fn session_of(&self, node: NodeId, name: &Name) -> Result<mpsc::WeakSender<Box<Queued>>, ApiError> {
+    /// Asks for the relay in the node's session and in each later one, because a session may be dead without the leader
+    /// knowing yet. Only the first dial gets the order.
+    async fn request_relay(&self, node: NodeId, id: &str) -> Infallible {
+        let mut welcomed = self.welcomed.subscribe();
+        let mut asked: Option<Arc<Handle>> = None;
+        loop {
+            let current = lock(&self.sessions).get(&node).cloned();
+            if let Some(session) = current
+                && asked.as_ref().is_none_or(|asked| !Arc::ptr_eq(asked, &session))
+                && let Some(outbox) = session.outbox.get().and_then(mpsc::WeakSender::upgrade)
+            {
+                let body = session_response::Body::OpenRelay(pb::OpenRelay { relay_id: id.to_owned() });
+                let _ended = session.superseded.run_until_cancelled(outbox.send(Queued::control(body))).await;
+                asked = Some(session);
+            }
+            // It cannot fail, because `self` has the sender.
+            let _closed = welcomed.changed().await;
+        }
+    }
+
+    /// Waits until this manager does not lead.
+    async fn off_duty(&self) {
+        let mut leading = self.leading.clone();
+        let is_final = leading.wait_for(Option::is_none).await.is_err();
+        if is_final {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Fails unless the node has a session, waiting briefly for it unless the node is down.
+    async fn require_session(&self, node: NodeId, name: &Name) -> Result<(), ApiError> {
         let ready = self.core.node.view().node(node).is_some_and(|node| node.status == NodeStatus::Ready);
         if ready {
             self.wait_for_any(&[node]).await;
         }
-        self.responsive_session(node).ok_or_else(|| {
-            let text = format!("the agent of node {name} has no session with the leader");
-            let error = unreachable(name, text);
-            if ready { error.after(RETRY_AFTER) } else { error }
-        })
+        if self.has_session(node) {
+            return Ok(());
+        }
+        if self.leading().is_none() {
+            return Err(self.core.no_leader());
+        }
+        let error = unreachable(name, format!("the agent of node {name} has no session with the leader"));
+        Err(if ready { error.after(RETRY_AFTER) } else { error })
     }
 
     /// Accepts an agent's relay stream and hands it to the waiting caller.

@@ -409,3 +409,15 @@ async fn an_old_agent_is_not_sent_what_it_would_ignore() {
     let refused = stage.cluster.tasks(0).exec(tokio_stream::iter([request])).await.unwrap_err();
     assert!(message(refused).contains("too old to run a detached or privileged command"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relay_that_was_requested_in_a_dead_session_is_requested_in_the_next() {
+    let mut stage = Stage::set(1, 1).await;
+    let responses = stage.read(0, stage.of_job()).await.unwrap();
+    assert!(matches!(stage.agent.next().await, Body::OpenRelay(_)));
+    stage.agent = Agent::dial(&stage.cluster, 0, hello("n1", "a")).await;
+    let relay = stage.relay().await;
+    relay.lines(&[(1, "x")]).await;
+    relay.done().await;
+    assert_eq!(all(responses).await.0, ["x"]);
+}

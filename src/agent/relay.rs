@@ -25,7 +25,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use quorate_base::{TaskGroup, TaskKind};
 use quorate_model::{Name, RuntimeKind, TaskEventKind, TaskId};
-use quorate_pki::{Profile, Security};
+use quorate_pki::Security;
 use quorate_runtime::streams::{MAX_PIECE, failed};
 use quorate_runtime::{Runtime, Work};
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
@@ -39,6 +39,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc, onesho
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use crate::leader::Route;
 use crate::task::core::Core;
 use crate::task::worker::Worker;
 use crate::volumes::Volumes;
@@ -153,20 +154,19 @@ impl Relays {
         }
     }
 
-    /// Opens the requested relay to the manager at `address` in the background.
-    pub(crate) fn open(self: &Arc<Self>, address: &str, relay_id: String) {
+    /// Opens the requested relay to the leader in the background.
+    pub(crate) fn open(self: &Arc<Self>, route: Route, relay_id: String) {
         let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
         let refusal =
             if permit.is_none() { Arc::clone(&self.refusals).try_acquire_owned().ok() } else { None };
         if permit.is_none() && refusal.is_none() {
             // The manager's request will time out.
-            tracing::warn!(address, "too many relays; dropping the request");
+            tracing::warn!(address = route.address, "too many relays; dropping the request");
             return;
         }
         let relays = Arc::clone(self);
-        let address = address.to_owned();
         self.tasks.spawn(TaskKind::best_effort("relay"), async move {
-            relays.relay(&address, relay_id, permit).await?;
+            relays.relay(&route, relay_id, permit).await?;
             drop(refusal);
             Ok::<(), Status>(())
         });
@@ -174,13 +174,13 @@ impl Relays {
 
     async fn relay(
         &self,
-        address: &str,
+        route: &Route,
         relay_id: String,
         mut permit: Option<OwnedSemaphorePermit>,
     ) -> Result<(), Status> {
         let fence = self.core.ledger.read().fence;
-        let call = tokio::time::timeout(REQUEST_TIMEOUT, self.dial(address, relay_id)).await;
-        let late = |_| Status::deadline_exceeded(format!("{address} sent no request within 5s"));
+        let call = tokio::time::timeout(REQUEST_TIMEOUT, self.dial(route, relay_id)).await;
+        let late = |_| Status::deadline_exceeded(format!("{} sent no request within 5s", route.address));
         let (outbound, mut inbound, order) = call.map_err(late)??;
         // Hold this as long as the relay permit, or draining logs could use up the capacity left for exec.
         let mut log_permit = None;
@@ -244,10 +244,10 @@ impl Relays {
 
     async fn dial(
         &self,
-        address: &str,
+        route: &Route,
         relay_id: String,
     ) -> Result<(Outbound, Streaming<RelayResponse>, Order), Status> {
-        let endpoint = self.security.dialer(Profile::Agent, address);
+        let endpoint = route.dialer(&self.security);
         let endpoint = endpoint.map_err(|error| Status::unavailable(format!("cannot dial: {error}")))?;
         let channel = endpoint.connect().await;
         let channel = channel.map_err(|error| Status::unavailable(format!("cannot connect: {error}")))?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_model::Name;
-use quorate_pki::{Profile, Security};
+use quorate_pki::Security;
 use quorate_runtime::secrets::RegistrySecret;
 use quorate_runtime::{Fault, Unit, Work};
 use quorate_wire::agent::secret_delivery_service_client::SecretDeliveryServiceClient;
@@ -21,7 +21,7 @@ use quorate_wire::agent::{FetchSecretsRequest, FetchSecretsResponse};
 use tokio::sync::{Semaphore, watch};
 
 use crate::config::{AgentConfig, Storage};
-use crate::leader::SessionState;
+use crate::leader::{Route, SessionState};
 pub(crate) use kept::Kept;
 use store::Store;
 pub use store::release_node;
@@ -135,8 +135,8 @@ impl Secrets {
         let call = async {
             let _own = share.acquire().await;
             let _permit = self.fetches.acquire().await;
-            let address = self.manager().await.ok_or("the agent is stopping")?;
-            let dialer = self.security.dialer(Profile::Agent, &address).map_err(|error| error.to_string())?;
+            let route = self.route().await.ok_or("the agent is stopping")?;
+            let dialer = route.dialer(&self.security).map_err(|error| error.to_string())?;
             let client = SecretDeliveryServiceClient::new(dialer.connect_lazy());
             let request = FetchSecretsRequest {
                 node: unit.owner.node.to_string(),
@@ -150,12 +150,12 @@ impl Secrets {
         tokio::time::timeout(FETCH_TIMEOUT, call).await.map_err(|_| "no manager responded")?
     }
 
-    /// Waits for a session and returns its manager's address.
-    pub(crate) async fn manager(&self) -> Option<String> {
+    /// Waits for a session and returns the route to its manager.
+    pub(crate) async fn route(&self) -> Option<Route> {
         let mut session = self.session.get()?.clone();
         loop {
-            if let SessionState::Connected { address, .. } = &*session.borrow_and_update() {
-                return Some(address.clone());
+            if let Some(route) = session.borrow_and_update().route() {
+                return Some(route);
             }
             session.changed().await.ok()?;
         }

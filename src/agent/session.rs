@@ -1,10 +1,12 @@
 //! The session with the leader: discovery by redirect, reconnection with backoff, and fencing of stale leaders.
 
 mod applier;
+mod contact;
 mod exchange;
 mod history;
 mod link;
 mod redial;
+mod search;
 mod set;
 mod silence;
 mod standby;
@@ -21,7 +23,7 @@ use quorate_base::{Backoff, Mono};
 use quorate_model::node::MAX_CONDITION;
 use quorate_model::task::cut;
 use quorate_model::{NodeCondition, NodeFacts};
-use quorate_pki::Profile;
+use quorate_pki::{LeaderPath, Profile};
 use quorate_runtime::innermost;
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{Fence, Hello, Redirect, session_response};
@@ -38,8 +40,10 @@ use crate::task::core::Core;
 use crate::task::ledger::Change;
 use crate::task::worker::Worker;
 use applier::Applier;
+use contact::{Contact, PendingHello};
 use link::Link;
 use redial::Redial;
+use search::Search;
 use set::Set;
 use standby::Standbys;
 use target::Targets;
@@ -107,6 +111,7 @@ pub(crate) struct Session {
     relays: Arc<Relays>,
     state: watch::Sender<SessionState>,
     channel: watch::Sender<Option<Channel>>,
+    contact: watch::Sender<Contact>,
     targets: Mutex<Targets>,
     /// The assignment set, kept across sessions.
     set: Mutex<Set>,
@@ -125,6 +130,7 @@ impl Session {
         identity: Identity,
     ) -> Self {
         let targets = Mutex::new(Targets::new(core.fork("targets")));
+        let contact = watch::Sender::new(Contact::new(core.clock.monotonic()));
         let state = watch::Sender::new(SessionState::Connecting);
         Self {
             core,
@@ -135,6 +141,7 @@ impl Session {
             relays,
             state,
             channel: watch::Sender::default(),
+            contact,
             targets,
             set: Mutex::default(),
             applier: Applier::default(),
@@ -163,17 +170,19 @@ impl Session {
         let mut redirects = 0;
         let mut known = BTreeSet::new();
         let mut standbys = Standbys::new(self);
+        let mut search = self.search();
         let mut handover = None;
         let mut wait = Duration::ZERO;
         let mut lost = None;
         loop {
             let (address, opened) = match handover.take() {
                 Some((address, opened)) => (address, Ok(opened)),
-                None => self.next_session(&mut standbys, wait, lost.take(), &mut known).await,
+                None => self.next_session(&mut standbys, &mut search, wait, lost.take(), &mut known).await,
             };
             let (end, welcomed);
-            (end, welcomed, handover) = self.run_once(&address, opened, &mut standbys).await;
+            (end, welcomed, handover) = self.run_once(&address, opened, &mut standbys, &mut search).await;
             self.channel.send_replace(None);
+            self.contact.send_modify(|contact| contact.session_ended(self.core.clock.monotonic()));
             self.core.reporter.rewind();
             if let Some(Welcomed { lease, .. }) = welcomed {
                 retry.set_lease(lease);
@@ -196,7 +205,12 @@ impl Session {
                     lock(&self.targets).prefer(leader);
                     if redirects <= MAX_REDIRECTS { wait } else { retry.next_delay() }
                 }
-                End::Refused(_) => refused.next_delay(),
+                End::Refused(_) => {
+                    let delay = refused.next_delay();
+                    let retry_at = self.core.clock.monotonic().saturating_add(delay + PARALLEL_DIAL_DELAY);
+                    self.contact.send_modify(|contact| contact.postpone(retry_at));
+                    delay
+                }
                 End::Gap(_) => {
                     lock(&self.targets).prefer(address);
                     retry.next_delay()
@@ -209,7 +223,7 @@ impl Session {
                     // repeated failure.
                     if stable { standbys.welcome_wait(None) } else { retry.next_delay() }
                 }
-                End::Broken(_) => retry.after_unreachable(self.known_managers()),
+                End::Broken(_) => retry.after_unreachable(self.managers().len()),
                 End::Redirected(None) => retry.next_delay(),
             };
             wait = wait.max(retry.within(std::mem::take(&mut *lock(&self.spread))));
@@ -221,6 +235,7 @@ impl Session {
     async fn next_session(
         &self,
         standbys: &mut Standbys<'_>,
+        search: &mut Search<'_>,
         wait: Duration,
         lost: Option<String>,
         known: &mut BTreeSet<String>,
@@ -235,6 +250,7 @@ impl Session {
         tokio::select! {
             biased;
             (address, opened) = standbys.handover() => (address, Ok(opened)),
+            Some((address, opened)) = search.next() => (address, Ok(opened)),
             reached = dialled => reached,
         }
     }
@@ -246,6 +262,7 @@ impl Session {
         address: &str,
         opened: Result<Opened, End>,
         standbys: &mut Standbys<'_>,
+        search: &mut Search<'_>,
     ) -> (End, Option<Welcomed>, Option<Handover>) {
         let mut welcomed = None;
         standbys.session_started(address);
@@ -258,7 +275,11 @@ impl Session {
                     handover = standbys.handover() => if self.is_valid_welcome(&handover.1) {
                         break Ok(handover);
                     },
+                    // Before the search, so that it sees every message that has arrived.
                     ended = &mut serving => break ended,
+                    Some(handover) = search.next() => if self.is_valid_welcome(&handover.1) {
+                        break Ok(handover);
+                    },
                 }
             }
         };
@@ -269,16 +290,18 @@ impl Session {
         }
     }
 
-    /// Whether a stream's first message is a welcome with an acceptable fence.
+    /// Whether a stream's first message is a welcome of this cluster with an acceptable fence.
     fn is_valid_welcome(&self, (_, first): &Opened) -> bool {
         let session_response::Body::Welcome(welcome) = first else { return false };
-        self.check_leader(welcome).is_ok()
+        let cluster = Arc::clone(&self.core.ledger.read().cluster);
+        let is_own_cluster = cluster.is_empty() || *cluster == *welcome.cluster_id;
+        is_own_cluster && self.check_leader(welcome).is_ok()
     }
 
-    /// The number of distinct manager addresses.
-    fn known_managers(&self) -> usize {
+    /// The learned and the configured addresses of managers.
+    fn managers(&self) -> BTreeSet<String> {
         let contents = self.core.ledger.read();
-        contents.managers.iter().chain(&self.config.managers).collect::<BTreeSet<_>>().len()
+        contents.managers.iter().chain(&self.config.managers).cloned().collect()
     }
 
     fn next_target(&self) -> String {
@@ -369,6 +392,7 @@ impl Session {
     async fn open(&self, address: &str) -> Result<Opened, End> {
         let open = async {
             let mut link = self.dial(address, self.hello()).await?;
+            let _pending = PendingHello::new(&self.contact);
             let first = link.next().await?;
             Ok((link, first))
         };
@@ -383,7 +407,7 @@ impl Session {
         let endpoint = endpoint.map_err(|error| broken("cannot dial", &error))?;
         let channel =
             endpoint.connect().await.map_err(|error| broken("cannot connect", &innermost(&error)))?;
-        let link = Link::open(channel, hello).await;
+        let link = Link::open(channel, LeaderPath::Direct, hello).await;
         link.map_err(|status| End::Broken(status.message().to_owned()))
     }
 

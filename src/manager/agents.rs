@@ -6,4 +6,5 @@ pub(crate) mod enrollment;
 pub(crate) mod leading;
 pub(crate) mod liveness;
 pub(crate) mod network_map;
+pub(crate) mod proxy;
 pub(crate) mod volumes;

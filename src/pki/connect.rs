@@ -96,7 +96,7 @@ impl Security {
         if !self.allows_host(host) {
             return Err(EndpointError::Unprotected { profile, address: address.to_owned() });
         }
-        Ok(Dialer { endpoint: Box::new(tune(endpoint, profile)), tls: self.tls().cloned() })
+        Ok(Dialer { endpoint: Box::new(tune(endpoint, profile)), tls: self.tls().cloned(), paths: None })
     }
 
     /// Whether the mode allows traffic with `host`. A name other than `localhost` may resolve to anywhere.

@@ -1,6 +1,6 @@
 //! Opens connections in any security mode.
 
-use std::{error::Error, io, sync::Arc};
+use std::{error::Error, io, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
 use rustls::CertificateError;
@@ -12,7 +12,10 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::Service;
 
-use crate::Tls;
+use crate::{
+    Tls,
+    proxy::{Proxy, first_success},
+};
 
 /// A byte stream, with or without TLS.
 pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -24,6 +27,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 pub struct Dialer {
     pub(crate) endpoint: Box<Endpoint>,
     pub(crate) tls: Option<Tls>,
+    /// Set by [`crate::Security::leader_dialer`]: the proxy, if any, of each path in order of preference.
+    pub(crate) paths: Option<Arc<[Option<Proxy>]>>,
 }
 
 impl Dialer {
@@ -35,8 +40,8 @@ impl Dialer {
 
     /// A channel that connects at its first call, and again after each failure.
     pub fn connect_lazy(&self) -> Channel {
-        match self.tls {
-            Some(_) => self.endpoint.connect_with_connector_lazy(self.connector()),
+        match self.connector() {
+            Some((endpoint, connector)) => endpoint.connect_with_connector_lazy(connector),
             None => crate::open(&self.endpoint),
         }
     }
@@ -46,8 +51,8 @@ impl Dialer {
     /// # Errors
     /// The connection or the handshake failed or timed out.
     pub async fn connect(&self) -> Result<Channel, tonic::transport::Error> {
-        match self.tls {
-            Some(_) => Box::pin(self.endpoint.connect_with_connector(self.connector())).await,
+        match self.connector() {
+            Some((endpoint, connector)) => Box::pin(endpoint.connect_with_connector(connector)).await,
             None => crate::connect(&self.endpoint).await,
         }
     }
@@ -57,17 +62,23 @@ impl Dialer {
     /// # Errors
     /// The connection or the handshake failed.
     pub async fn stream(&self) -> io::Result<Box<dyn Io>> {
-        let tcp = self.tcp().await?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(tcp)) };
+        let Some(paths) = &self.paths else { return self.stream_over(None).await };
+        let attempts: Vec<_> = paths.iter().map(|proxy| self.stream_over(proxy.as_ref())).collect();
+        first_success(attempts).await
+    }
+
+    async fn stream_over(&self, proxy: Option<&Proxy>) -> io::Result<Box<dyn Io>> {
+        let transport = self.transport(proxy).await?;
+        let Some(tls) = &self.tls else { return Ok(transport) };
         let (config, name) = tls.client_config(self.host())?;
-        match TlsConnector::from(Arc::new(config)).connect(name, tcp).await {
+        match TlsConnector::from(Arc::new(config)).connect(name, transport).await {
             Ok(stream) => Ok(Box::new(stream)),
             // A plaintext server responds with something else or hangs up.
             Err(error)
                 if tls.permissive
                     && matches!(cause(&error), None | Some(rustls::Error::InvalidMessage(_))) =>
             {
-                Ok(Box::new(self.tcp().await?))
+                self.transport(proxy).await
             }
             Err(error) => Err(match cause(&error) {
                 Some(cause) => io::Error::new(error.kind(), HandshakeError(describe(cause))),
@@ -80,7 +91,18 @@ impl Dialer {
         self.endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']'])
     }
 
-    async fn tcp(&self) -> io::Result<TcpStream> {
+    async fn transport(&self, proxy: Option<&Proxy>) -> io::Result<Box<dyn Io>> {
+        match proxy {
+            Some(proxy) => Ok(Box::new(Box::pin(proxy.connect()).await?)),
+            None => Ok(Box::new(self.tcp().await?)),
+        }
+    }
+
+    /// Opens a bare TCP connection, for bytes that their sender has secured. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// The connection failed.
+    pub async fn tcp(&self) -> io::Result<TcpStream> {
         let tcp = match self.local_tcp().await {
             Some(tcp) => tcp,
             None => {
@@ -97,8 +119,14 @@ impl Dialer {
         TcpStream::connect(local).await.ok()
     }
 
-    fn connector(&self) -> Connector {
-        Connector(self.clone())
+    /// `None` if tonic's own connector will do.
+    fn connector(&self) -> Option<(Box<Endpoint>, Connector)> {
+        if self.tls.is_none() && self.paths.is_none() {
+            return None;
+        }
+        // The connector applies the timeout. tonic's would not be a `ConnectError`, which shows that nothing was sent.
+        let endpoint = Endpoint::clone(&self.endpoint).connect_timeout(Duration::MAX);
+        Some((Box::new(endpoint), Connector(self.clone())))
     }
 }
 
@@ -115,7 +143,11 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, _: Uri) -> Self::Future {
         let dialer = self.0.clone();
-        Box::pin(async move { Ok(TokioIo::new(dialer.stream().await?)) })
+        let limit = dialer.endpoint.get_connect_timeout().unwrap_or(Duration::MAX);
+        Box::pin(async move {
+            let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
+            tokio::time::timeout(limit, dialer.stream()).await.map_err(late)?.map(TokioIo::new)
+        })
     }
 }
 

@@ -8,7 +8,10 @@ use quorate_proto::ca::{self as pb, enrollment_service_client::EnrollmentService
 use tonic::{Code, Status, transport::Channel};
 
 pub use self::contact::Contact;
-use crate::{Certificate, JoinToken, Membership, PkiError, Profile, Security, Tls, directory, tls::Material};
+use crate::{
+    Certificate, JoinToken, LeaderPath, Membership, PkiError, Profile, Security, Tls, directory,
+    tls::Material,
+};
 
 /// Time limit for one call that does not wait for changes.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -124,10 +127,13 @@ impl Tls {
         at_any(&self.addresses(seeds), |address| self.leave_at(address)).await
     }
 
-    async fn leave_at(&self, mut address: String) -> Result<(), PkiError> {
+    async fn leave_at(&self, address: String) -> Result<(), PkiError> {
+        let mut manager = client(self, &address)?;
         for _hop in 0..2 {
-            match client(self, &address)?.leave(pb::LeaveRequest {}).await.map(tonic::Response::into_inner) {
-                Ok(response) if !response.redirect.is_empty() => address = response.redirect,
+            match manager.leave(pb::LeaveRequest {}).await.map(tonic::Response::into_inner) {
+                Ok(response) if !response.redirect.is_empty() => {
+                    manager = leader_client(self, &response.redirect, &address)?
+                }
                 Err(status) if status.code() != Code::Unauthenticated => return Err(status.into()),
                 _ => return Ok(()),
             }
@@ -185,6 +191,18 @@ pub(crate) fn client(tls: &Tls, address: &str) -> Result<EnrollmentServiceClient
     Ok(EnrollmentServiceClient::new(
         dialer.map_err(|error| PkiError::invalid(error.to_string()))?.connect_lazy(),
     ))
+}
+
+/// Like [`client`], for the `leader` that `follower` has named. It goes through the follower if it must.
+pub(crate) fn leader_client(
+    tls: &Tls,
+    leader: &str,
+    follower: &str,
+) -> Result<EnrollmentServiceClient<Channel>, PkiError> {
+    let paths = [LeaderPath::Direct, LeaderPath::Proxy(follower.to_owned())];
+    let dialer = Security::Tls(tls.clone()).strict().leader_dialer(leader, &paths);
+    let dialer = dialer.map_err(|error| PkiError::invalid(error.to_string()))?;
+    Ok(EnrollmentServiceClient::new(dialer.connect_lazy()))
 }
 
 impl From<Status> for PkiError {

@@ -26,6 +26,7 @@ mod local_routes;
 mod mode;
 mod preface;
 mod profile;
+mod proxy;
 mod renew;
 #[cfg(quorate_sim)]
 mod sim;
@@ -55,6 +56,7 @@ pub use listen::{ListenError, Listener};
 pub use local_routes::LocalRoute;
 pub use mode::{Mode, UnknownMode};
 pub use profile::Profile;
+pub use proxy::{LeaderPath, PROXY_CHUNK_BYTES};
 pub use quorate_proto::ca::ManagerAddresses;
 pub use renew::{Membership, RENEWAL_POLL};
 pub use tls::Tls;

@@ -7,8 +7,12 @@ use quorate_proto::ca as pb;
 use tracing::{debug, info, warn};
 
 use crate::{
-    Certificate, ManagerAddresses, PkiError, Role, Tls, authority::BACKDATE, directory, enroll::client,
-    tls::KeyedCertificate, verify::Roots,
+    Certificate, ManagerAddresses, PkiError, Role, Tls,
+    authority::BACKDATE,
+    directory,
+    enroll::{client, leader_client},
+    tls::KeyedCertificate,
+    verify::Roots,
 };
 
 /// How long a manager holds a renewal request while nothing changes.
@@ -51,15 +55,17 @@ impl Tls {
         let mut local = self.shared.local.subscribe();
         let mut revision = self.certificate().and_then(|own| own.revision).unwrap_or(0);
         let mut next = None;
+        let mut redirected_by: Option<String> = None;
         loop {
             local.mark_unchanged();
             let all = self.addresses(seeds);
             turn += 1;
             let address =
                 next.take().or_else(|| all.get(turn % all.len().max(1)).cloned()).unwrap_or_default();
+            let follower = redirected_by.take();
             let mut settled = false;
             let result = tokio::select! {
-                result = self.poll(&address, &mut revision, || settled = true) => result,
+                result = self.poll(&address, follower.as_deref(), &mut revision, || settled = true) => result,
                 _ = local.changed() => Ok(None),
             };
             if settled {
@@ -69,7 +75,11 @@ impl Tls {
                 }
             }
             match result {
-                Ok(address) => next = address,
+                Ok(target) => {
+                    next = target;
+                    let is_redirect = next.as_ref().is_some_and(|next| *next != address);
+                    redirected_by = is_redirect.then_some(address);
+                }
                 Err(PkiError::Refused(reason)) => {
                     if self
                         .shared
@@ -92,10 +102,14 @@ impl Tls {
     async fn poll(
         &self,
         address: &str,
+        redirected_by: Option<&str>,
         revision: &mut u64,
         mut settled: impl FnMut(),
     ) -> Result<Option<String>, PkiError> {
-        let mut client = client(self, address)?;
+        let mut client = match redirected_by {
+            Some(follower) => leader_client(self, address, follower)?,
+            None => client(self, address)?,
+        };
         let mut wait = false;
         loop {
             let own =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use prost::bytes::Bytes;
 use quorate_base::sync::lock;
-use quorate_pki::{Profile, Security};
+use quorate_pki::Security;
 use quorate_runtime::Fault;
 use quorate_runtime::docker::{ImageRequest, ImageSource};
 use quorate_wire::agent::node_storage_service_client::NodeStorageServiceClient;
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use crate::config::AgentConfig;
-use crate::leader::SessionState;
+use crate::leader::{Route, SessionState};
 
 /// The time limit of a call. It exceeds the leader's wait for new orders.
 const TIMEOUT: Duration = Duration::from_secs(45);
@@ -31,11 +31,7 @@ pub(crate) struct StorageClient {
     pub(crate) agent_id: String,
     security: Security,
     session: OnceLock<watch::Receiver<SessionState>>,
-    connection: Mutex<Option<(String, Channel)>>,
-}
-
-fn manager(state: &SessionState) -> Option<&String> {
-    if let SessionState::Connected { address, .. } = state { Some(address) } else { None }
+    connection: Mutex<Option<(Route, Channel)>>,
 }
 
 impl StorageClient {
@@ -62,15 +58,13 @@ impl StorageClient {
         let lost = || Status::unavailable("no manager responded");
         let mut session = self.session.get().ok_or_else(lost)?.clone();
         let attempt = async {
-            let address = session
-                .wait_for(|state| manager(state).is_some())
-                .await
-                .ok()
-                .and_then(|state| manager(&state).cloned());
-            let address = address.ok_or_else(lost)?;
+            let route =
+                session.wait_for(|state| state.route().is_some()).await.ok().and_then(|state| state.route());
+            let route = route.ok_or_else(lost)?;
             let client =
-                NodeStorageServiceClient::new(self.channel(&address)?).max_decoding_message_size(MAX_BYTES);
-            let moved = async { session.wait_for(|state| manager(state) != Some(&address)).await.is_ok() };
+                NodeStorageServiceClient::new(self.channel(&route)?).max_decoding_message_size(MAX_BYTES);
+            let moved =
+                async { session.wait_for(|state| state.route().as_ref() != Some(&route)).await.is_ok() };
             tokio::select! {
                 response = call(client) => response.map(Response::into_inner),
                 _ = moved => Err(lost()),
@@ -89,14 +83,14 @@ impl StorageClient {
         }
     }
 
-    fn channel(&self, address: &str) -> Result<Channel, Status> {
+    fn channel(&self, route: &Route) -> Result<Channel, Status> {
         let mut connection = lock(&self.connection);
-        if let Some((_, channel)) = connection.as_ref().filter(|(known, _)| known == address) {
+        if let Some((_, channel)) = connection.as_ref().filter(|(known, _)| known == route) {
             return Ok(channel.clone());
         }
-        let dialer = self.security.dialer(Profile::Agent, address);
+        let dialer = route.dialer(&self.security);
         let channel = dialer.map_err(|error| Status::unavailable(error.to_string()))?.connect_lazy();
-        *connection = Some((address.to_owned(), channel.clone()));
+        *connection = Some((route.clone(), channel.clone()));
         Ok(channel)
     }
 }

@@ -10,6 +10,7 @@ use quorate_base::sync::lock;
 use quorate_base::{Mono, Timestamp};
 use quorate_model::TaskId;
 use quorate_model::health::instance_lease;
+use quorate_pki::LeaderPath;
 use quorate_wire::agent::{
     AssignmentSet, Heard, Heartbeat, Report, SessionRequest, SetWanted, StatusBatch, session_request,
     session_response,
@@ -18,9 +19,11 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::watch;
 
 use super::applier::{self, Applied};
+use super::contact::Contact;
 use super::link::Link;
 use super::silence::Silence;
 use super::{End, Handover, Session, SessionState, Welcome};
+use crate::leader::Route;
 use crate::node::machine::MachineState;
 
 /// Maximum statuses per message.
@@ -97,6 +100,10 @@ impl Session {
         let mut halting = self.worker.halting();
         let mut shape = self.shape(&mut link);
         let (applier, mut applied) = applier::Sender::new(welcome.recorded);
+        self.contact.send_modify(|contact| {
+            contact.session_started(clock.monotonic(), welcome.heartbeat, welcome.lease);
+            contact.proxied_leader = (link.path != LeaderPath::Direct).then(|| address.to_owned());
+        });
         let mut exchange = Exchange::new(clock.monotonic(), welcome, applier);
         lock(&self.set).begin();
         let end = loop {
@@ -109,7 +116,8 @@ impl Session {
                 message = link.next() => match message {
                     Ok(message) => {
                         exchange.silence.reset(clock.monotonic());
-                        self.take(&mut exchange, address, message)?;
+                        self.contact.send_modify(|contact| contact.received(clock.monotonic()));
+                        self.take(&mut exchange, address, &link.path, message)?;
                     }
                     Err(end) => break end,
                 },
@@ -184,9 +192,21 @@ impl Session {
         if is_first {
             let leader = exchange.welcome.leader.clone();
             tracing::info!(address, leader, tasks = self.worker.count(), "session established");
+            if let LeaderPath::Proxy(proxy) = &link.path {
+                tracing::warn!(
+                    address,
+                    proxy,
+                    "cannot reach the leader directly; using another manager as a proxy"
+                );
+            }
+            let Route { address, paths } = self.route(address, &link.path);
             self.channel.send_replace(Some(link.channel.clone()));
-            self.state.send_replace(SessionState::Connected { address: address.to_owned(), leader });
+            self.state.send_replace(SessionState::Connected { address, leader, paths });
         }
+    }
+
+    fn route(&self, address: &str, path: &LeaderPath) -> Route {
+        Route::new(address, path, &self.core.ledger.read().managers)
     }
 
     /// Builds a heartbeat, and schedules the next.
@@ -198,6 +218,9 @@ impl Session {
         let Welcome { heartbeat, lease, .. } = exchange.welcome;
         exchange.beat = now.saturating_add(heartbeat.saturating_mul(stretch));
         exchange.silence.set_lease(lease.saturating_mul(stretch));
+        self.contact.send_modify(|contact| {
+            contact.sent_heartbeat(now, heartbeat.saturating_mul(stretch), lease.saturating_mul(stretch));
+        });
         *lock(&self.spread) = heartbeat.saturating_mul(stretch - 1);
         exchange.open = 0;
         let usage = self.machine.usage().filter(|usage| exchange.measured != Some(usage.at));
@@ -209,9 +232,12 @@ impl Session {
         let elapsed = now.since(exchange.began).as_millis();
         let ledger_error =
             self.core.ledger.write_error().map(|error| format!("cannot write the ledger: {error}"));
+        let proxy_warning = self.contact.borrow().proxied_leader.as_ref().map(|leader| {
+            format!("reaches the leader only through another manager: check the network from this node to {leader}")
+        });
         Heartbeat {
             lease_request: if requests_lease { u64::try_from(elapsed + 1).unwrap_or(0) } else { 0 },
-            warnings: ledger_error.into_iter().collect(),
+            warnings: ledger_error.into_iter().chain(proxy_warning).collect(),
             applied_sequence: exchange.applied.number,
             set_hash: exchange.applied.hash,
             usage: usage.map(|usage| usage.usage),
@@ -240,6 +266,7 @@ impl Session {
         &self,
         exchange: &mut Exchange<'_>,
         address: &str,
+        path: &LeaderPath,
         message: session_response::Body,
     ) -> Result<(), End> {
         match message {
@@ -268,7 +295,9 @@ impl Session {
             session_response::Body::Refusal(refusal) => {
                 return Err(End::Refused(format!("{}: {}", refusal.reason, refusal.message)));
             }
-            session_response::Body::OpenRelay(open) => self.relays.open(address, open.relay_id),
+            session_response::Body::OpenRelay(open) => {
+                self.relays.open(self.route(address, path), open.relay_id)
+            }
             session_response::Body::Heard(heard) => self.take_heard(exchange, heard),
             session_response::Body::Welcome(_) => {
                 return Err(End::Broken("received a second welcome".to_owned()));
@@ -279,6 +308,7 @@ impl Session {
 
     fn take_heard(&self, exchange: &mut Exchange<'_>, heard: Heard) {
         self.advance(heard.position);
+        self.contact.send_modify(Contact::acknowledged);
         self.learn(heard.managers);
         self.worker.follow_version(heard.cluster_version);
         self.core.orphans.expire(|unit| heard.replaced_orphans.contains(&unit.to_string()));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::stream::{PollNext, select_with_strategy};
+use quorate_pki::LeaderPath;
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
 use quorate_wire::agent::{
     Hello, NodeFacts, SessionRequest, SessionResponse, session_request, session_response,
@@ -31,11 +32,13 @@ pub(super) struct Link {
     pub(super) facts: Option<NodeFacts>,
     /// The connection, which other streams to this manager may share.
     pub(super) channel: Channel,
+    /// The way that the connection takes.
+    pub(super) path: LeaderPath,
 }
 
 impl Link {
     /// Opens the stream with its first message.
-    pub(super) async fn open(channel: Channel, hello: Hello) -> Result<Self, Status> {
+    pub(super) async fn open(channel: Channel, path: LeaderPath, hello: Hello) -> Result<Self, Status> {
         let (heartbeats, first) = mpsc::channel(HEARTBEATS);
         let (outbound, second) = mpsc::channel(1);
         let facts = hello.facts.clone();
@@ -45,7 +48,7 @@ impl Link {
             select_with_strategy(ReceiverStream::new(first), ReceiverStream::new(second), heartbeats_first);
         let mut client = AgentServiceClient::new(channel.clone()).max_decoding_message_size(MAX_BYTES);
         let inbound = client.session(messages).await?.into_inner();
-        Ok(Self { heartbeats, outbound, inbound, facts, channel })
+        Ok(Self { heartbeats, outbound, inbound, facts, channel, path })
     }
 
     /// Receives the next message, skipping unknown kinds from newer managers. Cancel safe.

@@ -241,13 +241,17 @@ impl Dispatcher {
         Box::pin(stream::once(begun).flatten())
     }
 
+    /// The address of the leader's agent port. Empty if no leader is known.
+    pub(crate) fn leader_address(&self) -> String {
+        let leader = self.core.node.leadership().borrow().leader.clone().map(|l| l.name).unwrap_or_default();
+        self.core.node.view().manager_named(&leader).map(|m| m.agent_addr.clone()).unwrap_or_default()
+    }
+
     fn redirect(&self) -> session_response::Body {
         let view = self.core.node.view();
-        let leader = self.core.node.leadership().borrow().leader.clone().map(|l| l.name).unwrap_or_default();
-        let leader_address = view.manager_named(&leader).map(|m| m.agent_addr.clone()).unwrap_or_default();
         let is_outdated = self.core.node.is_removed() || !self.core.node.may_serve();
         session_response::Body::Redirect(pb::Redirect {
-            leader_address,
+            leader_address: self.leader_address(),
             managers: if is_outdated { Vec::new() } else { agent_addresses(&view) },
         })
     }

@@ -10,7 +10,7 @@ use tracing::error;
 
 use super::{Listeners, StartError, observer, threads::Threads};
 use crate::{
-    agents::{dispatcher::Dispatcher, enrollment, network_map::MapService, volumes},
+    agents::{dispatcher::Dispatcher, enrollment, network_map::MapService, proxy, volumes},
     api::{self, Context},
     backups,
     blobs::{Blobs, replication::Replicator},
@@ -107,6 +107,7 @@ fn node_routes(context: &Context<'_>, listeners: &Listeners, group: &TaskGroup) 
     let agents = Routes::new(sessions)
         .add_service(dispatcher.secret_service())
         .add_service(MapService::server(core, dispatcher))
+        .add_service(proxy::server(core, dispatcher, group))
         .add_service(volumes::server(core, blobs));
     // Inside the gate, which refuses a caller before any of its messages is read.
     let agents = intake::bound(agents, intake::BUDGET_BYTES);

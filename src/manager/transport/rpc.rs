@@ -30,7 +30,7 @@ use self::failures::Failures;
 use crate::request::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
-const OTHERS: [&str; 28] = [
+const OTHERS: [&str; 30] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -38,6 +38,8 @@ const OTHERS: [&str; 28] = [
     "/quorate.agent.v1.AgentService/Relay",
     "/quorate.agent.v1.AgentService/Session",
     "/quorate.agent.v1.NetworkMapService/SyncNetwork",
+    "/quorate.agent.v1.ProxyService/FindLeader",
+    "/quorate.agent.v1.ProxyService/Proxy",
     "/quorate.agent.v1.SecretDeliveryService/FetchSecrets",
     "/quorate.ca.v1.EnrollmentService/CheckJoin",
     "/quorate.ca.v1.EnrollmentService/GetRoot",
@@ -307,6 +309,7 @@ mod tests {
                 include_str!("../../../proto/quorate/raft/v1/keyring.proto"),
             ),
             ("quorate.agent.v1.AgentService", include_str!("../../../proto/quorate/agent/v1/agent.proto")),
+            ("quorate.agent.v1.ProxyService", include_str!("../../../proto/quorate/agent/v1/proxy.proto")),
             ("quorate.raft.v1.RaftService", include_str!("../../../proto/quorate/raft/v1/raft.proto")),
         ];
         let mut defined = BTreeSet::new();

@@ -33,7 +33,7 @@ impl Worker {
     /// Covers tasks that started under an earlier release or setting, and those whose copy is damaged or was not written.
     async fn backfill_kept(&self) {
         let mut verified = BTreeSet::<Unit>::new();
-        while self.core.secrets.manager().await.is_some() {
+        while self.core.secrets.route().await.is_some() {
             let running = BTreeSet::from_iter(self.kept_units(|state| state == TaskState::Running));
             verified = &verified & &running;
             for unit in &running - &verified {

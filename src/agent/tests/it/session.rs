@@ -7,6 +7,7 @@ mod group;
 mod health;
 mod history;
 mod overload;
+mod proxy;
 mod silence;
 mod standby;
 

@@ -4,3 +4,4 @@ pub(crate) mod cluster;
 mod join;
 mod lifecycle;
 mod ports;
+mod proxy;

@@ -132,3 +132,13 @@ fn a_request_from_openssl_keeps_its_curve() {
         "0ee75203db0e8b5005ab1c642e14a7baf64f0be5"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_while_connecting_shows_that_nothing_was_sent() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = holder(&authority(), Role::User, Duration::ZERO);
+    let dialer = client.dialer(Profile::Api, &silent.local_addr().unwrap().to_string()).unwrap();
+    let error = dialer.connect().await.unwrap_err();
+    let mut causes = std::iter::successors(std::error::Error::source(&error), |&cause| cause.source());
+    assert!(causes.any(|cause| cause.is::<tonic::ConnectError>()), "{error:?}");
+}

@@ -12,11 +12,11 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from e2e.application.engines import containers, expect_untouched
 from e2e.application.outages import control_network_cut, hosts_paused, slow_flush_environment, slow_flushes
 from e2e.harness.bed import HOSTS, MANAGERS, kill, run, start, until
 from e2e.harness.checks import Failure, exit_on_failure, expect, passed
 from e2e.harness.cli import attempt, document, leader, quorate, until_healthy
+from e2e.harness.engines import containers, expect_untouched
 from e2e.harness.load import Load, Result, expect_no_failures, expect_rows_kept, request
 
 HERE = Path(__file__).resolve().parent

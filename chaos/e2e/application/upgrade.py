@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from e2e.application import upgrade_data
-from e2e.application.engines import containers, expect_untouched
 from e2e.harness.bed import BED, HOSTS, MANAGERS, kill, run, start, until
 from e2e.harness.checks import Failure, exit_on_failure, expect, passed
 from e2e.harness.cli import quorate, until_healthy
+from e2e.harness.engines import containers, expect_untouched
 from e2e.harness.load import GATEWAY_PORT, Load, Result, expect_no_failures, expect_rows_kept, request
 from e2e.harness.paths import ROOT
 from e2e.harness.tasks import job

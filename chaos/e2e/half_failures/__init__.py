@@ -1,0 +1,1 @@
+"""Managers that fail by halves, and the mistakes of operators."""

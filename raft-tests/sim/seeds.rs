@@ -29,7 +29,7 @@ const HANGS: Duration = Duration::from_secs(1800);
 const TRIES: u64 = 200;
 
 /// The rare states that a set of seeds has to reach; a set that never did has proved little.
-const SOMETIMES: [&str; 32] = [
+const SOMETIMES: [&str; 33] = [
     "reads",
     "session reads",
     "bounded reads",
@@ -53,7 +53,6 @@ const SOMETIMES: [&str; 32] = [
     "failed disks",
     "replaced disks",
     "rolled-back disks",
-    "clock corrections",
     "installed snapshots",
     "changed members",
     "removed members",

@@ -445,7 +445,8 @@ fn views_name_what_the_state_numbers() {
     let failure = waiting.placement_failure.unwrap();
     assert_eq!((failure.nodes_evaluated, failure.reasons[0].filter.as_str()), (2, "cpu"));
     assert_eq!(failure.summary, "2 of 2 nodes: need 4 CPU, best free 3.25");
-    assert_eq!(waiting.not_before.unwrap().seconds, 1_796_000_010);
+    // The story ends by setting the time back an hour.
+    assert_eq!(waiting.not_before.unwrap().seconds, 1_796_000_010 - 3_600);
 
     let job = api::job(&state, state.job(JobId(0)).unwrap());
     assert_eq!((job.name.as_str(), job.version, job.etag.as_str()), ("web", 3, "W/\"34\""));

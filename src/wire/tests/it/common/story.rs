@@ -275,6 +275,30 @@ fn version_3() -> Vec<Command> {
     ]
 }
 
+/// The commands of version 4, which follow `earlier` others.
+fn version_4(earlier: usize) -> Vec<Command> {
+    use quorate_state::pb::{ClockRewind, ClockTick, clock_operation::Action};
+    let version = ClusterVersion::V4;
+    let capabilities = ["spec/2".to_owned()].into();
+    let facts = Arc::new(NodeFacts { capabilities, task_memory_limit: 6 << 30, ..facts("a") });
+    let mut commands = vec![
+        Command::UpsertManager {
+            manager: Manager { can_follow: version, ..manager(0x1122_3344_5566_7788, "m1") },
+        },
+        Command::RaiseVersion { version },
+        Command::RegisterNode { name: name("n1"), agent: "agent-1".into(), facts },
+        Action::Tick(ClockTick {}).into(),
+    ];
+    let from_ms = time_of(earlier + commands.len()).as_millis();
+    commands.push(Action::Rewind(ClockRewind { from_ms, to_ms: from_ms - 3_600_000 }).into());
+    commands
+}
+
+/// When the command at `index` is proposed.
+fn time_of(index: usize) -> Timestamp {
+    START.saturating_add(Duration::from_millis(index as u64 * 250))
+}
+
 /// An operation of each area.
 fn operations() -> Vec<Command> {
     use quorate_state::pb;
@@ -373,8 +397,11 @@ fn runs() -> [Command; 2] {
 /// Every kind of command, some from users with a request id, some from controllers with a fence.
 pub(crate) fn story() -> Vec<Envelope> {
     let version_1 = members().into_iter().chain(work());
-    let commands = version_1.chain(version_2()).chain(operations()).chain(runs()).chain(version_3());
+    let mut commands: Vec<Command> =
+        version_1.chain(version_2()).chain(operations()).chain(runs()).chain(version_3()).collect();
+    commands.extend(version_4(commands.len()));
     commands
+        .into_iter()
         .enumerate()
         .map(|(i, command)| {
             let user = matches!(
@@ -387,7 +414,7 @@ pub(crate) fn story() -> Vec<Envelope> {
                 _ => Actor::Manager(name("m1")),
             };
             Envelope {
-                proposed_at: START.saturating_add(Duration::from_millis(i as u64 * 250)),
+                proposed_at: time_of(i),
                 fence: (!user).then_some(Term(2)),
                 actor,
                 request: user.then(|| Request {

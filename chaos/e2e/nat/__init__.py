@@ -1,0 +1,1 @@
+"""The drill of managers behind NAT."""

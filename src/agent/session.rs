@@ -23,7 +23,7 @@ use quorate_base::{Backoff, Mono};
 use quorate_model::node::MAX_CONDITION;
 use quorate_model::task::cut;
 use quorate_model::{NodeCondition, NodeFacts};
-use quorate_pki::{LeaderPath, Profile};
+use quorate_pki::{LeaderPath, Profile, Security};
 use quorate_runtime::innermost;
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{Fence, Hello, Redirect, session_response};
@@ -243,7 +243,7 @@ impl Session {
         let dialled = async {
             tokio::select! {
                 () = self.core.clock.sleep(wait) => {}
-                () = reachable(lost) => {}
+                () = reachable(&self.config.security, lost) => {}
             }
             self.connect(known).await
         };
@@ -554,9 +554,10 @@ struct Welcomed {
 }
 
 /// Completes only if the manager at `address` accepts a connection on the first attempt.
-async fn reachable(address: Option<String>) {
-    let taken = match address {
-        Some(address) => quorate_pki::knock(&address).await.is_ok(),
+async fn reachable(security: &Security, address: Option<String>) {
+    let dialer = address.and_then(|address| security.dialer(Profile::Agent, &address).ok());
+    let taken = match dialer {
+        Some(dialer) => Box::pin(dialer.tcp()).await.is_ok(),
         None => false,
     };
     if !taken {

@@ -253,8 +253,9 @@ async fn a_command_is_started_elsewhere_only_when_it_was_not_started() {
     assert_eq!(*lock(&second.started), 1, "it might run already");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_command_is_not_sent_to_a_manager_that_is_connected_but_silent() {
+    step_time();
     let group = group();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let silent_address = silent.local_addr().unwrap().to_string();

@@ -29,6 +29,9 @@ use crate::types::{DesiredRole, Peer, TypeConfig};
 
 /// How long an operator's request waits for a member that it names to respond.
 const RESPONSE_PATIENCE: Duration = Duration::from_secs(3);
+/// How long it waits for the probes to find a port that was just opened. The refusal must reach the client before
+/// its attempt times out.
+const PROBE_PATIENCE: Duration = Duration::from_millis(750);
 /// How often the request is evaluated meanwhile.
 const RESPONSE_POLL: Duration = Duration::from_millis(20);
 
@@ -383,10 +386,15 @@ impl Core {
         let begun = self.clock.monotonic();
         loop {
             let one = self.changing.lock().await;
-            let is_patient = self.clock.monotonic().since(begun) < self.timing.extend(RESPONSE_PATIENCE);
+            let waited = self.clock.monotonic().since(begun);
+            let is_patient = waited < self.timing.extend(RESPONSE_PATIENCE);
             match decide(&self.roster().await?) {
-                Err(MembershipError::Unreachable { .. } | MembershipError::Lagging { behind: None, .. })
-                    if is_patient => {}
+                // The roster gives a reason only for a blocked port.
+                Err(MembershipError::Unreachable { why: Some(_), .. }) if waited < PROBE_PATIENCE => {}
+                Err(
+                    MembershipError::Unreachable { why: None, .. }
+                    | MembershipError::Lagging { behind: None, .. },
+                ) if is_patient => {}
                 decided => return decided.map(|decision| (one, decision)),
             }
             // The member's own join request needs the lock.

@@ -105,7 +105,9 @@ impl Core {
         let mut text =
             "no leader is known: an election is in progress, or a majority of the managers is unreachable"
                 .to_owned();
-        if let Some(causes) = self.slowness() {
+        if let Some(finding) = self.node.rollback_finding() {
+            text = format!("manager {}: {finding}", self.name);
+        } else if let Some(causes) = self.slowness() {
             text = format!("{text} ({causes})");
         }
         ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER).with("manager", self.name.as_str())

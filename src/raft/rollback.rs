@@ -24,6 +24,8 @@ use crate::types::StoredMembership;
 
 /// How long a restarted sole voter waits for calls before it serves. It covers a retransmitted SYN and a status exchange.
 const LISTEN: Duration = Duration::from_millis(1200);
+/// How much longer it waits if none of its other nodes has called. Agents redial at least every two seconds by default.
+const LISTEN_FOR_NODES: Duration = Duration::from_secs(1);
 /// The interval at which new promises are saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -59,6 +61,11 @@ async fn listen(core: &Core) {
         core.raft.with_raft_state(move |state| is_sole_voter(state.membership_state.effective(), me));
     if core.peers.witness.is_listening() && is_alone.await.unwrap_or(false) {
         tokio::time::sleep(LISTEN).await;
+        let has_other_nodes = core.published.view().nodes().any(|node| node.name.as_str() != core.peer.name);
+        let has_heard_one = lock(&core.nodes_ahead).has_checked_other_node;
+        if has_other_nodes && !has_heard_one {
+            tokio::time::sleep(LISTEN_FOR_NODES).await;
+        }
     }
     core.peers.witness.stop_listening();
 }

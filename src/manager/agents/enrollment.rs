@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_pki::{Certificate, Connection, Identity, JoinToken, Profile, PublicKey, RENEWAL_POLL, Subject};
 use quorate_state::{
-    Actor, State,
+    Actor, Resource as _, State,
     ca::{authority, unknown_token},
     pb::{AuditContext, CaJoin, CaJoinToken, CaNode, ca_node_update::Change, ca_operation::Kind as Op},
 };
@@ -149,6 +149,7 @@ impl EnrollmentApi {
         if view.authority().is_none()
             || view.applied().index.0 < request.revision
             || self.core.leaving.is_cancelled()
+            || !self.core.node.may_serve()
         {
             return Err(not_ready());
         }
@@ -157,6 +158,9 @@ impl EnrollmentApi {
             view = self.core.view(None).await?;
         }
         let who = self.gate.admit(Profile::Agent, &view, certificate)?;
+        if self.has_forgotten_role(&view, &who, certificate) {
+            return Err(not_ready());
+        }
         let leader = self.leader_address(&view);
         let mut response = pb::RenewResponse {
             stale: leader.is_err() || *self.gate.isolated.borrow(),
@@ -188,6 +192,18 @@ impl EnrollmentApi {
             false => String::new(),
         };
         Ok(pb::RenewResponse { enrollment: Some(views::enrollment(&view, renewed)), ..response })
+    }
+
+    /// Whether the certificate has another role than the state, although nothing has changed that since it was issued.
+    /// Then this manager was rolled back, and must not demote the node, which would delete the better store.
+    fn has_forgotten_role(&self, view: &State, who: &Identity, certificate: &Certificate) -> bool {
+        let (Some(issued), Some(record)) = (certificate.revision, view.stored(CaNode::KIND, &who.name))
+        else {
+            return false;
+        };
+        // A restore, which does take roles back, begins with a new membership.
+        let last_change = record.changed.max(self.core.node.members_revision());
+        certificate.role() != Some(who.role) && last_change.0 <= issued
     }
 
     /// What the certificate shows that the state lacks: a restored manager's key, or a node's move to the new root.

@@ -24,12 +24,16 @@ const NODES_AGAINST_A_QUORUM: usize = 2;
 
 /// The nodes that have seen a state which this manager lacks, and when they last said so.
 #[derive(Debug, Default)]
-pub(crate) struct NodesAhead(BTreeMap<String, Mono>);
+pub(crate) struct NodesAhead {
+    reports: BTreeMap<String, Mono>,
+    /// Whether any node has been checked besides that of this machine, which would be rolled back with it.
+    pub(super) has_checked_other_node: bool,
+}
 
 impl NodesAhead {
     fn current(&mut self, now: Mono) -> Vec<&str> {
-        self.0.retain(|_, at| now.since(*at) < CURRENT);
-        self.0.keys().map(String::as_str).collect()
+        self.reports.retain(|_, at| now.since(*at) < CURRENT);
+        self.reports.keys().map(String::as_str).collect()
     }
 
     pub(super) fn warning(&mut self, now: Mono) -> Option<String> {
@@ -63,17 +67,22 @@ impl Node {
         self.core.peers.witness.may_serve()
     }
 
+    /// Why this manager has stopped serving, if a rollback is the cause.
+    pub fn rollback_finding(&self) -> Option<String> {
+        self.core.peers.witness.finding().as_ref().map(Finding::to_string)
+    }
+
     /// Whether this manager leads although its log lacks the state that `node` has `seen`, in which a term of 0 stands for
     /// any. It stops serving if enough nodes show that.
     pub async fn lacks(&self, node: &str, seen: StatePosition) -> bool {
         let core = &self.core;
-        let Some(term) = self.term_without(seen).await else { return false };
+        let Some(term) = self.term_without(node, seen).await else { return false };
         // A leader that was only deposed lacks later states as well.
         let is_confirmed = core.confirm_leadership().await.is_ok_and(|led| led.term == term);
         if is_confirmed && core.peers.witness.finding().is_none() {
             let now = core.clock.monotonic();
             let mut ahead = lock(&core.nodes_ahead);
-            ahead.0.insert(node.to_owned(), now);
+            ahead.reports.insert(node.to_owned(), now);
             let nodes = ahead.current(now);
             if nodes.len() >= NODES_AGAINST_A_QUORUM || is_sole_voter(&core.membership(), core.id) {
                 core.peers.witness.find(Finding::BehindNodes(nodes.join(" and ")));
@@ -83,13 +92,14 @@ impl Node {
     }
 
     /// The term that this manager leads, if its log lacks `seen`.
-    async fn term_without(&self, seen: StatePosition) -> Option<u64> {
+    async fn term_without(&self, node: &str, seen: StatePosition) -> Option<u64> {
         let core = &self.core;
         let epoch = epoch_of(core.header.epoch());
         let leads = core.raft.server_metrics().borrow_watched().state == ServerState::Leader;
         if !leads || seen.epoch < epoch {
             return None;
         }
+        lock(&core.nodes_ahead).has_checked_other_node |= node != core.peer.name;
         let me = core.id;
         let run = core.run;
         let missed_membership = core.missed_own_membership(seen.membership_index).await;

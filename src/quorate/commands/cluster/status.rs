@@ -1,5 +1,7 @@
 //! `cluster status`
 
+use quorate_wire::api::NoticeTopic;
+
 use super::{DIFFERENT, NO_LEADER, no_manager};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -26,7 +28,13 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     let managers = document["managers"].as_array().cloned().unwrap_or_default();
     let name = |manager: &serde_json::Value| manager["endpoint"].as_str().unwrap_or_default().to_owned();
     context.printer.list(&document, &managers, name, || view.to_text(&layout))?;
+    let mut notices = responses.iter().flat_map(|one| &one.answer).flat_map(|status| &status.notices);
+    let has_open_rollback =
+        notices.any(|notice| notice.topic() == NoticeTopic::Rollback && notice.ago.is_none());
     match view.health() {
+        Health::NoLeader if has_open_rollback => Err(Failure::new(NO_LEADER, "the cluster has no leader")
+            .hint("a manager was rolled back: follow its notice")
+            .hint(TASKS_WITHOUT_LEADER)),
         Health::Good => Ok(()),
         Health::Fragile => Err(fragile(&view, responses.iter().all(|one| one.answer.is_ok()))),
         Health::PartlyKnown => Err(Failure::new(

@@ -13,6 +13,7 @@ use quorate_wire::{
         self,
         CertificateRole::{self, Agent, Manager},
     },
+    ca::{RenewRequest, enrollment_service_client::EnrollmentServiceClient},
     common::duration,
 };
 use tonic::Code;
@@ -185,4 +186,24 @@ async fn a_plaintext_cluster_migrates_one_manager_at_a_time() {
         assert_eq!(list_jobs(&cluster, at, &plaintext).await.is_ok(), mode == Mode::MtlsPermissive);
     }
     until("a session", async || session(&cluster, cluster.leader().await, &agent, "n1").await.ok()).await;
+}
+
+#[tokio::test]
+async fn a_manager_that_has_forgotten_a_promotion_demotes_nobody() {
+    let cluster = SecureCluster::start(1).await;
+    let agent = cluster.agent("n1").await;
+    let renew = async |security: &Security| {
+        let request = RenewRequest { reissue: true, ..RenewRequest::default() };
+        EnrollmentServiceClient::new(cluster.agents(0, security)).renew(request).await
+    };
+    renew(&agent).await.unwrap();
+
+    // The certificate that the lost history gave it, at a revision that this manager has reached again.
+    let key = PublicKey::of(&agent.tls().unwrap().certificate().unwrap());
+    let revision = Some(cluster.manager(0).node().view().applied().index.0);
+    let subject = Subject { name: "n1", role: Role::Manager, key: &key, hosts: &[], revision };
+    let promoted = authority(&cluster).issue(subject, Clock::system().now(), DEFAULT_LIFETIME).unwrap();
+    fs::write(cluster.tls_dir("n1").join("node.pem"), promoted).unwrap();
+    let refused = renew(&Mode::Mtls.load(&cluster.tls_dir("n1")).unwrap()).await.unwrap_err();
+    assert_eq!(refused.code(), Code::Unavailable, "{refused}");
 }

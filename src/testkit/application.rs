@@ -30,7 +30,7 @@ pub(crate) const URGENT: &str = "urgent";
 pub(crate) const DATA: &str = "settings";
 
 /// More CPU than any machine has, in millicores.
-pub(crate) const TOO_LARGE: u64 = 64_000;
+const TOO_LARGE: u64 = 64_000;
 
 /// The first version of a job in [`DEPLOYED`]. It can run.
 pub(crate) fn first_release(rng: &mut Rng, name: &str, tag: u64) -> Result<JobSpec, Invalid> {

@@ -4,11 +4,14 @@
 //! has become of the other moves and of its own update. The waits are timed like those of `progress`.
 
 use quorate_model::{Job, JobSpec, SlotRole, Task};
+use quorate_state::pb::DeploymentStatus;
 
 use super::{
     Invariant, Scene,
     progress::{REACTION_MS, Wait, WaitKind, check_waits, has_room, serves},
+    room,
 };
+use crate::world::release_of;
 
 pub(super) const INVARIANT: Invariant = Invariant {
     always: Some(|scene| check_waits(scene, WaitKind::Turn)),
@@ -23,7 +26,10 @@ pub(super) fn moves(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait
     let primaries = state.tasks_of(job.id).filter(|task| task.tracking.role == SlotRole::Primary);
     let serving: Vec<&Task> = primaries.map(AsRef::as_ref).filter(|task| serves(scene, task)).collect();
     let has_budget = serving.len() > desired.saturating_sub(policy.budget(desired)) as usize;
-    if spec.stays_on_node() || (spec.single_instance() && !has_budget) {
+    // A pending replica is older than the successor, so it would take the rack that a stop frees.
+    let has_rival = room::is_distinct(spec) && state.tasks_of(job.id).any(|task| task.is_unplaced());
+    let may_stop = has_budget && !has_rival;
+    if spec.stays_on_node() || (spec.single_instance() && !may_stop) {
         return None;
     }
 
@@ -34,10 +40,15 @@ pub(super) fn moves(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait
             node.drain.is_some() || (constraints_apply && spec.placement.violated_by(node).is_some())
         })
     };
-    // A pending task does not count: it may be of a version that fits nowhere.
+    let has_failed = state.deployment(job).is_some_and(|one| one.status() == DeploymentStatus::Failed);
+    let release = |task: &Task| state.spec_of(task).map(|own| release_of(own));
     let has_begun = |task: &Task| {
         let mut others = state.tasks_of_slot(job.id, task.slot).filter(|other| other.id != task.id);
-        others.any(|other| other.is_live() && (other.node.is_some() || other.attempt > 0))
+        others.any(|other| {
+            let has_had_node = other.node.is_some() || other.attempt > 0;
+            let is_failed_update = has_failed && release(other) != release(task);
+            other.is_live() && has_had_node && !is_failed_update
+        })
     };
     let waiting = serving.iter().filter(|task| must_leave(task) && !has_begun(task) && has_room(state, task));
     let waiting: Vec<String> = waiting.map(|task| task.id.to_string()).collect();

@@ -13,12 +13,15 @@ pub(crate) fn fits_empty_node(state: &State, spec: &JobSpec) -> bool {
     matching.any(|node| spec.reserve().fits(node.facts.allocatable()))
 }
 
-/// Whether `spec` allows one replica per rack, and a slot other than that of `task` uses the node's rack.
+/// Whether `spec` allows only one replica per rack.
+pub(super) fn is_distinct(spec: &JobSpec) -> bool {
+    spec.placement.constraints.iter().any(|one| matches!(one.operator, Operator::Distinct(_)))
+}
+
+/// Whether another replica keeps `task` out of the node's rack.
 pub(super) fn is_rack_taken(state: &State, task: &Task, spec: &JobSpec, node: &Node) -> bool {
-    let is_distinct =
-        spec.placement.constraints.iter().any(|one| matches!(one.operator, Operator::Distinct(_)));
     let others = state.tasks_of(task.job).filter(|other| other.slot != task.slot && other.holds_resources());
-    is_distinct
+    is_distinct(spec)
         && others.filter_map(|other| state.node_of(other)).any(|used| used.label(RACK) == node.label(RACK))
 }
 

@@ -11,7 +11,7 @@ use quorate_state::{
 
 use super::{AGENTS, World, combined::WARM_UP_MS, queue::Event};
 use crate::{
-    application::{TOO_LARGE, deadlines, quick_retries, sized},
+    application::{deadlines, quick_retries, sized},
     counters::Sometimes,
     generate::{RACK, SERVICES, pick},
 };
@@ -59,7 +59,7 @@ impl World {
             return service(&mut self.rng, name, self.now).ok();
         };
         let spec = job.spec().filter(|_| self.now >= WARM_UP_MS && self.rng.chance(0.08))?;
-        let releases = [("good", 100), ("good", TOO_LARGE), ("unready", 100), ("missing", 100)];
+        let releases = [("good", 100), ("good", 1_500), ("unready", 100), ("missing", 100)];
         let (quality, cpu_millis) = pick(&mut self.rng, &releases, releases[0]);
         Some(lab::with_image(sized(JobSpec::clone(spec), cpu_millis), &format!("app:{quality}-{}", self.now)))
     }
@@ -88,7 +88,7 @@ impl World {
             };
             if before.tasks_of_slot(new.job, new.slot).any(|old| is_original(old)) {
                 let live = before.tasks_of(new.job).filter(|task| task.is_live());
-                reached.extend(live.filter_map(|other| passed(new, other)));
+                reached.extend(live.filter_map(|other| passed(before, new, other)));
             }
         }
         reached.into_iter().for_each(|situation| self.counters.record(situation));
@@ -96,10 +96,11 @@ impl World {
 }
 
 /// The kind of stuck task that a move's `new` task has passed, if `other` is one.
-fn passed(new: &Task, other: &Task) -> Option<Sometimes> {
+fn passed(before: &State, new: &Task, other: &Task) -> Option<Sometimes> {
     let has_no_room = other.explanation.is_some();
+    let was_skipped = other.slot < new.slot && before.node_of(other).is_some_and(|node| node.drain.is_some());
     match (new.tracking.role, other.tracking.role) {
-        (SlotRole::Primary, SlotRole::Primary) if has_no_room => Some(Sometimes::SingleInstancePassed),
+        (SlotRole::Primary, SlotRole::Primary) if was_skipped => Some(Sometimes::SingleInstancePassed),
         (_, SlotRole::Surge) if other.slot == new.slot => Some(Sometimes::SuccessorGaveWay),
         (_, SlotRole::Surge) if has_no_room => Some(Sometimes::PassedMoveWithoutRoom),
         (_, SlotRole::Surge) if !other.status.is_ready() => Some(Sometimes::PassedFailingMove),

@@ -108,12 +108,15 @@ fn a_failing_replacement_does_not_hold_up_the_other_replicas() {
 }
 
 #[test]
-fn a_single_instance_passes_a_pending_replica_only_within_the_budget() {
-    for (budget, nodes, fewest) in [("1", [0, 1], 2), ("2", [0, 2], 1)] {
-        let spec = release(single_instance(service(3)), "app:1", |update| update.parallelism = budget.into());
+fn a_single_instance_passes_a_failed_replica_only_within_the_budget() {
+    for (budget, node) in [("1", 1), ("2", 0)] {
+        let mut spec =
+            release(single_instance(service(2)), "app:1", |update| update.parallelism = budget.into());
+        spec.reschedule.attempts = Some(0);
         let (mut s, _) = racked(spec);
+        s.cluster.end(s.ids()[0], TaskState::Failed);
         s.run(drain("n1", None), 20);
-        assert_eq!((s.nodes(), s.fewest), (nodes.to_vec(), fewest));
+        assert_eq!(s.nodes(), [node]);
     }
 }
 
@@ -168,8 +171,10 @@ fn a_successor_without_room_lends_its_turn() {
 
 #[test]
 fn an_update_that_continues_in_vain_does_not_hold_up_a_drain() {
-    for (image, cpu_millis) in [("app:2", 5_000), ("unready", 100), ("missing", 100)] {
+    for (image, cpu_millis) in [("app:2", 900), ("unready", 100), ("missing", 100)] {
         let mut s = on_first_node(service(2));
+        let neighbor = JobSpec { name: "neighbor".parse().unwrap(), ..reserving(service(1), 500) };
+        s.run(apply(neighbor), 0);
         let next = release(reserving(service(2), cpu_millis), image, |update| {
             update.order = "start-first".into();
             update.on_failure = "continue".into();

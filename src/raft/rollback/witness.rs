@@ -37,7 +37,7 @@ impl fmt::Display for Finding {
             Self::BehindNodes(nodes) => write!(
                 f,
                 "it has stopped serving, because its state was rolled back: a newer one was seen by {nodes}. Start \
-                 the other managers, if there are any. To continue from this older state instead, stop this manager \
+                 the other managers, if there are any. To continue from this older state instead, stop all managers \
                  and run quorate cluster recover"
             ),
             Self::LeaderLacks(revision) => write!(
@@ -178,6 +178,7 @@ impl Witness {
                 std::mem::discriminant(known) != std::mem::discriminant(&finding) && *known < finding
             });
             if is_graver {
+                tracing::error!("this manager takes no requests: {finding}");
                 *known = Some(finding);
             }
             is_graver

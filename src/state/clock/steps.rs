@@ -44,6 +44,11 @@ fn leap(state: &mut State, to: u64) {
         rewrite::resume_schedules(state, shift.past(first.at_ms));
         apply_shift(state, &mut history, &shift);
     }
+    // A clock that is set by hand may fall short, and a later step then corrects the rest.
+    let remainder = total_span(&undone).saturating_sub(span_ms);
+    if remainder > MAX_GAP_MS {
+        record(&mut history.setbacks, ClockStep { at_ms: to, span_ms: remainder });
+    }
     let gap = to - restored;
     if gap > MAX_GAP_MS {
         rewrite::extend_deadlines(state, restored, gap);
@@ -53,11 +58,11 @@ fn leap(state: &mut State, to: u64) {
     state.put_unwatched(ClockHistory { last, last_was_rewind: false, ..history });
 }
 
-/// Removes the latest setbacks if a leap of `span` is their correction. A much longer leap has another cause.
+/// Removes the latest setbacks if a leap of `span` is their correction. A much longer or shorter leap has another cause.
 fn take_setbacks(setbacks: &mut Vec<ClockStep>, span: u64) -> Vec<ClockStep> {
     let is_corrected = |first: &usize| {
         let total = total_span(setbacks.get(*first..).unwrap_or_default());
-        (span / 2..=span.saturating_add(TOLERANCE_MS)).contains(&total)
+        (span / 2..=span.saturating_mul(2)).contains(&total)
     };
     let first = (0..setbacks.len()).find(is_corrected);
     first.map(|first| setbacks.split_off(first)).unwrap_or_default()

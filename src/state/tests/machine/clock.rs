@@ -141,6 +141,18 @@ fn a_clock_that_is_set_back_revives_no_credential() {
 }
 
 #[test]
+fn a_correction_in_two_steps_expires_no_credential() {
+    let mut lab = cluster();
+    create_token(&mut lab, "valid", HOUR);
+    set_back(&mut lab, YEAR);
+    for step in [YEAR - HOUR * 2, HOUR * 2] {
+        set_ahead(&mut lab, step);
+        assert_eq!(valid_at(&lab, lab.now), "valid");
+    }
+    assert_eq!(valid_at(&lab, START.saturating_add(HOUR)), "");
+}
+
+#[test]
 fn a_time_that_an_earlier_release_left_ahead_is_corrected() {
     let mut lab = Lab { now: START, ..Lab::newest() };
     let job = periodic_job(&mut lab);

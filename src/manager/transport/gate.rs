@@ -93,7 +93,10 @@ impl Gate {
     async fn hear_refused(&self, port: Profile, request: Parts) {
         let Ok(certificate) = client_certificate(&request.extensions) else { return };
         let node = &self.core.node;
-        if port == Profile::Peer && self.tls.trusts_manager(certificate) {
+        // A manager that was removed got its certificate before that change of members.
+        let is_newer_than_members =
+            certificate.revision.is_some_and(|issued| issued > node.members_revision().0);
+        if port == Profile::Peer && is_newer_than_members && self.tls.trusts_manager(certificate) {
             node.hear_unregistered_manager(&MetadataMap::from_headers(request.headers)).await;
         } else if let (Some(who), Some(revision)) = (&certificate.identity, certificate.revision)
             && who.role != Role::User

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use futures::future::join_all;
 use quorate_pki::{Connection, Role, dial_back};
+use quorate_state::pb::CaJoinToken;
 use quorate_wire::{ca as pb, status::ApiError};
 use tonic::Request;
 
@@ -26,8 +27,12 @@ impl EnrollmentApi {
         if listeners.len() > allowed {
             return Err(refused(&format!("this join token allows checking at most {allowed} listeners")));
         }
+        // A spent token may repeat its join, but gives no more right to probe.
+        let is_spent = view.get::<CaJoinToken>(token.id()).is_some_and(|stored| !stored.used_by.is_empty());
+        let listeners = if is_spent { &[] } else { listeners.as_slice() };
         let network = view.network_settings();
-        let tunnel_port = u16::try_from(network.tunnel_port).ok().filter(|_| network.is_overlay());
+        let tunnel_port =
+            u16::try_from(network.tunnel_port).ok().filter(|_| network.is_overlay() && !is_spent);
         if let Some(tunnel) = data_address.parse::<IpAddr>().ok().zip(tunnel_port) {
             // The caller notices that nothing arrives.
             let _unsent = dial_back::send_datagrams(SocketAddr::from(tunnel), *challenge).await;

@@ -3,7 +3,7 @@
 //! A node is marked down when it has been silent for a lease, with these exceptions:
 //!
 //! - Only time in which the leader ran and had a quorum counts (`clock`), and not while it writes the node's record.
-//! - No time counts while the other managers cannot connect to the leader's agent port and no other machine is heard.
+//! - For five minutes, no time counts while the other managers cannot connect to the leader's agent port and no other machine is heard.
 //! - A new leader, or one that resumes after a long pause, gives every node a full lease. Thousands of agents may take
 //!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving.
 //! - Nodes that fall silent together are only suspected at first (`hold`), unless a new agent asks for the node's name.
@@ -48,6 +48,8 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(180);
 
 /// How long an operator has to give the nodes the new addresses of the managers.
 pub(crate) const AFTER_MOVE: Duration = Duration::from_secs(600);
+/// How long leases wait for a blocked agent port. It may be closed only to the managers, and the silent nodes dead.
+const MAX_CUT_OFF: Duration = Duration::from_mins(5);
 
 /// The last contact with each agent in this term.
 #[derive(Debug)]
@@ -174,13 +176,19 @@ impl Liveness {
     /// Ticks the clock for as long as it is polled.
     pub(crate) async fn keep_time(&self, node: &quorate_raft::Node) -> Result<(), Infallible> {
         let leadership = node.leadership();
+        let mut last_reachable = self.clock.monotonic();
         loop {
             self.clock.sleep(TICK).await;
             let has_quorum = leadership.borrow().me;
             let view = node.view();
             let is_cut_off =
                 node.is_agent_port_failing() && !self.hears_other_machines(&view, &node.identity().name);
-            self.tick(has_quorum && !is_cut_off, stretched_lease(&view));
+            let now = self.clock.monotonic();
+            if !is_cut_off {
+                last_reachable = now;
+            }
+            let waits_for_port = is_cut_off && now.since(last_reachable) < MAX_CUT_OFF;
+            self.tick(has_quorum && !waits_for_port, stretched_lease(&view));
         }
     }
 

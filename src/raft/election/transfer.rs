@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 
 use crate::core::Core;
+use crate::membership::roster::Member;
 use crate::monitor::conditions::SLOW;
 use crate::types::Vote;
 
@@ -53,8 +54,10 @@ impl Core {
     pub(crate) fn best_voter(&self, wanted: impl Fn(u64) -> bool) -> Option<u64> {
         let mut roster = self.monitored_roster(self.silence());
         roster.members.retain(|id, member| *id != self.id && member.votes && member.answers && wanted(*id));
-        let fewest_blocked = roster.members.values().map(|member| member.blocked.len()).min()?;
-        roster.members.retain(|_, member| member.blocked.len() == fewest_blocked);
+        // A voter that lags cannot win, whatever its ports.
+        let handicap = |member: &Member| (!member.is_keeping_up(), member.blocked.len());
+        let least = roster.members.values().map(handicap).min()?;
+        roster.members.retain(|_, member| handicap(member) == least);
         let mut with_fast_disks = roster.clone();
         with_fast_disks.members.retain(|id, _| self.flush_time(*id) < SLOW);
         [with_fast_disks, roster].iter().find_map(|roster| roster.transfer_target(None).ok().flatten())

@@ -197,7 +197,9 @@ fn is_moving(context: &Context<'_>, replica: &Replica<'_>) -> bool {
         let is_under_way = surge.is_live() || replica.change.is_some();
         // The successor of a held deployment may wait for ever, and a drain must go on.
         let is_held = replica.incoming(context).is_some() && !context.advances() && !replica.draining;
-        return is_move && is_under_way && !is_held;
+        // A deployment that continues after failing would take the turn with one successor after another.
+        let has_failed = replica.incoming(context).is_some() && context.has_status(DeploymentStatus::Failed);
+        return is_move && is_under_way && !is_held && !has_failed;
     }
     // A single instance leaves no trace of its move but a task that has not settled yet.
     let may_have_moved = is_single_instance(context, replica) && !replica.must_move(context);

@@ -110,6 +110,7 @@ fn rare_histories_keep_every_invariant() {
         (2_034_024_699_666_332, "a replica that has preempted loses its node while it starts"),
         (237_257_995_106_069, "a global job's task ends on a node that its running update excludes"),
         (2_237_257_995_105_831, "a successor needs the room of a replacement that is refused in flight"),
+        (3_000_000_000_000_044, "a failed update continues through the replicas of draining nodes"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -75,7 +75,7 @@ pub(crate) enum Health {
     Good,
     /// One more failure would lose quorum.
     Fragile,
-    /// There is a leader, but too few managers were asked to tell whether a failure can be tolerated.
+    /// There is a leader, but too few managers were asked or reached to tell whether a failure can be tolerated.
     PartlyKnown,
     /// Manager states differ.
     Diverged,
@@ -136,11 +136,13 @@ impl<'a> View<'a> {
         Self { responses, best, leads, voters: voters.len(), answering_voters, unasked_voters }
     }
 
-    /// Whether the managers that responded follow a leader that was not asked.
-    fn follows_unasked_leader(&self) -> bool {
+    /// Whether the managers that responded follow a leader that was not asked, or that this client cannot reach.
+    pub(crate) fn follows_unheard_leader(&self) -> bool {
         let Some(top) = self.best.map(meta) else { return false };
         let is_recent = top.last_contact.as_ref().is_some_and(|silence| span(silence) < RECENT_ANSWER);
-        self.unasked_voters > 0 && !top.leader.is_empty() && is_recent
+        let has_responded = self.given().any(|response| meta(response).manager == top.leader);
+        let is_out_of_reach = !self.leads && !has_responded && self.answering_voters >= self.quorum();
+        (self.unasked_voters > 0 || is_out_of_reach) && !top.leader.is_empty() && is_recent
     }
 
     /// Voters needed for a decision.
@@ -171,8 +173,8 @@ impl<'a> View<'a> {
         match () {
             () if self.best.is_none() => Health::Silent,
             () if self.forming() => Health::NotFormed,
-            () if self.follows_unasked_leader() && self.divergences().is_empty() => Health::PartlyKnown,
-            () if self.follows_unasked_leader() => Health::Diverged,
+            () if self.follows_unheard_leader() && self.divergences().is_empty() => Health::PartlyKnown,
+            () if self.follows_unheard_leader() => Health::Diverged,
             () if self.answering_voters + self.unasked_voters < self.quorum() => Health::NoQuorum,
             () if !self.leads => Health::NoLeader,
             () if !self.divergences().is_empty() => Health::Diverged,
@@ -238,7 +240,7 @@ impl<'a> View<'a> {
                 _ => format!("tolerates {count} {failures}"),
             });
             parts.push(format!("leader {} (term {})", meta.manager, meta.term));
-        } else if self.follows_unasked_leader() {
+        } else if self.follows_unheard_leader() {
             parts.push(format!("leader {} (term {})", meta.leader, meta.term));
         } else {
             parts.push(format!("no leader (term {})", meta.term));
@@ -392,7 +394,7 @@ impl<'a> View<'a> {
         let top = self.best.map(meta).unwrap_or_default();
         let leader = match () {
             () if self.leads => top.manager.as_str(),
-            () if self.follows_unasked_leader() => top.leader.as_str(),
+            () if self.follows_unheard_leader() => top.leader.as_str(),
             () => "",
         };
         json!({

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::ArgValueCandidates;
+use quorate_client::ManagerAnswer;
 use quorate_wire::api::{
     AddManagerRequest, GetClusterStatusResponse, ListManagersResponse, Manager, ManagerRole, ManagerState,
     RemoveManagersRequest, ReplaceManagerRequest, SetManagerRoleRequest, TransferLeadershipRequest,
@@ -16,6 +17,7 @@ use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::wait::INTERRUPTED;
 use crate::cli::wait::display::Display;
+use crate::render::cluster::View;
 use crate::render::manager::{Row, table};
 
 pub(super) const LIST_EXAMPLES: &str = "\
@@ -130,7 +132,7 @@ pub(crate) struct LongWriteArgs {
 
 /// Lists the members.
 pub(super) async fn list(context: &Context) -> Result<(), Failure> {
-    let Some(response) = best(context).await else {
+    let Some(response) = best(context.client.cluster_status_each().await) else {
         super::check_credentials(context).await?;
         return Err(no_manager());
     };
@@ -284,8 +286,8 @@ pub(super) async fn transfer(context: &Context, args: TransferArgs) -> Result<()
 }
 
 /// Cluster status from the leader or, without one, from the most up-to-date manager.
-async fn best(context: &Context) -> Option<GetClusterStatusResponse> {
-    let responses = context.client.cluster_status_each().await.into_iter().filter_map(|one| one.answer.ok());
+fn best(responses: Vec<ManagerAnswer>) -> Option<GetClusterStatusResponse> {
+    let responses = responses.into_iter().filter_map(|one| one.answer.ok());
     responses.max_by_key(|response| {
         let state = response.raft.as_ref().map(|raft| raft.state());
         let meta = response.meta.clone().unwrap_or_default();
@@ -312,7 +314,10 @@ async fn wait(
             let leads = |response: &GetClusterStatusResponse| {
                 response.raft.as_ref().is_some_and(|raft| raft.state() == ManagerState::Leader)
             };
-            if let Some(response) = best(context).await.filter(leads) {
+            let responses = context.client.cluster_status_each().await;
+            // A follower knows the members too, though not their progress.
+            let is_leader_unheard = View::new(&responses).follows_unheard_leader();
+            if let Some(response) = best(responses).filter(|response| is_leader_unheard || leads(response)) {
                 let rows = Row::of(&response);
                 if done(&rows) {
                     return Ok(response);

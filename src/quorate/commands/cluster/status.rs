@@ -37,6 +37,10 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
             .hint(TASKS_WITHOUT_LEADER)),
         Health::Good => Ok(()),
         Health::Fragile => Err(fragile(&view, responses.iter().all(|one| one.answer.is_ok()))),
+        Health::PartlyKnown if responses.iter().any(|one| one.answer.is_err()) => {
+            Err(Failure::new(FRAGILE, "the cluster has a leader, but this client cannot reach every manager")
+                .hint("check the firewalls between this machine and the unreachable managers"))
+        }
         Health::PartlyKnown => Err(Failure::new(
             FRAGILE,
             "the cluster has a leader, but the health of the other managers is unknown",

@@ -94,6 +94,14 @@ fn managers_that_were_not_asked_are_no_outage() {
 }
 
 #[test]
+fn a_leader_that_only_the_client_cannot_reach_is_no_outage() {
+    let health =
+        |leader| View::new(&[silent(1), response(2, leader, 7, 100), response(3, leader, 7, 100)]).health();
+    assert_eq!(health("m1"), Health::PartlyKnown);
+    assert_eq!(health(""), Health::NoLeader);
+}
+
+#[test]
 fn no_line_is_wider_than_the_terminal() {
     let mut responses = [response(1, "m1", 7, 48_213), silent(2), response(3, "m2", 6, 48_120)];
     for one in &mut responses {

@@ -561,7 +561,7 @@ impl Node {
         if let Err(error) = self.core.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
-        self.core.peers.witness.save().await;
+        self.core.peers.witness.save(self.core.published.last_applied()).await;
         self.storage.clone().close().await;
     }
 }

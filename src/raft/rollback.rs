@@ -84,7 +84,7 @@ async fn follow_membership(core: &Core) {
 async fn keep_saving(core: &Core) {
     loop {
         tokio::time::sleep(SAVE_INTERVAL).await;
-        core.peers.witness.save().await;
+        core.peers.witness.save(core.published.last_applied()).await;
     }
 }
 

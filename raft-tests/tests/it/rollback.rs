@@ -160,20 +160,19 @@ async fn a_leader_that_an_unnoticed_rollback_elected_overwrites_no_committed_ent
     let follower = cluster.follower().await;
     let copy = cluster.memory(follower).copy();
     let (leader, absent) = cluster.write_with_only(follower, 2).await;
-    // The commit of one entry is stored with the next.
-    cluster.write_all(3..5).await;
+    let last = cluster.converged(cluster.write(3).await).await.applied().index;
     cluster.kill(follower);
     cluster.stop(leader).await;
     cluster.roll_back(follower, &copy).await;
     cluster.start(absent).await;
-    cluster.converged(cluster.write(100).await).await;
+    cluster.write_all(100..110).await;
+    cluster.converged(last).await;
     cluster.kill(follower);
 
     cluster.start(leader).await;
     eventually("it refuses the leader", || warns(cluster.node(leader), "stopped following").then_some(()))
         .await;
-    let kept = written(&cluster.node(leader).view());
-    assert!(kept.contains(&2) && !kept.contains(&100), "{kept:?}");
+    assert_eq!(cluster.node(leader).status().last_log, Some(last), "its log is unchanged");
 }
 
 #[tokio::test]

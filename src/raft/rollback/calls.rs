@@ -97,7 +97,7 @@ impl Core {
         request: &AppendEntriesRequest<TypeConfig>,
         log: &LogStore,
     ) -> Result<(), Status> {
-        if let Some(applied) = self.published.last_applied() {
+        if let Some(applied) = self.published.last_applied().max(self.peers.witness.saved_applied()) {
             let mut ids =
                 request.prev_log_id.into_iter().chain(request.entries.iter().map(RaftEntry::log_id));
             // A deposed leader may lack what its successors committed.

@@ -26,6 +26,10 @@ pub(crate) fn is_kept(promise: &Promise, at_start: &Promise, now: &Promise) -> b
 pub(crate) struct Promises(BTreeMap<u64, Promise>);
 
 impl Promises {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn of(&self, member: u64) -> Option<Promise> {
         self.0.get(&member).copied()
     }

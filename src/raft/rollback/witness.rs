@@ -13,7 +13,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
 use super::promises::{Promises, is_kept};
-use crate::types::{LogId, term_of};
+use crate::types::{LogId, log_id, term_of};
 
 /// Metadata of a call, a response and a rejection; see `promise.proto`.
 pub(crate) const EVIDENCE: &str = "quorate-evidence-bin";
@@ -55,6 +55,7 @@ impl fmt::Display for Finding {
 #[derive(Debug)]
 pub(crate) struct Witness {
     pub(super) store: RollbackStore,
+    me: u64,
     log: LogStore,
     snapshots: SnapshotStore,
     at_start: Promise,
@@ -78,6 +79,7 @@ impl Witness {
         let at_start = held(&storage.log, &storage.snapshots, run);
         Witness {
             store: storage.rollback.clone(),
+            me: storage.header.get().raft_id,
             log: storage.log.clone(),
             snapshots: storage.snapshots.clone(),
             at_start,
@@ -127,11 +129,23 @@ impl Witness {
     }
 
     pub(super) fn promise_of(&self, member: u64) -> Option<Promise> {
-        lock(&self.received).of(member)
+        lock(&self.received).of(member).filter(|_| member != self.me)
+    }
+
+    /// The last entry that this store is known to have applied, also before a restart.
+    pub(super) fn saved_applied(&self) -> Option<LogId> {
+        let own = lock(&self.received).of(self.me)?;
+        Some(log_id(own.term, own.log_end.checked_sub(1)?))
     }
 
     /// Saves the promises if there are new ones. After a failure, the next call tries again.
-    pub(crate) async fn save(&self) {
+    ///
+    /// The last `applied` entry is saved under this manager's own id, because the log stores a commit only with a later entry.
+    pub(crate) async fn save(&self, applied: Option<LogId>) {
+        let has_had_peers = !lock(&self.received).is_empty();
+        if let Some(applied) = applied.filter(|_| has_had_peers) {
+            self.record_acknowledgement(self.me, self.at_start.run, term_of(&applied), applied);
+        }
         let mut saved = self.saved.lock().await;
         let received = lock(&self.received).clone();
         if *saved == received {

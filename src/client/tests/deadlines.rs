@@ -48,8 +48,13 @@ async fn opening_a_stream_ends_at_deadline() {
     let (_listener, client) = silent_peer();
     fails_at_deadline(client.read_logs(Default::default()).next()).await;
     fails_at_deadline(client.save_snapshot(Default::default())).await;
-    let error = fails_at_deadline(client.exec(Default::default())).await;
-    assert!(error.to_string().contains("may or may not have been started"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_is_never_sent_to_a_silent_manager() {
+    let (_listener, client) = silent_peer();
+    let opened = tokio::time::timeout(DEADLINE, Box::pin(client.exec(Default::default()))).await.unwrap();
+    assert!(matches!(opened, Err(ClientError::Unreachable { .. })), "{:?}", opened.err());
 }
 
 #[tokio::test(start_paused = true)]

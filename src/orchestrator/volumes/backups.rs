@@ -114,7 +114,7 @@ mod tests {
     }
 
     fn first_due(history: &History, options: &BackupOptions) -> Option<u64> {
-        (0..200).find(|count| history.is_due(options, minute(*count)))
+        (0..200).find(|count| minute(*count) >= history.since && history.is_due(options, minute(*count)))
     }
 
     #[test]
@@ -130,6 +130,7 @@ mod tests {
         let hourly = BackupOptions { schedule: "@hourly".into(), ..BackupOptions::default() };
         let mut history = History { since: minute(10), first_delay: FIRST_DELAY, ..History::default() };
         assert_eq!(first_due(&history, &hourly), Some(11));
+        assert!(history.is_due(&hourly, minute(0)), "a clock that was ahead has dated the volume");
         assert_eq!(first_due(&history, &BackupOptions::default()), None);
 
         history.status.backup_time = Some(timestamp(minute(11)));

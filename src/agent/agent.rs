@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_base::{Clock, Rng, ShutdownReport, TaskGroup, TaskKind};
 use quorate_model::{Name, TaskId, TaskStatus};
+use quorate_pki::Membership;
 use quorate_runtime::Runtime;
 use quorate_runtime::docker::DockerRuntime;
 use quorate_runtime::fake::FakeRuntime;
@@ -20,6 +21,7 @@ use crate::config::{AgentConfig, ConfigError, Storage, settings};
 use crate::files::Files;
 use crate::leader::SessionState;
 use crate::leader::storage::StorageClient;
+use crate::node::clone_marker::CloneMarker;
 use crate::node::data_dir::{DataDir, DataDirError, Identity};
 use crate::node::facts;
 use crate::node::machine::Machine;
@@ -137,6 +139,7 @@ impl Agent {
             files: data_dir.as_ref().map(|dir| Files::new(dir.files(), dir.copies(), Arc::clone(&storage))),
             secrets: Secrets::new(&config, &identity.agent_id),
             network: crate::network::Network::default(),
+            clone_marker: CloneMarker::open(data_dir.as_ref().map(DataDir::clone_marker)),
             clock,
             facts,
             rng: Mutex::new(rng),
@@ -169,13 +172,17 @@ impl Agent {
         let state = session.state();
         core.secrets.follow(session.state());
         let kept = core.secrets.kept().clone();
+        if core.clone_marker.is_set() {
+            core.network.retire();
+        }
         core.network.start(&config, &identity.agent_id, kept, session.state(), session.channel(), &tasks);
         spawn_volumes(&tasks, &core, storage, &session);
         worker.resume();
         relays.resume_hooks();
         spawn_loops(&tasks, &core, Arc::clone(&worker), machine);
         if data_dir.is_some() {
-            spawn_kept(&tasks, Arc::clone(&worker));
+            let membership = security.tls().map(quorate_pki::Tls::membership);
+            spawn_kept(&tasks, Arc::clone(&worker), membership);
         }
         spawn_session(&tasks, &core, session, session_runtime);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");
@@ -344,9 +351,9 @@ fn spawn_loops(tasks: &TaskGroup, core: &Arc<Core>, worker: Arc<Worker>, machine
     });
 }
 
-fn spawn_kept(tasks: &TaskGroup, worker: Arc<Worker>) {
+fn spawn_kept(tasks: &TaskGroup, worker: Arc<Worker>, membership: Option<watch::Receiver<Membership>>) {
     tasks.spawn(TaskKind::critical("kept copies"), async move {
-        worker.maintain_kept().await;
+        worker.maintain_kept(membership).await;
         Ok::<_, Infallible>(())
     });
 }

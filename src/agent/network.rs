@@ -43,6 +43,8 @@ pub(crate) struct Network {
     withdrawing: watch::Sender<BTreeSet<u64>>,
     /// Whether a leader is sending the map.
     following: watch::Sender<bool>,
+    /// Whether the node's subnet and tunnel key belong to another machine.
+    retired: watch::Sender<bool>,
 }
 
 impl Network {
@@ -88,15 +90,34 @@ impl Network {
         desired.tls = kept.load_gateway().map(Arc::new);
         self.desired.send_replace(desired);
         let kept_tls = Box::pin(kept_tls::follow(kept, self.desired.subscribe()));
+        let admission = channel.clone();
         let feed = feed::Feed { network: self.clone(), channel, agent_id: agent_id.to_owned(), scope };
+        let daemon_dir = supervisor.as_ref().map(|supervisor| supervisor.dir.clone());
         let modes = mode::Modes { network: self.clone(), supervisor, proxy, simulated, tasks: tasks.clone() };
         let desired = self.desired.clone();
         let metrics = Box::pin(route_metrics::follow(self.status.subscribe()));
+        let mut retired = self.retired.subscribe();
         tasks.spawn(TaskKind::critical("network"), async move {
-            let hosts = Box::pin(manager_hosts::follow(&desired));
-            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()), hosts, kept_tls, metrics);
-            Ok::<_, Infallible>(())
+            let serve = async {
+                let hosts = Box::pin(manager_hosts::follow(&desired));
+                let modes = Box::pin(modes.run(admission));
+                tokio::join!(Box::pin(feed.run(session)), modes, hosts, kept_tls, metrics);
+            };
+            tokio::select! {
+                biased;
+                true = async { retired.wait_for(|now| *now).await.is_ok() } => {}
+                () = serve => return Ok(()),
+            }
+            if let Some(dir) = daemon_dir {
+                mode::remove_overlay(&dir).await;
+            }
+            std::future::pending::<Result<(), Infallible>>().await
         });
+    }
+
+    /// Removes the data plane for as long as the agent runs. A clone's tunnel would take its original's traffic.
+    pub(crate) fn retire(&self) {
+        self.retired.send_replace(true);
     }
 
     /// Connects the network namespace of `pid`, once the node has rules for the task. `dns` replaces the node's servers

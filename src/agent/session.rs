@@ -2,6 +2,7 @@
 
 mod applier;
 mod contact;
+mod duplicate;
 mod exchange;
 mod history;
 mod link;
@@ -165,6 +166,14 @@ impl Session {
 
     /// Maintains a session until cancelled.
     pub(crate) async fn maintain(&self) {
+        if !self.core.clone_marker.is_set() {
+            self.reconnect().await;
+        }
+        self.stay_out().await;
+    }
+
+    /// Opens one session after another, unless this agent turns out to be a clone.
+    async fn reconnect(&self) {
         let mut retry = Redial::new(self.core.fork("retry"));
         let mut refused = REFUSED.delays(self.core.fork("refused"));
         let mut redirects = 0;
@@ -184,6 +193,9 @@ impl Session {
             self.channel.send_replace(None);
             self.contact.send_modify(|contact| contact.session_ended(self.core.clock.monotonic()));
             self.core.reporter.rewind();
+            if self.core.clone_marker.is_set() {
+                return;
+            }
             if let Some(Welcomed { lease, .. }) = welcomed {
                 retry.set_lease(lease);
                 known.clear();
@@ -457,9 +469,7 @@ impl Session {
             }
             session_response::Body::Refusal(refusal) => {
                 if refusal.duplicate {
-                    *lock(&self.set) = Set::default();
-                    self.applier.discard().await;
-                    self.worker.disown(refusal.same_machine).await;
+                    self.give_way(refusal.same_machine).await;
                 }
                 return Err(End::Refused(format!("{}: {}", refusal.reason, refusal.message)));
             }

@@ -6,7 +6,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from e2e.half_failures import hosts
-from e2e.half_failures.cluster import AGENT, LOG_LINE, agents_task, client, leader_known_to, make_leader, ready_nodes
+from e2e.half_failures.cluster import (
+    AGENT,
+    LOG_LINE,
+    SPARE,
+    agents_task,
+    client,
+    leader_known_to,
+    make_leader,
+    ready_nodes,
+)
 from e2e.half_failures.load import Load
 from e2e.harness.bed import BED, MANAGERS, address, until
 from e2e.harness.checks import expect, expect_equal
@@ -55,6 +64,26 @@ def roll_back_to_alone(manager: str, _: Load) -> str:
 
 def clone(manager: str, load: Load) -> str:
     with hosts.clone_running(manager, hosts.save_disk(manager, "clone")):
+        time.sleep(HOLD)
+        load.until_all_serve()
+    return ""
+
+
+def clone_agent(manager: str, load: Load) -> str:
+    log = BED / f"{SPARE}.log"
+
+    def refusals() -> int:
+        return log.read_text().count("stays out of the cluster") if log.exists() else 0
+
+    before = refusals()
+    with hosts.clone_running(AGENT, hosts.save_disk(AGENT, "clone")):
+        until("the clone to be refused", lambda: refusals() > before)
+        hosts.power_off(SPARE)
+        # A new leader has heard neither agent, and the clone has the chance to dial it first.
+        with hosts.paused(AGENT):
+            make_leader(other_than(manager))
+            hosts.boot(SPARE)
+            until("the restarted clone to stay out", lambda: refusals() > before + 1)
         time.sleep(HOLD)
         load.until_all_serve()
     return ""
@@ -132,6 +161,7 @@ FAULTS = {
     "large-packets": Fault(break_tunnel(f"{TUNNEL} -m length --length 1200:65535"), breaks_traffic=True),
     "clock": Fault(set_clock_ahead),
     "clone": Fault(clone),
+    "clone-agent": Fault(clone_agent, managers=("m1",)),
     "rollback": Fault(roll_back),
     "rollback-alone": Fault(roll_back_to_alone, breaks_traffic=True, forgets_task=True, managers=("m1",)),
 }

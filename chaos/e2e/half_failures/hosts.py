@@ -38,15 +38,21 @@ def power_off(host: str) -> None:
         until(f"the network daemon of {host} to exit", lambda: has_exited(daemon))
 
 
+@contextmanager
+def paused(host: str) -> Iterator[None]:
+    os.kill(node_pid(host), signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(node_pid(host), signal.SIGCONT)
+
+
 def save_disk(host: str, name: str) -> Path:
     """Copies the data directory of a paused node, as the snapshot of a virtual machine would."""
     copy = BED / f"{name}.disk"
     shutil.rmtree(copy, ignore_errors=True)
-    os.kill(node_pid(host), signal.SIGSTOP)
-    try:
+    with paused(host):
         run("cp", "--archive", "--sparse=always", data_directory(host), copy)
-    finally:
-        os.kill(node_pid(host), signal.SIGCONT)
     # Hosts share process IDs, so the copy must not name the original's daemon.
     (copy / NETWORK_LOCK).unlink(missing_ok=True)
     return copy

@@ -1,11 +1,19 @@
 //! Runs the data plane that the cluster's network mode needs.
 
+use std::path::Path;
+use std::time::Duration;
+
 use quorate_base::TaskGroup;
 use quorate_network::daemon::{self, Supervisor};
 use quorate_network::{DataPlane, Desired, Status};
 use quorate_wire::common::NetworkSettings;
+use tokio::sync::watch;
+use tonic::transport::Channel;
 
 use super::Network;
+
+/// How long a saved WireGuard tunnel waits for a leader. With the default lease, one refuses a clone within three seconds.
+const ADMISSION_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Modes {
     pub(super) network: Network,
@@ -16,7 +24,13 @@ pub(super) struct Modes {
 }
 
 impl Modes {
-    pub(super) async fn run(&self) {
+    /// `session` is the connection to the leader, once that has admitted the agent.
+    pub(super) async fn run(&self, mut session: watch::Receiver<Option<Channel>>) {
+        // Peers send to whoever has last shaken hands with the node's key, so a clone must not get that far.
+        if self.would_restore_wireguard().await {
+            let admitted = async { session.wait_for(Option::is_some).await.is_ok() };
+            let _in_time = tokio::time::timeout(ADMISSION_WAIT, admitted).await;
+        }
         let mut desired = self.network.desired.subscribe();
         let mode =
             |desired: &Desired| desired.map.head.settings.as_ref().map(|settings| settings.mode.clone());
@@ -39,16 +53,19 @@ impl Modes {
         }
     }
 
+    /// Whether the saved map has a WireGuard tunnel that no daemon is serving, as after a boot.
+    async fn would_restore_wireguard(&self) -> bool {
+        let Some(supervisor) = &self.supervisor else { return false };
+        let settings = self.network.desired.borrow().settings();
+        settings.is_overlay() && settings.is_wireguard() && daemon::status(&supervisor.dir).await.is_err()
+    }
+
     async fn serve(&self, settings: &NetworkSettings) {
         let mut desired = self.network.desired.subscribe();
         let status = &self.network.status;
         match (&self.supervisor, settings.is_overlay()) {
             (Some(supervisor), true) => return supervisor.run(desired, status).await,
-            (Some(supervisor), false) => {
-                if let Err(error) = daemon::remove(&supervisor.dir).await {
-                    tracing::error!(error, "cannot remove the overlay network from this host");
-                }
-            }
+            (Some(supervisor), false) => remove_overlay(&supervisor.dir).await,
             (None, true) if self.simulated => {
                 let address = desired.borrow().node.config.address;
                 status.send_modify(|status| status.address = address);
@@ -69,5 +86,12 @@ impl Modes {
             let version = desired.borrow().map.version();
             status.send_modify(|status| status.applied = Some(version));
         }
+    }
+}
+
+/// Stops the daemon of `dir`, and undoes its changes to the host.
+pub(super) async fn remove_overlay(dir: &Path) {
+    if let Err(error) = daemon::remove(dir).await {
+        tracing::error!(error, "cannot remove the overlay network from this host");
     }
 }

@@ -238,6 +238,11 @@ impl DataDir {
         self.path.join("lease")
     }
 
+    /// The path of the file that marks the directory as a clone.
+    pub(crate) fn clone_marker(&self) -> PathBuf {
+        self.path.join("clone")
+    }
+
     /// The path of the list of pulled images.
     pub(crate) fn images(&self) -> PathBuf {
         self.path.join("images.json")

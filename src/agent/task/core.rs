@@ -7,6 +7,7 @@ use quorate_runtime::set::Runtimes;
 
 use crate::files::Files;
 use crate::network::Network;
+use crate::node::clone_marker::CloneMarker;
 use crate::secrets::Secrets;
 use crate::task::console::Consoles;
 use crate::task::lease::Lease;
@@ -29,6 +30,7 @@ pub(crate) struct Core {
     pub(crate) consoles: Consoles,
     pub(crate) secrets: Secrets,
     pub(crate) network: Network,
+    pub(crate) clone_marker: CloneMarker,
     /// `None` without the Docker runtime.
     pub(crate) volumes: Option<Volumes>,
     /// `None` without a data directory.

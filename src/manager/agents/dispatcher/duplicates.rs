@@ -1,7 +1,8 @@
 //! Tells a restarted agent from a second one that was started on a copy of its data directory.
 //!
 //! Both present the node's identity with a new incarnation. After a restart the earlier session closes or falls silent.
-//! If it keeps sending heartbeats, there are two agents, and the newcomer is refused.
+//! If it keeps sending heartbeats, there are two agents, and the newcomer is refused. It then stays away for good, so the
+//! verdict must be certain.
 
 use std::{
     collections::BTreeMap,
@@ -19,8 +20,8 @@ use tokio::sync::watch;
 
 /// Heartbeats within this time may have been sent before the earlier agent died.
 const IN_FLIGHT: Duration = Duration::from_millis(500);
-/// How long a refusal is reported. A refused agent retries at least once a minute.
-const REPORTED_FOR: Duration = Duration::from_secs(90);
+/// How long a refusal is reported.
+const REPORTED_FOR: Duration = Duration::from_mins(10);
 
 /// The agent process behind each open session, by node name and agent ID.
 #[derive(Debug, Default)]
@@ -54,8 +55,9 @@ impl Claims {
     ) -> Result<Claim, pb::Refusal> {
         let key = (hello.node.clone(), hello.agent_id.clone());
         let settled = clock.monotonic().saturating_add(IN_FLIGHT);
+        let mut certain_at = None;
         loop {
-            let (mut beat, silent_at) = {
+            let (mut beat, wake_at) = {
                 let mut holders = lock(&self.0);
                 let now = clock.monotonic();
                 // A rebooted machine must be admitted before its lease expires.
@@ -73,13 +75,17 @@ impl Claims {
                     return Ok(Claim { claims: Arc::clone(self), key, beat: sender });
                 };
                 if *rival.beat.borrow_and_update() >= settled {
+                    // A leader that was stalled reads a dead agent's last heartbeat late, and then the end of its session.
+                    certain_at.get_or_insert(now.saturating_add(IN_FLIGHT));
+                }
+                if certain_at.is_some_and(|at| now >= at) {
                     return Err(rival.refuse(hello, now));
                 }
-                (rival.beat.clone(), silent_at(rival))
+                (rival.beat.clone(), certain_at.unwrap_or_else(|| silent_at(rival)))
             };
             tokio::select! {
                 _ = beat.changed() => {}
-                () = clock.sleep_until(silent_at) => {}
+                () = clock.sleep_until(wake_at) => {}
             }
         }
     }
@@ -92,7 +98,7 @@ impl Holder {
         pb::Refusal {
             reason: Reason::NodeNameTaken.to_string(),
             message: format!(
-                "another agent is running as node {:?} with a copy of this data directory: stop one of them, or give \
+                "another agent is running as node {:?} with a copy of this data directory: give \
                  this one its own name and an empty data directory",
                 hello.node
             ),
@@ -112,7 +118,7 @@ impl Claim {
         let (at, host) = holders.get(&self.key)?.refused.as_ref()?;
         (now.since(*at) < REPORTED_FOR).then(|| {
             format!(
-                "a second agent on host {host:?} uses a copy of this node's data directory and is refused"
+                "a second agent on host {host:?} uses a copy of this node's data directory and was refused"
             )
         })
     }
@@ -153,6 +159,8 @@ mod tests {
         assert!((&mut clone).now_or_never().is_none(), "that heartbeat may have been in flight");
         clock.advance(LEASE / 5);
         first.beat(clock.monotonic());
+        assert!((&mut clone).now_or_never().is_none(), "the session may be about to close");
+        clock.advance(IN_FLIGHT);
         let refusal = clone.await.unwrap_err();
         assert!(refusal.duplicate && !refusal.same_machine);
         assert!(first.beat(clock.monotonic()).unwrap().contains("a second agent"));
@@ -166,6 +174,9 @@ mod tests {
 
         let mut restarted = claim(2);
         assert!((&mut restarted).now_or_never().is_none());
+        clock.advance(LEASE / 5);
+        second.beat(clock.monotonic());
+        assert!((&mut restarted).now_or_never().is_none(), "a stalled leader reads a heartbeat late");
         drop(second);
         drop((restarted.await.unwrap(), first));
         assert!(lock(&claims.0).is_empty());

@@ -99,10 +99,34 @@ async fn a_refused_clone_stops_its_copies_but_not_the_originals_containers() {
             Refusal { message: "duplicate".to_owned(), duplicate: true, same_machine, ..Refusal::default() };
         let conn = manager.accept().await;
         conn.send(Body::Refusal(refusal)).await;
-        lost(&clone, "duplicate").await;
+        lost(&clone, "stays out of the cluster").await;
         assert_eq!((runs(&store, 1).await, runs(&store, 2).await), (same_machine, false));
         assert_eq!((clone.status().tasks.len(), clone.status().unacknowledged), (0, 0));
     }
+}
+
+#[tokio::test]
+async fn a_refused_clone_stays_out_after_a_restart_until_its_marker_is_deleted() {
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let marker = dir.path().join("clone");
+    let config = config(in_dir(dir.path()), &FakeStore::new(), &[&manager.address]);
+    let (clone, _) = start(config.clone()).await;
+    let conn = manager.accept().await;
+    conn.send(Body::Refusal(Refusal { duplicate: true, ..Refusal::default() })).await;
+    lost(&clone, "stays out of the cluster").await;
+    clone.shutdown().await;
+
+    let (clone, _) = start(config.clone()).await;
+    lost(&clone, &format!("delete {}", marker.display())).await;
+    clone.shutdown().await;
+
+    std::fs::remove_file(marker).unwrap();
+    let (replacement, _) = start(config).await;
+    let mut conn = manager.accept_as_leader(1).await;
+    conn.complete(vec![fake_task(1, &[])]).await;
+    conn.reaches(1, TaskState::Running).await;
+    replacement.shutdown().await;
 }
 
 #[tokio::test]

@@ -74,7 +74,7 @@ impl Secrets {
             return Ok(());
         }
         if !self.store.contains(&work.unit)? {
-            let values = match Box::pin(self.kept.load(&work.unit, &work.spec)).await {
+            let values = match Box::pin(self.kept.load_any(&work.unit, &work.spec)).await {
                 Some(values) => values,
                 None => Box::pin(self.fetch_and_keep(work)).await?,
             };

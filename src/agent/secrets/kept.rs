@@ -69,10 +69,17 @@ impl Kept {
     }
 
     pub(super) async fn load(&self, unit: &Unit, spec: &ContainerSpec) -> Option<FetchSecretsResponse> {
-        let name = name_of(unit);
-        let context = context_of(unit);
-        let bytes = blocking(self.vault_of(spec), move |vault| vault.load(&name, &context)).await??;
-        FetchSecretsResponse::decode(bytes.as_slice()).ok()
+        read(self.vault_of(spec), unit).await
+    }
+
+    /// Like [`Self::load`], but also takes a copy from before `keep_secrets` was turned on, if the container can start with it.
+    pub(super) async fn load_any(&self, unit: &Unit, spec: &ContainerSpec) -> Option<FetchSecretsResponse> {
+        match self.load(unit, spec).await {
+            None if self.covers(spec) && spec.options.secrets.is_empty() => {
+                read(self.configs.as_ref(), unit).await
+            }
+            found => found,
+        }
     }
 
     /// Deletes the copies of all containers but the `needed` ones.
@@ -88,6 +95,12 @@ impl Kept {
             names.retain(|name| !needed.contains(name));
             blocking(vault, move |vault| names.iter().for_each(|name| vault.remove(name))).await;
         }
+    }
+
+    /// Deletes the copies of all secrets. Those that are still needed are fetched again.
+    pub(crate) async fn forget_secrets(&self) {
+        blocking(self.secrets.as_ref(), |vault| vault.names().iter().for_each(|name| vault.remove(name)))
+            .await;
     }
 
     /// The gateway's certificates and users. Blocks on the disk.
@@ -108,6 +121,13 @@ impl Kept {
         };
         blocking(self.secrets.as_ref(), save).await.unwrap_or(true)
     }
+}
+
+async fn read(vault: Option<&Arc<Vault>>, unit: &Unit) -> Option<FetchSecretsResponse> {
+    let name = name_of(unit);
+    let context = context_of(unit);
+    let bytes = blocking(vault, move |vault| vault.load(&name, &context)).await??;
+    FetchSecretsResponse::decode(bytes.as_slice()).ok()
 }
 
 fn name_of(Unit { epoch, task, container, .. }: &Unit) -> String {

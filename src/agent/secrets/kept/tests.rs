@@ -55,9 +55,24 @@ async fn the_configs_of_a_private_image_are_kept_without_its_credentials() {
     spec.options.image_pull.get_or_insert_default().secret = "login".to_owned();
     for (keep_secrets, expected) in [(false, values(&container(&[]))), (true, values(&spec))] {
         let kept = Kept::open(dir.path(), keep_secrets);
+        let earlier = keep_secrets.then(|| values(&container(&[])));
+        assert_eq!(kept.load_any(&unit(1), &spec).await, earlier);
         kept.save(&unit(1), &spec, &values(&spec)).await;
         assert_eq!(kept.load(&unit(1), &spec).await, Some(expected));
     }
+}
+
+#[tokio::test]
+async fn forgetting_the_secrets_spares_the_configs() {
+    let dir = tempfile::tempdir().unwrap();
+    let kept = Kept::open(dir.path(), true);
+    let (plain, confidential) = (container(&[]), container(&["db"]));
+    kept.save(&unit(1), &plain, &values(&plain)).await;
+    kept.save(&unit(2), &confidential, &values(&confidential)).await;
+    assert!(kept.save_gateway(gateway().into()).await);
+    kept.forget_secrets().await;
+    assert_eq!((kept.load(&unit(2), &confidential).await, kept.load_gateway()), (None, None));
+    assert_eq!(kept.load(&unit(1), &plain).await, Some(values(&plain)));
 }
 
 #[tokio::test]

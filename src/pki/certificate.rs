@@ -89,6 +89,12 @@ impl Certificate {
         Self::from_chain(&parse_pem(pem)?)
     }
 
+    /// When a cluster's CA issued it, by that manager's clock.
+    #[must_use]
+    pub fn issued_at(&self) -> Timestamp {
+        self.not_before.saturating_add(crate::authority::BACKDATE)
+    }
+
     pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, PkiError> {
         let invalid = || PkiError::invalid("not a valid X.509 certificate");
         let (leaf, intermediates) = chain.split_first().ok_or_else(invalid)?;

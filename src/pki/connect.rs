@@ -96,7 +96,8 @@ impl Security {
         if !self.allows_host(host) {
             return Err(EndpointError::Unprotected { profile, address: address.to_owned() });
         }
-        Ok(Dialer { endpoint: Box::new(tune(endpoint, profile)), tls: self.tls().cloned(), paths: None })
+        let endpoint = Box::new(tune(endpoint, profile));
+        Ok(Dialer { endpoint, tls: self.tls().cloned(), paths: None, uses_local_route: true })
     }
 
     /// Whether the mode allows traffic with `host`. A name other than `localhost` may resolve to anywhere.

@@ -29,6 +29,8 @@ pub struct Dialer {
     pub(crate) tls: Option<Tls>,
     /// Set by [`crate::Security::leader_dialer`]: the proxy, if any, of each path in order of preference.
     pub(crate) paths: Option<Arc<[Option<Proxy>]>>,
+    /// Whether an address of this machine's manager leads straight to its listener.
+    pub(crate) uses_local_route: bool,
 }
 
 impl Dialer {
@@ -36,6 +38,18 @@ impl Dialer {
     #[must_use]
     pub fn tune(self, change: impl FnOnce(Endpoint) -> Endpoint) -> Self {
         Self { endpoint: Box::new(change(*self.endpoint)), ..self }
+    }
+
+    /// Dials the address even if this machine's manager advertises it, to learn who else has it.
+    #[must_use]
+    pub fn without_local_route(self) -> Self {
+        Self { uses_local_route: false, ..self }
+    }
+
+    /// Presents this end's certificate, but accepts any server. Send nothing confidential, and ignore the response.
+    #[must_use]
+    pub fn unverified(self) -> Self {
+        Self { tls: self.tls.as_ref().map(Tls::trusting_anyone), ..self }
     }
 
     /// A channel that connects at its first call, and again after each failure.
@@ -115,7 +129,8 @@ impl Dialer {
 
     /// Connects to this machine's manager, if the address is its own. Once it has stopped, another may have the address.
     async fn local_tcp(&self) -> Option<TcpStream> {
-        let local = self.tls.as_ref()?.local_address(self.endpoint.uri().authority()?.as_str())?;
+        let tls = self.tls.as_ref().filter(|_| self.uses_local_route)?;
+        let local = tls.local_address(self.endpoint.uri().authority()?.as_str())?;
         TcpStream::connect(local).await.ok()
     }
 

@@ -7,9 +7,7 @@ use quorate_proto::ca as pb;
 use tracing::{debug, info, warn};
 
 use crate::{
-    Certificate, ManagerAddresses, PkiError, Role, Tls,
-    authority::BACKDATE,
-    directory,
+    Certificate, ManagerAddresses, PkiError, Role, Tls, directory,
     enroll::{client, leader_client},
     tls::KeyedCertificate,
     verify::Roots,
@@ -193,6 +191,7 @@ impl Tls {
         let mut all = seeds.to_vec();
         all.extend(self.shared.membership.borrow().managers.iter().map(|manager| manager.agents.clone()));
         all.extend(self.shared.local.borrow().address.clone());
+        all.extend(self.shared.local.borrow().leader.clone());
         all.sort();
         all.dedup();
         all
@@ -212,6 +211,6 @@ impl Tls {
 
 /// Whether half its lifetime has passed, or it was issued by a clock that was ahead.
 fn is_due(certificate: &Certificate, now: Timestamp) -> bool {
-    let issued = certificate.not_before.saturating_add(BACKDATE);
+    let issued = certificate.issued_at();
     now < certificate.not_before || now.since(issued) >= certificate.not_after.since(issued) / 2
 }

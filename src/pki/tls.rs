@@ -53,6 +53,8 @@ pub(crate) struct Shared {
 pub(crate) struct LocalManager {
     pub(crate) names: BTreeSet<String>,
     pub(crate) address: Option<String>,
+    /// The agent port of a leader that has called it, and that it may have forgotten.
+    pub(crate) leader: Option<String>,
     pub(crate) routes: Vec<LocalRoute>,
 }
 
@@ -205,6 +207,19 @@ impl Tls {
         self.shared.local.send_modify(|local| local.address = Some(address));
     }
 
+    /// Lets [`Self::renew`] use the agent port of a leader that this node does not know.
+    pub fn learn_leader(&self, address: &str) {
+        let address = Some(address.to_owned());
+        self.shared
+            .local
+            .send_if_modified(|local| std::mem::replace(&mut local.leader, address) != local.leader);
+    }
+
+    /// The same certificate, for connections that accept any server.
+    pub(crate) fn trusting_anyone(&self) -> Self {
+        Self::new(None, false, Material { roots: None, ..self.material() })
+    }
+
     /// Serves this certificate to API clients that do not ask for [`MANAGER_NAME`]. [`Self::renew`] reloads it.
     ///
     /// # Errors
@@ -236,7 +251,7 @@ impl Tls {
             None => (Arc::new(Demand::KeyPossession), MANAGER_NAME),
             Some(roots) if !roots.of_cluster => (roots.servers.clone(), host),
             Some(roots) if is_manager => (Arc::new(Demand::Manager(roots)), MANAGER_NAME),
-            Some(roots) => (roots.servers.clone(), MANAGER_NAME),
+            Some(roots) => (Arc::new(Demand::UnexpiredManager(roots)), MANAGER_NAME),
         };
         let builder =
             ClientConfig::builder_with_provider(PROVIDER.clone()).with_safe_default_protocol_versions();

@@ -71,11 +71,21 @@ impl Roots {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
     ) -> Result<ServerCertVerified, Error> {
+        self.verify_manager_from(leaf, intermediates, unix(Timestamp::EPOCH))
+    }
+
+    /// Verifies a manager's certificate as of `earliest`, or of the time it was issued if that is later.
+    fn verify_manager_from(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        earliest: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
         let parsed =
             Certificate::from_chain(std::slice::from_ref(leaf)).map_err(|_| CertificateError::BadEncoding)?;
-        let issued = parsed.not_before.saturating_add(crate::authority::BACKDATE);
+        let time = earliest.max(unix(parsed.issued_at()));
         let name = ServerName::try_from(MANAGER_NAME).map_err(|_| CertificateError::NotValidForName)?;
-        self.servers.verify_server_cert(leaf, intermediates, &name, &[], unix(issued))
+        self.servers.verify_server_cert(leaf, intermediates, &name, &[], time)
     }
 }
 
@@ -88,9 +98,27 @@ fn unix(time: Timestamp) -> UnixTime {
 pub(crate) enum Demand {
     /// A manager's certificate, even if it has expired.
     Manager(Arc<Roots>),
+    /// A manager's certificate that has not expired. It may date from the future: a manager whose clock is ahead issues
+    /// itself such a one, and would otherwise lose its agents and mark them down.
+    UnexpiredManager(Arc<Roots>),
     /// Nothing more. A server then looks the key up in the cluster state for each request. A client only downloads
     /// the root, to compare it with its join token.
     KeyPossession,
+}
+
+impl Demand {
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self {
+            Self::Manager(roots) => roots.verify_manager(leaf, intermediates),
+            Self::UnexpiredManager(roots) => roots.verify_manager_from(leaf, intermediates, now),
+            Self::KeyPossession => Ok(ServerCertVerified::assertion()),
+        }
+    }
 }
 
 macro_rules! verify_signatures {
@@ -126,12 +154,9 @@ impl ServerCertVerifier for Demand {
         intermediates: &[CertificateDer<'_>],
         _name: &ServerName<'_>,
         _ocsp: &[u8],
-        _now: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self {
-            Self::Manager(roots) => roots.verify_manager(leaf, intermediates),
-            Self::KeyPossession => Ok(ServerCertVerified::assertion()),
-        }
+        self.verify(leaf, intermediates, now)
     }
 
     verify_signatures!();
@@ -139,7 +164,7 @@ impl ServerCertVerifier for Demand {
 
 impl ClientCertVerifier for Demand {
     fn client_auth_mandatory(&self) -> bool {
-        matches!(self, Self::Manager(_))
+        !matches!(self, Self::KeyPossession)
     }
 
     /// Empty, because clients withhold a certificate from an unlisted issuer, such as a root that was rotated out.
@@ -151,12 +176,9 @@ impl ClientCertVerifier for Demand {
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _now: UnixTime,
+        now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if let Self::Manager(roots) = self {
-            roots.verify_manager(leaf, intermediates)?;
-        }
-        Ok(ClientCertVerified::assertion())
+        self.verify(leaf, intermediates, now).map(|_| ClientCertVerified::assertion())
     }
 
     verify_signatures!();

@@ -109,7 +109,7 @@ pub enum FatalError {
     /// The data is an old copy of that of a member at another address.
     #[error(
         "this data directory is an outdated copy of that of the manager at {addr}. To replace that manager, stop it, \
-         move this directory away and start again; to add another, join under a new name"
+         move the manager's directory away (on a node, only `manager` in its data directory) and start again; to add another, join under a new name"
     )]
     OutdatedCopy {
         /// The member's address.

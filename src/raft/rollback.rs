@@ -6,6 +6,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod history;
+mod outreach;
 pub(crate) mod promises;
 pub(crate) mod witness;
 
@@ -28,6 +29,9 @@ const LISTEN: Duration = Duration::from_millis(1200);
 const LISTEN_FOR_NODES: Duration = Duration::from_secs(1);
 /// The interval at which new promises are saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+/// What becomes of a manager that has set its store aside.
+const REJOIN_REMEDY: &str = "it rejoins once the other managers have a quorum. If they cannot have one, run quorate \
+                             cluster recover on one of them";
 
 /// Whether `id` needs no other member to commit.
 pub(crate) fn is_sole_voter(membership: &StoredMembership, id: u64) -> bool {
@@ -42,7 +46,14 @@ pub(crate) fn index_of(membership: &StoredMembership) -> u64 {
 /// Runs until this manager turns out to be rolled back or a copy. `previous` is the rollback that it is rejoining after.
 pub(crate) async fn run(core: Arc<Core>, previous: Option<Rollback>) -> Result<(), FatalError> {
     let upkeep = async {
-        tokio::join!(listen(&core), follow_membership(&core), rejoin(&core, previous), keep_saving(&core));
+        let outreach = Box::pin(outreach::run(&core));
+        tokio::join!(
+            listen(&core),
+            follow_membership(&core),
+            rejoin(&core, previous),
+            keep_saving(&core),
+            outreach
+        );
     };
     let error = tokio::select! {
         biased;
@@ -120,6 +131,12 @@ async fn set_aside(core: &Core, reason: String) -> FatalError {
 }
 
 impl Core {
+    /// Why this manager has no state, if it has set a rolled-back store aside and not rejoined yet.
+    fn pending_rejoin(&self) -> Option<String> {
+        let is_pending = lock(&self.set_aside).is_some() && self.published.last_applied().is_none();
+        is_pending.then(|| format!("its disk was rolled back; {REJOIN_REMEDY}"))
+    }
+
     /// What operators should know about rollbacks of this manager.
     pub(crate) fn rollback_notices(&self) -> Vec<Notice> {
         let now = self.clock.monotonic();
@@ -128,11 +145,11 @@ impl Core {
         let finding = self.peers.witness.finding().as_ref().map(Finding::to_string);
         let ongoing = finding.or_else(|| lock(&self.nodes_ahead).warning(now));
         let past = lock(&self.set_aside).clone().and_then(|(reason, at)| {
-            let what = format!("its disk was rolled back ({reason}), and its old data is in the directory quarantine");
+            let what = format!(
+                "its disk was rolled back ({reason}), and its old data is in the directory quarantine"
+            );
             if self.published.last_applied().is_none() {
-                let remedy = "it rejoins once the other managers have a quorum. If they cannot have one, run quorate \
-                              cluster recover on one of them";
-                return Some(notice(format!("{what}; {remedy}"), None));
+                return Some(notice(format!("{what}; {REJOIN_REMEDY}"), None));
             }
             let ago = now.since(at);
             (ago < REMEMBERED).then(|| notice(what, Some(ago)))

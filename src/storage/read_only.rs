@@ -17,7 +17,7 @@ use crate::open::{LOCK, LOG, OpenError, SLED_CACHE_BYTES, SNAPSHOTS, claim, read
 use crate::recover::{Recovered, has_owner, missing_owner, read, salvage};
 use crate::reserve::Reserve;
 use crate::snapshot::{DamagedSnapshot, SnapshotStore};
-use crate::{StorageError, journaled, sled_store, staged};
+use crate::{RollbackStore, StorageError, journaled, sled_store, staged};
 
 /// Bytes of entries read at once.
 const PIECE: usize = 1 << 20;
@@ -35,6 +35,8 @@ pub struct ReadOnlyStore {
     pub log: Result<ReadOnlyLog, StorageError>,
     /// The location of the store that this one replaced.
     pub replaced: Option<PathBuf>,
+    /// The latest epoch that a node has shown to be newer than this store, or 0.
+    pub later_epoch: u64,
     _lock: Option<File>,
 }
 
@@ -70,7 +72,8 @@ impl ReadOnlyStore {
             log => log,
         };
         let replaced = Some(staged::place(path, &header)).filter(|old| old.exists());
-        Ok(ReadOnlyStore { header, snapshots, damaged_snapshots, log, replaced, _lock: lock })
+        let later_epoch = RollbackStore::new(Arc::new(ReadOnlyDirectory::new(path))).later_epoch();
+        Ok(ReadOnlyStore { header, snapshots, damaged_snapshots, log, replaced, later_epoch, _lock: lock })
     }
 }
 

@@ -12,6 +12,8 @@ use crate::files::{Files, read, replace};
 const PROMISES: &str = "promises";
 /// A Raft id in hexadecimal, a line break and a reason. It exists until the manager has rejoined.
 const ROLLED_BACK: &str = "rolled-back";
+/// In decimal, an epoch that a node has seen and that is later than the store's.
+const LATER_EPOCH: &str = "later-epoch";
 
 /// The finding that a store has forgotten what it once acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +60,18 @@ impl RollbackStore {
         self.access("removing", ROLLED_BACK, |files| files.remove(ROLLED_BACK))
     }
 
+    /// Records an epoch that the next recovery must exceed.
+    pub fn record_later_epoch(&self, epoch: u64) -> Result<(), StorageError> {
+        let text = epoch.max(self.later_epoch()).to_string();
+        self.access("writing", LATER_EPOCH, |files| replace(files, LATER_EPOCH, text.as_bytes()))
+    }
+
+    /// The greatest such epoch, or 0. A damaged file counts as none, because the nodes repeat it.
+    pub(crate) fn later_epoch(&self) -> u64 {
+        let bytes = self.access("reading", LATER_EPOCH, |files| read(files, LATER_EPOCH)).ok().flatten();
+        bytes.and_then(|bytes| String::from_utf8(bytes).ok()?.parse().ok()).unwrap_or(0)
+    }
+
     pub(crate) fn recorded(&self) -> Result<Option<Rollback>, StorageError> {
         let bytes = self.access("reading", ROLLED_BACK, |files| read(files, ROLLED_BACK))?;
         Ok(bytes.and_then(|bytes| {
@@ -84,6 +98,17 @@ mod tests {
 
     use super::*;
     use crate::{LogOptions, MemoryDisk, Storage};
+
+    #[test]
+    fn the_greatest_later_epoch_is_kept() {
+        let opened =
+            Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
+        let store = opened.unwrap().storage.rollback;
+        assert_eq!(store.later_epoch(), 0);
+        store.record_later_epoch(9).unwrap();
+        store.record_later_epoch(7).unwrap();
+        assert_eq!(store.later_epoch(), 9);
+    }
 
     #[test]
     fn damaged_promises_accuse_nobody() {

@@ -152,8 +152,12 @@ impl Authenticator {
         // The credential may be newer than this manager's state.
         if parts.headers.contains_key(header::AUTHORIZATION) || connection.certificate().is_some() {
             if !catch_up(core).await {
-                let text =
-                    format!("no leader is available to confirm this manager's result: {}", error.message);
+                let text = match core.node.pending_rejoin() {
+                    Some(why) => format!("this manager cannot check credentials, because {why}"),
+                    None => {
+                        format!("no leader is available to confirm this manager's result: {}", error.message)
+                    }
+                };
                 return Err(ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER));
             }
             error = match attempt() {

@@ -81,7 +81,7 @@ impl Findings<'_> {
             format!("{} was already recovered or restored, and has not run since: start it", best.manager)
         } else if absent.is_empty() {
             format!(
-                "no acknowledged write of epoch {} is missing, provided the directories are unmodified: fewer than {} of \
+                "no acknowledged write of epoch {} is missing, provided no directory was restored from a copy: fewer than {} of \
                  {voters} voters are absent",
                 best.rank().0,
                 best.quorum()

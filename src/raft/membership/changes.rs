@@ -13,7 +13,9 @@ use quorate_base::Timestamp;
 use quorate_base::sync::lock;
 use quorate_model::{ClusterVersion, RaftId};
 use quorate_wire::raft as pb;
+use quorate_wire::raft::raft_service_client::RaftServiceClient;
 use tokio::sync::MutexGuard;
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::codec::get_member;
@@ -283,7 +285,14 @@ impl Core {
 
     /// Identifies the manager at `addr` and measures its offset from the median clock.
     async fn probe(&self, addr: &str) -> Result<(pb::IdentifyResponse, Option<ClockOffset>), String> {
-        let mut client = self.peers.non_member(addr).map_err(|e| e.to_string())?;
+        self.probe_with(self.peers.non_member(addr).map_err(|e| e.to_string())?).await
+    }
+
+    /// [`Self::probe`] over a given connection.
+    pub(super) async fn probe_with(
+        &self,
+        mut client: RaftServiceClient<Channel>,
+    ) -> Result<(pb::IdentifyResponse, Option<ClockOffset>), String> {
         let call = client.identify(Request::new(pb::IdentifyRequest { name: self.peer.name.clone() }));
         let asked = self.clock.now();
         let begun = self.clock.monotonic();

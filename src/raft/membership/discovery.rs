@@ -50,8 +50,10 @@ impl Core {
 
     /// Fails if another process runs with this Raft id at `addr`.
     pub(crate) async fn refuse_copy_at(&self, addr: &str) -> Result<(), FatalError> {
-        let other = self.identify(addr).await;
-        match other.is_some_and(|other| other.raft_id == self.id && ![0, self.run].contains(&other.run)) {
+        // A clone that advertises its original's address would otherwise only ask itself.
+        let Ok(client) = self.peers.without_local_route(addr) else { return Ok(()) };
+        let other = self.probe_with(client).await;
+        match other.is_ok_and(|(other, _)| other.raft_id == self.id && ![0, self.run].contains(&other.run)) {
             true => Err(FatalError::Copied { addr: addr.to_owned() }),
             false => Ok(()),
         }

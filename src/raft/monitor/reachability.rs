@@ -113,24 +113,31 @@ impl Reachability {
         self.reports.contains_key(&id) && is_quorum(&self.configs, &reached)
     }
 
-    /// How many of the `healthy` members may fail, whichever they are, so that the rest can still elect a leader.
+    /// How many of the `healthy` members may fail, whichever they are, so that the rest can still elect a leader that clients and agents reach.
     pub(crate) fn tolerance(&self, healthy: &BTreeSet<u64>) -> usize {
-        let mut survivors = BTreeSet::from([&self.voters() & healthy]);
+        let healthy = &self.voters() & healthy;
+        // A port that is blocked everywhere is closed between the managers on purpose.
+        let closed =
+            healthy.iter().map(|id| self.blocked(*id)).reduce(|all, one| &all & &one).unwrap_or_default();
+        let can_serve =
+            |id: &u64| self.blocked(*id).iter().all(|port| *port == Port::Raft || closed.contains(port));
+        let serving: BTreeSet<u64> = healthy.iter().copied().filter(can_serve).collect();
+        let mut survivors = BTreeSet::from([healthy]);
         let mut tolerated = 0;
         loop {
             survivors = survivors.iter().flat_map(without_one).collect();
-            if survivors.is_empty() || !survivors.iter().all(|rest| self.can_elect(rest)) {
+            if survivors.is_empty() || !survivors.iter().all(|rest| self.can_elect(rest, &serving)) {
                 return tolerated;
             }
             tolerated += 1;
         }
     }
 
-    /// Whether one of `voters` is linked to a quorum of them. A link must work in both directions, because either
+    /// Whether one of `voters` that is `serving` is linked to a quorum of them. A link must work in both directions, because either
     /// end may have the longer log.
-    fn can_elect(&self, voters: &BTreeSet<u64>) -> bool {
+    fn can_elect(&self, voters: &BTreeSet<u64>, serving: &BTreeSet<u64>) -> bool {
         let reaches = |from, to| self.failures(from, to, Port::Raft) < BLOCKED_AFTER;
-        voters.iter().any(|&leader| {
+        voters.intersection(serving).any(|&leader| {
             let linked =
                 voters.iter().copied().filter(|&other| reaches(leader, other) && reaches(other, leader));
             is_quorum(&self.configs, &linked.collect())

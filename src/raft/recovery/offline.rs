@@ -107,7 +107,7 @@ impl OfflineStore {
             manager: header.node,
             id: RaftId(header.raft_id),
             cluster,
-            epoch: Epoch(header.epoch.max(header.retired.unwrap_or(0))),
+            epoch: Epoch(header.epoch.max(header.retired.unwrap_or(0)).max(found.later_epoch)),
             term: last.term.max(Term(vote)),
             last,
             committed: Revision(committed.min(last.index.0)),

@@ -9,7 +9,7 @@ use tonic::metadata::MetadataMap;
 
 use super::promises::is_kept;
 use super::witness::{EVIDENCE, Finding, broken, get, stored_term};
-use super::{index_of, is_sole_voter};
+use super::{index_of, is_sole_voter, outreach};
 use crate::core::Core;
 use crate::node::Node;
 use crate::transport::peers::{CallMetadata, caller, epoch_of};
@@ -39,6 +39,9 @@ impl Core {
         let was_removed = known.is_none() && evidence.membership_index < index_of(&membership);
         if was_removed {
             return;
+        }
+        if let Some(address) = outreach::agent_port(metadata).filter(|_| known.is_none()) {
+            self.peers.learn_leader(address);
         }
         let who = || match known {
             Some(peer) => format!("manager {}", peer.name),

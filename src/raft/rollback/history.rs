@@ -9,6 +9,7 @@ use quorate_base::sync::lock;
 use quorate_base::time::Mono;
 use quorate_model::Term;
 use quorate_state::State;
+use quorate_storage::blocking;
 use quorate_wire::agent::{StatePosition, has_outgrown};
 
 use super::witness::Finding;
@@ -21,6 +22,8 @@ use crate::types::term_of;
 const CURRENT: Duration = Duration::from_secs(60);
 /// The nodes that it takes to stop a leader that has a quorum of several voters. One faulty node must not.
 const NODES_AGAINST_A_QUORUM: usize = 2;
+/// No clock gives a later epoch. A faulty node must not leave a recovery without a successor to choose.
+const MAX_EPOCH: u64 = 1 << 40;
 
 /// The nodes that have seen a state which this manager lacks, and when they last said so.
 #[derive(Debug, Default)]
@@ -69,7 +72,12 @@ impl Node {
 
     /// Why this manager has stopped serving, if a rollback is the cause.
     pub fn rollback_finding(&self) -> Option<String> {
-        self.core.peers.witness.finding().as_ref().map(Finding::to_string)
+        self.core.peers.witness.finding().as_ref().map(Finding::to_string).or_else(|| self.pending_rejoin())
+    }
+
+    /// Why this manager has no state, if a rollback is the cause. It says nothing about the cluster's data.
+    pub fn pending_rejoin(&self) -> Option<String> {
+        self.core.pending_rejoin()
     }
 
     /// Whether this manager leads although its log lacks the state that `node` has `seen`, in which a term of 0 stands for
@@ -79,6 +87,10 @@ impl Node {
         let Some(term) = self.term_without(node, seen).await else { return false };
         // A leader that was only deposed lacks later states as well.
         let is_confirmed = core.confirm_leadership().await.is_ok_and(|led| led.term == term);
+        if is_confirmed {
+            // Before the manager stops serving, which is the operator's cue to recover.
+            self.record_later_epoch(seen.epoch).await;
+        }
         if is_confirmed && core.peers.witness.finding().is_none() {
             let now = core.clock.monotonic();
             let mut ahead = lock(&core.nodes_ahead);
@@ -89,6 +101,17 @@ impl Node {
             }
         }
         true
+    }
+
+    /// Lets a recovery exceed the epoch of an earlier one, which may have been taken from a clock that was ahead.
+    async fn record_later_epoch(&self, epoch: u64) {
+        if epoch <= epoch_of(self.core.header.epoch()) || epoch > MAX_EPOCH {
+            return;
+        }
+        let store = self.core.peers.witness.store.clone();
+        if let Err(error) = blocking("quorate-rollback", move || store.record_later_epoch(epoch)).await {
+            tracing::warn!(%error, "cannot record the later epoch that a node has seen");
+        }
     }
 
     /// The term that this manager leads, if its log lacks `seen`.

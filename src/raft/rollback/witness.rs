@@ -37,7 +37,8 @@ impl fmt::Display for Finding {
             Self::BehindNodes(nodes) => write!(
                 f,
                 "it has stopped serving, because its state was rolled back: a newer one was seen by {nodes}. Start \
-                 the other managers, if there are any. To continue from this older state instead, stop all managers \
+                 the other managers, if there are any. If they run and this machine is no longer one of them, join it \
+                 again with an empty data directory. To continue from this older state instead, stop all managers \
                  and run quorate cluster recover"
             ),
             Self::LeaderLacks(revision) => write!(

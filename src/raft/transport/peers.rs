@@ -185,12 +185,32 @@ impl Peers {
 
     /// A client for calls to member `to` at `addr`.
     pub(crate) fn client(&self, to: u64, addr: &str, lane: Lane) -> Result<Client, EndpointError> {
+        Ok(self.routed(to, self.channel(addr, lane)?))
+    }
+
+    /// Like [`Self::client`], but whoever is at `addr` gets the call.
+    pub(crate) fn unverified(&self, to: u64, addr: &str) -> Result<Client, EndpointError> {
+        Ok(self.routed(to, self.security.dialer(Profile::Peer, addr)?.unverified().connect_lazy()))
+    }
+
+    fn routed(&self, to: u64, channel: Channel) -> Client {
         let mut route = Route::new(self.header.cluster(), self.header.epoch(), self.me, to);
         route.at = self.addr.parse().ok();
         route.evidence = self.witness.evidence(Some(to));
         route.is_rolled_back = self.witness.is_rolled_back();
-        let client = RaftServiceClient::with_interceptor(self.channel(addr, lane)?, route);
-        Ok(client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
+        let client = RaftServiceClient::with_interceptor(channel, route);
+        client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+    }
+
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.security.tls().is_some()
+    }
+
+    /// Lets this node renew its certificate at the agent port of a leader that its state does not know.
+    pub(crate) fn learn_leader(&self, address: &str) {
+        if let Some(tls) = self.security.tls() {
+            tls.learn_leader(address);
+        }
     }
 
     /// Whether `addr` is valid, and the security mode allows connections to it.
@@ -203,10 +223,19 @@ impl Peers {
         Ok(RaftServiceClient::new(self.channel(addr, Lane::Control)?))
     }
 
+    /// A client for Identify that reaches whoever the other machines reach at `addr`, even if this manager advertises it.
+    pub(crate) fn without_local_route(
+        &self,
+        addr: &str,
+    ) -> Result<RaftServiceClient<Channel>, EndpointError> {
+        let dialer = self.security.dialer(Profile::Peer, addr)?;
+        Ok(RaftServiceClient::new(dialer.without_local_route().connect_lazy()))
+    }
+
     /// Opens the replication connection to `addr` ahead of need, so that a new leader does not wait for a TLS
     /// handshake.
     pub(crate) async fn warm(&self, addr: &str, limit: Duration) {
-        if self.security.tls().is_some()
+        if self.uses_tls()
             && let Ok(channel) = self.channel(addr, Lane::Append)
         {
             let mut client = RaftServiceClient::new(channel);

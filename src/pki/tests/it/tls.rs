@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use futures::StreamExt as _;
-use quorate_base::Clock;
+use quorate_base::{Clock, Timestamp};
 use quorate_pki::{
     Authority, DEFAULT_LIFETIME, MANAGER_NAME, PrivateKey, Profile, Role, Security, Subject, Tls, tls_failure,
 };
@@ -18,6 +18,10 @@ fn authority() -> Authority {
 
 /// Credentials that ask for the managers' name in every way they can.
 fn holder(ca: &Authority, role: Role, age: Duration) -> Security {
+    holder_since(ca, role, Clock::system().now().saturating_sub(age))
+}
+
+fn holder_since(ca: &Authority, role: Role, issued: Timestamp) -> Security {
     let key = PrivateKey::generate().unwrap();
     let subject = Subject {
         name: MANAGER_NAME,
@@ -26,7 +30,7 @@ fn holder(ca: &Authority, role: Role, age: Duration) -> Security {
         hosts: &[MANAGER_NAME.to_owned()],
         revision: None,
     };
-    let pem = ca.issue(subject, Clock::system().now().saturating_sub(age), DEFAULT_LIFETIME).unwrap();
+    let pem = ca.issue(subject, issued, DEFAULT_LIFETIME).unwrap();
     Security::Tls(Tls::client(Some(ca.root()), Some((&pem, &key.to_pem()))).unwrap())
 }
 
@@ -58,8 +62,10 @@ async fn only_a_manager_of_the_cluster_passes_as_a_server() {
         [Role::Manager, Role::Agent, Role::User].map(|role| holder(&ca, role, Duration::ZERO));
     let foreign = holder(&authority(), Role::Manager, Duration::ZERO);
     let expired = holder(&ca, Role::Manager, DEFAULT_LIFETIME * 2);
+    let ahead = holder_since(&ca, Role::Manager, Clock::system().now().saturating_add(DEFAULT_LIFETIME * 4));
     for client in [&manager, &agent, &user] {
         download(client, &manager, 1).await.unwrap();
+        download(client, &ahead, 1).await.unwrap();
         for server in [&agent, &user, &foreign] {
             let failure = tls_failure(&download(client, server, 1).await.unwrap_err()).unwrap();
             assert!(failure.starts_with("the server's certificate is not"), "{failure}");

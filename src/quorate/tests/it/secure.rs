@@ -4,6 +4,7 @@ mod access;
 mod address;
 mod administration;
 mod ci_guide;
+mod clones;
 mod harness;
 mod lifecycle;
 mod migration;

@@ -86,6 +86,13 @@ impl State {
         Timestamp::from_millis(due)
     }
 
+    /// How far `clock` is behind the right time if every step back was a mistake, including one that is not recorded yet.
+    #[must_use]
+    pub fn possible_lag(&self, clock: Timestamp) -> Duration {
+        let recorded = self.clock_history().map_or(0, |history| total_span(&history.setbacks));
+        self.without_leaps(self.now()).since(clock).saturating_add(Duration::from_millis(recorded))
+    }
+
     /// The time that `now` would be if every recorded leap were undone.
     pub(crate) fn without_leaps(&self, now: Timestamp) -> Timestamp {
         now.saturating_sub(Duration::from_millis(total_span(self.leaps())))

@@ -241,11 +241,10 @@ impl EnrollmentApi {
             hosts,
             revision: Some(view.applied().index.0),
         };
-        let leaf = signer(&self.core, view)?.issue(
-            subject,
-            self.core.clock.now(),
-            Duration::from_millis(ca.lifetime_ms),
-        );
+        let now = self.core.clock.now();
+        // Agents judge a manager's certificate by their own clocks, so it must not be born expired if this one is behind.
+        let lag = if node.manager { view.possible_lag(now) } else { Duration::ZERO };
+        let leaf = signer(&self.core, view)?.issue(subject, now, Duration::from_millis(ca.lifetime_ms) + lag);
         Ok(leaf.map_err(bad_request)? + &ca.cross_certificates.concat())
     }
 

@@ -122,7 +122,7 @@ impl Gate {
         if port == Profile::Peer {
             let invited = view.get::<CaNode>(&identity.name).is_some_and(|node| node.joining);
             extensions.insert(quorate_raft::Caller { name: identity.name.clone(), invited });
-        } else if identity.role == Role::Agent && !self.tls.trusts(certificate, self.core.clock.now()) {
+        } else if identity.role == Role::Agent && !self.is_current(&view, certificate) {
             let text = "the node's certificate has expired or its root was replaced; waiting for its renewal";
             return Err(ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER));
         }
@@ -131,6 +131,16 @@ impl Gate {
         }
         extensions.insert(identity);
         Ok(())
+    }
+
+    /// Whether a trusted root signed an agent's certificate, and the cluster has not outlived it.
+    ///
+    /// Only the time that the cluster has run counts. An agent renews by its own clock, so it would be locked out, and
+    /// marked down, for as long as this manager's clock is wrong.
+    fn is_current(&self, view: &State, certificate: &Certificate) -> bool {
+        let issued = certificate.issued_at();
+        let expires = view.after_running(issued, certificate.not_after.since(issued));
+        view.planning_time(self.core.clock.now()) <= expires && self.tls.trusts(certificate, issued)
     }
 
     /// The holder of a certificate, if it may use the port.

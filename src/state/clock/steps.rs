@@ -18,6 +18,8 @@ use crate::{
 const TOLERANCE_MS: u64 = TOLERANCE.as_secs() * 1_000;
 const MAX_GAP_MS: u64 = MAX_GAP.as_secs() * 1_000;
 const DAY_MS: u64 = 86_400_000;
+/// A longer leap is more likely to come from a clock than from an outage.
+const MAX_OUTAGE_MS: u64 = 30 * DAY_MS;
 /// The most steps of one direction that are kept.
 const MAX_STEPS: usize = 32;
 
@@ -58,14 +60,20 @@ fn leap(state: &mut State, to: u64) {
     state.put_unwatched(ClockHistory { last, last_was_rewind: false, ..history });
 }
 
-/// Removes the latest setbacks if a leap of `span` is their correction. A much longer or shorter leap has another cause.
+/// Removes the latest setbacks if a leap of `span` is their correction.
 fn take_setbacks(setbacks: &mut Vec<ClockStep>, span: u64) -> Vec<ClockStep> {
-    let is_corrected = |first: &usize| {
-        let total = total_span(setbacks.get(*first..).unwrap_or_default());
-        (span / 2..=span.saturating_mul(2)).contains(&total)
-    };
+    let is_corrected = |first: &usize| corrects(span, total_span(setbacks.get(*first..).unwrap_or_default()));
     let first = (0..setbacks.len()).find(is_corrected);
     first.map(|first| setbacks.split_off(first)).unwrap_or_default()
+}
+
+/// Whether a leap is the correction of a setback, and has no other cause.
+fn corrects(leap: u64, setback: u64) -> bool {
+    // The setback may have been right, and undoing it over an outage would revive what has expired in that outage.
+    if leap <= MAX_OUTAGE_MS {
+        return leap.abs_diff(setback) <= MAX_GAP_MS.max(setback / 20);
+    }
+    (leap / 2..=leap.saturating_mul(2)).contains(&setback)
 }
 
 /// Sets replicated time back to `to`.

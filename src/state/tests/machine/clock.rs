@@ -153,6 +153,29 @@ fn a_correction_in_two_steps_expires_no_credential() {
 }
 
 #[test]
+fn an_outage_of_another_length_does_not_undo_a_setback() {
+    for (leap, valid) in [(MINUTE * 90, ""), (HOUR * 3, ""), (HOUR * 2 + MINUTE, "token")] {
+        let mut lab = cluster();
+        set_back(&mut lab, HOUR * 2);
+        create_token(&mut lab, "token", HOUR);
+        set_ahead(&mut lab, leap);
+        assert_eq!(valid_at(&lab, lab.now), valid, "after {leap:?}");
+    }
+}
+
+#[test]
+fn only_a_step_back_that_no_leap_explains_may_leave_the_clock_behind() {
+    for (leap, lag) in [(Duration::ZERO, YEAR), (YEAR, Duration::ZERO)] {
+        let mut lab = cluster();
+        set_ahead(&mut lab, leap);
+        assert_eq!(lab.state.possible_lag(lab.now), Duration::ZERO);
+        assert_eq!(lab.state.possible_lag(lab.now.saturating_sub(YEAR)), lag, "before the rewind");
+        set_back(&mut lab, YEAR);
+        assert_eq!(lab.state.possible_lag(lab.now), lag);
+    }
+}
+
+#[test]
 fn a_time_that_an_earlier_release_left_ahead_is_corrected() {
     let mut lab = Lab { now: START, ..Lab::newest() };
     let job = periodic_job(&mut lab);

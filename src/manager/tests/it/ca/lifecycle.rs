@@ -2,7 +2,7 @@
 
 use std::{fs, time::Duration};
 
-use quorate_base::Clock;
+use quorate_base::{Clock, Timestamp};
 use quorate_client::ClientError;
 use quorate_pki::{
     Authority, Certificate, DEFAULT_LIFETIME, Mode, PrivateKey, PublicKey, Role, Security, Subject,
@@ -36,6 +36,10 @@ fn authority(cluster: &SecureCluster) -> Authority {
 
 /// Replaces a node's certificate with one that was issued `days` ago.
 fn age(cluster: &SecureCluster, authority: &Authority, name: &str, days: u64) -> Security {
+    reissue(cluster, authority, name, Clock::system().now().saturating_sub(Duration::from_hours(days * 24)))
+}
+
+fn reissue(cluster: &SecureCluster, authority: &Authority, name: &str, then: Timestamp) -> Security {
     let path = cluster.tls_dir(name).join("node.pem");
     let old = Certificate::from_pem(&fs::read_to_string(&path).unwrap()).unwrap();
     let hosts = Vec::from_iter(old.names.clone());
@@ -46,7 +50,6 @@ fn age(cluster: &SecureCluster, authority: &Authority, name: &str, days: u64) ->
         hosts: &hosts,
         revision: old.revision,
     };
-    let then = Clock::system().now().saturating_sub(Duration::from_secs(days * 86_400));
     fs::write(path, authority.issue(subject, then, DEFAULT_LIFETIME).unwrap()).unwrap();
     Mode::Mtls.load(&cluster.tls_dir(name)).unwrap()
 }
@@ -80,6 +83,15 @@ async fn a_cluster_that_was_off_past_expiry_comes_back() {
     }
     cluster.token(Agent, "").await;
     until("a session", async || session(&cluster, cluster.leader().await, &expired, "n1").await.ok()).await;
+}
+
+#[tokio::test]
+async fn a_manager_whose_clock_is_behind_admits_its_agents() {
+    let cluster = SecureCluster::start(1).await;
+    cluster.agent("n1").await;
+    let right_time = Clock::system().now().saturating_add(Duration::from_hours(365 * 24));
+    let agent = reissue(&cluster, &authority(&cluster), "n1", right_time);
+    session(&cluster, 0, &agent, "n1").await.unwrap();
 }
 
 #[tokio::test]

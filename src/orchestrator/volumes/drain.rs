@@ -67,11 +67,21 @@ pub fn starts(view: &State, now: Timestamp) -> Vec<MoveStart> {
     view.nodes().map(AsRef::as_ref).filter(moves_volumes).filter_map(next_of).collect()
 }
 
-/// Whether a move depends on a destination that is out of service, or on tasks that may not be stopped.
+/// Whether a move depends on a destination that is out of service, on tasks that may not be stopped, or on tasks that
+/// keep crashing at the destination.
 fn is_stuck(view: &State, transfer: &VolumeTransfer) -> bool {
     let has_destination = volume::node(view, &transfer.node).is_some_and(|node| node.takes_tasks());
-    let has_yet_to_stop_tasks = transfer.phase() == Phase::Copying;
-    !has_destination || (has_yet_to_stop_tasks && !can_stop_tasks(view, &transfers::group(view, transfer)))
+    if !has_destination {
+        return true;
+    }
+    let group = transfers::group(view, transfer);
+    match transfer.phase() {
+        Phase::Copying => !can_stop_tasks(view, &group),
+        Phase::Starting => {
+            group.tasks(view).iter().any(|task| task.is_live() && task.tracking.is_crash_looping())
+        }
+        _ => false,
+    }
 }
 
 /// Whether a move of the group could stop its tasks now.

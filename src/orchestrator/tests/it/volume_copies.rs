@@ -14,7 +14,7 @@ use quorate_state::{
 };
 
 use crate::{
-    scenario::{Scenario, apply},
+    scenario::{Scenario, apply, release},
     volumes::{database, has, scenario, sized, storage},
 };
 
@@ -295,6 +295,25 @@ fn moves_whose_destination_is_down_lend_their_turn() {
     s.cluster.judge(NodeId(2), NodeStatus::Ready);
     lead(&mut s, 30);
     assert_eq!((s.nodes(), active_phases(&s)), (vec![2], vec![Phase::Starting; 2]));
+}
+
+#[test]
+fn moves_whose_tasks_keep_crashing_lend_their_turn() {
+    let mut s = scenario(&[4, 0, 0]);
+    for name in ["a", "b"] {
+        let spec = quorate_state::lab::spec(name, JobKind::Service { replicas: 1 }).unwrap();
+        let mut spec = release(spec, "crash", |_| {});
+        spec.volumes
+            .insert("data".parse().unwrap(), Volume::Named { source: name.into(), options: sized(1) });
+        s.run(apply(spec), 0);
+    }
+    s.run(apply(database(1, 1)), 5);
+    s.run(Kind::Drain(pb::NodeDrain { node: "n0".into(), move_volumes: true, ..Default::default() }), 0);
+    lead(&mut s, 5);
+    assert_eq!((s.nodes(), active_phases(&s)), (vec![0], vec![Phase::Starting; 2]));
+    lead(&mut s, 90);
+    assert!(matches!(s.nodes()[..], [1 | 2]), "{}", places(&s));
+    assert_eq!(active_phases(&s), [Phase::Starting; 2]);
 }
 
 #[test]

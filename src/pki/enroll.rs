@@ -15,8 +15,8 @@ use crate::{
 
 /// Time limit for one call that does not wait for changes.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to keep trying while no manager is available.
-const RETRY_WINDOW: Duration = Duration::from_secs(10);
+/// How long to keep trying while no manager is available. With the last attempt, a join fails within 15 s.
+const RETRY_WINDOW: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Registers the key in `dir`, creating it if necessary, and stores the node's certificate there. `addresses` are

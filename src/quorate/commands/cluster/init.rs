@@ -37,7 +37,7 @@ pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
         for ip in preflight::unverified_addresses(&setup.config()?) {
             say(&format!(
                 "note: this machine does not have the address {ip}, so other nodes reach it only if a NAT forwards that \
-                 address here. If it is wrong, run {}",
+                 address here. If it is wrong, run {} with --advertise HOST or --data-address IP",
                 setup.dir.command("node set-address")
             ));
         }

@@ -120,7 +120,7 @@ async fn enroll(
             Some(cluster) => Joining { config: &config, token, contact, cluster }.check().await?,
             None => say("note: the manager's release is too old to check this machine's addresses"),
         }
-        quorate_pki::rejoin(&dir, name, token, addresses, former).await.map(drop).map_err(with_remedy)
+        quorate_pki::rejoin(&dir, name, token, addresses, former).await.map(drop).map_err(with_leader_remedy)
     };
     tokio::select! {
         joined = Box::pin(join) => joined,
@@ -149,6 +149,16 @@ fn with_remedy(error: PkiError) -> Failure {
         PkiError::Unavailable(_) => Failure::from(error)
             .hint("check the address: quorate cluster token create, on a manager, prints the whole command")
             .hint("check that the manager runs, and that its firewall opens the agent port, 7421 by default"),
+        _ => error.into(),
+    }
+}
+
+/// For the step after a manager has responded, so that the address is known to be right.
+fn with_leader_remedy(error: PkiError) -> Failure {
+    match error {
+        PkiError::Unavailable(_) => Failure::from(error)
+            .hint("a joining machine must reach the leader's agent port: check the firewalls and the MTU on that path")
+            .hint("quorate cluster status, on a manager, shows the leader"),
         _ => error.into(),
     }
 }

@@ -203,7 +203,7 @@ fn report(global: &Global, dir: &NodeDir, name: &str, Move { from, to }: &Move) 
         return Printer::new(global).object(&fields, name);
     }
     let address = if from.host == to.host {
-        format!("node {name} keeps the address {}", to.host)
+        format!("node {name} keeps the address {} for its control traffic", to.host)
     } else {
         format!("node {name} has moved from {} to {}", from.host, to.host)
     };

@@ -2,6 +2,7 @@
 
 pub(crate) mod filter;
 mod firewall;
+pub(crate) mod forwarding;
 pub(crate) mod needs;
 pub(crate) mod remedy;
 
@@ -122,6 +123,7 @@ pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String>
         mtu: 0,
         uplink,
         peers,
+        unlinked: Vec::new(),
     };
     let target = plan::ports::Target { backends: vec![SocketAddr::new(local, 1)], ..Default::default() };
     let ports = plan::ports::Ports::unit(plan::ports::Port { ip: None, number: 1, udp: false }, target);

@@ -4,7 +4,7 @@
 //! whatever follows the map keeps the version that it last saw, and asks what has changed since.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, LazyLock};
 
 use imbl::ordmap::DiffItem;
@@ -27,6 +27,8 @@ pub struct Map {
     pub endpoints: OrdMap<u64, Arc<MapEndpoint>>,
     /// The addresses of the tasks that this node avoids because their tunnel is dead. No message carries them.
     pub(crate) unreachable: OrdSet<Ipv4Addr>,
+    /// This node's ID and own address, if it is behind NAT and may not reach the one that it announces. No message carries them.
+    local_address: Option<(u32, Arc<str>)>,
     tasks_by_service: OrdSet<(u32, u64)>,
     tasks_by_node: OrdSet<(u32, u64)>,
     /// A task's own address, and the stable one of its slot.
@@ -209,6 +211,11 @@ impl Map {
         for (node, ..) in differences(&before.peers, &self.peers) {
             changed.extend(self.tasks_on(*node).map(|task| task.service));
         }
+        if self.local_address != before.local_address {
+            for (node, _) in self.local_address.iter().chain(&before.local_address) {
+                changed.extend(self.tasks_on(*node).map(|task| task.service));
+            }
+        }
         for (one, other) in [(self, before), (before, self)] {
             let only_here = one.unreachable.iter().filter(|address| !other.unreachable.contains(*address));
             changed.extend(only_here.filter_map(|address| one.task_at(*address)).map(|task| task.service));
@@ -274,6 +281,19 @@ impl Map {
         if self.settings().is_bridge() {
             return "127.0.0.1";
         }
-        self.peers.get(&endpoint.node).map_or("", |peer| &peer.address)
+        self.address_of_node(endpoint.node)
+    }
+
+    /// The address at which this node reaches `node`; empty if it is unknown.
+    pub(crate) fn address_of_node(&self, node: u32) -> &str {
+        match &self.local_address {
+            Some((own, address)) if *own == node => address,
+            _ => self.peers.get(&node).map_or("", |peer| &peer.address),
+        }
+    }
+
+    /// Has this node, whose ID is `own`, reach its tasks on the host's network at `address`.
+    pub(crate) fn set_local_address(&mut self, own: u32, address: IpAddr) {
+        self.local_address = Some((own, address.to_string().into()));
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use crate::daemon::files::HostClaim;
 use crate::dns::Resolver;
+use crate::doctor::forwarding;
 use crate::host::wireguard::Key;
 use crate::host::{self, command, conntrack, firewall, links, nft, uplink};
 use crate::listeners::Listeners;
@@ -91,6 +92,12 @@ impl Overlay {
         &self.host.addresses
     }
 
+    /// The address of the data interface, if the node announces another.
+    pub(crate) fn address_behind_nat(&self) -> Option<IpAddr> {
+        let (_, uplink) = self.uplink.as_ref()?;
+        (uplink.local != uplink.announced).then_some(uplink.local)
+    }
+
     /// The addresses by which the cluster knows the node come first, because the managers keep only so many.
     fn control_addresses(&self, desired: &Desired, topology: &Topology) -> Vec<SocketAddrV4> {
         let Uplink { local, announced, .. } = topology.uplink;
@@ -163,6 +170,11 @@ impl Overlay {
         });
         if audit || self.linked.as_ref() != Some(&topology) {
             Box::pin(self.link(&topology)).await?;
+            match Box::pin(forwarding::warnings(desired)).await {
+                Ok(warnings) => self.warnings.extend(warnings),
+                // A table can vanish between the two listings.
+                Err(error) => tracing::debug!(error, "cannot check the host's forward chains"),
+            }
         }
         let gateway = topology.gateway();
         let listening = self.listen(gateway).await;

@@ -70,6 +70,8 @@ pub(crate) struct Topology {
     pub(crate) mtu: u32,
     pub(crate) uplink: Uplink,
     pub(crate) peers: Vec<Peer>,
+    /// The IDs of the nodes that the tunnel cannot reach, because their address is of the other family.
+    pub(crate) unlinked: Vec<u32>,
 }
 
 impl Topology {
@@ -81,11 +83,13 @@ impl Topology {
         let wireguard = settings.is_wireguard();
         let peer = |(id, peer): (&u32, &Arc<MapPeer>)| {
             let address: IpAddr = peer.address.parse().ok()?;
-            // A VXLAN device has one address family.
-            let usable = *id != node && (wireguard || address.is_ipv4() == uplink.local.is_ipv4());
-            let subnet = peer.subnet.parse().ok().filter(|_| usable)?;
+            let subnet = peer.subnet.parse().ok().filter(|_| *id != node)?;
             Some(Peer { node: *id, address, subnet, wireguard_key: peer.wireguard_key.clone() })
         };
+        // A VXLAN device has one address family.
+        let is_linkable = |peer: &Peer| wireguard || peer.address.is_ipv4() == uplink.local.is_ipv4();
+        let (peers, unlinked): (Vec<_>, Vec<_>) =
+            desired.map.peers.iter().filter_map(peer).partition(is_linkable);
         let overhead = match (wireguard, uplink.local) {
             (true, _) => 80,
             (false, IpAddr::V4(_)) => 50,
@@ -100,7 +104,8 @@ impl Topology {
             wireguard,
             port: settings.tunnel_port,
             mtu: configured.unwrap_or(uplink.mtu.saturating_sub(overhead)),
-            peers: desired.map.peers.iter().filter_map(peer).collect(),
+            peers,
+            unlinked: unlinked.iter().map(|peer| peer.node).collect(),
             uplink,
         })
     }
@@ -151,7 +156,7 @@ pub(crate) fn namespace_of<'m>(map: &'m Map, endpoint: &MapEndpoint) -> &'m str 
 
 /// An endpoint's overlay address, or else its node's.
 pub(crate) fn address_of(map: &Map, endpoint: &MapEndpoint) -> Option<Ipv4Addr> {
-    endpoint.address.parse().ok().or_else(|| map.peers.get(&endpoint.node)?.address.parse().ok())
+    endpoint.address.parse().ok().or_else(|| map.address_of_node(endpoint.node).parse().ok())
 }
 
 /// Whether an endpoint is its slot's replica on a node that is up, ready or not.

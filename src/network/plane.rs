@@ -1,5 +1,6 @@
 //! The loop that keeps a node's data plane in line with the map.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -101,7 +102,15 @@ impl DataPlane {
                 let failing = faults.borrow_and_update().clone();
                 let began = clock.monotonic();
                 avoidance::apply(&mut current.map, &failing);
+                let behind_nat = self.address_behind_nat();
+                if let Some((address, own)) =
+                    behind_nat.and_then(|address| Some((address, current.node_id()?)))
+                {
+                    current.map.set_local_address(own, address);
+                }
                 Box::pin(self.apply(&current, failing, audit || (drifted && !changed))).await;
+                // The update itself selects the data interface.
+                self.needs_retry |= self.address_behind_nat() != behind_nat;
                 if changed && self.overlay.is_some() {
                     let took = clock.monotonic().since(began);
                     tokio::time::sleep(took.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE)).await;
@@ -118,6 +127,10 @@ impl DataPlane {
                 result => result.is_ok(),
             };
         }
+    }
+
+    fn address_behind_nat(&self) -> Option<IpAddr> {
+        self.overlay.as_ref()?.address_behind_nat()
     }
 
     async fn apply(&mut self, desired: &Desired, faults: Faults, audit: bool) {

@@ -91,6 +91,18 @@ fn tls(pem: &'static str) -> GatewayTls {
 }
 
 #[test]
+fn a_node_behind_nat_reaches_only_its_own_host_tasks_at_its_local_address() {
+    let announced = sample(|map| map.endpoints.values_mut().for_each(|task| task.address.clear())).map;
+    let mut map = announced.clone();
+    map.set_local_address(1, [192, 168, 0, 7].into());
+    let backends: Vec<String> =
+        plan::vips(&map, 1).into_values().flatten().map(|one| one.to_string()).collect();
+    assert_eq!(backends, ["192.168.0.7", "10.0.0.2"]);
+    assert_eq!(map.node_address(&map.endpoints[&2]), "192.168.0.7");
+    assert_eq!(Vec::from_iter(map.changed_services(&announced, false)), [1]);
+}
+
+#[test]
 fn a_restarted_agent_or_locked_manager_takes_nothing_back() {
     let mut current = sample(|map| map.revision = 9);
     current.set_tls(tls("key"));

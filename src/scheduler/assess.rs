@@ -6,7 +6,7 @@ use quorate_state::State;
 use crate::{
     claims::Claims,
     explain,
-    group::{Affinity, Group, Need},
+    group::{Affinity, CUT_OFF_RANK, Group, Need},
     ledger::{FULL, Ledger},
     place::Placer,
     score::{self, POINT, Preference, Rank},
@@ -66,7 +66,7 @@ fn verdicts(ledger: &mut Ledger<'_>, group: &Group<'_>, need: &Need) -> Vec<Verd
     let mut fits = vec![false; ledger.nodes.len()];
     for rank in ranks {
         let at = rank.rest.position();
-        let mut terms = Vec::from_iter(history(&group.affinity, rank));
+        let mut terms = Vec::from_iter(history(&group.affinity, rank, placer.scores.minds_cut_off));
         let spreads =
             |weighted: bool| placer.levels.iter().filter(move |one| one.rule.weight.is_some() == weighted);
         terms.extend(spreads(false).map(|level| spread_term(ledger, level, at)));
@@ -84,14 +84,15 @@ fn verdicts(ledger: &mut Ledger<'_>, group: &Group<'_>, need: &Need) -> Vec<Verd
     verdicts
 }
 
-fn history(affinity: &Affinity<'_>, rank: Rank) -> Option<Term> {
+fn history(affinity: &Affinity<'_>, rank: Rank, minds_cut_off: bool) -> Option<Term> {
     let detail = match rank.history {
         0 if affinity.nominated.is_some() => "preemption made room here",
         1 if affinity.nominated.is_some() => "preemption made room elsewhere",
         0 => "has the task's volume",
         1 if affinity.volume_node.is_some() => "does not have the task's volume",
-        1 if affinity.failed_on.is_empty() => return None,
+        1 if affinity.failed_on.is_empty() => minds_cut_off.then_some("most nodes can reach it")?,
         1 => "the slot has not failed here",
+        CUT_OFF_RANK => "its tunnels to most nodes fail",
         _ => "the slot failed here recently",
     };
     Some(Term { name: "history", value: rank.history.into(), detail: detail.to_owned() })

@@ -7,12 +7,15 @@ use std::{
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    ClusterVersion, Constraint, JobId, JobSpec, JobVersion, NodeId, Resources, RuntimeKind, Strategy, Task,
-    TaskId,
+    ClusterVersion, Constraint, JobId, JobSpec, JobVersion, NodeId, Resources, RuntimeKind, SlotRole,
+    Strategy, Task, TaskId,
 };
 use quorate_state::State;
 
 use crate::{ledger::Ledger, rules, volumes};
+
+/// The worst [`Affinity::rank`], that of a node which most others cannot reach.
+pub(crate) const CUT_OFF_RANK: u32 = 15;
 
 /// Tasks of one job and version with equal affinity, which have identical requirements.
 pub(crate) struct Group<'a> {
@@ -22,6 +25,25 @@ pub(crate) struct Group<'a> {
     pub(crate) affinity: Affinity<'a>,
     /// Oldest first; never empty.
     pub(crate) tasks: Vec<TaskId>,
+}
+
+impl Group<'_> {
+    /// Whether the group takes over from tasks that run, and others can reach the job. Going to a node that is `cut_off` would
+    /// then make things worse, whereas a repair is better there than nowhere.
+    fn could_leave_reachable_node(&self, view: &State, cut_off: &BTreeSet<NodeId>) -> bool {
+        if cut_off.is_empty() {
+            return false;
+        }
+        let is_planned = |task: &Task| match task.node {
+            // A trial move of a task that is placed.
+            Some(_) => !view.is_lost(task),
+            None => task.tracking.role == SlotRole::Surge && self.affinity.scope == Scope::Any,
+        };
+        let is_reachable =
+            |task: &Task| view.is_ready(task) && task.node.is_some_and(|node| !cut_off.contains(&node));
+        self.tasks.iter().all(|id| view.task(*id).is_some_and(|task| is_planned(task)))
+            && view.tasks_of(self.job).any(|task| is_reachable(task))
+    }
 }
 
 /// What a task's slot means for the choice of its node.
@@ -82,7 +104,7 @@ impl<'a> Affinity<'a> {
     /// Outranks the strategy; lower is better. First the nominated node or the one with the data, last the node of the
     /// latest failure.
     pub(crate) fn rank(&self, node: NodeId) -> u32 {
-        let failure = (2..16).zip(self.failed_on).find(|(_, failed)| **failed == node);
+        let failure = (2..CUT_OFF_RANK).zip(self.failed_on).find(|(_, failed)| **failed == node);
         if self.nominated.or(self.volume_node) == Some(node) {
             0
         } else {
@@ -122,6 +144,8 @@ pub(crate) struct Class {
     /// The spec version that the agent must support.
     pub(crate) version: ClusterVersion,
     pub(crate) network: quorate_state::network::NetworkNeed,
+    /// Whether the nodes of [`Ledger::cut_off`] are ruled out, and not only ranked last.
+    pub(crate) avoids_cut_off: bool,
 }
 
 /// A bound on tasks of one job per node.
@@ -153,13 +177,15 @@ impl Need {
         let spec = group.spec;
         let reserve = spec.reserve();
         let per_node = spec.placement.max_per_node;
+        let network = view.network_need(group.job, spec);
         Self {
             class: Class {
                 scope: group.affinity.scope,
                 runtimes: spec.containers.values().map(|c| c.runtime).collect(),
                 constraints: spec.placement.effective_constraints().cloned().collect(),
                 version: spec.agent_version(),
-                network: view.network_need(group.job, spec),
+                network,
+                avoids_cut_off: network.address && group.could_leave_reachable_node(view, &ledger.cut_off),
             },
             newest_fields: spec.newest_agent_fields(),
             cpu_millis: reserve.cpu_millis,

@@ -36,6 +36,8 @@ pub(crate) struct Ledger<'a> {
     pub(crate) nodes: Vec<&'a Node>,
     /// The nodes that take no task because they are silent.
     pub(crate) suspected: BTreeSet<NodeId>,
+    /// The nodes whose overlay tasks most other nodes cannot reach.
+    pub(crate) cut_off: BTreeSet<NodeId>,
     pub(crate) free: Vec<Resources>,
     capacity: Vec<Resources>,
     /// The higher of CPU and memory utilisation, as a fraction of [`FULL`].
@@ -90,6 +92,7 @@ impl<'a> Ledger<'a> {
             volumes,
             nodes,
             suspected: BTreeSet::new(),
+            cut_off: view.failing_tunnels().cut_off_nodes(),
             free,
             capacity,
             load,
@@ -126,9 +129,12 @@ impl<'a> Ledger<'a> {
         found
     }
 
-    /// Why a node has no address or dynamic port for a class. Placements of this pass are not counted: the state machine
+    /// Why a node has no address, tunnel or dynamic port for a class. Placements of this pass are not counted: the state machine
     /// refuses the excess, and the next pass places it elsewhere.
     pub(crate) fn network_obstacle(&self, class: &Class, node: &Node) -> Option<String> {
+        if class.avoids_cut_off && self.cut_off.contains(&node.id) {
+            return Some("its tunnels to most nodes fail (see quorate network status)".to_owned());
+        }
         self.view.network_obstacle(class.network, node.id)
     }
 

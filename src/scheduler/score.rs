@@ -6,7 +6,7 @@ use quorate_model::{
 };
 
 use crate::{
-    group::{Affinity, Group, Need},
+    group::{Affinity, CUT_OFF_RANK, Group, Need},
     ledger::Ledger,
     rules::{BoundRule, Census},
 };
@@ -66,6 +66,8 @@ pub(crate) struct Scores {
     pub(crate) holding: Vec<u32>,
     /// Empty unless the job has affinities.
     points: Vec<i32>,
+    /// Whether the job's tasks depend on tunnels, and those of some node fail.
+    pub(crate) minds_cut_off: bool,
 }
 
 impl Scores {
@@ -87,7 +89,8 @@ impl Scores {
                 *sum += preference.weight * i32::from(applies);
             }
         }
-        Self { strategy: need.strategy, wanted, holding, points }
+        let minds_cut_off = need.class.network.address && !ledger.cut_off.is_empty();
+        Self { strategy: need.strategy, wanted, holding, points, minds_cut_off }
     }
 
     #[inline]
@@ -101,6 +104,9 @@ impl Scores {
         };
         let ranked = affinity.nominated.or(affinity.volume_node).is_some() || !affinity.failed_on.is_empty();
         let history = if ranked { affinity.rank(ledger.nodes[index].id) } else { 1 };
+        let is_cut_off = self.minds_cut_off && ledger.cut_off.contains(&ledger.nodes[index].id);
+        // The node with the task's data stays first.
+        let history = if is_cut_off && history > 0 { CUT_OFF_RANK } else { history };
         let missed = MAX_POINTS.abs_diff(self.points.get(index).copied().unwrap_or(0));
         let head = u128::from(history << (HISTORY_SHIFT - POINTS_SHIFT) | missed);
         Key(fields.into_iter().fold(head, |key, field| key << FIELD_BITS | u128::from(field)))

@@ -154,7 +154,7 @@ fn of_overlay(
     Some(needs)
 }
 
-fn of_tasks(desired: &Desired, uplink: Option<&str>) -> Option<Vec<(Purpose, Packet)>> {
+pub(super) fn of_tasks(desired: &Desired, uplink: Option<&str>) -> Option<Vec<(Purpose, Packet)>> {
     let settings = desired.settings();
     let [task_range, _] = plan::ranges(&settings).ok()?;
     let subnet =

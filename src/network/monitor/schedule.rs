@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::path::{Path, Probe, Response};
-use crate::Faults;
 use crate::plan::{Topology, gateway_of};
+use crate::{Fault, Faults};
 
 pub(crate) const TICK: Duration = Duration::from_millis(200);
 /// The most routine probes of a tick, and the most repeated ones.
@@ -21,6 +21,8 @@ const IDLE_PERIOD: usize = 25;
 pub(crate) struct Schedule {
     /// Each peer's node ID and path, by its overlay address.
     peers: BTreeMap<Ipv4Addr, (u32, Path)>,
+    /// The nodes to which there is no tunnel to probe.
+    unlinked: Vec<u32>,
     mtu: u32,
     ticks: usize,
 }
@@ -36,6 +38,7 @@ impl Schedule {
             let fresh = || (peer.node, Path::new(topology.mtu, known.get(&peer.node).copied()));
             self.peers.insert(address, kept.unwrap_or_else(fresh));
         }
+        self.unlinked.clone_from(&topology.unlinked);
         self.mtu = topology.mtu;
     }
 
@@ -72,6 +75,7 @@ impl Schedule {
     }
 
     pub(crate) fn faults(&self) -> Faults {
-        self.peers.values().filter_map(|(node, path)| Some((*node, path.fault?))).collect()
+        let failing = self.peers.values().filter_map(|(node, path)| Some((*node, path.fault?)));
+        failing.chain(self.unlinked.iter().map(|node| (*node, Fault::Dead))).collect()
     }
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::sample;
 use crate::doctor::filter::Filter;
+use crate::doctor::forwarding;
 use crate::doctor::needs::{self, ControlPort, Entrance, Entrances};
 use crate::doctor::remedy::{Context, findings};
 
@@ -118,4 +119,12 @@ fn only_a_certain_drop_is_reported() {
         let found = report(&iptables(rules), true);
         assert_eq!(found.iter().any(|line| line.contains("7420/tcp")), is_blocked, "{rules}: {found:?}");
     }
+}
+
+#[test]
+fn the_daemon_warns_only_of_a_firewall_that_drops_forwarded_traffic() {
+    let warnings = |json| forwarding::findings(&nftables(json), &sample(|_| {}));
+    let closed = warnings(FIREWALLD);
+    assert!(matches!(&closed[..], [one] if one.starts_with("firewalld blocks the overlay")), "{closed:?}");
+    assert_eq!(warnings(include_str!("firewalls/firewalld-opened.json")), [""; 0]);
 }

@@ -98,6 +98,14 @@ fn a_fault_and_its_end_are_each_found_within_two_seconds() {
 }
 
 #[test]
+fn a_peer_of_the_other_address_family_counts_as_dead() {
+    let desired = sample(|map| map.peers.get_mut(&2).unwrap().address = "fd00::2".into());
+    let mut schedule = Schedule::default();
+    schedule.update(&topology(&desired), &Faults::new());
+    assert_eq!(schedule.faults(), Faults::from([(2, Fault::Dead)]));
+}
+
+#[test]
 fn a_tunnel_that_carries_traffic_has_no_fault() {
     let smaller_mtu = Link { carries: 1350, peer_mtu: 1350, ..GOOD };
     for link in [NO_DAEMON, smaller_mtu, Link { delay: 6, ..GOOD }, Link { one_in: 5, ..GOOD }] {

@@ -31,7 +31,8 @@ fn dynamic_key(number: u32, node: NodeId) -> String {
 /// What a task needs from its node. The default is nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NetworkNeed {
-    address: bool,
+    /// Whether it gets an address in the overlay.
+    pub address: bool,
     /// The number of dynamic host ports, which are allocated as one block.
     ports: u32,
 }

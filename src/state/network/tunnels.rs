@@ -1,6 +1,9 @@
 //! The failing tunnels that nodes have announced, grouped so that one blocked node is one problem.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use quorate_model::{NodeId, NodeStatus};
 pub use quorate_proto::common::TunnelFault;
@@ -57,14 +60,35 @@ impl FailingTunnels<'_> {
         self.ends.get(&node).into_iter().flatten().map(|(peer, _)| self.name(*peer)).collect()
     }
 
+    /// The nodes whose tunnels to most others fail. Empty unless they are a minority, since no node is better otherwise.
+    #[must_use]
+    pub fn cut_off_nodes(&self) -> BTreeSet<NodeId> {
+        if self.ends.is_empty() {
+            return BTreeSet::new();
+        }
+        let ready = self.state.nodes().filter(|node| node.status == NodeStatus::Ready);
+        let members = ready.filter(|node| self.state.network_peer(node.id).is_some()).count();
+        let others = members.saturating_sub(1);
+        let cut_off: BTreeSet<NodeId> =
+            self.ends.iter().filter(|(_, peers)| peers.len() * 2 > others).map(|(node, _)| *node).collect();
+        if cut_off.len() * 2 < members { cut_off } else { BTreeSet::new() }
+    }
+
     /// Describes the tunnels of which this node is the more suspect end. Each tunnel is in one node's warning.
     #[must_use]
     pub fn warning(&self, node: NodeId) -> Option<String> {
         let mut dead = Vec::new();
         let mut narrow = Vec::new();
+        let mut other_family = Vec::new();
         for (peer, end) in self.ends.get(&node)? {
             if self.suspicion(node, *peer) > self.suspicion(*peer, node) {
-                let group = if end.is_dead { &mut dead } else { &mut narrow };
+                let group = if self.mixes_families(node, *peer) {
+                    &mut other_family
+                } else if end.is_dead {
+                    &mut dead
+                } else {
+                    &mut narrow
+                };
                 group.push(*peer);
             }
         }
@@ -82,7 +106,18 @@ impl FailingTunnels<'_> {
                 "{tunnel} drops large packets on UDP port {port}: run quorate doctor there to find the MTU"
             ));
         }
+        if !other_family.is_empty() {
+            let tunnel = self.tunnel(node, &other_family);
+            parts.push(format!(
+                "{tunnel} on UDP port {port} cannot connect an IPv4 and an IPv6 address: give all nodes data addresses of one family"
+            ));
+        }
         (!parts.is_empty()).then(|| parts.join("; "))
+    }
+
+    fn mixes_families(&self, node: NodeId, peer: NodeId) -> bool {
+        let address = |id| self.state.network_peer(id)?.address.parse::<IpAddr>().ok();
+        address(node).zip(address(peer)).is_some_and(|(one, other)| one.is_ipv4() != other.is_ipv4())
     }
 
     /// Orders the ends of a tunnel: the one with more failing tunnels, else the reported one, else the newer node.

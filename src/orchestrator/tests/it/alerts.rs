@@ -309,6 +309,18 @@ fn a_node_that_all_peers_report_is_one_alert() {
 }
 
 #[test]
+fn a_tunnel_between_address_families_names_that_cause() {
+    let mut cluster = overlay(2);
+    for (node, address) in [(0, "10.0.0.1"), (1, "fd00::2")] {
+        let tunnel_faults = vec![TunnelFault { peer: 1 - node, large_only: false }];
+        let peer = NetworkPeer { node, address: address.into(), tunnel_faults, ..Default::default() };
+        cluster.lab.done(network_operation::Action::Announce(peer).into()).unwrap();
+    }
+    let opened = "+tunnel-failed node n1: the tunnel between n1 and n0 on UDP port 4790 cannot connect an IPv4 and an IPv6";
+    assert_starts(&pass(&mut cluster), &[opened]);
+}
+
+#[test]
 fn only_tunnels_between_ready_nodes_are_announced() {
     let mut cluster = overlay(3);
     report_tunnels(&mut cluster, 0, &[1, 2, 99], true);

@@ -6,6 +6,7 @@ mod alerts;
 mod bad_updates;
 mod batch;
 mod cluster;
+mod cut_off;
 mod deployments;
 mod devices;
 mod dry_run;

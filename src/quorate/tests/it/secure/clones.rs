@@ -53,7 +53,8 @@ fn a_first_manager_that_is_restored_to_before_a_ca_rotation_rejoins() {
     machine.ok("mv alone m1");
     machine.spawn("m1", "quorate node run --data-dir m1");
     let tls = "--tls-ca m2/tls/ca.pem --tls-cert m2/tls/node.pem --tls-key m2/tls/node-key.pem";
-    let status = format!("quorate cluster status --balanced -m {} {tls}", machine.address("m1", "api"));
+    let managers = ["m1", "m2", "m3"].map(|name| machine.address(name, "api")).join(",");
+    let status = format!("quorate cluster status -m {managers} {tls}");
     until("m1 is a voter again", || {
         let status = String::from_utf8(machine.command(&status).output().unwrap().stdout).unwrap();
         status.contains("its disk was rolled back") && status.contains("tolerates 1 failure")

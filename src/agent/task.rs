@@ -3,6 +3,7 @@
 //! The [`worker`] applies assignments to the [`ledger`] and starts a [`runner`] for each container. A runner asks the pure
 //! [`step`] what to do, does it in a runtime, and hands each new status to the [`reporter`].
 
+pub(crate) mod clone_marker;
 pub(crate) mod console;
 pub(crate) mod core;
 pub(crate) mod health;

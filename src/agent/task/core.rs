@@ -7,8 +7,8 @@ use quorate_runtime::set::Runtimes;
 
 use crate::files::Files;
 use crate::network::Network;
-use crate::node::clone_marker::CloneMarker;
 use crate::secrets::Secrets;
+use crate::task::clone_marker::CloneMarker;
 use crate::task::console::Consoles;
 use crate::task::lease::Lease;
 use crate::task::ledger::Ledger;

@@ -1,6 +1,6 @@
 //! A node whose tunnels fail gets a task only if nothing is lost by that.
 
-use quorate_model::{JobSpec, NodeId, NodeStatus, RuntimeKind};
+use quorate_model::{NodeId, NodeStatus};
 use quorate_state::{
     network::TunnelFault,
     pb::{NetworkPeer, network_operation::Action},
@@ -11,12 +11,6 @@ use crate::{
     scenario::{Scenario, apply, drain, release},
 };
 
-fn web() -> JobSpec {
-    let mut spec = service(1);
-    spec.containers.values_mut().for_each(|container| container.runtime = RuntimeKind::Docker);
-    spec
-}
-
 fn announce(s: &mut Scenario, node: u32, failing: &[u32]) {
     let tunnel_faults = failing.iter().map(|&peer| TunnelFault { peer, large_only: false }).collect();
     let address = format!("10.0.0.{}", node + 1);
@@ -25,16 +19,14 @@ fn announce(s: &mut Scenario, node: u32, failing: &[u32]) {
 
 /// Three nodes in an overlay. The task is on n0, and nobody reaches n1.
 fn with_n1_cut_off() -> Scenario {
-    let mut s = Scenario::new(0, web());
-    let mut settings = s.cluster.lab.state.network_settings().clone();
+    let mut cluster = Cluster::new(3);
+    let mut settings = cluster.lab.state.network_settings().clone();
     settings.mode = "overlay".into();
-    s.run(Action::Configure(settings), 0);
-    for node in 0..3 {
-        let mut facts = Cluster::new(1).lab.state.node(NodeId(0)).unwrap().facts.clone();
-        facts.runtimes.insert(RuntimeKind::Docker, "28".into());
-        s.cluster.lab.node_with(node, facts).unwrap();
-        announce(&mut s, node, &[]);
-    }
+    // A job joins the default network only if that exists when the job is created.
+    cluster.lab.done(Action::Configure(settings).into()).unwrap();
+    let job = cluster.submit(service(1));
+    let mut s = Scenario { cluster, job, passes: Default::default(), fewest: 0, broken_copy: None };
+    (0..3).for_each(|node| announce(&mut s, node, &[]));
     s.wait(20);
     assert_eq!(s.nodes(), [0]);
     announce(&mut s, 1, &[0, 2]);
@@ -59,7 +51,7 @@ fn a_drain_and_a_failover_prefer_a_node_that_can_be_reached() {
 fn a_serving_task_waits_for_the_tunnels_of_the_only_other_node() {
     for is_single_instance in [false, true] {
         let mut s = with_n1_cut_off();
-        let mut spec = release(web(), "web:2", |_| {});
+        let mut spec = release(service(1), "web:2", |_| {});
         spec.job_options.on_node_loss.get_or_insert_default().single_instance = is_single_instance;
         s.run(drain("n2", None), 0);
         s.run(apply(spec), 60);

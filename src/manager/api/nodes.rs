@@ -1,5 +1,6 @@
 //! `NodeService`.
 
+mod leader_fields;
 mod maintenance;
 mod volumes;
 
@@ -133,13 +134,14 @@ impl NodeApi {
         };
         let tunnels = view.failing_tunnels();
         let rest = view.nodes_from(first).filter(wanted);
-        let (nodes, next_page_token) = pages.cut(
+        let (mut nodes, next_page_token) = pages.cut(
             &view,
             rest,
             page,
             |node| node.id.0.to_string(),
             |node| Some(self.node(&view, node, &tunnels)),
         );
+        self.add_leader_fields(request.read.as_ref(), &mut nodes).await;
         Ok(pb::ListNodesResponse { meta: Some(self.core.meta(&view)), nodes, next_page_token })
     }
 }
@@ -210,8 +212,9 @@ impl NodeService for NodeApi {
         let wanted = name("name", &request.name)?;
         let view = self.core.view(request.read.as_ref()).await?;
         let node = view.node_named(&wanted).ok_or_else(|| not_found(&wanted))?;
-        let node = Some(self.node(&view, node, &view.failing_tunnels()));
-        Ok(Response::new(pb::GetNodeResponse { meta: Some(self.core.meta(&view)), node }))
+        let mut node = self.node(&view, node, &view.failing_tunnels());
+        self.add_leader_fields(request.read.as_ref(), std::slice::from_mut(&mut node)).await;
+        Ok(Response::new(pb::GetNodeResponse { meta: Some(self.core.meta(&view)), node: Some(node) }))
     }
 
     async fn list_nodes(

@@ -170,9 +170,14 @@ async fn every_manager_reports_node_usage() {
     let usage = told.usage.unwrap();
     assert_eq!((told.node.as_str(), usage.cpu_millis, usage.tasks.len()), ("n1", 700, 100), "bounded");
     assert_eq!((told.progress[0].done_bytes, told.progress[0].total_bytes), (5, 9));
-    let request = api::ListNodesRequest::default();
-    let node = cluster.nodes(leader).list_nodes(request).await.unwrap().into_inner().nodes.remove(0);
-    assert!(node.orphans == 1 && node.last_heard.is_some());
+    for manager in [leader, follower] {
+        let request = api::ListNodesRequest::default();
+        let node = cluster.nodes(manager).list_nodes(request).await.unwrap().into_inner().nodes.remove(0);
+        assert!(node.orphans == 1 && node.last_heard.is_some(), "{node:?}");
+        let request = api::GetNodeRequest { name: "n1".to_owned(), read: None };
+        let node = cluster.nodes(manager).get_node(request).await.unwrap().into_inner().node.unwrap();
+        assert!(node.orphans == 1 && node.last_heard.is_some(), "{node:?}");
+    }
     let unknown = api::ListUsageRequest { node: "n9".to_owned() };
     let status = cluster.nodes(follower).list_usage(unknown).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::NotFound);

@@ -33,6 +33,7 @@ use crate::task::core::Core;
 use crate::task::lease::Lease;
 use crate::task::ledger::Ledger;
 use crate::task::orphans::Orphans;
+use crate::task::prepared::Prepared;
 use crate::task::reporter::Reporter;
 use crate::task::worker::Worker;
 use crate::volumes::Volumes;
@@ -131,6 +132,7 @@ impl Agent {
         let core = Arc::new(Core {
             ledger,
             reporter: Reporter::default(),
+            prepared: Prepared::default(),
             runtimes,
             lease: Lease::open(data_dir.as_ref().map(DataDir::lease), clock.clone()),
             orphans: Orphans::new(config.orphan_grace),

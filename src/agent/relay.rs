@@ -10,6 +10,7 @@ mod backup;
 mod dedup;
 mod exec;
 mod hooks;
+mod images;
 mod link;
 mod logs;
 mod mirror;
@@ -27,12 +28,12 @@ use quorate_base::{TaskGroup, TaskKind};
 use quorate_model::{Name, RuntimeKind, TaskEventKind, TaskId};
 use quorate_pki::Security;
 use quorate_runtime::streams::{MAX_PIECE, failed};
-use quorate_runtime::{Runtime, Work};
+use quorate_runtime::{Resolved, Runtime, Work};
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
-    CopyResult, Fence, LocatedData, RelayDone, RelayFault, RelayHello, RelayRequest, RelayResponse,
-    ResolvedImage, SignalOrder, relay_request, relay_response,
+    Fence, LocatedData, RelayDone, RelayFault, RelayHello, RelayRequest, RelayResponse, ResolvedImage,
+    SignalOrder, relay_request, relay_response,
 };
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc, oneshot, watch};
@@ -310,9 +311,8 @@ impl Relays {
                     let text = "this node has no runtime with images";
                     return Err(ApiError::new(Reason::Unsupported, text).into());
                 };
-                let login = quorate_runtime::secrets::RegistrySecret::new(&order.registry_secret);
-                let digest = runtime.resolve_as(&order.image, order.fresh, login).await?;
-                Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest })).await?)
+                let Resolved { digest, platforms } = runtime.look_up(&order).await?;
+                Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest, platforms })).await?)
             }
             Order::Processes(order) => {
                 let (work, runtime) = self.task(order.task_id, &order.container)?;
@@ -339,10 +339,9 @@ impl Relays {
                 }
                 Ok(outbound.send(relay_request::Body::ExitCode(status.into())).await?)
             }
-            Order::Pull(order) => {
-                Box::pin(self.pull(order)).await?;
-                Ok(outbound.send(relay_request::Body::Copied(CopyResult::default())).await?)
-            }
+            Order::Pull(order) => Box::pin(self.pull(order, outbound)).await,
+            Order::ExportImage(image) => Box::pin(self.export_image(&image, outbound)).await,
+            Order::ReleaseImage(image) => Box::pin(self.release_image(&image, outbound)).await,
             // Handled by the caller, because they also read the inbound stream.
             Order::Exec(_)
             | Order::Attach(_)

@@ -94,6 +94,20 @@ impl Secrets {
         Ok(())
     }
 
+    /// Checks that the node can get and store the values of a container that does not exist yet. It keeps nothing.
+    pub(crate) async fn check(&self, work: &Work) -> Result<(), Fault> {
+        if work.spec.references().next().is_none() {
+            return Ok(());
+        }
+        self.store.contains(&work.unit)?;
+        let fetched = Box::pin(self.fetch(&work.unit)).await;
+        let values =
+            fetched.map_err(|why| Fault::transient(format!("cannot get secrets and configs: {why}")))?;
+        self.store.write(&work.unit, &work.spec, &values)?;
+        self.store.remove(&work.unit);
+        Ok(())
+    }
+
     /// Returns whether the container had an intact copy, and otherwise tries to make one.
     ///
     /// The values come from a manager, because a process task can replace its files on the tmpfs.

@@ -10,6 +10,7 @@ pub(crate) mod health;
 pub(crate) mod lease;
 pub(crate) mod ledger;
 pub(crate) mod orphans;
+pub(crate) mod prepared;
 pub(crate) mod reporter;
 mod runner;
 mod start;

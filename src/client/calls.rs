@@ -402,6 +402,8 @@ calls! {
     Ask upload_image_blob(UploadImageBlobRequest) -> UploadImageBlobResponse, ImageServiceClient;
     /// Registers an image whose blobs were uploaded.
     Write create_image(CreateImageRequest) -> CreateImageResponse, ImageServiceClient;
+    /// Lists the copies of a namespace's images that nodes keep.
+    Read list_image_copies(ListImageCopiesRequest) -> ListImageCopiesResponse, ImageServiceClient;
     /// Creates a secret at version 1.
     Write create_secret(CreateSecretRequest) -> CreateSecretResponse, SecretServiceClient;
     /// Adds a version and updates the running services that follow the secret.

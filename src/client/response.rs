@@ -52,6 +52,7 @@ responses!(
     DeleteQuotaResponse,
     ListStorageClassesResponse,
     CheckImageResponse,
+    ListImageCopiesResponse,
     UploadImageBlobResponse,
     CreateImageResponse,
     DeleteSecretResponse,

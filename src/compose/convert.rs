@@ -1,6 +1,7 @@
 //! Converts a loaded project to job files, which the job file parser then validates.
 
 mod as_configs;
+mod builds;
 mod container;
 mod data;
 mod deploy;

@@ -21,6 +21,8 @@ use crate::files::Files;
 use crate::report::Report;
 use crate::tree::{NULL, Node};
 
+pub(crate) use select::is_build_secret;
+
 const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
 /// The fields of `x-quorate.backup` that name a secret.
 pub(crate) const BACKUP_SECRETS: [&str; 2] = ["passwordSecret", "credentialsSecret"];

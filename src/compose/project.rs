@@ -164,6 +164,17 @@ pub struct Upload {
     pub origin: Origin,
 }
 
+/// Where a build gets a secret from.
+#[derive(Clone, Debug)]
+pub enum BuildSecret {
+    /// A file, by its absolute path.
+    File(String),
+    /// The value of a variable.
+    Value(String),
+    /// Why it has no value. Only a build needs one.
+    Missing(String),
+}
+
 /// An image to build.
 #[derive(Clone, Debug)]
 pub struct Build {
@@ -199,6 +210,14 @@ pub struct Build {
     pub tags: Vec<String>,
     /// The size of `/dev/shm` in bytes.
     pub shm_size: Option<u64>,
+    /// Further contexts by name: absolute paths and URLs.
+    pub additional_contexts: BTreeMap<String, String>,
+    /// The builds of the services whose images those contexts need, in the order in which they must run.
+    pub bases: Vec<Build>,
+    /// SSH agents and keys by ID. An empty path stands for the user's agent.
+    pub ssh: BTreeMap<String, String>,
+    /// Secrets by the ID that the Dockerfile uses.
+    pub secrets: BTreeMap<String, BuildSecret>,
     /// Whether to ignore the cache.
     pub no_cache: bool,
     /// Whether to pull base images that are present.

@@ -3,6 +3,7 @@
 pub(crate) mod absences;
 pub(crate) mod dispatcher;
 pub(crate) mod enrollment;
+pub(crate) mod image_copies;
 pub(crate) mod leading;
 pub(crate) mod liveness;
 pub(crate) mod network_map;

@@ -18,7 +18,7 @@ use quorate_base::{tasks::TaskGroup, time::Clock};
 use quorate_model::Name;
 use quorate_pki::Security;
 use quorate_raft::Node;
-use quorate_state::{Actor, Command, Request, State};
+use quorate_state::{Actor, Command, Request, State, pb::ImageOperation};
 use quorate_wire::{
     api::session_token,
     common,
@@ -123,6 +123,15 @@ impl Core {
         let bytes = if let Command::Operation(operation) = &command { operation.encoded_len() } else { 0 };
         let written = self.proposer.submit(actor, request, command, bytes).await;
         Ok(written.map_err(|error| self.write_failed(error))?.revision.0)
+    }
+
+    /// Records what the leader has found out about images, ahead of the write that uses them.
+    pub(crate) async fn record_images(&self, operation: ImageOperation) -> Result<(), ApiError> {
+        if operation != ImageOperation::default() {
+            Box::pin(self.submit_operation(Actor::Manager(self.name.clone()), None, operation.into()))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Converts a write failure into an API error.

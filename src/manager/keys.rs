@@ -12,7 +12,7 @@ pub(crate) mod sites;
 
 use bytes::Bytes;
 use quorate_model::{
-    ContainerSpec, Name,
+    ContainerSpec, Name, registry,
     secret::{DataKind, Reference},
 };
 use quorate_pki::{Identity, Mode, keyring::KeyError};
@@ -31,7 +31,26 @@ pub(crate) fn value(
     receiver: Option<&Identity>,
 ) -> Result<Bytes, ApiError> {
     let id = DataId { kind: reference.kind, namespace: namespace.as_str(), name: reference.name() };
-    open(core, view, id, container.pinned_version(reference), receiver)
+    let takes_latest = view.keeps_images() && container.only_pulls_with(&reference.key());
+    open(core, view, id, container.pinned_version(reference).filter(|_| !takes_latest), receiver)
+}
+
+/// The current credentials for a container's image: its own, or else its namespace's for that registry. Empty if there are none.
+pub(crate) fn registry_login(
+    core: &Core,
+    view: &State,
+    (namespace, container): (&Name, &ContainerSpec),
+    receiver: Option<&Identity>,
+) -> Result<Bytes, ApiError> {
+    let id = |name| DataId { kind: DataKind::Secret, namespace: namespace.as_str(), name };
+    if let Some(own) = container.registry_secret() {
+        return open(core, view, id(own.name()), own.fixed_version(), receiver);
+    }
+    let shared = registry::login_secret(&registry::of(container.image.as_deref().unwrap_or_default()));
+    if id(&shared).record(view).is_err() {
+        return Ok(Bytes::new());
+    }
+    open(core, view, id(&shared), None, receiver)
 }
 
 /// A version of a secret or config, by default the latest, to be sent to `receiver`.

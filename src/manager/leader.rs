@@ -8,6 +8,7 @@ mod ca;
 mod clock;
 mod consistency_check;
 mod controller;
+mod images;
 mod members;
 mod notifications;
 mod one_offs;
@@ -161,6 +162,7 @@ impl Duties {
         consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
         volumes::start(&self.core, &self.dispatcher, term, group);
+        images::start(&self.core, &self.dispatcher, term, group);
         notifications::start(&self.core, &self.dispatcher, term, group);
         self.dispatcher.start_term(term, group);
         self.leading.send_replace(Some(leading));

@@ -15,10 +15,11 @@ mod logs;
 mod merge;
 mod pin;
 mod port;
+pub(crate) mod pull;
 mod select;
 mod transfer;
 
-pub(crate) use pin::{Unpinned, as_planned, drop_stale, image_fingerprints};
+pub(crate) use pin::{Lookups, as_planned, drop_stale, image_fingerprints};
 
 use std::{sync::Arc, time::Duration};
 

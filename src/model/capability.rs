@@ -7,6 +7,15 @@ use crate::{ClusterVersion, NodeFacts};
 /// The agent can deliver project files into the engine's volumes.
 pub const VOLUME_FILES: &str = "volume-files";
 
+/// The agent prepares for tasks, keeps spare images and copies them to other nodes.
+pub const PREPARATION: &str = "preparation";
+
+/// The capability of a node that runs the programs of another architecture, as engines spell it.
+#[must_use]
+pub fn emulation(architecture: &str) -> String {
+    format!("emulates/{architecture}")
+}
+
 /// The capability that stands for the spec fields of a cluster version.
 #[must_use]
 pub fn spec_capability(version: u32) -> String {
@@ -20,6 +29,12 @@ pub fn supported() -> BTreeSet<String> {
 }
 
 impl NodeFacts {
+    /// See [`PREPARATION`].
+    #[must_use]
+    pub fn prepares(&self) -> bool {
+        self.capabilities.contains(PREPARATION)
+    }
+
     /// Whether the agent supports the spec fields of `version`. One that does not would silently ignore them.
     #[must_use]
     pub fn supports(&self, version: ClusterVersion) -> bool {

@@ -44,6 +44,14 @@ pub fn layers_named_in(configuration: &[u8]) -> Option<Vec<String>> {
     }
 }
 
+/// The platform that an image's configuration names, as `OS/ARCH`.
+#[must_use]
+pub fn platform_named_in(configuration: &[u8]) -> Option<String> {
+    let parsed: serde_json::Value = serde_json::from_slice(configuration).ok()?;
+    let field = |name: &str| parsed.get(name)?.as_str().filter(|value| !value.is_empty());
+    Some(format!("{}/{}", field("os")?, field("architecture")?))
+}
+
 /// Checks the blobs of one image.
 ///
 /// # Errors

@@ -37,6 +37,7 @@ pub mod proto;
 pub mod quantity;
 pub mod quota;
 mod rebalance;
+pub mod registry;
 pub mod secret;
 pub mod selector;
 pub mod stack;

@@ -27,6 +27,13 @@ impl Platform {
         };
         Self { architecture: architecture.to_owned(), variant: parts.next().unwrap_or_default().to_owned() }
     }
+
+    /// Whether a processor of this platform runs the programs of `architecture` without an emulator.
+    #[must_use]
+    pub fn runs(&self, architecture: &str) -> bool {
+        let own = self.architecture.as_str();
+        own == architecture || matches!((own, architecture), ("amd64", "386") | ("arm64", "arm"))
+    }
 }
 
 #[cfg(test)]

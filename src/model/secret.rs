@@ -132,6 +132,14 @@ impl ContainerSpec {
         (!source.is_empty()).then_some(Reference { kind: DataKind::Secret, source, options: None, index: 0 })
     }
 
+    /// Whether it uses the secret or config with this key only as registry credentials, and follows their rotations. Each pull
+    /// then takes the latest version, whichever is pinned.
+    #[must_use]
+    pub fn only_pulls_with(&self, key: &str) -> bool {
+        let mut uses = self.references().filter(|reference| reference.key() == key).peekable();
+        uses.peek().is_some() && uses.all(|one| one.options.is_none() && one.fixed_version().is_none())
+    }
+
     /// The version that the managers pinned for one of its references.
     #[must_use]
     pub fn pinned_version(&self, reference: &Reference<'_>) -> Option<u32> {

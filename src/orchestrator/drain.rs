@@ -57,7 +57,7 @@ pub fn drain_report(view: &State, node: NodeId, ignore_global: bool) -> Vec<Drai
             Some(new) => replacing(view, new),
             None => match relocation.reserve(task) {
                 Err(why) => (DrainStep::Blocked, why.to_string()),
-                Ok(()) if spec.single_instance() => (DrainStep::Waiting, STOPS_FIRST.to_owned()),
+                Ok(()) if spec.single_instance() => stopping_first(view, task),
                 Ok(()) => (DrainStep::Waiting, String::new()),
             },
         };
@@ -68,6 +68,14 @@ pub fn drain_report(view: &State, node: NodeId, ignore_global: bool) -> Vec<Drai
 
 const PINNED: &str = "its volume is on this node; --move-volumes moves cluster volumes, and placement.allowFreshVolume leaves others behind";
 const STOPS_FIRST: &str = "it stops before its replacement starts, because the job allows a single instance";
+
+fn stopping_first(view: &State, task: &Task) -> (DrainStep, String) {
+    match crate::preparation::status(view, task) {
+        Some((why, true)) => (DrainStep::Blocked, why),
+        Some((activity, false)) => (DrainStep::Waiting, activity),
+        None => (DrainStep::Waiting, STOPS_FIRST.to_owned()),
+    }
+}
 
 fn replacing(view: &State, new: &Task) -> (DrainStep, String) {
     if let Some(why) = &new.explanation {

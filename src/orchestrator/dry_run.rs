@@ -160,7 +160,7 @@ impl Simulation {
     /// Runs one reconciler pass or, if that changes nothing, one agent step. Returns whether anything changed.
     fn round(&mut self, job: JobId, first: bool) -> bool {
         let jobs = BTreeSet::from([job]);
-        let tick = Tick { jobs: (!first).then_some(&jobs), ..Tick::full(self.now) };
+        let tick = Tick { jobs: (!first).then_some(&jobs), is_simulated: true, ..Tick::full(self.now) };
         let outcome = reconcile(&self.state, &tick);
         if !self.run_pass(outcome.commands) {
             let view = self.state.clone();

@@ -67,7 +67,9 @@ pub fn explain_task(view: &State, task: &Task, only: Option<NodeId>) -> TaskRepo
 /// Why a pending task has no node.
 #[must_use]
 pub fn pending_reason(view: &State, task: &Task) -> String {
-    let known = view.waiting_reason(task).or_else(|| task.explanation.as_ref().map(ToString::to_string));
+    let preparation = || crate::preparation::status(view, task).map(|(text, _)| text);
+    let explanation = || task.explanation.as_ref().map(ToString::to_string);
+    let known = view.waiting_reason(task).or_else(preparation).or_else(explanation);
     let backs_off = task.not_before > view.now();
     let wait = if backs_off {
         "waiting for the reschedule delay after a failure"

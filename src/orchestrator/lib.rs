@@ -18,6 +18,7 @@ mod dry_run;
 mod ended;
 mod explain;
 mod global_batch;
+pub mod image_copies;
 mod keep_spread;
 mod locality;
 mod nodes;
@@ -27,6 +28,7 @@ mod passes;
 mod periodic;
 mod placement;
 mod precedence;
+pub mod preparation;
 mod quota;
 mod reaper;
 mod restart;
@@ -81,6 +83,8 @@ pub struct Tick<'a> {
     pub track: Track,
     /// The start of this leader's work.
     pub takeover: Takeover,
+    /// Whether the pass belongs to a plan, which assumes that every node can prepare for its tasks.
+    pub is_simulated: bool,
 }
 
 /// The first pass of a leader. Agents may have been unable to report before it.
@@ -106,6 +110,7 @@ impl Tick<'_> {
             vacated: &[],
             track: Track::All,
             takeover: Takeover::default(),
+            is_simulated: false,
         }
     }
 

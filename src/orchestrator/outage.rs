@@ -64,7 +64,7 @@ pub fn plan_outage(view: &State, nodes: &BTreeSet<NodeId>, now: Timestamp) -> Re
 fn round(before: &State, simulation: &mut Simulation, now: Timestamp) -> bool {
     let view = simulation.state.clone();
     let jobs = view.touched_since(before).map(|touched| touched.jobs);
-    let tick = Tick { jobs: jobs.as_ref(), ..Tick::full(now) };
+    let tick = Tick { jobs: jobs.as_ref(), is_simulated: true, ..Tick::full(now) };
     let stopping = tick.jobs(&view).flat_map(|job| view.tasks_of(job.id)).filter(|task| !task.is_live());
     simulation.run_pass(reconcile(&view, &tick).commands) || simulation.step_agents(stopping)
 }

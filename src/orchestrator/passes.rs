@@ -93,7 +93,8 @@ impl Passes {
         let vacated = &self.vacated.clone();
         let jobs = Some(&selection.jobs);
         let track = self.track;
-        let tick = Tick { now, overdue, suspected, jobs, backlog, retried, vacated, track, takeover };
+        let tick =
+            Tick { overdue, suspected, jobs, backlog, retried, vacated, track, takeover, ..Tick::full(now) };
         let mut outcome = reconcile(view, &tick);
         // A task that ended before this term, or before its job's update, is found only by a pass over its job.
         self.vacated = vacated::in_pass(view, &tick);

@@ -5,10 +5,16 @@ use std::{
     sync::Arc,
 };
 
-use quorate_model::{Explanation, JobId, Task, TaskId};
-use quorate_state::{Command, State};
+use quorate_base::time::Timestamp;
+use quorate_model::{Explanation, JobId, NodeId, Task, TaskId};
+use quorate_state::{Command, State, pb::Nomination};
 
-use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS, vacated};
+use crate::{
+    Outcome, Reconciler, Tick,
+    bounds::MAX_TASKS,
+    preparation::{self, Successor, Verdict},
+    vacated,
+};
 
 /// Assigns tasks to nodes, or records why no node fits.
 pub(crate) struct Placement;
@@ -48,13 +54,37 @@ impl Reconciler for Placement {
         if !is_full && tick.allows_preemption() {
             let preemptions = quorate_scheduler::preempt(view, &plan, now, &vacated, tick.jobs);
             preemptions.deferred.into_iter().for_each(|job| outcome.wake_job(job, now));
-            if !preemptions.nominations.is_empty() {
-                outcome.commands.push(quorate_state::preemption::preempt(preemptions.nominations));
-            }
+            outcome.commands.extend(preempt_when_prepared(view, tick, preemptions.nominations));
         }
         outcome.commands.extend(explain(view, plan.unplaced));
         outcome
     }
+}
+
+/// Stops the victims on the nodes that are ready for their nominees, and has the other nodes prepare.
+fn preempt_when_prepared(view: &State, tick: &Tick<'_>, mut nominations: Vec<Nomination>) -> Vec<Command> {
+    let verdict = |nomination: &Nomination| {
+        let node = NodeId(nomination.node.filter(|_| !nomination.victims.is_empty())?);
+        let waiting = view.task(TaskId(nomination.task))?;
+        let successor = Successor { waiting, version: waiting.version, node };
+        preparation::applies(view, tick, view.spec_of(waiting)?)
+            .then(|| preparation::check(view, successor, Timestamp::EPOCH))
+    };
+    let mut attempts = Vec::new();
+    let mut unprepared = BTreeSet::new();
+    nominations.retain(|nomination| {
+        match verdict(nomination) {
+            // A later nominee may count on what the victims of an earlier one leave over.
+            None | Some(Verdict::Ready) => return !unprepared.contains(&nomination.node),
+            Some(Verdict::Begin(attempt)) => attempts.push(attempt),
+            Some(Verdict::Running(_)) => {}
+            Some(Verdict::Failed(_)) => return false,
+        }
+        unprepared.insert(nomination.node);
+        false
+    });
+    let preemption = (!nominations.is_empty()).then(|| quorate_state::preemption::preempt(nominations));
+    preemption.into_iter().chain(preparation::command(attempts)).collect()
 }
 
 /// The unplaced tasks that this pass covers.

@@ -5,6 +5,7 @@
 //! 1. `scale` decides which slots stay, and `survey` describes each as a `Replica`.
 //! 2. `repair` looks after each slot on its own, with `surge` for its surge task and `node_loss` for a down node.
 //! 3. `turns` spends the job's disruption budget, first on `updates` and then on `moves`. A `stuck` slot holds up neither.
+//!    A task that stops first waits for the `preparation` of its successor's node.
 //! 4. `removals` paces the tasks that a global job's update takes away.
 //! 5. `assess` judges the deployment, by its `progress` and the rules in `failure`.
 //! 6. `new_slots` opens the missing slots, and `rebalance` gets the budget if nothing else uses it.
@@ -35,8 +36,8 @@ use quorate_state::{
     pb::{self, rollout_operation::Kind},
 };
 
-use self::context::Context;
-use crate::{MAX_TASKS, Outcome, Reconciler, Tick, balance::Balancer, slot};
+use self::{context::Context, turns::Taken};
+use crate::{MAX_TASKS, Outcome, Reconciler, Tick, balance::Balancer, preparation, slot};
 
 /// Replicas, restarts, deployments and moves.
 pub(crate) struct Service;
@@ -80,7 +81,8 @@ fn plan<'a>(context: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> 
     // The state machine may refuse to end a canary, so another slot gets one only in the next pass.
     let mut outgoing = roster.surplus.iter().chain(&roster.leaving);
     let ends_canary = !context.is_promoted() && outgoing.any(|slot| slot.heads().surge.is_some());
-    let obstacle = if ends_canary { None } else { turns::take(context, &mut replicas) };
+    let Taken { obstacle, preparations } =
+        if ends_canary { Taken::default() } else { turns::take(context, &mut replicas) };
     // Closing any of them changes the job, so the next pass continues.
     let closing = roster.surplus.len().min(context.tick.track.limit());
     let mut changes = scale::close(&roster.surplus[..closing]);
@@ -103,6 +105,7 @@ fn plan<'a>(context: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> 
                 pb::RolloutStep { job: context.job.id.0, seen: context.seen(), changes: chunk.to_vec() };
             commands.push(Command::from(Kind::Step(step)));
         }
+        commands.extend(preparation::command(preparations));
         commands.extend(new_slots::open(context, &slots, &replicas));
     }
     if let Some(step) = rebalance::plan(context, &replicas, balancer) {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_model::{Explanation, JobId, JobSpec, Node, Resources, Slot, Task, TaskId};
+use quorate_model::{Explanation, JobId, JobSpec, Node, NodeId, Resources, Slot, Task, TaskId};
 use quorate_scheduler::{Relocation, preempt, schedule_around};
 use quorate_state::{State, pb::SlotChange};
 
@@ -15,16 +15,25 @@ use crate::Tick;
 /// How often a task without room for its successor looks again. Room can appear without any change to the task's own job.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The node that each slot's new task would get, or why it would get none.
+pub(crate) type Trial = BTreeMap<Slot, Result<NodeId, Arc<Explanation>>>;
+
 /// The slots of `changes` whose new task would find no node once the old tasks have stopped, each with the reason.
-///
-/// The scheduler itself decides, on a copy of the state, so placement rules, quotas and preemption count. So do the job's
-/// earlier successors that still wait for their room.
 pub(crate) fn unplaceable(
     view: &State,
     tick: &Tick<'_>,
     job: JobId,
     changes: &[SlotChange],
 ) -> BTreeMap<Slot, Arc<Explanation>> {
+    let outcomes = trial(view, tick, job, changes).into_iter();
+    outcomes.filter_map(|(slot, outcome)| Some((slot, outcome.err()?))).collect()
+}
+
+/// Places the new tasks of `changes` as if the old tasks had stopped.
+///
+/// The scheduler itself decides, on a copy of the state, so placement rules, quotas and preemption count. So do the job's
+/// earlier successors that still wait for their room.
+pub(crate) fn trial(view: &State, tick: &Tick<'_>, job: JobId, changes: &[SlotChange]) -> Trial {
     let after = view.after_slot_changes(job, changes);
     let now = tick.moment(view);
     let mut pending: Vec<TaskId> =
@@ -36,14 +45,15 @@ pub(crate) fn unplaceable(
     } else {
         Vec::new()
     };
-    let preempting: BTreeSet<u64> =
-        nominations.iter().filter(|one| one.node.is_some()).map(|one| one.task).collect();
-    let mut found = BTreeMap::new();
-    for (why, tasks) in scheduled.unplaced.iter().chain(&over_quota) {
-        let successors = tasks.iter().filter(|id| view.task(**id).is_none() && !preempting.contains(&id.0));
-        found.extend(successors.filter_map(|id| Some((after.task(*id)?.slot, why.clone()))));
-    }
-    found
+    let unplaced = scheduled.unplaced.iter().chain(&over_quota);
+    let refused = unplaced.flat_map(|(why, tasks)| tasks.iter().map(|id| (*id, Err(why.clone()))));
+    let preempting = nominations.iter().filter_map(|one| Some((TaskId(one.task), Ok(NodeId(one.node?)))));
+    let placed = scheduled.placed.iter().map(|(id, node)| (*id, Ok(*node)));
+    // A task that preempts is unplaced too, and the later entry counts.
+    let successors = refused.chain(preempting).chain(placed).filter(|(id, _)| view.task(*id).is_none());
+    let mut trial = Trial::new();
+    trial.extend(successors.filter_map(|(id, outcome)| Some((after.task(id)?.slot, outcome))));
+    trial
 }
 
 /// Whether a copy of `task` would get another node. If so, `relocation` keeps that room from further copies.

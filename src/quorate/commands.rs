@@ -18,6 +18,7 @@ mod dev;
 mod doctor;
 mod events;
 mod gateway;
+mod image;
 mod job;
 mod man;
 #[cfg(feature = "server")]
@@ -33,6 +34,7 @@ mod rebalance;
 #[cfg(test)]
 #[cfg(feature = "server")]
 mod reference;
+mod registry;
 mod secret;
 mod service;
 mod snapshot;
@@ -140,6 +142,12 @@ pub(crate) enum Command {
     /// Manage configuration files for jobs
     #[command(subcommand)]
     Config(secret::ConfigCommand),
+    /// Manage the registry logins of a namespace
+    #[command(subcommand)]
+    Registry(registry::RegistryCommand),
+    /// Show which nodes keep the images of jobs
+    #[command(subcommand)]
+    Image(image::ImageCommand),
     /// Manage namespace quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
@@ -222,6 +230,8 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Gateway(command) => with_client(global, command, gateway::run),
         Command::Service(command) => with_client(global, command, service::run),
         Command::Network(command) => with_client(global, command, network::run),
+        Command::Registry(command) => with_client(global, command, registry::run),
+        Command::Image(command) => with_client(global, command, image::run),
         Command::Quota(command) => with_client(global, command, quota::run),
         Command::Volume(command) => volume::dispatch(global, command),
         Command::Secret(command) => secret::dispatch(global, command),

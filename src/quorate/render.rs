@@ -9,6 +9,7 @@ pub(crate) mod deployment;
 pub(crate) mod drain;
 pub(crate) mod gateway;
 pub(crate) mod history;
+pub(crate) mod image;
 pub(crate) mod job;
 pub(crate) mod manager;
 pub(crate) mod network;

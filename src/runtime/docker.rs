@@ -7,9 +7,11 @@ mod access;
 mod attach;
 mod auth;
 mod bridge;
+mod check;
 mod collect;
 mod connect;
 mod contents;
+mod copy;
 mod create;
 mod details;
 mod dial;
@@ -20,19 +22,24 @@ mod gate;
 mod holder;
 mod host;
 mod image;
+mod incomplete;
 mod inspect;
 mod layer;
 mod logs;
+mod lookup;
 mod mount_options;
 mod oom;
 mod options;
 mod platform;
+mod pull;
 pub(crate) mod reference;
+mod repack;
 mod root;
 mod seed;
 mod seed_owner;
 mod seed_record;
 mod slice;
+mod source;
 mod stats;
 mod tty;
 mod tuning;
@@ -57,6 +64,7 @@ use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_base::{Clock, Timestamp};
 use quorate_model::{ClusterVersion, ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
+use quorate_wire::agent::{HeldImage, ResolveOrder};
 use quorate_wire::common::{ContainerImage, ProcessList};
 use quorate_wire::status::ApiError;
 use tokio::net::TcpStream;
@@ -64,10 +72,9 @@ use tokio::sync::{mpsc, watch};
 
 use crate::config::{DockerConfig, OUTAGE_GRACE};
 use crate::fault::Fault;
-use crate::interface::Runtime;
-use crate::observed::{Counters, Details, Observed, PullProgress};
+use crate::interface::{Chunks, Runtime};
+use crate::observed::{Counters, Details, Observed, PullProgress, Resolved};
 use crate::sandbox::HolderState;
-use crate::secrets::RegistrySecret;
 use crate::streams::{Attach, Exec, LogItem, LogRead, failed};
 use crate::unit::{Owner, Unit};
 use crate::work::Work;
@@ -75,7 +82,7 @@ use fault::{Operation, is_status};
 use host::Host;
 pub use seed::{SQLITE_SUFFIXES, copy_time};
 pub use seed_record::copied_paths;
-pub use uploaded::{ImageRequest, ImageSource};
+pub use source::{ImageCopy, ImageRequest, ImageSource};
 pub use volumes::{EngineVolume, VOLUME_RECORD_EXTENSION, volume_record};
 pub use writers::{Writer, Written};
 
@@ -97,6 +104,7 @@ pub struct DockerRuntime {
     /// Cached from the last connection.
     host: RwLock<Host>,
     images: image::Images,
+    configurations: copy::Configurations,
     access: access::Access,
     references: reference::Parser,
     ooms: oom::Ooms,
@@ -104,7 +112,7 @@ pub struct DockerRuntime {
     copies: seed_record::Records,
     watchers: events::Watchers,
     gates: gate::Gates,
-    /// `None` if uploaded images cannot be fetched.
+    /// `None` if the runtime has no cluster to ask.
     image_source: Option<Arc<dyn ImageSource>>,
     /// Held while a network, the holder's image or the gate's file is created, so that concurrent tasks create it once.
     setup: tokio::sync::Mutex<()>,
@@ -124,6 +132,7 @@ impl DockerRuntime {
             attempt: tokio::sync::Mutex::default(),
             host: RwLock::default(),
             images: image::Images::default(),
+            configurations: copy::Configurations::default(),
             access: access::Access::default(),
             ooms: oom::Ooms::default(),
             pulled: collect::PulledImages::default(),
@@ -154,7 +163,7 @@ impl DockerRuntime {
         let uses: BTreeSet<_> = pulling
             .map(|(namespace, spec)| access::ImageUse {
                 namespace: namespace.clone(),
-                reference: reference::pinned(spec),
+                reference: spec.pinned_image(),
                 has_secret: spec.registry_secret().is_some(),
             })
             .collect();
@@ -272,7 +281,7 @@ impl DockerRuntime {
         mount_options::check_engine(&work.spec, &engine.client_version())?;
         Box::pin(seed::forget_removed_volumes(&engine, &self.copies, work)).await;
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string());
-        let options = options.platform(tuning::platform(&work.spec)).build();
+        let options = options.platform(work.spec.platform()).build();
         let mut body = create::body(work, self.config.logs)?;
         let (image_name, image) = Box::pin(self.image_for(&engine, work)).await?;
         let image_id = access::id_of(&image).to_owned();
@@ -317,7 +326,7 @@ impl DockerRuntime {
                 if matches!(error, bollard::errors::Error::DockerResponseServerError { .. }) {
                     self.gates.forget_container(&work.unit).await;
                 }
-                Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error))
+                Err(Operation::Create(&work.spec.pinned_image()).fault(&error))
             }
         }
     }
@@ -493,6 +502,10 @@ impl Runtime for DockerRuntime {
         Box::pin(self.provide(work))
     }
 
+    fn check<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(self.check_needs(work))
+    }
+
     fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(self.create_container(work))
     }
@@ -585,13 +598,32 @@ impl Runtime for DockerRuntime {
     fn collect_images<'a>(&'a self, needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Ok(engine) = self.engine().await {
-                self.pulled.collect(&engine, needed).await;
+                self.pulled.collect(&engine, needed, None).await;
             }
         })
     }
 
+    fn collect_container<'a>(&'a self, unit: &'a Unit, needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
+        Box::pin(self.remove_for_space(unit, needed))
+    }
+
+    fn image_configuration<'a>(
+        &'a self,
+        image: &'a HeldImage,
+    ) -> BoxFuture<'a, Result<Option<String>, Fault>> {
+        Box::pin(self.configuration_of(image))
+    }
+
+    fn export_image<'a>(&'a self, image: &'a HeldImage) -> BoxFuture<'a, Result<Chunks, Fault>> {
+        Box::pin(self.export(image))
+    }
+
+    fn release_image<'a>(&'a self, image: &'a HeldImage, needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
+        Box::pin(self.release(image, needed))
+    }
+
     fn pulling(&self, spec: &ContainerSpec) -> Option<PullProgress> {
-        self.images.progress(&reference::pinned(spec), spec.pull)
+        self.images.progress(&spec.pinned_image(), spec.pull)
     }
 
     fn usage<'a>(&'a self, units: &'a [Unit]) -> BoxFuture<'a, BTreeMap<TaskId, Counters>> {
@@ -641,18 +673,14 @@ impl Runtime for DockerRuntime {
     }
 
     fn resolve<'a>(&'a self, image: &'a str, fresh: bool) -> BoxFuture<'a, Result<String, ApiError>> {
-        self.resolve_as(image, fresh, None)
+        Box::pin(async move {
+            let order = ResolveOrder { image: image.to_owned(), fresh, ..ResolveOrder::default() };
+            Ok(self.look_up(&order).await?.digest)
+        })
     }
 
-    fn resolve_as<'a>(
-        &'a self,
-        image: &'a str,
-        fresh: bool,
-        secret: Option<RegistrySecret>,
-    ) -> BoxFuture<'a, Result<String, ApiError>> {
-        Box::pin(
-            async move { self.digest(image, fresh, secret.as_ref()).await.map_err(|fault| failed(&fault)) },
-        )
+    fn look_up<'a>(&'a self, order: &'a ResolveOrder) -> BoxFuture<'a, Result<Resolved, ApiError>> {
+        Box::pin(async move { self.resolve_reference(order).await.map_err(|fault| failed(&fault)) })
     }
 
     fn data_roots(&self) -> Vec<PathBuf> {

@@ -7,8 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use nix::sys::signal::Signal;
+use prost::bytes::Bytes;
 use quorate_model::{ClusterVersion, ContainerSpec, RuntimeKind, StopPolicy, TaskId};
+use quorate_wire::agent::{HeldImage, ResolveOrder};
 use quorate_wire::common::{ContainerImage, ProcessList};
 use quorate_wire::status::{ApiError, Reason};
 use tokio::net::TcpStream;
@@ -16,12 +19,14 @@ use tokio::sync::{mpsc, watch};
 
 use crate::config::OUTAGE_GRACE;
 use crate::fault::Fault;
-use crate::observed::{Counters, Details, Observed, PullProgress};
+use crate::observed::{Counters, Details, Observed, PullProgress, Resolved};
 use crate::sandbox::HolderState;
-use crate::secrets::RegistrySecret;
 use crate::streams::{self, Attach, Exec, LogItem, LogRead};
 use crate::unit::{Owner, Unit};
 use crate::work::Work;
+
+/// The pieces of an archive. It is complete if the stream ends without an error.
+pub type Chunks = BoxStream<'static, Result<Bytes, Fault>>;
 
 /// Runs containers. All operations are idempotent.
 ///
@@ -46,6 +51,11 @@ pub trait Runtime: Send + Sync + fmt::Debug {
 
     /// Pulls the image according to the pull policy.
     fn pull<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<(), Fault>>;
+
+    /// After [`Runtime::pull`], checks what else the container needs of this node, without creating anything.
+    fn check<'a>(&'a self, _work: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Creates the container without starting it.
     fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>>;
@@ -122,6 +132,30 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         Box::pin(async {})
     }
 
+    /// Removes a container that has ended, if it holds an image that [`Runtime::collect_images`] would otherwise remove.
+    fn collect_container<'a>(&'a self, _unit: &'a Unit, _needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    /// The SHA-256 of an image's configuration, which is empty for an upload or an image that cannot be exported.
+    /// `None` if the namespace has no such image here.
+    fn image_configuration<'a>(
+        &'a self,
+        _image: &'a HeldImage,
+    ) -> BoxFuture<'a, Result<Option<String>, Fault>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Reads an image as an archive in the format of `docker save`.
+    fn export_image<'a>(&'a self, _image: &'a HeldImage) -> BoxFuture<'a, Result<Chunks, Fault>> {
+        Box::pin(async { Err(Fault::permanent("this runtime has no images")) })
+    }
+
+    /// Like [`Runtime::collect_images`], for one image.
+    fn release_image<'a>(&'a self, _image: &'a HeldImage, _needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
     /// The progress of the pull for this container, if one is running.
     fn pulling(&self, _spec: &ContainerSpec) -> Option<PullProgress> {
         None
@@ -181,14 +215,11 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         Box::pin(async { Err(streams::unsupported("this runtime has no images")) })
     }
 
-    /// [`Runtime::resolve`] with a job's credentials, if it has any, instead of the node's.
-    fn resolve_as<'a>(
-        &'a self,
-        image: &'a str,
-        fresh: bool,
-        _secret: Option<RegistrySecret>,
-    ) -> BoxFuture<'a, Result<String, ApiError>> {
-        self.resolve(image, fresh)
+    /// [`Runtime::resolve`] with the job's credentials, if the order has any, instead of the node's.
+    fn look_up<'a>(&'a self, order: &'a ResolveOrder) -> BoxFuture<'a, Result<Resolved, ApiError>> {
+        Box::pin(async {
+            Ok(Resolved { digest: self.resolve(&order.image, order.fresh).await?, platforms: Vec::new() })
+        })
     }
 
     /// The runtime's own data directories, to monitor for disk pressure.

@@ -6,6 +6,7 @@
 pub mod config;
 pub mod devices;
 pub mod docker;
+pub mod emulators;
 pub mod fake;
 mod fault;
 mod interface;
@@ -27,8 +28,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 pub use fault::{Fault, FaultClass, innermost};
-pub use interface::Runtime;
-pub use observed::{Cause, Counters, Details, Exit, ImageCheck, Observed, PullProgress};
+pub use interface::{Chunks, Runtime};
+pub use observed::{Cause, Counters, Details, Exit, ImageCheck, Observed, PullProgress, Resolved};
 pub use sandbox::{Holder, HolderState, Sandbox};
 pub use timeout::within;
 #[cfg(any(test, feature = "test-util"))]

@@ -125,6 +125,25 @@ pub struct PullProgress {
     pub done_bytes: u64,
     /// Total bytes known so far.
     pub total_bytes: u64,
+    /// Whether the pull waits for one of the engine's download slots.
+    pub is_queued: bool,
+}
+
+impl PullProgress {
+    /// What users see of the pull of `image`.
+    #[must_use]
+    pub fn activity(&self, image: &str) -> String {
+        format!("{} {image}", if self.is_queued { "queued to pull" } else { "pulling" })
+    }
+}
+
+/// What an image reference resolves to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Resolved {
+    /// Empty for an image that is only on this node.
+    pub digest: String,
+    /// Each is `OS/ARCH`. Empty if the registry was not asked.
+    pub platforms: Vec<String>,
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use quorate_state::State;
 use crate::{
     claims::Claims,
     explain,
-    group::{Affinity, CUT_OFF_RANK, Group, Need},
+    group::{Affinity, CUT_OFF_RANK, Group, Need, UNPREPARED_RANK},
     ledger::{FULL, Ledger},
     place::Placer,
     score::{self, POINT, Preference, Rank},
@@ -88,10 +88,13 @@ fn history(affinity: &Affinity<'_>, rank: Rank, minds_cut_off: bool) -> Option<T
     let detail = match rank.history {
         0 if affinity.nominated.is_some() => "preemption made room here",
         1 if affinity.nominated.is_some() => "preemption made room elsewhere",
+        0 if affinity.volume_node.is_none() => "was chosen to prepare for the task",
         0 => "has the task's volume",
+        1 if affinity.steering.preferred.is_some() => "another node was chosen to prepare for the task",
         1 if affinity.volume_node.is_some() => "does not have the task's volume",
         1 if affinity.failed_on.is_empty() => minds_cut_off.then_some("most nodes can reach it")?,
         1 => "the slot has not failed here",
+        UNPREPARED_RANK => "could not prepare for the task",
         CUT_OFF_RANK => "its tunnels to most nodes fail",
         _ => "the slot failed here recently",
     };
@@ -128,6 +131,10 @@ fn strategy_terms(ledger: &Ledger<'_>, placer: &Placer<'_>, need: &Need, index: 
     if need.strategy == Strategy::Spread {
         let detail = format!("{} of the job on the node", others(copies));
         terms.push(Term { name: "job-tasks", value: copies.into(), detail });
+    }
+    if let Some(lacks) = placer.scores.lacks_images.get(index) {
+        let detail = if *lacks { "must fetch the images" } else { "has the images" };
+        terms.push(Term { name: "images", value: u8::from(*lacks).into(), detail: detail.to_owned() });
     }
     terms.push(Term {
         name: "load",

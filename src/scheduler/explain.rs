@@ -29,6 +29,8 @@ struct Tally {
     runtime: u32,
     missing: BTreeSet<&'static str>,
     constraint: u32,
+    platform: u32,
+    platforms: BTreeSet<String>,
     broken: BTreeSet<usize>,
     /// The nodes whose agent is too old.
     outdated: Vec<String>,
@@ -106,6 +108,9 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, at: u32, tally: &m
     } else if let Some(first) = need.class.constraints.iter().position(|c| !c.holds(node)) {
         tally.constraint += 1;
         tally.broken.insert(first);
+    } else if let Some(platform) = need.class.platforms.iter().find(|platform| !platform.admits(node)) {
+        tally.platform += 1;
+        tally.platforms.insert(platform.to_string());
     } else if let Some(rule) = rules.broken(at) {
         *tally.rules.entry(rule).or_default() += 1;
     } else if !node.facts.supports(need.class.version) {
@@ -157,6 +162,7 @@ impl Tally {
                 ),
             ),
             (Filter::Constraint, self.constraint, self.constraints(need)),
+            (Filter::Constraint, self.platform, Vec::from_iter(self.platforms.iter().cloned()).join(", or ")),
             (Filter::Constraint, self.rules.values().sum(), self.rules(need)),
             (
                 Filter::Capability,

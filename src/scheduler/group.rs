@@ -10,12 +10,18 @@ use quorate_model::{
     ClusterVersion, Constraint, JobId, JobSpec, JobVersion, NodeId, Resources, RuntimeKind, SlotRole,
     Strategy, Task, TaskId,
 };
-use quorate_state::State;
+use quorate_state::{
+    State,
+    image::{platforms::PlatformNeed, preparations::Steering},
+    pb::ImageCopy,
+};
 
 use crate::{ledger::Ledger, rules, volumes};
 
 /// The worst [`Affinity::rank`], that of a node which most others cannot reach.
 pub(crate) const CUT_OFF_RANK: u32 = 15;
+/// The rank of a node that has failed to prepare for the task.
+pub(crate) const UNPREPARED_RANK: u32 = CUT_OFF_RANK - 1;
 
 /// Tasks of one job and version with equal affinity, which have identical requirements.
 pub(crate) struct Group<'a> {
@@ -56,6 +62,10 @@ pub(crate) struct Affinity<'a> {
     pub(crate) claims: bool,
     /// The node on which preemption makes room.
     pub(crate) nominated: Option<NodeId>,
+    /// Where the task's preparation points. The nominated node and the one with the data go before it.
+    pub(crate) steering: Steering,
+    /// Whether the task replaces one on a down node, and so should not wait for an image.
+    pub(crate) fails_over: bool,
     /// The slot, if the task has cluster volumes.
     pub(crate) volume_slot: Option<quorate_model::Slot>,
     /// The slot, if it has a placed task that `distinct` must not count.
@@ -90,9 +100,17 @@ impl<'a> Affinity<'a> {
     pub(crate) fn of(view: &State, task: &'a Task) -> Self {
         let spec = view.placement_spec(task);
         let global = || spec.is_some_and(|spec| spec.kind.is_global());
+        let volume_node = view.volume_node(task);
+        let has_node = task.tracking.nominated().or(volume_node).is_some();
+        let replaces_lost_task = || {
+            let mut others = view.tasks_of_slot(task.job, task.slot);
+            others.any(|other| other.holds_resources() && view.is_lost(other))
+        };
         Self {
             scope: view.pinned_node(task).map_or(Scope::Any, |node| Scope::Only { node, global: global() }),
-            volume_node: view.volume_node(task),
+            volume_node,
+            steering: if has_node { Steering::default() } else { view.steering(task) },
+            fails_over: view.count::<ImageCopy>() > 0 && replaces_lost_task(),
             failed_on: task.tracking.failed_on(),
             claims: task.tracking.claim().or(task.tracking.nominated()).is_some(),
             nominated: task.tracking.nominated(),
@@ -101,12 +119,24 @@ impl<'a> Affinity<'a> {
         }
     }
 
-    /// Outranks the strategy; lower is better. First the nominated node or the one with the data, last the node of the
-    /// latest failure.
+    /// The node that [`Self::rank`] puts first.
+    pub(crate) fn first_choice(&self) -> Option<NodeId> {
+        self.nominated.or(self.volume_node).or(self.steering.preferred)
+    }
+
+    /// Whether [`Self::rank`] tells any nodes apart.
+    pub(crate) fn ranks_nodes(&self) -> bool {
+        self.first_choice().is_some() || !self.failed_on.is_empty() || self.steering.avoided[0].is_some()
+    }
+
+    /// Outranks the strategy; lower is better. First the nominated node, the one with the data or the prepared one, last the
+    /// node of the latest failure and those that could not prepare.
     pub(crate) fn rank(&self, node: NodeId) -> u32 {
-        let failure = (2..CUT_OFF_RANK).zip(self.failed_on).find(|(_, failed)| **failed == node);
-        if self.nominated.or(self.volume_node) == Some(node) {
+        let failure = (2..UNPREPARED_RANK).zip(self.failed_on).find(|(_, failed)| **failed == node);
+        if self.first_choice() == Some(node) {
             0
+        } else if self.steering.avoided.contains(&Some(node)) {
+            UNPREPARED_RANK
         } else {
             failure.map_or(1, |(rank, _)| rank)
         }
@@ -141,6 +171,7 @@ pub(crate) struct Class {
     pub(crate) scope: Scope,
     pub(crate) runtimes: BTreeSet<RuntimeKind>,
     pub(crate) constraints: Vec<Constraint>,
+    pub(crate) platforms: BTreeSet<PlatformNeed>,
     /// The spec version that the agent must support.
     pub(crate) version: ClusterVersion,
     pub(crate) network: quorate_state::network::NetworkNeed,
@@ -183,6 +214,7 @@ impl Need {
                 scope: group.affinity.scope,
                 runtimes: spec.containers.values().map(|c| c.runtime).collect(),
                 constraints: spec.placement.effective_constraints().cloned().collect(),
+                platforms: view.platform_needs(spec, matches!(group.affinity.scope, Scope::Only { .. })),
                 version: spec.agent_version(),
                 network,
                 avoids_cut_off: network.address && group.could_leave_reachable_node(view, &ledger.cut_off),

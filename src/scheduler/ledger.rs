@@ -120,6 +120,7 @@ impl<'a> Ledger<'a> {
                 && !self.suspected.contains(&node.id)
                 && class.runtimes.iter().all(|kind| node.facts.runtimes.contains_key(kind))
                 && class.constraints.iter().all(|c| c.holds(node))
+                && class.platforms.iter().all(|need| need.admits(node))
                 && node.facts.supports(class.version)
                 && self.network_obstacle(class, node).is_none()
         };

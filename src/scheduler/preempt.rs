@@ -146,7 +146,10 @@ impl Planner<'_> {
         let mut neighbors = Neighbors::default();
         while let Some((queued_cost, at)) = queue.pop_first() {
             let node = self.ledger.nodes[at as usize];
-            if neighbors.violation(self.forecast.state(), task, group.spec, node).is_some() {
+            let could_not_prepare = group.affinity.steering.avoided.contains(&Some(node.id));
+            if could_not_prepare
+                || neighbors.violation(self.forecast.state(), task, group.spec, node).is_some()
+            {
                 continue;
             }
             let Some(room) = self.room(task, need, at) else { continue };

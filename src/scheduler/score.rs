@@ -4,6 +4,7 @@ use quorate_model::{
     Strategy,
     affinity::{MAX_AFFINITIES, MAX_SPREAD, MAX_WEIGHT},
 };
+use quorate_state::image::copies::holders_of_all;
 
 use crate::{
     group::{Affinity, CUT_OFF_RANK, Group, Need},
@@ -17,6 +18,8 @@ pub(crate) const POINT: i64 = 1_000_000_000;
 const MAX_POINTS: i32 = 3 * MAX_AFFINITIES as i32 * MAX_WEIGHT as i32;
 const FIELD_BITS: u32 = 27;
 const FIELD_MAX: u32 = (1 << FIELD_BITS) - 1;
+/// The highest bit of the field with a node's load, so that it outweighs any load.
+const LACKS_IMAGES: u32 = 1 << (FIELD_BITS - 1);
 const POINTS_SHIFT: u32 = 4 * FIELD_BITS;
 const HISTORY_SHIFT: u32 = POINTS_SHIFT + 16;
 
@@ -68,6 +71,8 @@ pub(crate) struct Scores {
     points: Vec<i32>,
     /// Whether the job's tasks depend on tunnels, and those of some node fail.
     pub(crate) minds_cut_off: bool,
+    /// Whether each node lacks the job's images. Empty unless the tasks fail over and some node has them.
+    pub(crate) lacks_images: Vec<bool>,
 }
 
 impl Scores {
@@ -90,7 +95,12 @@ impl Scores {
             }
         }
         let minds_cut_off = need.class.network.address && !ledger.cut_off.is_empty();
-        Self { strategy: need.strategy, wanted, holding, points, minds_cut_off }
+        let holders = group.affinity.fails_over.then(|| holders_of_all(ledger.view, group.spec));
+        let lacks_images = match holders.filter(|holders| !holders.is_empty()) {
+            Some(holders) => ledger.nodes.iter().map(|node| !holders.contains(&node.id)).collect(),
+            None => Vec::new(),
+        };
+        Self { strategy: need.strategy, wanted, holding, points, minds_cut_off, lacks_images }
     }
 
     #[inline]
@@ -98,12 +108,12 @@ impl Scores {
         let index = at as usize;
         let load = ledger.load[index];
         let tasks = ledger.tasks[index];
+        let transfer = if self.lacks_images.get(index) == Some(&true) { LACKS_IMAGES } else { 0 };
         let fields = match self.strategy {
-            Strategy::Spread => [self.wanted[index], load, tasks, at],
-            Strategy::Binpack => [FIELD_MAX - load, FIELD_MAX - tasks, 0, at],
+            Strategy::Spread => [self.wanted[index], transfer | load, tasks, at],
+            Strategy::Binpack => [transfer | (LACKS_IMAGES - 1 - load), FIELD_MAX - tasks, 0, at],
         };
-        let ranked = affinity.nominated.or(affinity.volume_node).is_some() || !affinity.failed_on.is_empty();
-        let history = if ranked { affinity.rank(ledger.nodes[index].id) } else { 1 };
+        let history = if affinity.ranks_nodes() { affinity.rank(ledger.nodes[index].id) } else { 1 };
         let is_cut_off = self.minds_cut_off && ledger.cut_off.contains(&ledger.nodes[index].id);
         // The node with the task's data stays first.
         let history = if is_cut_off && history > 0 { CUT_OFF_RANK } else { history };

@@ -23,6 +23,7 @@ pub mod clock;
 pub mod command;
 mod device;
 pub mod event;
+pub mod image;
 #[cfg(feature = "lab")]
 pub mod lab;
 pub mod neighbors;

@@ -31,7 +31,7 @@ impl Operation {
             Area::Network(operation) => crate::network::since(operation),
             Area::Acme(operation) => crate::acme::since(operation),
             Area::Notification(_) => ClusterVersion::V3,
-            Area::Clock(_) => ClusterVersion::V4,
+            Area::Clock(_) | Area::Image(_) => ClusterVersion::V4,
             _ => ClusterVersion::V2,
         }
     }
@@ -103,4 +103,5 @@ areas! {
     quota: Quota(QuotaOperation),
     notification: Notification(NotificationOperation),
     clock: Clock(ClockOperation),
+    image: Image(ImageOperation),
 }

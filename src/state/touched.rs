@@ -38,6 +38,8 @@ impl State {
         touched
             .jobs
             .extend(self.changed_since::<crate::pb::BatchTemplate>(before).iter().map(|t| JobId(t.job)));
+        let preparations = self.changed_since::<crate::pb::Preparation>(before);
+        touched.jobs.extend(preparations.iter().map(|preparation| JobId(preparation.job)));
         for (id, task) in before.tasks.diff(&self.tasks).map(latest) {
             touched.jobs.insert(task.job);
             let ended =

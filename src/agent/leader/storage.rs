@@ -4,13 +4,17 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use futures::{StreamExt as _, TryStreamExt as _};
 use prost::bytes::Bytes;
 use quorate_base::sync::lock;
 use quorate_pki::Security;
 use quorate_runtime::Fault;
-use quorate_runtime::docker::{ImageRequest, ImageSource};
+use quorate_runtime::docker::{ImageCopy, ImageRequest, ImageSource};
+use quorate_runtime::secrets::RegistrySecret;
 use quorate_wire::agent::node_storage_service_client::NodeStorageServiceClient;
-use quorate_wire::agent::{DescribeImageRequest, ReadImageRequest};
+use quorate_wire::agent::{
+    CopyImageRequest, DescribeImageRequest, GetRegistryLoginRequest, ReadImageRequest,
+};
 use quorate_wire::common::ImageBlob;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -21,6 +25,8 @@ use crate::leader::{Route, SessionState};
 
 /// The time limit of a call. It exceeds the leader's wait for new orders.
 const TIMEOUT: Duration = Duration::from_secs(45);
+/// A pull of a public image needs no manager, so it does not wait long for one.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// An older manager sends all volume orders in one message.
 const MAX_BYTES: usize = 64 << 20;
 
@@ -55,7 +61,6 @@ impl StorageClient {
         &self,
         call: impl FnOnce(NodeStorageServiceClient<Channel>) -> BoxFuture<'static, Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
-        let lost = || Status::unavailable("no manager responded");
         let mut session = self.session.get().ok_or_else(lost)?.clone();
         let attempt = async {
             let route =
@@ -78,7 +83,7 @@ impl StorageClient {
         DescribeImageRequest {
             node: self.node.clone(),
             agent_id: self.agent_id.clone(),
-            task_id: image.task.0,
+            task_id: image.unit.task.0,
             reference: image.reference.to_owned(),
         }
     }
@@ -122,6 +127,54 @@ impl ImageSource for StorageClient {
             Ok(response.map_err(|status| fetch_fault(image.reference, &status))?.data)
         })
     }
+
+    fn login<'a>(&'a self, image: ImageRequest<'a>) -> BoxFuture<'a, Result<Option<RegistrySecret>, Fault>> {
+        let container = image.unit.container.to_string();
+        let request = GetRegistryLoginRequest { image: Some(self.image_request(image)), container };
+        Box::pin(async move {
+            let call = self.call(|mut rpc| Box::pin(async move { rpc.get_registry_login(request).await }));
+            match tokio::time::timeout(LOGIN_TIMEOUT, call).await.unwrap_or_else(|_| Err(lost())) {
+                Ok(response) => Ok(RegistrySecret::new(&response.login)),
+                Err(status) if is_from_older_leader(&status) => Ok(None),
+                Err(status) => {
+                    Err(Fault::unavailable(format!("waiting for the registry login: {}", status.message())))
+                }
+            }
+        })
+    }
+
+    fn copy<'a>(
+        &'a self,
+        image: ImageRequest<'a>,
+        excluded: &'a [String],
+    ) -> BoxFuture<'a, Result<Option<ImageCopy>, Fault>> {
+        let request = CopyImageRequest {
+            image: Some(self.image_request(image)),
+            container: image.unit.container.to_string(),
+            excluded_nodes: excluded.to_vec(),
+        };
+        let broken = |status: Status| Fault::transient(status.message());
+        Box::pin(async move {
+            let opened = self.call(|mut rpc| Box::pin(async move { rpc.copy_image(request).await })).await;
+            let mut messages = match opened {
+                Ok(messages) => messages,
+                Err(status) if is_from_older_leader(&status) => return Ok(None),
+                Err(status) => return Err(broken(status)),
+            };
+            let Some(first) = messages.message().await.map_err(broken)? else { return Ok(None) };
+            let chunks = messages.map_ok(|message| message.data).map_err(broken).boxed();
+            Ok(Some(ImageCopy { node: first.node, configuration: first.configuration, chunks }))
+        })
+    }
+}
+
+fn lost() -> Status {
+    Status::unavailable("no manager responded")
+}
+
+/// A leader of 0.3.0 or earlier has neither logins nor copies.
+fn is_from_older_leader(status: &Status) -> bool {
+    status.code() == Code::Unimplemented
 }
 
 fn fetch_fault(image: &str, status: &Status) -> Fault {

@@ -35,6 +35,10 @@ pub(crate) fn gather(
 
 fn capabilities() -> BTreeSet<String> {
     let mut all = capability::supported();
+    all.insert(capability::PREPARATION.to_owned());
+    all.extend(
+        quorate_runtime::emulators::installed().iter().flatten().map(|one| capability::emulation(one)),
+    );
     // Only root can enter the engine's volumes.
     all.extend(nix::unistd::geteuid().is_root().then(|| capability::VOLUME_FILES.to_owned()));
     all

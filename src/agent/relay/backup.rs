@@ -136,6 +136,7 @@ impl Relays {
             age_ms,
             snapshots: vec![BackupSnapshot { id, ..BackupSnapshot::default() }],
             differs: false,
+            ..CopyResult::default()
         })
     }
 

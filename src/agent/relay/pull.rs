@@ -1,28 +1,66 @@
-//! Pulls images ahead of a move, so that the tasks neither wait for them nor stop for one that is missing.
+//! Fetches what tasks need before they are assigned, so that no other task stops for one that cannot start.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_model::{Epoch, RuntimeKind, image::namespace_of};
-use quorate_runtime::{Owner, Unit, Work};
-use quorate_wire::agent::{AssignedTask, PullOrder};
+use quorate_runtime::{Fault, FaultClass, Owner, Runtime, Unit, Work};
+use quorate_wire::agent::relay_request::Body;
+use quorate_wire::agent::{AssignedTask, CopyResult, HeldImage, PullFailure, PullOrder, PullPurpose};
 use quorate_wire::status::{ApiError, Reason};
 
-use super::Relays;
+use super::link::Progress;
+use super::{Ended, Outbound, Relays};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Relays {
-    pub(super) async fn pull(&self, order: PullOrder) -> Result<(), ApiError> {
-        let Some(runtime) = self.core.runtimes.get(RuntimeKind::Docker) else { return Ok(()) };
+    pub(super) async fn pull(&self, order: PullOrder, outbound: &Outbound) -> Result<(), Ended> {
+        let purpose = order.purpose();
+        let containers = self.containers(order)?;
+        let progress = Progress::default();
+        let work = async {
+            let mut result = CopyResult::default();
+            for work in &containers {
+                match purpose {
+                    PullPurpose::Run => Box::pin(self.prepare(work, &progress)).await?,
+                    PullPurpose::Keep => result = Box::pin(self.keep(work, &progress)).await?,
+                    PullPurpose::Unspecified => self.pull_public_image(work, &progress).await?,
+                }
+            }
+            Ok::<_, Fault>(result)
+        };
+        let result = tokio::select! {
+            biased;
+            result = work => result,
+            end = progress.report(outbound) => return Err(end),
+        };
+        let result = match result {
+            Ok(result) => result,
+            Err(fault) if purpose == PullPurpose::Unspecified => {
+                return Err(ApiError::new(Reason::TransferFailed, fault.message).into());
+            }
+            Err(Fault { class, message }) => {
+                let permanent = class == FaultClass::Permanent;
+                let failure =
+                    PullFailure { reason: message, permanent, throttled: class == FaultClass::Throttled };
+                CopyResult { pull_failure: Some(failure), ..CopyResult::default() }
+            }
+        };
+        Ok(outbound.send(Body::Copied(result)).await?)
+    }
+
+    /// The containers of an order's tasks. The images of those that are about to run are protected from now on.
+    fn containers(&self, order: PullOrder) -> Result<Vec<Work>, ApiError> {
         let owner = Owner { cluster: self.core.ledger.read().cluster.clone(), node: self.node.clone() };
         let epoch = Epoch(self.core.ledger.read().fence.epoch);
+        let is_spare = order.purpose() == PullPurpose::Keep;
+        let mut all = Vec::new();
         for assignment in order.tasks {
             let task = AssignedTask::try_from(assignment)
                 .map_err(|invalid| ApiError::invalid(Reason::ArgumentInvalid, "the task", invalid))?;
             let Some(workload) = &task.workload else { continue };
-            for (container, spec) in &workload.spec.containers {
-                // The node gets secrets and uploads only for its own tasks.
-                let is_upload = spec.image.as_deref().and_then(namespace_of).is_some();
-                let needs_secret = spec.options.image_pull.is_some();
-                if spec.runtime != RuntimeKind::Docker || is_upload || needs_secret {
-                    continue;
-                }
+            for container in workload.spec.containers.keys() {
                 let unit = Unit {
                     owner: owner.clone(),
                     epoch,
@@ -33,13 +71,75 @@ impl Relays {
                     version: task.version,
                     slot: task.slot,
                 };
-                let work = Box::new(Work::new(unit, workload));
-                runtime
-                    .pull(&work)
-                    .await
-                    .map_err(|fault| ApiError::new(Reason::TransferFailed, fault.message))?;
+                if !is_spare {
+                    self.core.prepared.protect(&unit, &workload.spec, self.core.clock.monotonic());
+                }
+                all.push(Work::new(unit, workload));
             }
         }
-        Ok(())
+        Ok(all)
+    }
+
+    fn runtime_of(&self, work: &Work) -> Result<Arc<dyn Runtime>, Fault> {
+        let kind = work.spec.runtime;
+        let missing = || Fault::permanent(format!("this node does not have the runtime {}", kind.as_str()));
+        self.core.runtimes.get(kind).cloned().ok_or_else(missing)
+    }
+
+    async fn prepare(&self, work: &Work, progress: &Progress) -> Result<(), Fault> {
+        let runtime = self.runtime_of(work)?;
+        self.pull_image(runtime.as_ref(), work, progress).await?;
+        progress.begin("fetching project files", 0);
+        Box::pin(self.core.fetch_files(work)).await?;
+        progress.begin("checking secrets, mounts and devices", 0);
+        self.core.secrets.check(work).await?;
+        runtime.check(work).await
+    }
+
+    async fn keep(&self, work: &Work, progress: &Progress) -> Result<CopyResult, Fault> {
+        let runtime = self.runtime_of(work)?;
+        let image = HeldImage {
+            namespace: work.unit.namespace.to_string(),
+            image: work.spec.pinned_image(),
+            platform: work.spec.platform().to_owned(),
+        };
+        if let Some(configuration) = runtime.image_configuration(&image).await? {
+            return Ok(CopyResult { configuration, ..CopyResult::default() });
+        }
+        if self.core.prepared.is_short_of_space(self.core.clock.monotonic()) {
+            return Err(Fault::transient("the node is short of disk space"));
+        }
+        self.pull_image(runtime.as_ref(), work, progress).await?;
+        let configuration = runtime.image_configuration(&image).await?;
+        let configuration =
+            configuration.ok_or_else(|| Fault::permanent("the image is for another platform"))?;
+        Ok(CopyResult { configuration, fetched: true, ..CopyResult::default() })
+    }
+
+    /// An older leader gives a node secrets and uploads only for its own tasks.
+    async fn pull_public_image(&self, work: &Work, progress: &Progress) -> Result<(), Fault> {
+        let is_upload = work.spec.image.as_deref().and_then(namespace_of).is_some();
+        let is_public =
+            work.spec.runtime == RuntimeKind::Docker && !is_upload && work.spec.registry_secret().is_none();
+        match self.runtime_of(work) {
+            Ok(runtime) if is_public => self.pull_image(runtime.as_ref(), work, progress).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn pull_image(&self, runtime: &dyn Runtime, work: &Work, progress: &Progress) -> Result<(), Fault> {
+        let image = work.spec.image.as_deref().unwrap_or_default();
+        let mut pull = runtime.pull(work);
+        loop {
+            tokio::select! {
+                biased;
+                pulled = &mut pull => return pulled,
+                () = self.core.clock.sleep(PROGRESS_INTERVAL) => {}
+            }
+            if let Some(now) = runtime.pulling(&work.spec) {
+                progress.begin(&now.activity(image), now.total_bytes);
+                progress.advance(now.done_bytes, None);
+            }
+        }
     }
 }

@@ -13,6 +13,7 @@ use crate::task::console::Consoles;
 use crate::task::lease::Lease;
 use crate::task::ledger::Ledger;
 use crate::task::orphans::Orphans;
+use crate::task::prepared::Prepared;
 use crate::task::reporter::Reporter;
 use crate::volumes::Volumes;
 
@@ -28,6 +29,7 @@ pub(crate) struct Core {
     pub(crate) lease: Lease,
     pub(crate) orphans: Orphans,
     pub(crate) consoles: Consoles,
+    pub(crate) prepared: Prepared,
     pub(crate) secrets: Secrets,
     pub(crate) network: Network,
     pub(crate) clone_marker: CloneMarker,

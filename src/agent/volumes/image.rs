@@ -21,7 +21,7 @@ impl Volumes {
         if wanted.is_none() && names.is_empty() {
             return Ok(false);
         }
-        let mut paths = self.engine.declared_volumes(&work.spec).await?;
+        let mut paths = self.engine.declared_volumes(work).await?;
         paths.retain(|path| work.spec.mounts.iter().all(|mount| mount.target.trim_end_matches('/') != path));
         let exclusive = !wanted.is_some_and(|wanted| wanted.may_overlap);
         for name in names {

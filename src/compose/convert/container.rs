@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_model::Name;
 use quorate_model::container::STOP_SIGNALS;
 
-use super::{Context, Draft, copy, deploy, literal, swarm};
+use super::{Context, Draft, builds, copy, deploy, literal, swarm};
 use crate::Build;
 use crate::files::{is_url, join};
 use crate::tree::Node;
@@ -37,37 +37,11 @@ pub(super) fn image<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, container: 
     if platforms.items().len() > 1 {
         cx.report.unsupported(platforms, "the image is built for one platform only");
     }
-    let platform =
-        service.get("platform").or(platforms.items().first().filter(|_| platforms.items().len() == 1));
-    draft.job.put_default("image", format!("{}-{}", cx.model.name, draft.name.to_ascii_lowercase()));
-    let text = |key: &str| build.get(key).map(|node| node.text().to_owned());
-    let job = cx.job_of(draft.name);
-    cx.project.builds.push(Build {
-        service: draft.name.to_owned(),
-        job,
-        container,
-        image: draft.job.at("image").text().to_owned(),
-        context: context.text().to_owned(),
-        dockerfile: text("dockerfile"),
-        dockerfile_inline: text("dockerfile_inline"),
-        args: build.at("args").pairs(),
-        target: text("target"),
-        labels: build.at("labels").pairs(),
-        network: text("network"),
-        platform: platform.map(|node| node.text().to_owned()),
-        cache_from: build.at("cache_from").strings(),
-        extra_hosts: build
-            .at("extra_hosts")
-            .items()
-            .iter()
-            .map(|host| host.text().replacen('=', ":", 1))
-            .collect(),
-        tags: build.at("tags").strings(),
-        shm_size: build.at("shm_size").int().and_then(|bytes| bytes.try_into().ok()),
-        no_cache: build.at("no_cache").is(true),
-        pull: build.at("pull").is(true),
-        origin: build.origin.clone(),
-    });
+    draft.job.put_default("image", builds::default_image(cx, draft.name));
+    let image = draft.job.at("image").text().to_owned();
+    let bases = builds::bases(cx, draft.name, &container);
+    let own = builds::of(cx, draft.name, service, container);
+    cx.project.builds.push(Build { image, bases, ..own });
 }
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {

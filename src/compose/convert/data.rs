@@ -14,7 +14,10 @@ const MAX_OBJECTS: usize = 2000;
 pub(super) fn declare(cx: &mut Context<'_>) {
     let model = cx.model;
     for (kind, list) in KINDS {
-        for node in model.root.at(list).children() {
+        for (key, node) in model.root.at(list).entries() {
+            if kind == DataKind::Secret && crate::load::is_build_secret(&model.root, key) {
+                continue;
+            }
             let external = node.at("external").is(true) || node.get("driver").is_some();
             let content = if external { None } else { content(cx, node) };
             let name = node.at("name").text().to_owned();

@@ -158,9 +158,13 @@ impl Canonical<'_> {
             node.value = pairs.value;
         }
         let inherits = matches!(key.in_service(), "environment" | "build.args");
+        let has_paths = matches!(key.in_service(), "build.additional_contexts" | "build.ssh");
         for value in node.children_mut().into_iter().filter(|value| value.tag != Tag::Reset) {
             if !value.is_null() {
-                self.scalar(value, Shape::Text).unwrap_or_else(|message| self.report.error(value, message));
+                let names_other_thing = value.text().contains("://") || value.text().starts_with("service:");
+                let is_path = has_paths && !value.text().is_empty() && !names_other_thing;
+                self.scalar(value, if is_path { Shape::Path } else { Shape::Text })
+                    .unwrap_or_else(|message| self.report.error(value, message));
             } else if !inherits {
                 value.value = "".into();
             }

@@ -72,9 +72,8 @@ fn report_unavailable(all: &Node, service: &str, at: &Node, report: &mut Report)
 pub(super) fn resources(root: &mut Node, selected: &[String], report: &mut Report) {
     for kind in RESOURCES {
         let mut used = BTreeSet::new();
-        for list in
-            selected.iter().filter_map(|name| root.at("services").entry(name)).map(|service| service.at(kind))
-        {
+        let services = selected.iter().filter_map(|name| root.at("services").entry(name));
+        for list in services.flat_map(|service| [service.at(kind), service.at("build").at(kind)]) {
             let is_reference = |item: &&Node| {
                 kind != "volumes" || (item.at("type").text() == "volume" && item.get("source").is_some())
             };
@@ -88,9 +87,24 @@ pub(super) fn resources(root: &mut Node, selected: &[String], report: &mut Repor
         }
         if kind == "secrets" {
             used.extend(backup_secrets(root, selected));
+            // A service that is not selected may be built as the base of one that is.
+            let builds =
+                root.at("services").children().flat_map(|service| service.at("build.secrets").items());
+            let names = builds.map(|item| item.at("source").text());
+            used.extend(names.filter(|name| is_build_secret(root, name)).map(str::to_owned));
         }
         root.slot(kind).retain(&|name, _| used.contains(name));
     }
+}
+
+/// Whether only builds use a secret, so that it must stay on this machine.
+pub(crate) fn is_build_secret(root: &Node, name: &str) -> bool {
+    let services = root.at("services");
+    let names = |list: &Node| list.items().iter().any(|item| item.at("source").text() == name);
+    let is_built_with = services.entries().any(|(_, service)| names(service.at("build.secrets")));
+    let is_mounted = || services.entries().any(|(_, service)| names(service.at("secrets")));
+    let all = || services.entries().map(|(service, _)| service.to_owned()).collect::<Vec<_>>();
+    is_built_with && !is_mounted() && !backup_secrets(root, &all()).iter().any(|secret| secret == name)
 }
 
 /// The secrets that backups name. No service mounts them, and they may also come from outside the project.

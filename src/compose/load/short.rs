@@ -42,7 +42,7 @@ pub(super) fn item(key: &Key, item: &Node) -> Result<Vec<Node>, String> {
         "ports" => return ports(item, text.trim()),
         "volumes" => return mount(item, &text).map(|mount| vec![mount]),
         "include" | "env_file" => long.put("path", text),
-        "secrets" | "configs" => long.put("source", text),
+        "secrets" | "configs" | "build.secrets" => long.put("source", text),
         "gpus" if text == "all" => long.put("count", -1),
         "devices" => {
             let parts: Vec<&str> = text.splitn(3, ':').collect();

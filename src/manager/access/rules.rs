@@ -245,6 +245,7 @@ rules! { |c, r|
     }
     ImageService {
         No CheckImage(CheckImageRequest) => c.object(&r.namespace, &r.reference).needs(WriteJob);
+        No ListImageCopies(ListImageCopiesRequest) => c.object(&r.namespace, "").needs(ReadJob);
         No UploadImageBlob(UploadImageBlobRequest) => c.object(&r.namespace, "").needs(WriteJob);
         Once CreateImage(CreateImageRequest) => c.object(&r.namespace, &r.reference).needs(WriteJob);
     }

@@ -10,6 +10,7 @@
 mod changes;
 mod duplicates;
 mod feed;
+pub(crate) mod grants;
 pub(crate) mod heartbeats;
 mod history;
 mod inbox;
@@ -88,6 +89,7 @@ pub(crate) struct Dispatcher {
     /// Streams that wait for this manager to lead.
     standbys: Arc<AtomicUsize>,
     relays: Arc<relay::Relays>,
+    grants: Arc<Mutex<grants::Grants>>,
     heartbeats: Arc<heartbeats::HeartbeatCache>,
     claims: Arc<duplicates::Claims>,
     stalls: Arc<stalls::Stalls>,
@@ -119,6 +121,7 @@ impl Dispatcher {
             welcomed,
             standbys,
             relays,
+            grants: Arc::default(),
             heartbeats,
             claims: Arc::default(),
             stalls: Arc::default(),

@@ -3,10 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
-use quorate_model::{ClusterVersion, Name, Node, TaskId, image::namespace_of};
+use quorate_model::{ClusterVersion, JobSpec, Name, Node, TaskId, image::namespace_of};
 use quorate_pki::Identity;
 use quorate_state::{
     Actor, ErrorKind, Rejection, State,
+    image::copies,
     pb::{ImageRecord, StorageReport, volume_operation::Action},
     volume::{self, inventory},
 };
@@ -21,7 +22,11 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::{access::certificate::speaks_for, blobs::Blobs, core::Core, request::name};
+use super::{
+    dispatcher::{Dispatcher, grants::Extent},
+    image_copies::{CopyStream, ImageCopies},
+};
+use crate::{access::certificate::speaks_for, blobs::Blobs, core::Core, keys, request::name};
 
 /// How long a call waits for new orders.
 const POLL: Duration = Duration::from_secs(30);
@@ -36,11 +41,22 @@ const MAX_ENTRY_BYTES: usize = 64 << 10;
 pub(crate) struct NodeStorageApi {
     core: Core,
     blobs: Arc<Blobs>,
+    dispatcher: Dispatcher,
+    copies: ImageCopies,
 }
 
 /// The service, for the agent port.
-pub(crate) fn server(core: &Core, blobs: &Arc<Blobs>) -> NodeStorageServiceServer<NodeStorageApi> {
-    let api = NodeStorageApi { core: core.clone(), blobs: blobs.clone() };
+pub(crate) fn server(
+    core: &Core,
+    blobs: &Arc<Blobs>,
+    dispatcher: &Dispatcher,
+) -> NodeStorageServiceServer<NodeStorageApi> {
+    let api = NodeStorageApi {
+        core: core.clone(),
+        blobs: blobs.clone(),
+        dispatcher: dispatcher.clone(),
+        copies: ImageCopies::new(core, dispatcher),
+    };
     // Older agents send all their volumes and orders in one message.
     NodeStorageServiceServer::new(api).max_decoding_message_size(16 << 20)
 }
@@ -126,26 +142,77 @@ fn node_of<'a>(view: &'a State, name: &str, agent: &str) -> Result<&'a Node, Api
     node.ok_or_else(|| ApiError::new(Reason::PermissionDenied, "the caller is not the agent of this node"))
 }
 
-/// The blobs of an image, if a live task of the calling node uses it.
-fn image_for(view: &State, request: &pb::DescribeImageRequest) -> Result<(Name, Vec<ImageBlob>), ApiError> {
-    let node = node_of(view, &request.node, &request.agent_id)?;
-    let reference = &request.reference;
-    let task = view
-        .task(TaskId(request.task_id))
-        .filter(|task| task.holds_resources() && task.node == Some(node.id));
-    let spec = task.and_then(|task| view.spec_of(task)).filter(|spec| {
-        namespace_of(reference).as_ref() == Some(&spec.namespace)
-            && spec.uploads().any(|upload| upload == reference)
-    });
-    let spec =
-        spec.ok_or_else(|| ApiError::new(Reason::PermissionDenied, "no task of this node uses the image"))?;
-    let missing =
-        || Rejection::new(ErrorKind::NotFound, "the cluster does not have it: run quorate compose up again");
-    Ok((spec.namespace.clone(), view.get::<ImageRecord>(reference).ok_or_else(missing)?.blobs.clone()))
+fn not_entitled() -> ApiError {
+    ApiError::new(Reason::PermissionDenied, "no task of this node uses the image")
+}
+
+impl NodeStorageApi {
+    /// The calling node, and the spec of its task or grant.
+    fn entitled<'a>(
+        &self,
+        view: &'a State,
+        request: &pb::DescribeImageRequest,
+    ) -> Result<(&'a Node, Arc<JobSpec>), ApiError> {
+        let node = node_of(view, &request.node, &request.agent_id)?;
+        let spec = self.dispatcher.entitlement(view, node, TaskId(request.task_id), Extent::Images);
+        Ok((node, spec.ok_or_else(not_entitled)?))
+    }
+
+    /// The blobs of an upload, if a task of the calling node uses it.
+    fn image_for(
+        &self,
+        view: &State,
+        request: &pb::DescribeImageRequest,
+    ) -> Result<(Name, Vec<ImageBlob>), ApiError> {
+        let (_, spec) = self.entitled(view, request)?;
+        let reference = &request.reference;
+        let is_used = spec.uploads().any(|upload| upload == reference);
+        if !is_used || namespace_of(reference).as_ref() != Some(&spec.namespace) {
+            return Err(not_entitled());
+        }
+        let missing = || {
+            Rejection::new(ErrorKind::NotFound, "the cluster does not have it: run quorate compose up again")
+        };
+        Ok((spec.namespace.clone(), view.get::<ImageRecord>(reference).ok_or_else(missing)?.blobs.clone()))
+    }
 }
 
 #[quorate_service_macro::service]
 impl NodeStorageService for NodeStorageApi {
+    type CopyImageStream = CopyStream;
+
+    async fn get_registry_login(
+        &self,
+        request: Request<pb::GetRegistryLoginRequest>,
+    ) -> Result<Response<pb::GetRegistryLoginResponse>, Status> {
+        let caller = request.extensions().get::<Identity>();
+        let image = request.get_ref().image.clone().unwrap_or_default();
+        speaks_for(caller, &image.node)?;
+        let view = self.core.view(None).await?;
+        let (_, spec) = self.entitled(&view, &image)?;
+        let container = spec.containers.get(request.get_ref().container.as_str()).ok_or_else(not_entitled)?;
+        let login = keys::registry_login(&self.core, &view, (&spec.namespace, container), caller)?;
+        Ok(Response::new(pb::GetRegistryLoginResponse { login }))
+    }
+
+    async fn copy_image(
+        &self,
+        request: Request<pb::CopyImageRequest>,
+    ) -> Result<Response<CopyStream>, Status> {
+        let body = request.get_ref();
+        let image = body.image.clone().unwrap_or_default();
+        speaks_for(request.extensions().get::<Identity>(), &image.node)?;
+        let view = self.core.view(None).await?;
+        let (node, spec) = self.entitled(&view, &image)?;
+        let container = spec.containers.get(body.container.as_str()).ok_or_else(not_entitled)?;
+        let mut sources = copies::sources(&view, &spec.namespace, container, node);
+        sources.retain(|copy| {
+            copies::holder(&view, copy)
+                .is_some_and(|one| !body.excluded_nodes.iter().any(|name| name == one.name.as_str()))
+        });
+        Ok(Response::new(self.copies.stream(sources.into_iter().cloned().collect())))
+    }
+
     async fn sync_volumes(
         &self,
         request: Request<pb::SyncVolumesRequest>,
@@ -195,7 +262,7 @@ impl NodeStorageService for NodeStorageApi {
         request: Request<pb::DescribeImageRequest>,
     ) -> Result<Response<pb::DescribeImageResponse>, Status> {
         speaks_for(request.extensions().get::<Identity>(), &request.get_ref().node)?;
-        let (_, blobs) = image_for(&self.core.view(None).await?, request.get_ref())?;
+        let (_, blobs) = self.image_for(&self.core.view(None).await?, request.get_ref())?;
         Ok(Response::new(pb::DescribeImageResponse { blobs }))
     }
 
@@ -206,7 +273,7 @@ impl NodeStorageService for NodeStorageApi {
         let body = request.get_ref();
         let image = request.get_ref().image.clone().unwrap_or_default();
         speaks_for(request.extensions().get::<Identity>(), &image.node)?;
-        let (namespace, blobs) = image_for(&self.core.node.view(), &image)?;
+        let (namespace, blobs) = self.image_for(&self.core.node.view(), &image)?;
         let named = match blobs.iter().find(|blob| blob.digest == body.listing) {
             Some(listing) => self.blobs.packs(&namespace, std::slice::from_ref(listing)).await?,
             None => Vec::new(),

@@ -1,19 +1,20 @@
-//! `ImageService`. The leader serves every call, so that an upload stays on one manager.
+//! `ImageService`. The leader serves every call about uploads, so that an upload stays on one manager.
 
 use std::sync::Arc;
 
 use quorate_model::{
-    Invalid, Name,
+    Invalid, Name, NodeId,
     caps::Cap,
-    image::{CHUNK_BYTES, PREFIX, check_blobs, namespace_of},
+    image::{CHUNK_BYTES, PREFIX, check_blobs, namespace_of, platform_named_in},
 };
 use quorate_state::{
-    ErrorKind, Rejection, State,
-    pb::{ImageRecord, volume_operation::Action},
+    ErrorKind, Rejection, Resource as _, State, Stored,
+    image::{copies, platforms::new_platforms},
+    pb::{ImageCopy, ImageOperation, ImageRecord, volume_operation::Action},
 };
 use quorate_wire::{
     api::{
-        self as pb,
+        self as pb, Page,
         image_service_client::ImageServiceClient,
         image_service_server::{ImageService, ImageServiceServer},
         namespace,
@@ -83,6 +84,23 @@ fn owner(within: &str, reference: &str) -> Result<Name, ApiError> {
     namespace_of(reference)
         .filter(|owner| *owner == within)
         .ok_or_else(|| invalid(Invalid::new("reference", expected)))
+}
+
+fn describe(view: &State, copy: &ImageCopy) -> Option<pb::ImageCopy> {
+    let is_away = copies::holder(view, copy).is_none();
+    let is_exportable = !copy.configuration.is_empty() || copy.image.starts_with(PREFIX);
+    let problem = match copy.problem.as_str() {
+        "" if is_away => "the node or its engine is down",
+        "" if !is_exportable => "only for its own tasks, because the engine cannot export it",
+        reported => reported,
+    };
+    Some(pb::ImageCopy {
+        image: copy.image.clone(),
+        platform: copy.platform.clone(),
+        node: view.node(NodeId(copy.node))?.name.to_string(),
+        problem: problem.to_owned(),
+        released: copy.released_ms != 0,
+    })
 }
 
 impl ImageApi {
@@ -163,6 +181,39 @@ impl ImageApi {
         verified.map_err(|why| invalid(Invalid::new("reference", why)))
     }
 
+    /// Lets the scheduler know which nodes can run a new image.
+    async fn record_platform(
+        &self,
+        namespace: &Name,
+        request: &pb::CreateImageRequest,
+    ) -> Result<(), ApiError> {
+        let view = self.core.node.view();
+        let is_new_image = !request.files && view.get::<ImageRecord>(&request.reference).is_none();
+        let Some(configuration) = request.blobs.first().filter(|_| is_new_image) else { return Ok(()) };
+        // One that exceeds a chunk does not parse, and its platform stays unknown.
+        let platform = platform_named_in(&self.blobs.read(namespace, &configuration.digest, 0).await?);
+        let record = new_platforms(&view, namespace, request.reference.clone(), Vec::from_iter(platform));
+        self.core
+            .record_images(ImageOperation { put_platforms: Vec::from_iter(record), ..Default::default() })
+            .await
+    }
+
+    async fn list_copies(
+        &self,
+        request: pb::ListImageCopiesRequest,
+        page: &Page,
+    ) -> Result<pb::ListImageCopiesResponse, ApiError> {
+        let prefix = format!("{}/", namespace(&request.namespace)?);
+        let after = page.key(|key| Some(key.to_owned()))?;
+        let pages = self.router.pages();
+        let view = pages.view(page, request.read.as_ref()).await?;
+        let rest =
+            view.scan(ImageCopy::KIND, &prefix, after.as_deref()).filter_map(Stored::downcast::<ImageCopy>);
+        let (copies, next_page_token) =
+            pages.cut(&view, rest, page, |copy| copy.key(), |copy| describe(&view, copy));
+        Ok(pb::ListImageCopiesResponse { meta: Some(self.core.meta(&view)), copies, next_page_token })
+    }
+
     async fn register(&self, request: pb::CreateImageRequest) -> Result<pb::CreateImageResponse, ApiError> {
         let namespace = owner(&request.namespace, &request.reference)?;
         check_blobs("blobs", &request.blobs).map_err(invalid)?;
@@ -180,6 +231,7 @@ impl ImageApi {
             return Err(Rejection::new(ErrorKind::NotFound, message).into());
         }
         self.verify_name(&namespace, &request).await?;
+        self.record_platform(&namespace, &request).await?;
         let image = ImageRecord {
             reference: request.reference,
             blobs: request.blobs,
@@ -194,6 +246,20 @@ impl ImageApi {
 
 #[quorate_service_macro::service]
 impl ImageService for ImageApi {
+    async fn list_image_copies(
+        &self,
+        request: Request<pb::ListImageCopiesRequest>,
+    ) -> Result<Response<pb::ListImageCopiesResponse>, Status> {
+        let asked = request.get_ref();
+        let page = Page::of(&["image copies", &asked.namespace], asked.page_size, &asked.page_token)?;
+        if let Some(owner) = self.router.page_owner(&request, &page)? {
+            let forward =
+                async |channel, request| ImageServiceClient::new(channel).list_image_copies(request).await;
+            return self.router.forward_page(&owner, request.into_inner(), forward).await;
+        }
+        Ok(Response::new(self.list_copies(request.into_inner(), &page).await?))
+    }
+
     async fn check_image(
         &self,
         request: Request<pb::CheckImageRequest>,

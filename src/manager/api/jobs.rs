@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use quorate_model::{Invalid, Job, JobSpec, Name, Revision, Selector};
-use quorate_state::{Command, Receipt, Rejection, State};
+use quorate_state::{Command, Receipt, Rejection, State, pb::ImageOperation};
 use quorate_wire::{
     api::{
         self as pb, Page,
@@ -36,7 +36,7 @@ use crate::{
         scans,
     },
     keys,
-    relay::{Relays, Unpinned, as_planned, drop_stale},
+    relay::{Lookups, Relays, as_planned, drop_stale},
     request::{
         MAX_RESPONSE_BYTES, idempotency_key, invalid,
         leader::{LeaderRequest, writes},
@@ -129,33 +129,36 @@ impl JobApi {
             let receipt = record.answer.clone().map_err(refused)?;
             let spec = request.spec.unwrap_or_default();
             let key = (namespace(&spec.namespace)?, name("spec.name", &spec.name)?);
-            return Ok(self.applied(&receipt, record.revision, (&key.0, &key.1), &Unpinned::default()));
+            return Ok(self.applied(&receipt, record.revision, (&key.0, &key.1), &Lookups::default()));
         }
         let (mut spec, edited) = merged(&view, request.spec, &paths)?;
         self.admit(&view, &spec)?;
         let ns = spec.namespace.clone();
         let job_name = spec.name.clone();
-        let unpinned = if request.validate_only && images.is_empty() {
-            Unpinned::default()
+        let lookups = if request.validate_only && images.is_empty() {
+            Lookups::default()
         } else {
             self.relays.pin(&view, &mut spec).await
         };
         settle_stop_signals(&view, &mut spec);
         // If the job itself changed, the state machine rejects the write and names the editor.
         if expect == Some(view.job_named(&ns, &job_name).map_or(Revision(0), |job| job.edited)) {
-            as_planned(&images, &spec, &unpinned)?;
+            as_planned(&images, &spec, &lookups)?;
         }
         // The merge is only valid for the revision that was read.
         let command = Command::ApplyJob { spec: Arc::new(spec), expect: expect.or(edited) };
         if request.validate_only {
             return self.checked(command, (&ns, &job_name));
         }
+        self.core
+            .record_images(ImageOperation { put_platforms: lookups.platforms.clone(), ..Default::default() })
+            .await?;
         let committed =
             self.write(command, idempotency.clone(), bytes).await.map_err(|error| match error {
                 WriteError::Rejected(refusal) => refused(refusal),
                 error => self.core.write_failed(error),
             })?;
-        Ok(self.applied(&committed.receipt, committed.revision, (&ns, &job_name), &unpinned))
+        Ok(self.applied(&committed.receipt, committed.revision, (&ns, &job_name), &lookups))
     }
 
     /// The response to a successful apply, whether by this attempt or an earlier one.
@@ -164,11 +167,11 @@ impl JobApi {
         receipt: &Receipt,
         revision: Revision,
         key: (&Name, &Name),
-        unpinned: &Unpinned,
+        lookups: &Lookups,
     ) -> pb::ApplyJobResponse {
         let view = self.core.node.view();
         let WrittenJob { job, spec, since } = written::job(&view, key, receipt);
-        let mut warnings = spec.map(|spec| unpinned.warnings(&spec)).unwrap_or_default();
+        let mut warnings = spec.map(|spec| lookups.warnings(&spec)).unwrap_or_default();
         warnings.extend(since);
         let (created, unchanged) = receipt_flags(receipt);
         let meta = Some(self.core.meta(&view));

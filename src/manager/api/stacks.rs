@@ -1,17 +1,18 @@
 //! `StackService`.
 
 mod draft;
+mod images;
 mod input;
 mod removal;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{FutureExt as _, future::join_all};
+use futures::FutureExt as _;
 use quorate_base::time::Timestamp;
-use quorate_model::{ImagePull, JobSpec, Name};
+use quorate_model::{JobSpec, Name};
 use quorate_pki::keyring::DataKey;
-use quorate_state::State;
+use quorate_state::{State, pb::ImageOperation};
 use quorate_wire::{
     api::{
         self as pb, StackAction,
@@ -24,6 +25,7 @@ use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
 use self::{
     draft::{Draft, Step},
+    images::Tags,
     input::Stack,
     survey::Survey,
 };
@@ -38,7 +40,6 @@ use crate::{
         jobs::plan,
     },
     keys::{self, sealing},
-    relay::drop_stale,
     request::{
         MAX_RESPONSE_BYTES,
         leader::{LeaderRequest, writes},
@@ -67,6 +68,8 @@ struct Prepared {
     /// The warnings of each job.
     warnings: BTreeMap<String, Vec<String>>,
     survey: Survey,
+    /// What is recorded about the images before the jobs are written.
+    images: ImageOperation,
 }
 
 impl Prepared {
@@ -110,7 +113,7 @@ impl JobApi {
             init.map(|init| apply_to(&mut view, now, init)).transpose()?;
             key = Some(found);
         }
-        stack.jobs.iter_mut().for_each(|spec| copy_stored_digests(&view, spec));
+        let tags = Tags::fill_in(&view, &mut stack);
         let Draft { state, steps, .. } = Draft::new(&stack, &view, key.as_ref(), &Survey::default(), now)?;
         // The draft has checked that the caller may mount what the nodes are asked about.
         let survey = self.survey(&view, &steps).await;
@@ -119,16 +122,8 @@ impl JobApi {
             .filter(|step| step.spec.is_some() && resolve.contains(&step.change.action()))
             .map(|step| step.change.name)
             .collect();
-        let mut lookups = Vec::new();
-        for spec in &mut stack.jobs {
-            let pull = input::pulls(&stack.rest, &spec.name);
-            let always = spec.containers.values().any(|one| one.pull == ImagePull::Always);
-            if pull || always || changed.contains(spec.name.as_str()) {
-                lookups.push(self.resolve_images(&state, spec, pull).boxed());
-            }
-        }
-        let warnings = join_all(lookups).await.into_iter().collect();
-        Ok(Prepared { stack, view, key, warnings, survey })
+        let (warnings, images) = Box::pin(tags.resolve(&self.relays, &state, &mut stack, &changed)).await?;
+        Ok(Prepared { stack, view, key, warnings, survey, images })
     }
 
     /// Asks the nodes about the data of the jobs that change.
@@ -139,22 +134,6 @@ impl JobApi {
             Some(locations) => Survey(self.relays.locate(&survey::nodes(view), locations).await),
             None => Survey::default(),
         }
-    }
-
-    /// Fills in the digests of a job, and returns its name and warnings. A failed lookup keeps the stored digest.
-    async fn resolve_images(&self, state: &State, spec: &mut JobSpec, pull: bool) -> (String, Vec<String>) {
-        let mut fresh = spec.clone();
-        for container in fresh.containers.values_mut() {
-            if container.pull == ImagePull::Always || (pull && container.pull != ImagePull::Never) {
-                container.digest = None;
-                container.pull = ImagePull::Always;
-            }
-        }
-        let warnings = self.relays.pin(state, &mut fresh).await.warnings(&fresh);
-        for (container, fresh) in spec.containers.values_mut().zip(fresh.containers.values()) {
-            container.digest = fresh.digest.clone().or(container.digest.take());
-        }
-        (spec.name.to_string(), warnings)
     }
 
     async fn plan_whole(&self, request: pb::PlanStackRequest) -> Result<pb::PlanStackResponse, ApiError> {
@@ -182,7 +161,9 @@ impl JobApi {
         // Resolving images can take seconds.
         prepared.view = self.core.node.view();
         let mut changes = Vec::new();
-        for step in prepared.steps(self.core.clock.now())? {
+        let steps = prepared.steps(self.core.clock.now())?;
+        self.core.record_images(std::mem::take(&mut prepared.images)).await?;
+        for step in steps {
             changes.push(self.commit_step(&prepared.stack.namespace, step, &request.request_id).await?);
         }
         let meta = self.core.meta(&self.core.node.view());
@@ -229,16 +210,6 @@ fn step_id(request_id: &str, write: &str) -> String {
     }
     let hash = pb::fingerprint(write, &request_id.to_owned());
     format!("{}~{hash:016x}", request_id.get(..40).unwrap_or(request_id))
-}
-
-fn copy_stored_digests(view: &State, spec: &mut JobSpec) {
-    let Some(job) = view.job_named(&spec.namespace, &spec.name) else { return };
-    drop_stale(job, spec, &[]);
-    for (name, container) in spec.containers.iter_mut().filter(|(_, container)| container.digest.is_none()) {
-        let stored = job.spec().and_then(|stored| stored.containers.get(name));
-        container.digest =
-            stored.filter(|old| old.image == container.image).and_then(|old| old.digest.clone());
-    }
 }
 
 /// Simulates the rollouts one after another, so that each job sees the capacity that the earlier ones leave.

@@ -15,9 +15,9 @@ use quorate_model::{
     RuntimeKind,
     task::{MAX_REASON, cut},
 };
-use quorate_state::State;
+use quorate_state::{State, image::platforms::new_platforms, pb::ImagePlatforms};
 use quorate_wire::{
-    agent::{ResolveOrder, relay_order::Order, relay_request::Body},
+    agent::{ResolveOrder, ResolvedImage, relay_order::Order, relay_request::Body},
     api::{image_fingerprint, matches_fingerprint},
     status::{ApiError, Reason},
 };
@@ -38,17 +38,27 @@ const SECOND_NODE_WAIT: Duration = Duration::from_secs(1);
 /// The default explanation: no node was available, or the image was never in a registry.
 const UNKNOWN: &str = "no node could resolve the tag, so tasks may run different images";
 
-/// Resolution errors by image reference.
+/// What the lookups of a job's images have found, other than digests.
 #[derive(Default)]
-pub(crate) struct Unpinned(BTreeMap<String, String>);
+pub(crate) struct Lookups {
+    /// Resolution errors by image reference.
+    errors: BTreeMap<String, String>,
+    /// The platforms that the state does not know yet.
+    pub(crate) platforms: Vec<ImagePlatforms>,
+}
 
-impl Unpinned {
+impl Lookups {
+    /// Why an image could not be resolved, if a node was asked.
+    pub(crate) fn error(&self, image: &str) -> Option<&str> {
+        self.errors.get(image).map(String::as_str)
+    }
+
     /// One warning per unpinned image. A replayed request does not know the original cause and gets the default
     /// explanation.
     pub(crate) fn warnings(&self, spec: &JobSpec) -> Vec<String> {
         let images: BTreeSet<String> =
             spec.containers.values().filter_map(|spec| wants_pin(spec)).map(|order| order.image).collect();
-        let why = |image: &String| self.0.get(image).map_or(UNKNOWN, String::as_str);
+        let why = |image: &String| self.error(image).unwrap_or(UNKNOWN);
         images
             .iter()
             .map(|image| format!("image {image} is not pinned to a digest: {}", why(image)))
@@ -65,7 +75,7 @@ pub(crate) fn image_fingerprints(spec: &JobSpec) -> Vec<String> {
 ///
 /// # Errors
 /// `ETAG_MISMATCH` for the first image that differs.
-pub(crate) fn as_planned(planned: &[String], spec: &JobSpec, unpinned: &Unpinned) -> Result<(), ApiError> {
+pub(crate) fn as_planned(planned: &[String], spec: &JobSpec, lookups: &Lookups) -> Result<(), ApiError> {
     if planned.is_empty() {
         return Ok(());
     }
@@ -81,10 +91,10 @@ pub(crate) fn as_planned(planned: &[String], spec: &JobSpec, unpinned: &Unpinned
     let other = pairs
         .find(|(fingerprint, (image, now))| !matches_fingerprint(fingerprint, image, now.digest.as_deref()));
     let Some((_, (image, container))) = other else { return Ok(()) };
-    let text = match (&container.digest, unpinned.0.get(image)) {
+    let text = match (&container.digest, lookups.error(image)) {
         (Some(digest), _) => format!("image {image} now resolves to {digest}"),
         (None, why) => {
-            let why = why.map_or(UNKNOWN, String::as_str);
+            let why = why.unwrap_or(UNKNOWN);
             format!("cannot resolve image {image}: {why}")
         }
     };
@@ -93,7 +103,7 @@ pub(crate) fn as_planned(planned: &[String], spec: &JobSpec, unpinned: &Unpinned
 
 /// The containers that use mutable tags, with their image references.
 fn tagged(spec: &JobSpec) -> impl Iterator<Item = (&str, &ContainerSpec)> {
-    spec.containers.values().filter_map(|container| Some((tag(container)?, container.as_ref())))
+    spec.containers.values().filter_map(|container| Some((container.image_tag()?, container.as_ref())))
 }
 
 /// Clears digests that belong to a different image reference. A read-modify-write, or a mask that names only the
@@ -111,7 +121,7 @@ pub(crate) fn drop_stale(job: &Job, spec: &mut JobSpec, mask: &[String]) {
 
 impl Relays {
     /// Fills in digests and the versions of secrets and configs, and returns the errors for images that could not be resolved.
-    pub(crate) async fn pin(&self, view: &State, spec: &mut JobSpec) -> Unpinned {
+    pub(crate) async fn pin(&self, view: &State, spec: &mut JobSpec) -> Lookups {
         // The state machine pins these versions again, and reports what is missing.
         if spec.containers.values().any(|container| container.references().next().is_some())
             && let Ok(pinned) = quorate_state::secret::pin(view, &Arc::new(spec.clone()))
@@ -127,6 +137,8 @@ impl Relays {
         let placement = &spec.placement;
         let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec()).cloned();
         let wait = self.core.at_most(RESOLVE_TIMEOUT + WRITE_MARGIN).saturating_sub(WRITE_MARGIN);
+        let has_several_platforms =
+            view.nodes().map(|node| &node.facts.arch).collect::<BTreeSet<_>>().len() > 1;
         let asked = spec.containers.iter_mut().map(async |(name, container)| {
             let mut order = wants_pin(container)?;
             let before = stored.as_ref().and_then(|spec| spec.containers.get(name));
@@ -135,23 +147,27 @@ impl Relays {
                 return None;
             }
             let image = order.image.clone();
-            if let Some(reference) = container.registry_secret() {
-                match keys::value(&self.core, view, (namespace, &**container), &reference, None) {
-                    Ok(value) => order.registry_secret = value,
-                    Err(error) => return Some((image, error.to_string())),
-                }
+            order.platforms = has_several_platforms;
+            match keys::registry_login(&self.core, view, (namespace, container), None) {
+                Ok(login) => order.registry_secret = login,
+                Err(error) => return Some((image, Err(error.to_string()))),
             }
-            let why = match tokio::time::timeout(wait, self.resolve(view, order, placement)).await {
-                Ok(Ok(digest)) => {
-                    container.digest = digest;
-                    return None;
-                }
-                Ok(Err(why)) => why,
-                Err(_) => format!("no response within {}", quorate_base::time::format_duration(wait)),
-            };
-            Some((image, why))
+            let late = |_| Err(format!("no response within {}", quorate_base::time::format_duration(wait)));
+            let found =
+                tokio::time::timeout(wait, self.resolve(view, order, placement)).await.unwrap_or_else(late);
+            container.digest = found.as_ref().ok().and_then(|found| Some(found.as_ref()?.digest.clone()));
+            Some((image, found.transpose()?))
         });
-        Unpinned(join_all(asked).await.into_iter().flatten().collect())
+        let mut lookups = Lookups::default();
+        for (image, found) in join_all(asked).await.into_iter().flatten() {
+            match found {
+                Ok(found) => {
+                    lookups.platforms.extend(new_platforms(view, namespace, found.digest, found.platforms))
+                }
+                Err(why) => drop(lookups.errors.insert(image, why)),
+            }
+        }
+        lookups
     }
 
     /// The digest of an image; `None` when it has none, or when there is no node that could be asked.
@@ -160,7 +176,7 @@ impl Relays {
         view: &State,
         order: ResolveOrder,
         placement: &Placement,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<ResolvedImage>, String> {
         let could_run = |node: &&Node| {
             node.status == NodeStatus::Ready
                 && node.eligible
@@ -176,7 +192,7 @@ impl Relays {
         }
         let mut answers = self.poll(&nodes, &order, needed).await;
         // One node may have an older image under the tag. The registry then decides.
-        let digests = answers.iter().flat_map(|(_, answer)| answer).filter(|digest| !digest.is_empty());
+        let digests = answers.iter().flat_map(|(_, answer)| answer).filter(|found| !found.digest.is_empty());
         if !order.fresh && digests.count() > 1 && agreed(&answers, needed).is_err() {
             answers = self.poll(&nodes, &ResolveOrder { fresh: true, ..order }, needed).await;
         }
@@ -201,7 +217,7 @@ impl Relays {
             self.dispatcher.open_relay(node.id, &node.name, Order::Resolve(order)).await?.hear().await
         };
         let answer = match asked.await {
-            Ok(Some(Body::Image(found))) if is_well_formed(&found.digest) => Ok(found.digest),
+            Ok(Some(Body::Image(found))) if is_well_formed(&found.digest) => Ok(found),
             Ok(_) => Err(format!("node {} returned no valid digest", node.name)),
             Err(error) => Err(cut(&error.to_string(), MAX_REASON).to_owned()),
         };
@@ -233,17 +249,24 @@ impl Relays {
 }
 
 /// A node's digest for an image, which is empty if the image has none, or why it has no response.
-type Answer = (Name, Result<String, String>);
+type Answer = (Name, Result<ResolvedImage, String>);
 
 fn is_well_formed(digest: &str) -> bool {
     digest.is_empty() || digest.strip_prefix("sha256:").is_some_and(quorate_model::image::is_digest)
 }
 
 /// The digest that `needed` nodes have returned, or why there is none.
-fn agreed(answers: &[Answer], needed: usize) -> Result<Option<String>, String> {
-    let digests = || answers.iter().flat_map(|(_, answer)| answer);
-    if let Some(digest) = digests().find(|one| digests().filter(|other| other == one).count() >= needed) {
-        return Ok(Some(digest.clone()).filter(|digest| !digest.is_empty()));
+fn agreed(answers: &[Answer], needed: usize) -> Result<Option<ResolvedImage>, String> {
+    let all = || answers.iter().flat_map(|(_, answer)| answer);
+    for digest in all().map(|found| &found.digest) {
+        let agreeing = || all().filter(|other| other.digest == *digest);
+        if agreeing().count() >= needed {
+            // Nor does one node rule out a platform that another has seen.
+            let platforms: BTreeSet<&String> = agreeing().flat_map(|found| &found.platforms).collect();
+            let found =
+                ResolvedImage { digest: digest.clone(), platforms: platforms.into_iter().cloned().collect() };
+            return Ok((!digest.is_empty()).then_some(found));
+        }
     }
     let names: Vec<&str> = answers.iter().map(|(name, _)| name.as_str()).collect();
     let failure = answers.iter().find_map(|(_, answer)| answer.clone().err());
@@ -255,18 +278,8 @@ fn agreed(answers: &[Answer], needed: usize) -> Result<Option<String>, String> {
 
 /// The resolve request for a container that needs a digest.
 fn wants_pin(container: &ContainerSpec) -> Option<ResolveOrder> {
-    let image = tag(container).filter(|_| container.digest.is_none())?.to_owned();
+    let image = container.image_tag().filter(|_| container.digest.is_none())?.to_owned();
     Some(ResolveOrder { image, fresh: container.pull == ImagePull::Always, ..ResolveOrder::default() })
-}
-
-/// The image reference, if it is a mutable tag that Docker may pull.
-fn tag(container: &ContainerSpec) -> Option<&str> {
-    let image = container
-        .image
-        .as_deref()
-        .filter(|image| !image.contains('@') && !image.starts_with(quorate_model::image::PREFIX))?;
-    let pulled = container.runtime == RuntimeKind::Docker && container.pull != ImagePull::Never;
-    pulled.then_some(image)
 }
 
 /// The stored digest, if the image is unchanged and the pull policy is not `always`.
@@ -287,10 +300,12 @@ mod tests {
     fn one_node_does_not_choose_the_digest_for_others() {
         let verdict = |digests: &[&str], needed| {
             let answer = |(node, digest): (usize, &&str)| {
-                let digest = if *digest == "!" { Err("away".to_owned()) } else { Ok((*digest).to_owned()) };
+                let found = ResolvedImage { digest: (*digest).to_owned(), platforms: Vec::new() };
+                let digest = if *digest == "!" { Err("away".to_owned()) } else { Ok(found) };
                 (format!("n{node}").parse().unwrap(), digest)
             };
             agreed(&digests.iter().enumerate().map(answer).collect::<Vec<Answer>>(), needed)
+                .map(|found| found.map(|found| found.digest))
         };
         assert_eq!(verdict(&["a"], 1), Ok(Some("a".to_owned())));
         assert_eq!(verdict(&["a", "b", "b"], 2), Ok(Some("b".to_owned())));

@@ -108,7 +108,7 @@ fn node_routes(context: &Context<'_>, listeners: &Listeners, group: &TaskGroup) 
         .add_service(dispatcher.secret_service())
         .add_service(MapService::server(core, dispatcher))
         .add_service(proxy::server(core, dispatcher, group))
-        .add_service(volumes::server(core, blobs));
+        .add_service(volumes::server(core, blobs, dispatcher));
     // Inside the gate, which refuses a caller before any of its messages is read.
     let agents = intake::bound(agents, intake::BUDGET_BYTES);
     let peers = Routes::new(core.node.service())

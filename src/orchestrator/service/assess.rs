@@ -11,7 +11,7 @@ use super::{
     progress::{self, all_replicas_done},
     replica::Replica,
     scale::Roster,
-    turns::Obstacle,
+    turns::{Obstacle, ObstacleKind},
 };
 
 /// The counts of a job with more slots than this are written at most once per [`PROGRESS_INTERVAL`].
@@ -26,6 +26,7 @@ pub(super) fn assess(
     obstacle: Option<Obstacle>,
 ) -> Option<RolloutAssessment> {
     let deployment = context.deployment?;
+    let is_unprepared = obstacle.as_ref().is_some_and(|obstacle| obstacle.kind == ObstacleKind::Unprepared);
     let mut progress = progress::count(context, replicas, roster, obstacle);
     // With all its nodes down, a global job has no replica that could show whether the version works.
     let is_untested = context.desired == 0 && roster.away > 0;
@@ -49,7 +50,9 @@ pub(super) fn assess(
     // `minHealthy` asks for a span of readiness, and unconfirmed statuses may hide a lapse in it.
     let health_is_unknown = || !context.min_healthy.is_zero() && !context.confirmed();
 
-    if can_fail && let Some(cause) = failure(context, deployment, replicas, &progress, is_complete) {
+    if can_fail
+        && let Some(cause) = failure(context, deployment, replicas, &progress, is_complete, is_unprepared)
+    {
         assessment.set_status(Status::Failed);
         assessment.failed_task = cause.task.map(|task| task.id.0);
         assessment.reason = cause.reason;

@@ -1,7 +1,7 @@
 //! Decides whether a deployment has failed, and why.
 
 use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::{Task, TaskState, explain::abbreviate, update::OnFailure};
+use quorate_model::{Node, Task, TaskState, explain::abbreviate, update::OnFailure};
 use quorate_state::pb::{Deployment, DeploymentProgress, DeploymentStatus as Status, SlotAction};
 
 use super::{
@@ -30,6 +30,7 @@ pub(super) fn failure<'a>(
     replicas: &[Replica<'a>],
     progress: &DeploymentProgress,
     is_complete: bool,
+    is_unprepared: bool,
 ) -> Option<Cause<'a>> {
     let was_blocked = deployment.progress.as_ref().is_some_and(|recorded| recorded.blocked);
     // The other deadlines start when the deployment has recorded the end of its wait for a dependency.
@@ -47,6 +48,9 @@ pub(super) fn failure<'a>(
     let fails_early = context.update.on_failure != OnFailure::Continue;
     if fails_early && let Some(cause) = failed_slot(context, replicas, progress) {
         return Some(cause);
+    }
+    if fails_early && is_unprepared {
+        return Some(Cause::without_task(progress.waiting.clone()));
     }
 
     // Canaries await promotion without a deadline, and progress that is about to be recorded restarts the deadlines.
@@ -114,7 +118,11 @@ fn fits_no_node(
     let outdated =
         replicas.iter().find(|replica| !replica.is_updated(context) && replica.primary.holds_resources())?;
     // A node that is only full or down is worth waiting for.
-    if context.view.nodes().any(|node| successors::could_ever_hold(node, context.spec)) {
+    let platforms = context.view.platform_needs(context.spec, true);
+    let could_run = |node: &Node| {
+        successors::could_ever_hold(node, context.spec) && platforms.iter().all(|need| need.admits(node))
+    };
+    if context.view.nodes().any(|node| could_run(node)) {
         return None;
     }
     let trial = outdated.start(SlotAction::Replace, context.job.version);

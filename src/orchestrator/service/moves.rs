@@ -12,7 +12,10 @@ use super::{
     stuck::{has_no_room, is_stuck},
     turns::Turns,
 };
-use crate::successors::{self, RECHECK_INTERVAL, can_run_elsewhere};
+use crate::{
+    preparation::Verdict,
+    successors::{self, RECHECK_INTERVAL, can_run_elsewhere},
+};
 
 /// A pass that has begun this many moves makes no further trial placement. They change the job, so the next pass continues.
 const MAX_TRIAL_MOVES: usize = 32;
@@ -84,10 +87,34 @@ impl Plan<'_> {
             context.recheck_after(RECHECK_INTERVAL);
             return None;
         }
+        let verdict = if stops_first { self.preparation(turns, replica, version)? } else { Verdict::Ready };
+        // A move that cannot be prepared for leaves its turn to another.
+        if let Verdict::Failed(why) = &verdict {
+            // The deployment is not to blame for what a drain asks.
+            if !replica.draining {
+                turns.unprepared(replica, why);
+            }
+            return None;
+        }
         let change = if stops_first { turns.stop_first(replica, version)? } else { surge };
         self.openings -= 1;
         self.begun.push(change);
-        Some(change)
+        turns.is_prepared(verdict).then_some(change)
+    }
+
+    /// How far the node of a single instance's replacement is. `None` if the scheduler would choose none.
+    fn preparation(&self, turns: &Turns<'_>, replica: &Replica<'_>, version: JobVersion) -> Option<Verdict> {
+        if !turns.needs_preparation(replica, version) {
+            return Some(Verdict::Ready);
+        }
+        let context = turns.context;
+        let changes = [&self.begun[..], &[replica.start(SlotAction::Replace, version)]].concat();
+        let mut trial = successors::trial(context.view, context.tick, context.job.id, &changes);
+        let Some(Ok(node)) = trial.remove(&replica.slot.id) else {
+            context.recheck_after(RECHECK_INTERVAL);
+            return None;
+        };
+        Some(turns.preparation(replica, version, node))
     }
 
     /// Whether the replacement of a single instance will find a node. If there is none, records that as the obstacle.

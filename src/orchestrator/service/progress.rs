@@ -3,7 +3,13 @@
 use quorate_model::{Task, TaskState, explain::abbreviate};
 use quorate_state::pb::DeploymentProgress;
 
-use super::{Context, replica::Replica, scale::Roster, turns::Obstacle, updates};
+use super::{
+    Context,
+    replica::Replica,
+    scale::Roster,
+    turns::{Obstacle, ObstacleKind},
+    updates,
+};
 
 pub(super) fn count(
     context: &Context<'_>,
@@ -22,7 +28,7 @@ pub(super) fn count(
         progress.waiting = format!("waiting for {}", abbreviate(&context.unmet_dependencies));
     } else if let Some(obstacle) = obstacle {
         // The flag exists since cluster version 3.
-        progress.unplaceable = obstacle.unplaceable && context.view.has_safeguards();
+        progress.unplaceable = obstacle.kind == ObstacleKind::Unplaceable && context.view.has_safeguards();
         progress.waiting = obstacle.reason;
     }
     for replica in replicas {

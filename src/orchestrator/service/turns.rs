@@ -1,44 +1,69 @@
 //! The disruption budget that updates and moves share. The state machine checks it again when it applies a step (ADR 0015).
 
-use quorate_model::{JobSpec, JobVersion, Node, Task};
+use quorate_base::time::Timestamp;
+use quorate_model::{JobSpec, JobVersion, Node, NodeId, Task};
 use quorate_state::{
     Neighbors, State,
-    pb::{SlotAction, SlotChange},
+    pb::{Preparation, SlotAction, SlotChange},
 };
 
 use super::{Context, moves, replica::Replica, updates};
-use crate::slot::is_pinned;
+use crate::{
+    preparation::{self, Successor, Verdict},
+    slot::is_pinned,
+};
 
 /// What holds up a deployment.
 #[derive(Debug, Clone)]
 pub(super) struct Obstacle {
     pub(super) reason: String,
-    /// Whether a successor fits on no node. Other obstacles usually pass by themselves.
-    pub(super) unplaceable: bool,
+    pub(super) kind: ObstacleKind,
 }
 
-/// Sets the change of each slot whose turn it is. Returns what holds up the deployment, if anything does.
-pub(super) fn take(context: &Context<'_>, replicas: &mut [Replica<'_>]) -> Option<Obstacle> {
+/// The kinds of obstacles. A later one matters more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ObstacleKind {
+    /// It usually passes by itself.
+    Wait,
+    /// A node is getting ready for a successor.
+    Preparing,
+    /// A successor fits on no node.
+    Unplaceable,
+    /// No node could get ready for a successor.
+    Unprepared,
+}
+
+/// What the turns of a pass leave besides the slots' changes.
+#[derive(Default)]
+pub(super) struct Taken {
+    pub(super) obstacle: Option<Obstacle>,
+    /// The attempts to begin.
+    pub(super) preparations: Vec<Preparation>,
+}
+
+/// Sets the change of each slot whose turn it is.
+pub(super) fn take(context: &Context<'_>, replicas: &mut [Replica<'_>]) -> Taken {
     let needs_turn = |replica: &Replica<'_>| !replica.is_updated(context) || replica.draining;
     if !replicas.iter().any(needs_turn) {
-        return None;
+        return Taken::default();
     }
     let serving = replicas.iter().filter(|replica| is_serving(context, replica)).count();
     let must_serve = context.desired.saturating_sub(context.update.budget(context.desired));
-    let mut turns = Turns { context, spare: serving.saturating_sub(must_serve as usize), obstacle: None };
+    let spare = serving.saturating_sub(must_serve as usize);
+    let mut turns = Turns { context, spare, obstacle: None, preparations: Vec::new() };
     // Stopping a task cannot be undone, so nothing begins on statuses that may be out of date.
     if !context.confirmed() {
         if context.has_suspects {
             turns.wait("waiting for silent nodes to return or be marked down".to_owned());
         }
-        return turns.obstacle;
+        return Taken { obstacle: turns.obstacle, preparations: Vec::new() };
     }
     // Updates go first, because an update takes a slot off its node too.
     if context.starts_successors() {
         updates::take(&mut turns, replicas);
     }
     moves::take(&mut turns, replicas);
-    turns.obstacle
+    Taken { obstacle: turns.obstacle, preparations: turns.preparations }
 }
 
 /// Whether the slot can be relied on. A new task cannot until it is healthy.
@@ -58,6 +83,7 @@ pub(super) struct Turns<'a> {
     /// How many more ready slots may be stopped.
     spare: usize,
     obstacle: Option<Obstacle>,
+    preparations: Vec<Preparation>,
 }
 
 impl Turns<'_> {
@@ -83,17 +109,55 @@ impl Turns<'_> {
         Some(replica.start(SlotAction::Replace, version))
     }
 
-    /// Records a reason to wait, unless there is one already.
-    pub(super) fn wait(&mut self, reason: String) {
-        self.obstacle.get_or_insert(Obstacle { reason, unplaceable: false });
+    /// Records an obstacle, unless one that matters as much is known.
+    fn obstruct(&mut self, kind: ObstacleKind, reason: String) {
+        if self.obstacle.as_ref().is_none_or(|known| known.kind < kind) {
+            self.obstacle = Some(Obstacle { reason, kind });
+        }
     }
 
-    /// Records that a successor fits on no node, which matters more than any wait.
+    /// Records a reason to wait.
+    pub(super) fn wait(&mut self, reason: String) {
+        self.obstruct(ObstacleKind::Wait, reason);
+    }
+
+    /// Records that a successor fits on no node.
     pub(super) fn no_room(&mut self, reason: String) {
-        let is_recorded = self.obstacle.as_ref().is_some_and(|known| known.unplaceable);
-        if !is_recorded {
-            self.obstacle = Some(Obstacle { reason, unplaceable: true });
+        self.obstruct(ObstacleKind::Unplaceable, reason);
+    }
+
+    /// Records that a slot's task keeps running, because its successor could not be prepared for.
+    pub(super) fn unprepared(&mut self, replica: &Replica<'_>, why: &str) {
+        self.obstruct(
+            ObstacleKind::Unprepared,
+            format!("task {} keeps running, because {why}", replica.primary.id),
+        );
+    }
+
+    /// Whether a slot's task needs a prepared node before it is stopped for a task of `version`.
+    pub(super) fn needs_preparation(&self, replica: &Replica<'_>, version: JobVersion) -> bool {
+        let Context { view, tick, job, .. } = self.context;
+        let task = replica.primary;
+        let may_serve = task.is_live() && task.is_up() && !view.is_lost(task);
+        may_serve && job.specs.get(&version).is_some_and(|spec| preparation::applies(view, tick, spec))
+    }
+
+    /// How far `node` is with its preparation for a slot's next task.
+    pub(super) fn preparation(&self, replica: &Replica<'_>, version: JobVersion, node: NodeId) -> Verdict {
+        let resumed_ms = self.context.deployment.map_or(0, |deployment| deployment.resumed_ms);
+        let successor = Successor { waiting: replica.primary, version, node };
+        preparation::check(self.context.view, successor, Timestamp::from_millis(resumed_ms))
+    }
+
+    /// Whether a verdict lets the task stop. If not, begins the attempt that is due, or shows the one that runs.
+    pub(super) fn is_prepared(&mut self, verdict: Verdict) -> bool {
+        match verdict {
+            Verdict::Ready => return true,
+            Verdict::Begin(attempt) => self.preparations.push(attempt),
+            Verdict::Running(Some(activity)) => self.obstruct(ObstacleKind::Preparing, activity),
+            Verdict::Running(None) | Verdict::Failed(_) => {}
         }
+        false
     }
 
     /// Whether a ready slot is bound to a node that would not take a successor of `spec`. If so, records that as the obstacle.

@@ -1,4 +1,4 @@
-//! Chooses the slots whose update begins next. A task is stopped first only for a successor that will find a node.
+//! Chooses the slots whose update begins next. A task is stopped first only for a successor whose node is ready for it.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -11,7 +11,10 @@ use super::{
     stuck::{has_no_room, is_stuck},
     turns::Turns,
 };
-use crate::successors::{self, RECHECK_INTERVAL};
+use crate::{
+    preparation::Verdict,
+    successors::{self, RECHECK_INTERVAL},
+};
 
 /// How often a pass tries other slots after finding successors that do not fit. Each trial costs a placement pass.
 const MAX_TRIALS: usize = 32;
@@ -21,6 +24,8 @@ struct Choice {
     /// The slot's position among the replicas.
     position: usize,
     change: SlotChange,
+    /// The successor's node and how far it is, if the change stops a task that may be serving.
+    preparation: Option<(NodeId, Verdict)>,
 }
 
 /// The slots that can proceed are chosen before those that cannot.
@@ -40,9 +45,28 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
     if choices.is_empty() && replicas.iter().any(|replica| starts_first(context, replica)) {
         choices = plan(turns, replicas, Round::Any);
     }
-    for choice in choices {
+    for choice in prepared(turns, replicas, choices) {
         replicas[choice.position].change = Some(Box::new(choice.change));
     }
+}
+
+/// The choices that can go ahead now. The others keep their turns while their nodes prepare.
+fn prepared(turns: &mut Turns<'_>, replicas: &[Replica<'_>], mut choices: Vec<Choice>) -> Vec<Choice> {
+    let context = turns.context;
+    let planned = choices.len();
+    choices.retain(|choice| choice.preparation.clone().is_none_or(|(_, verdict)| turns.is_prepared(verdict)));
+    if choices.len() == planned || choices.is_empty() {
+        return choices;
+    }
+    // The trial counted on the room of the tasks that now keep running.
+    let changes: Vec<SlotChange> = choices.iter().map(|choice| choice.change).collect();
+    let trial = successors::trial(context.view, context.tick, context.job.id, &changes);
+    choices.retain(|choice| match (trial.get(&replicas[choice.position].slot.id), &choice.preparation) {
+        (Some(Err(_)), _) => choice.change.action() != SlotAction::Replace,
+        (Some(Ok(node)), Some((prepared, _))) => node == prepared,
+        _ => true,
+    });
+    choices
 }
 
 /// The choices of one round.
@@ -55,8 +79,8 @@ fn plan(turns: &mut Turns<'_>, replicas: &[Replica<'_>], round: Round) -> Vec<Ch
         trials += 1;
         // A trial spends a copy of the budget, which is kept only if all its successors fit.
         let mut trial_turns = turns.clone();
-        let choices = choose(&mut trial_turns, replicas, &queue, openings);
-        let misfits = misfits(turns, replicas, &choices, round);
+        let mut choices = choose(&mut trial_turns, replicas, &queue, openings);
+        let misfits = misfits(turns, replicas, &mut choices, round);
         if misfits.is_empty() {
             *turns = trial_turns;
             return choices;
@@ -183,7 +207,7 @@ fn choose(turns: &mut Turns<'_>, replicas: &[Replica<'_>], queue: &[usize], open
             break;
         }
         if let Some(change) = begin(turns, &replicas[position]) {
-            choices.push(Choice { position, change });
+            choices.push(Choice { position, change, preparation: None });
         }
     }
     choices
@@ -264,12 +288,12 @@ impl Footprint {
     }
 }
 
-/// The footprints of the choices whose successor needs a node and would get none. Records the first that would stop a task as
-/// the obstacle.
+/// The footprints of the choices whose successor needs a node and would get none, or only one that has failed to prepare.
+/// Records the first that would stop a task as the obstacle, and the preparation of the others.
 fn misfits(
     turns: &mut Turns<'_>,
     replicas: &[Replica<'_>],
-    choices: &[Choice],
+    choices: &mut [Choice],
     round: Round,
 ) -> BTreeSet<Footprint> {
     let context = turns.context;
@@ -291,17 +315,30 @@ fn misfits(
     }
     // The trial includes the other choices, because their successors need room too.
     let changes: Vec<SlotChange> = choices.iter().map(|choice| choice.change).collect();
-    let unplaceable = successors::unplaceable(context.view, context.tick, context.job.id, &changes);
-    for choice in choices.iter().filter(|choice| must_fit(choice)) {
+    let trial = successors::trial(context.view, context.tick, context.job.id, &changes);
+    for choice in choices.iter_mut().filter(|choice| must_fit(choice)) {
         let replica = &replicas[choice.position];
-        let Some(why) = unplaceable.get(&replica.slot.id) else { continue };
-        if stops_task(choice) {
-            turns.no_room(format!(
-                "task {} keeps running, because its successor fits on no node: {why}",
-                replica.primary.id
-            ));
+        let version = JobVersion(choice.change.version);
+        match trial.get(&replica.slot.id) {
+            Some(Err(why)) => {
+                if stops_task(choice) {
+                    turns.no_room(format!(
+                        "task {} keeps running, because its successor fits on no node: {why}",
+                        replica.primary.id
+                    ));
+                }
+                misfits.insert(Footprint::of(replica));
+            }
+            Some(Ok(node)) if stops_task(choice) && turns.needs_preparation(replica, version) => {
+                let verdict = turns.preparation(replica, version, *node);
+                if let Verdict::Failed(why) = &verdict {
+                    turns.unprepared(replica, why);
+                    misfits.insert(Footprint::of(replica));
+                }
+                choice.preparation = Some((*node, verdict));
+            }
+            Some(Ok(_)) | None => {}
         }
-        misfits.insert(Footprint::of(replica));
     }
     misfits
 }

@@ -34,6 +34,7 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("agent", "FetchSecretsResponse"),
     ("agent", "GatewayCertificate"),
     ("agent", "GatewayUsers"),
+    ("agent", "GetRegistryLoginResponse"),
     ("agent", "ResolveOrder"),
     ("raft", "FetchKeyResponse"),
     ("api", "CreateTokenResponse"),

@@ -95,3 +95,7 @@ all!(
     /// All volume policies that the request asks for.
     volume_policies, list_volume_policies, ListVolumePoliciesRequest -> ListVolumePoliciesResponse.policies
 );
+all!(
+    /// All copies of a namespace's images.
+    image_copies, list_image_copies, ListImageCopiesRequest -> ListImageCopiesResponse.copies
+);

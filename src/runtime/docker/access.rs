@@ -18,6 +18,7 @@ use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::record::{Private, Pull, Record};
 use super::fault::{Operation, is_status};
+use super::incomplete::inspect_image;
 use super::{DockerRuntime, collect};
 use crate::fault::{Fault, FaultClass};
 use crate::secrets::RegistrySecret;
@@ -74,7 +75,7 @@ impl Access {
 
 /// The local image that a reference resolves to, whoever asks.
 pub(super) async fn inspect(engine: &Docker, reference: &str) -> Result<Option<ImageInspect>, Fault> {
-    match engine.inspect_image(reference).await {
+    match inspect_image(engine, reference).await {
         Ok(found) => Ok(Some(found)),
         Err(error) if is_status(&error, 404) => Ok(None),
         Err(error) => Err(Operation::Pull(reference).fault(&error)),
@@ -112,7 +113,7 @@ impl DockerRuntime {
         }
         let mut resolved = Vec::new();
         for one in uses {
-            match engine.inspect_image(&one.reference).await {
+            match inspect_image(engine, &one.reference).await {
                 Ok(found) => resolved.push((id_of(&found).to_owned(), one)),
                 Err(error) if is_status(&error, 404) || is_status(&error, 400) => {}
                 Err(error) => return Err(Operation::List.fault(&error)),

@@ -2,25 +2,17 @@
 //!
 //! The file is read for each pull, so changes apply immediately. Neither its contents nor a helper's output is logged.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
 use bollard::auth::DockerCredentials;
-use docker_credential::{CredentialRetrievalError as Error, DockerCredential, get_credential_from_reader};
-use quorate_base::durable;
-use serde_json::Value;
-use tokio::sync::{Semaphore, oneshot};
+use quorate_docker_login::{DockerCredential, Lookup, user_file};
+use quorate_model::registry::TOKEN_USER;
 
 use super::DockerRuntime;
 use super::fault::needs_login;
 use super::reference::Image;
 use crate::fault::Fault;
 use crate::secrets::RegistrySecret;
-
-/// How long a credential helper may take.
-const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bounds the threads and processes that hung helpers occupy.
-static HELPERS: Semaphore = Semaphore::const_new(8);
 
 /// How to log in.
 #[derive(Default)]
@@ -61,7 +53,10 @@ impl DockerRuntime {
         let server = index.unwrap_or_else(|| image.registry.clone());
         if let Some(secret) = secret {
             let login = secret.login(&image.registry)?;
-            let credential = DockerCredential::UsernamePassword(login.username, login.password);
+            let credential = match login.username.as_str() {
+                TOKEN_USER => DockerCredential::IdentityToken(login.password),
+                _ => DockerCredential::UsernamePassword(login.username, login.password),
+            };
             return Ok(Login::new(credential, server));
         }
         match self.config.auth_file.clone().or_else(user_file) {
@@ -71,80 +66,14 @@ impl DockerRuntime {
     }
 }
 
-/// The Docker client's own configuration, if there is one.
-fn user_file() -> Option<PathBuf> {
-    let configured = std::env::var_os("DOCKER_CONFIG").filter(|dir| !dir.is_empty()).map(PathBuf::from);
-    let dirs = [configured, std::env::home_dir().map(|home| home.join(".docker"))];
-    dirs.into_iter().flatten().map(|dir| dir.join("config.json")).find(|file| file.exists())
-}
-
 /// An unreadable file is a transient fault, since it may be in the middle of an update.
 async fn read(path: &Path, image: &Image, server: &str) -> Result<Login, Fault> {
-    let cannot = |why: String| {
-        Fault::transient(format!("cannot read registry credentials from {}: {why}", path.display()))
-    };
-    let text = std::fs::read_to_string(path).map_err(|error| cannot(durable::error_text(&error)))?;
-    // The parser's message could quote a secret, so report only the line.
-    let mut config: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| cannot(format!("invalid Docker configuration at line {}", error.line())))?;
-    tidy(&mut config);
-    let hosts = [Some(host(server)), Some(image.registry.as_str()), image.alias.as_deref()];
-    let key_in =
-        |section: &str| config[section].as_object()?.keys().find(|key| hosts.contains(&Some(host(key))));
-    let key = key_in("credHelpers").or_else(|| key_in("auths")).map_or(server, String::as_str).to_owned();
-    let helper = config["credHelpers"][&key].as_str().or(config["credsStore"].as_str());
-    let found = match helper {
-        Some(_) => run_helper(config.to_string(), key.clone()).await,
-        None => Some(get_credential_from_reader(config.to_string().as_bytes(), &key)),
-    };
-    let failure = match found {
-        Some(Ok(credential)) => return Ok(Login::new(credential, key)),
-        Some(Err(Error::NoCredentialConfigured)) => return Ok(Login::default()),
-        Some(Err(Error::CredentialDecodingError | Error::CredentialMismatchError)) => {
-            return Err(cannot(format!("auths.{key}: auth is not NAME:PASSWORD in base64")));
-        }
-        Some(Err(Error::ConfigNotFound | Error::ConfigReadError)) => {
-            return Err(cannot("auths, credHelpers or credsStore has the wrong type".to_owned()));
-        }
-        Some(Err(Error::HelperCommunicationError)) => "cannot be run: install it on the agent's PATH",
-        Some(Err(Error::HelperFailure { .. } | Error::MalformedHelperResponse)) => "returned no login",
-        None => "did not respond",
-    };
-    let helper_error = Some(format!("docker-credential-{} {failure}", helper.unwrap_or_default()));
-    Ok(Login { credentials: None, helper_error })
-}
-
-/// Runs the lookup on its own thread, so that a hung helper cannot block the agent's exit. `None` on a timeout.
-async fn run_helper(config: String, key: String) -> Option<Result<DockerCredential, Error>> {
-    let lookup = async {
-        let permit = HELPERS.acquire().await.ok()?;
-        let (sender, result) = oneshot::channel();
-        let run = move || {
-            let _late = sender.send(get_credential_from_reader(config.as_bytes(), &key));
-            drop(permit);
-        };
-        std::thread::Builder::new().spawn(run).ok()?;
-        result.await.ok()
-    };
-    tokio::time::timeout(HELPER_TIMEOUT, lookup).await.ok().flatten()
-}
-
-/// Applies two rules of the Docker client that the lookup lacks: an empty string is unset, and `auth` outweighs
-/// `username`.
-fn tidy(value: &mut Value) {
-    let Value::Object(fields) = value else { return };
-    fields.retain(|_, value| value != "");
-    if let Some(Value::String(auth)) = fields.get_mut("auth") {
-        auth.retain(|c| !c.is_whitespace());
-        fields.remove("username");
-    }
-    fields.values_mut().for_each(tidy);
-}
-
-/// Strips the scheme and path, which credential keys may include.
-fn host(registry: &str) -> &str {
-    let bare = registry.split_once("://").map_or(registry, |(_, rest)| rest);
-    bare.split('/').next().unwrap_or(bare)
+    let aliases: Vec<&str> = [image.registry.as_str()].into_iter().chain(image.alias.as_deref()).collect();
+    Ok(match quorate_docker_login::read(path, server, &aliases).await.map_err(Fault::transient)? {
+        Lookup::Found { credential, server } => Login::new(credential, server),
+        Lookup::Missing => Login::default(),
+        Lookup::HelperFailed(why) => Login { credentials: None, helper_error: Some(why) },
+    })
 }
 
 /// Re-encodes the credentials of a request. bollard sends standard base64, but the engine reads base64url and ignores

@@ -8,11 +8,14 @@ use bollard::errors::Error;
 use bollard::query_parameters::{ListImagesOptions, RemoveImageOptionsBuilder};
 use quorate_base::durable;
 use quorate_model::ContainerSpec;
+use quorate_model::image::PREFIX;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use super::fault::is_status;
-use super::platform;
+use super::incomplete::inspect_image;
+use super::{DockerRuntime, platform};
+use crate::unit::Unit;
 
 /// The images that this agent pulled.
 #[derive(Debug, Default)]
@@ -25,6 +28,36 @@ pub(super) struct PulledImages {
 struct Pulled {
     reference: String,
     id: String,
+}
+
+impl Pulled {
+    fn is_among(&self, names: &BTreeSet<String>) -> bool {
+        let base_name = self.reference.rsplit('/').next().filter(|_| self.reference.starts_with(PREFIX));
+        names.contains(&self.reference) || base_name.is_some_and(|name| names.contains(name))
+    }
+}
+
+fn names(specs: &[ContainerSpec]) -> BTreeSet<String> {
+    specs.iter().flat_map(platform::possible_names).collect()
+}
+
+impl DockerRuntime {
+    /// Removes a container that has ended, if it holds an image that this agent brought and no longer needs.
+    pub(super) async fn remove_for_space(&self, unit: &Unit, needed: &[ContainerSpec]) {
+        let Ok(engine) = self.engine().await else { return };
+        let Ok(container) = engine.inspect_container(&unit.to_string(), None).await else { return };
+        let needed = names(needed);
+        let is_unneeded = {
+            let images = self.pulled.images.lock().await;
+            let mut own =
+                images.iter().filter(|image| container.image.as_ref() == Some(&image.id)).peekable();
+            own.peek().is_some() && own.all(|image| !image.is_among(&needed))
+        };
+        let has_ended = container.state.is_some_and(|state| state.running == Some(false));
+        if is_unneeded && has_ended && self.delete(unit).await.is_ok() {
+            tracing::info!(%unit, "removed an old container to free the disk space of its image");
+        }
+    }
 }
 
 /// The IDs of the engine's images.
@@ -49,7 +82,7 @@ impl PulledImages {
 
     /// Records a pull, unless someone else had put the image on the node `before`.
     pub(super) async fn record(&self, engine: &Docker, reference: &str, before: &BTreeSet<String>) {
-        let Some(id) = engine.inspect_image(reference).await.ok().and_then(|image| image.id) else { return };
+        let Some(id) = inspect_image(engine, reference).await.ok().and_then(|image| image.id) else { return };
         let mut images = self.images.lock().await;
         let ours = !before.contains(&id) || images.iter().any(|image| image.id == id);
         if ours && images.insert(Pulled { reference: reference.to_owned(), id }) {
@@ -68,10 +101,11 @@ impl PulledImages {
         images.iter().any(|image| image.id == id && image.reference.split('@').next() == Some(tag))
     }
 
-    /// Removes the recorded images that neither `needed` nor a container uses.
-    pub(super) async fn collect(&self, engine: &Docker, needed: &[ContainerSpec]) {
-        let needed: BTreeSet<String> = needed.iter().flat_map(platform::possible_names).collect();
-        let candidates = self.images.lock().await.clone();
+    /// Removes the recorded images that neither `needed` nor a container uses: all of them, or `only` one.
+    pub(super) async fn collect(&self, engine: &Docker, needed: &[ContainerSpec], only: Option<&str>) {
+        let needed = names(needed);
+        let mut candidates = self.images.lock().await.clone();
+        candidates.retain(|image| only.is_none_or(|only| image.reference == only));
         for image in candidates {
             match remove(engine, &image, &needed).await {
                 Ok(false) => {}
@@ -97,19 +131,19 @@ impl PulledImages {
 
 /// Returns whether the image was removed. Without `force`, the engine keeps one that has a container or another tag.
 async fn remove(engine: &Docker, image: &Pulled, needed: &BTreeSet<String>) -> Result<bool, Error> {
-    let tags = engine.inspect_image(&image.id).await?.repo_tags.unwrap_or_default();
-    let current = match engine.inspect_image(&image.reference).await {
+    let tags = inspect_image(engine, &image.id).await?.repo_tags.unwrap_or_default();
+    let current = match inspect_image(engine, &image.reference).await {
         Ok(found) => found.id.as_ref() == Some(&image.id),
         Err(error) if is_status(&error, 404) => false,
         Err(error) => return Err(error),
     };
     let name = match current {
-        true if !needed.contains(&image.reference) => &image.reference,
+        true if !image.is_among(needed) => &image.reference,
         // The tag has moved to a newer image.
         false if tags.is_empty() => &image.id,
         _ => return Ok(false),
     };
     engine.remove_image(name, Some(RemoveImageOptionsBuilder::new().noprune(true).build()), None).await?;
-    tracing::info!(image = image.reference, "removed an unused image to free disk space");
+    tracing::info!(image = image.reference, "removed an unused image");
     Ok(true)
 }

@@ -8,6 +8,7 @@ use quorate_wire::common::{ContainerImage, ContainerProcess, ProcessList, timest
 use quorate_wire::status::{ApiError, Reason};
 
 use super::fault::{Operation, is_status};
+use super::incomplete::inspect_image;
 use super::{DockerRuntime, inspect};
 use crate::streams::{failed, not_running};
 use crate::unit::Unit;
@@ -35,7 +36,7 @@ impl DockerRuntime {
             return Err(ApiError::new(Reason::TaskNotRunning, text));
         };
         let engine = self.engine().await.map_err(|fault| failed(&fault))?;
-        match engine.inspect_image(&id).await {
+        match inspect_image(&engine, &id).await {
             Ok(image) => Ok(container_image(id, image)),
             // An operator can force the removal of a stopped container's image.
             Err(error) if is_status(&error, 404) => Ok(ContainerImage { id, ..ContainerImage::default() }),

@@ -10,7 +10,7 @@ use bollard::models::{
 };
 use quorate_model::{Epoch, JobVersion, Name, Slot, Volume};
 
-use super::{options, reference};
+use super::options;
 use crate::config::LogLimits;
 use crate::fault::Fault;
 use crate::unit::{Owner, Unit};
@@ -34,7 +34,7 @@ pub(super) fn body(work: &Work, logs: LogLimits) -> Result<ContainerCreateBody, 
     let mut env = spec.env.clone();
     env.extend(work.secrets.env.clone());
     let mut body = ContainerCreateBody {
-        image: spec.image.is_some().then(|| reference::pinned(spec)),
+        image: spec.image.is_some().then(|| spec.pinned_image()),
         entrypoint: some(&spec.command),
         cmd: some(&spec.args),
         env: Some(env.iter().map(|(key, value)| format!("{key}={value}")).collect()),

@@ -22,6 +22,7 @@ const REFUSED_OPTIONS: &[&str] = &[
 ];
 
 const FORBIDDEN: &str = "its registry forbids access";
+const LOGIN_REMEDY: &str = "run quorate registry login, or compose up --with-registry-auth";
 
 /// The engine operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub(super) enum Operation<'a> {
     List,
     /// Pulling this image.
     Pull(&'a str),
+    /// Reading this image for another node.
+    Export(&'a str),
     /// Creating a container from this image.
     Create(&'a str),
     /// Starting a container.
@@ -113,6 +116,7 @@ impl Operation<'_> {
             Self::Inspect => "cannot inspect the container".to_owned(),
             Self::List => "cannot list containers".to_owned(),
             Self::Pull(image) => format!("cannot pull {image}"),
+            Self::Export(image) => format!("cannot read {image}"),
             Self::Create(_) => "cannot create the container".to_owned(),
             Self::Start => "cannot start".to_owned(),
             Self::Stop => "cannot stop the container".to_owned(),
@@ -137,7 +141,7 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
     let has = |parts: &[&str]| parts.iter().any(|part| lower.contains(part));
     let text = short(message);
     if has(&[
-        "manifest verification failed",
+        "verification failed",
         "digest mismatch",
         "unexpected digest",
         "unexpected commit digest",
@@ -147,10 +151,16 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
             "image {image}: the registry's content does not match the digest: {text}"
         ));
     }
-    if status == 429 || has(&["toomanyrequests", "too many requests", "http 429"]) {
+    // The containerd store drops the registry's error code, and passes on only its message.
+    let is_rate_limit = has(&["toomanyrequests", "too many requests", "http 429"])
+        || has(&["rate limit", "rate-limit", "rate exceeded", "pull limit", "quota exceeded", "retry-after"]);
+    if status == 429 || is_rate_limit {
         return Fault::throttled(format!(
             "image {image}: its registry's rate limit is reached; a login or a mirror may raise it: {text}"
         ));
+    }
+    if has(&["no matching manifest", "no match for platform", "the specified platform"]) {
+        return Fault::permanent(format!("image {image} is not built for the platform: {text}"));
     }
     if status == 403 || has(&["403 forbidden", "http 403", "unknown: forbidden"]) {
         return Fault::permanent(format!(
@@ -158,18 +168,23 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
         ));
     }
     if has(&["unauthorized", "authentication required", "no basic auth", "incorrect username or password"]) {
-        return Fault::permanent(format!("the registry of image {image} requires a valid login: {text}"));
+        return Fault::permanent(format!(
+            "the registry of image {image} requires a valid login: {text}; {LOGIN_REMEDY}"
+        ));
     }
     if has(&["access denied", "access forbidden", "denied:"]) {
         return Fault::permanent(format!(
-            "image {image} does not exist, or its registry requires a login: {text}"
+            "image {image} does not exist, or its registry requires a login: {text}; {LOGIN_REMEDY}"
         ));
     }
-    if has(&["manifest unknown", "not found", "does not exist", "no matching manifest", "name unknown"]) {
+    if has(&["manifest unknown", "not found", "does not exist", "name unknown"]) {
         return Fault::permanent(format!("image {image} does not exist: {text}"));
     }
     if status == 400 || has(&["invalid reference format", "invalid repository name"]) {
         return Fault::permanent(format!("invalid image reference {image:?}: {text}"));
+    }
+    if has(&["error from registry"]) {
+        return Fault::transient(format!("the registry of image {image} refused the pull: {text}"));
     }
     Fault::transient(format!("cannot reach the registry of image {image}: {text}"))
 }
@@ -211,6 +226,28 @@ pub(super) fn short(message: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_image_stores_report_the_same_causes() {
+        use FaultClass::{Permanent, Throttled, Transient};
+        for (message, class, words) in [
+            ("toomanyrequests: slow down", Throttled, "rate limit"),
+            (
+                "error from registry: You have reached your pull rate limit",
+                Throttled,
+                "rate limit is reached",
+            ),
+            ("error from registry: Rate exceeded", Throttled, "rate limit"),
+            ("error from registry: under maintenance", Transient, "refused the pull"),
+            ("no matching manifest for linux/arm64 in the manifest list entries", Permanent, "platform"),
+            ("no match for platform in manifest: not found", Permanent, "not built for"),
+            ("filesystem layer verification failed for digest sha256:0", Transient, "does not match"),
+            ("no basic auth credentials", Permanent, "quorate registry login"),
+        ] {
+            let fault = pull("a:1", 500, message);
+            assert!(fault.class == class && fault.message.contains(words), "{message}: {fault:?}");
+        }
+    }
 
     #[test]
     fn engine_errors_are_classified() {

@@ -10,6 +10,12 @@ use quorate_base::sync::lock;
 use quorate_pki::Checksum;
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
+const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+/// Whether a layer that begins with `start` is compressed.
+pub(super) fn is_compressed(start: &[u8]) -> bool {
+    start.starts_with(&GZIP) || start.starts_with(&ZSTD)
+}
 
 #[derive(Clone, Default)]
 struct Hasher(Arc<Mutex<Checksum>>);

@@ -12,7 +12,7 @@ use quorate_pki::Checksum;
 
 use super::access::{id_of, inspect};
 use super::fault::{Operation, is_status};
-use super::{DockerRuntime, reference, tuning};
+use super::{DockerRuntime, copy};
 use crate::fault::Fault;
 
 /// No registry has this name, so no pull can move one of its tags.
@@ -33,10 +33,10 @@ fn alias(reference: &str, platform: &str) -> String {
     format!("{REPOSITORY}:{}", alias_tag(reference, &Platform::parse(platform).architecture))
 }
 
-/// The names under which a node may have a container's image.
-pub(super) fn possible_names(spec: &ContainerSpec) -> [String; 2] {
-    let pinned = reference::pinned(spec);
-    [alias(&pinned, tuning::platform(spec)), pinned]
+/// The names under which a node may have a container's image. That of a copy lacks its namespace.
+pub(super) fn possible_names(spec: &ContainerSpec) -> impl Iterator<Item = String> + use<> {
+    let pinned = spec.pinned_image();
+    copy::base_name(&pinned, spec.platform()).into_iter().chain([alias(&pinned, spec.platform()), pinned])
 }
 
 impl DockerRuntime {

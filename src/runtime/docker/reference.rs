@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use oci_spec::distribution::Reference;
 use quorate_base::sync::lock;
-use quorate_model::ContainerSpec;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
@@ -50,15 +49,6 @@ impl Image {
             repository: format!("{registry}/{}", parsed.repository()),
             version: parsed.digest().or(parsed.tag()).unwrap_or_default().to_owned(),
         })
-    }
-}
-
-/// The reference of `spec` with its pinned digest, if any. The engine then ignores the tag.
-pub(super) fn pinned(spec: &ContainerSpec) -> String {
-    let image = spec.image.as_deref().unwrap_or_default();
-    match &spec.digest {
-        Some(digest) => format!("{}@{digest}", image.split('@').next().unwrap_or(image)),
-        None => image.to_owned(),
     }
 }
 
@@ -122,6 +112,8 @@ impl Parser {
 
 #[cfg(test)]
 mod tests {
+    use quorate_model::ContainerSpec;
+
     use super::*;
 
     fn digest(digit: &str) -> String {
@@ -157,7 +149,7 @@ mod tests {
             (format!("r.test:1/a:2@{}", digest("1")), Some(digest("0")), digest("0")),
         ] {
             let spec = ContainerSpec { image: Some(image), digest: pin, ..ContainerSpec::default() };
-            let parsed = Image::parse(&pinned(&spec)).unwrap();
+            let parsed = Image::parse(&spec.pinned_image()).unwrap();
             assert_eq!((parsed.repository.as_str(), parsed.version), ("r.test:1/a", version));
         }
     }

@@ -1,15 +1,9 @@
 //! Maps a container's `engine` settings to the create request.
 
 use bollard::models::{ContainerCreateBody, DeviceRequest};
-use quorate_model::ContainerSpec;
 use quorate_model::options::{DeviceClaim, EngineOptions};
 
 use super::options::if_set;
-
-/// The platform to pull and run; empty for the node's own.
-pub(super) fn platform(spec: &ContainerSpec) -> &str {
-    spec.options.engine.as_ref().map_or("", |engine| &engine.platform)
-}
 
 pub(super) fn apply(body: &mut ContainerCreateBody, options: EngineOptions) {
     let EngineOptions {

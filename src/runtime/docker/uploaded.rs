@@ -4,17 +4,14 @@
 //! uploads can therefore rename another image.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::io;
 use std::time::Duration;
-use std::{fmt, io};
 
 use bollard::Docker;
 use bollard::query_parameters::{ImportImageOptionsBuilder, TagImageOptionsBuilder};
 use futures::TryStreamExt as _;
-use futures::future::BoxFuture;
 use prost::bytes::Bytes;
 use quorate_base::sync::lock;
-use quorate_model::TaskId;
 use quorate_model::image::{PREFIX, layers_named_in, namespace_of};
 use quorate_pki::Checksum;
 use quorate_wire::common::ImageBlob;
@@ -24,45 +21,23 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::DockerRuntime;
 use super::access::{id_of, inspect};
 use super::fault::Operation;
-use super::image::Layers;
 use super::layer::Unpacked;
+use super::pull::Layers;
+use super::source::{ImageRequest, ImageSource};
 use crate::fault::Fault;
 use crate::timeout::within;
 use crate::unit::Unit;
 
 /// The engine responds only after it has read the whole archive. Each chunk has its own, shorter limit.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// How long a task waits for the managers to confirm an image that this agent has loaded before.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A tag of this length that starts an image's ID identifies the image.
 const ID_TAG_LENGTH: usize = 16;
 /// The configuration is read into memory.
-const MAX_CONFIGURATION_BYTES: u64 = 16 << 20;
+pub(super) const MAX_CONFIGURATION_BYTES: u64 = 16 << 20;
 /// The unit of a tar archive.
 const BLOCK: u64 = 512;
-
-/// An uploaded image, and the task that entitles the node to read it.
-#[derive(Debug, Clone, Copy)]
-pub struct ImageRequest<'a> {
-    /// The task that runs the image.
-    pub task: TaskId,
-    /// The image's name and tag.
-    pub reference: &'a str,
-}
-
-/// Where uploaded images come from. The runtime verifies what it reads.
-pub trait ImageSource: Send + Sync + fmt::Debug {
-    /// Lists the image's blobs: its configuration, then its layers.
-    fn describe<'a>(&'a self, image: ImageRequest<'a>) -> BoxFuture<'a, Result<Vec<ImageBlob>, Fault>>;
-
-    /// Reads a piece of a blob, starting at `offset`.
-    fn read<'a>(
-        &'a self,
-        image: ImageRequest<'a>,
-        digest: &'a str,
-        offset: u64,
-    ) -> BoxFuture<'a, Result<Bytes, Fault>>;
-}
 
 /// Whether `image` comes from the managers.
 ///
@@ -123,13 +98,19 @@ async fn unpack(so_far: Option<Unpacked>, data: Bytes) -> Option<Unpacked> {
     tokio::task::spawn_blocking(update).await.ok()?.ok()
 }
 
-impl DockerRuntime {
-    /// Fetches uploaded images from `source`.
-    #[must_use]
-    pub fn with_image_source(self, source: Arc<dyn ImageSource>) -> Self {
-        Self { image_source: Some(source), ..self }
-    }
+/// Has the engine load an archive of `image`.
+pub(super) async fn load(
+    engine: &Docker,
+    image: &str,
+    archive: mpsc::Receiver<io::Result<Bytes>>,
+) -> Result<(), Fault> {
+    let patient = engine.clone().with_timeout(LOAD_TIMEOUT);
+    let options = ImportImageOptionsBuilder::new().quiet(true).build();
+    let reports = patient.import_image_stream(options, ReceiverStream::new(archive), None);
+    reports.try_collect::<Vec<_>>().await.map(drop).map_err(|error| Operation::Pull(image).fault(&error))
+}
 
+impl DockerRuntime {
     /// Ensures that the engine has an uploaded image. Its tag never moves, so the pull policy does not apply.
     pub(super) async fn load_uploaded(
         &self,
@@ -148,7 +129,7 @@ impl DockerRuntime {
             .image_source
             .as_deref()
             .ok_or_else(|| Fault::permanent(format!("no manager can send {image}")))?;
-        let request = ImageRequest { task: unit.task, reference: image };
+        let request = ImageRequest { unit, reference: image };
         let describe = source.describe(request);
         let is_own = self.pulled.contains(local_id).await;
         let blobs = if is_own {
@@ -182,14 +163,8 @@ impl DockerRuntime {
         let options = TagImageOptionsBuilder::new().repo(repository).tag(tag).build();
         if !has_layers || engine.tag_image(&id, Some(options)).await.is_err() {
             let (sender, receiver) = mpsc::channel(2);
-            let patient = engine.clone().with_timeout(LOAD_TIMEOUT);
-            let options = ImportImageOptionsBuilder::new().quiet(true).build();
-            let load = async {
-                let reports = patient.import_image_stream(options, ReceiverStream::new(receiver), None);
-                reports.try_collect::<Vec<_>>().await.map_err(|error| Operation::Pull(image).fault(&error))
-            };
             tokio::try_join!(
-                Box::pin(load),
+                Box::pin(load(engine, image, receiver)),
                 Box::pin(Archive { source, request, sender, layers }.write(&blobs, &named))
             )?;
         }

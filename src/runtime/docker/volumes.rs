@@ -9,14 +9,15 @@ use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{
     ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
-use quorate_model::ContainerSpec;
 use quorate_model::image::is_digest;
 use quorate_wire::agent::ImageVolume;
 
+use super::access::Local;
 use super::fault::{Operation, is_status};
-use super::{DockerRuntime, create, reference, tuning};
+use super::{DockerRuntime, create};
 use crate::fault::Fault;
 use crate::unit::{Owner, Unit};
+use crate::work::Work;
 
 /// The extension of a [`volume_record`].
 pub const VOLUME_RECORD_EXTENSION: &str = "volume";
@@ -128,12 +129,13 @@ impl DockerRuntime {
     }
 
     /// The paths that the container's image declares with `VOLUME`. None if the engine lacks the image.
-    pub async fn declared_volumes(&self, spec: &ContainerSpec) -> Result<Vec<String>, Fault> {
+    pub async fn declared_volumes(&self, work: &Work) -> Result<Vec<String>, Fault> {
         let engine = self.engine().await?;
-        let name = self.local_name(&engine, &reference::pinned(spec), tuning::platform(spec)).await?;
-        let image = match engine.inspect_image(&name).await {
-            Err(error) if is_status(&error, 404) => return Ok(Vec::new()),
-            found => found.map_err(|error| fault(&error))?,
+        let reference = work.spec.pinned_image();
+        let (_, Local::Usable(image)) =
+            self.find_image(&engine, &work.unit.namespace, (&reference, work.spec.platform())).await?
+        else {
+            return Ok(Vec::new());
         };
         let paths = image.config.and_then(|config| config.volumes).unwrap_or_default();
         Ok(paths

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use quorate_model::registry::host;
 use serde::Deserialize;
 
 use crate::fault::Fault;
 
-/// The value of an `imagePull.secret`: `USER:PASSWORD` or a Docker `config.json`.
+/// The value of an `imagePull.secret` or of a namespace's login: `USER:PASSWORD` or a Docker `config.json`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RegistrySecret(Arc<[u8]>);
 
@@ -60,8 +61,7 @@ impl RegistrySecret {
             return split(text).ok_or_else(malformed);
         }
         let config: DockerConfig = serde_json::from_str(text).map_err(|_| malformed())?;
-        let mut entries =
-            config.auths.into_iter().filter(|(key, _)| host(key).eq_ignore_ascii_case(host(registry)));
+        let mut entries = config.auths.into_iter().filter(|(key, _)| host(key) == host(registry));
         entries.find_map(|(_, entry)| entry.login()).ok_or_else(|| {
             Fault::permanent(format!(
                 "the config.json in imagePull.secret has no user and password for {registry}"
@@ -89,15 +89,6 @@ impl Entry {
 fn split(text: &str) -> Option<Login> {
     let (username, password) = text.trim_end_matches(['\r', '\n']).split_once(':')?;
     Some(Login { username: username.to_owned(), password: password.to_owned() })
-}
-
-/// The host of a key in `auths`, which may be a URL.
-fn host(key: &str) -> &str {
-    let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
-    match rest.split_once('/').map_or(rest, |(host, _)| host) {
-        "index.docker.io" | "registry-1.docker.io" => "docker.io",
-        host => host,
-    }
 }
 
 #[cfg(test)]

@@ -193,6 +193,7 @@ pub(crate) fn delete(
     }
     if status == JobStatus::Purging {
         dependencies::record_purge(state, &old);
+        crate::image::pins::keep_after_purge(state, &old);
     }
     let edited = edit.stamp(state, (*old).clone());
     let job = put_status(state, edit.at, &edited, status, events);

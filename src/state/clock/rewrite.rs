@@ -43,10 +43,17 @@ pub(super) fn shift_all(state: &mut State, shift: &Shift) {
     shift_credentials(state, shift);
     shift_volumes(state, shift);
     shift_alerts(state, shift);
+    shift_images(state, shift);
     edit_all(state, |secret: &mut pb::SecretRecord| secret.created_ms = shift.past(secret.created_ms));
     edit_all(state, |secret: &mut pb::SecretVersion| secret.created_ms = shift.past(secret.created_ms));
     edit_all(state, |network: &mut pb::NetworkRecord| network.created_ms = shift.past(network.created_ms));
+}
+
+fn shift_images(state: &mut State, shift: &Shift) {
     edit_all(state, |image: &mut pb::ImageRecord| image.created_ms = shift.past(image.created_ms));
+    edit_all(state, |image: &mut pb::ImagePlatforms| image.created_ms = shift.past(image.created_ms));
+    edit_all(state, |copy: &mut pb::ImageCopy| copy.released_ms = shift.past(copy.released_ms));
+    edit_all(state, |record: &mut pb::Preparation| record.updated_ms = shift.past(record.updated_ms));
 }
 
 /// Lets schedules go on from the new time, unless they have just run the ticks that follow it.

@@ -267,7 +267,12 @@ pub(super) fn restart(tx: &mut Transaction<'_>, restart: &RolloutRestart) -> Res
         container.digest = Some(digest.clone()).filter(|digest| !digest.is_empty());
     }
     spec.validate().map_err(Rejection::JobInvalid)?;
-    submit(tx, &old, &Arc::new(spec), Cause::Redeploy("restarted"))
+    let spec = Arc::new(spec);
+    let receipt = submit(tx, &old, &spec, Cause::Redeploy("restarted"))?;
+    if !restart.digests.is_empty() {
+        crate::image::pins::follow_pull(tx.state, &spec);
+    }
+    Ok(receipt)
 }
 
 pub(super) fn reopen(tx: &mut Transaction<'_>, reopen: &RolloutReopen) -> Result<Receipt, Rejection> {

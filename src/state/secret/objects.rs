@@ -141,8 +141,12 @@ fn update_jobs(
     let mut jobs: Vec<Arc<Job>> = tx.state.jobs_by_name(Some(namespace), None).cloned().collect();
     jobs.retain(|job| !skip.iter().any(|name| name == job.name.as_str()));
     // A spec's other pins stay: they may be the result of a rollback.
+    let pulls_take_latest = tx.state.keeps_images();
     let repin = |spec: &JobSpec| {
-        let follows = spec.containers.values().any(|one| one.options.pinned_versions.contains_key(&key));
+        let follows = spec.containers.values().any(|one| {
+            one.options.pinned_versions.contains_key(&key)
+                && !(pulls_take_latest && one.only_pulls_with(&key))
+        });
         let mut spec = follows.then(|| spec.clone())?;
         for pin in spec.containers.values_mut().filter_map(|one| one.options.pinned_versions.get_mut(&key)) {
             *pin = version.to_string();

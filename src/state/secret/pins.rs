@@ -30,10 +30,15 @@ pub fn pin(state: &State, spec: &Arc<JobSpec>) -> Result<Arc<JobSpec>, Rejection
         return Ok(Arc::new(same));
     }
     let mut pinned = (**spec).clone();
-    for container in pinned.containers.values_mut() {
+    let stored = state.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec());
+    for (name, container) in &mut pinned.containers {
+        let before = stored.and_then(|stored| stored.containers.get(name));
         let versions = container.references().filter_map(|reference| {
             let latest = id(spec, &reference).record(state).ok()?.version;
-            Some((reference.key(), reference.fixed_version().unwrap_or(latest).to_string()))
+            // A pull takes the latest version anyway, so a new pin would replace the tasks for nothing.
+            let keeps_pin = state.keeps_images() && container.only_pulls_with(&reference.key());
+            let kept = before.filter(|_| keeps_pin).and_then(|before| before.pinned_version(&reference));
+            Some((reference.key(), reference.fixed_version().or(kept).unwrap_or(latest).to_string()))
         });
         container.options.pinned_versions = versions.collect();
     }

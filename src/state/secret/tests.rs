@@ -107,3 +107,16 @@ fn only_an_unused_key_can_be_replaced() {
     lab.done(init("new", "k").into()).unwrap();
     assert!(refusal(&mut lab, Action::Create(write("one"))).contains("keyring changed"));
 }
+
+#[test]
+fn a_new_pull_secret_replaces_no_task() {
+    let mut lab = with_secret();
+    let mut puller = lab::spec("puller", SERVICE).unwrap();
+    let options = &mut puller.containers.values_mut().next().unwrap().options;
+    options.image_pull.get_or_insert_default().secret = "db".into();
+    let pulling = lab.job(puller.clone()).unwrap();
+    let mounting = lab.job(spec("web", SERVICE, "db", "")).unwrap();
+    rotate(&mut lab, "two");
+    lab.job(puller).unwrap();
+    assert_eq!((history(&lab, pulling), history(&lab, mounting)), (vec![1], vec![1, 2]));
+}

@@ -24,7 +24,7 @@ impl Core {
     }
 
     /// Fetches a container's project files ahead of its creation. Cancel safe.
-    pub(super) async fn fetch_files(&self, work: &Work) -> Result<(), Fault> {
+    pub(crate) async fn fetch_files(&self, work: &Work) -> Result<(), Fault> {
         match self.storage_for(work) {
             Some((volumes, files)) => files.fetch(volumes, work).await,
             None => Ok(()),

@@ -74,18 +74,48 @@ impl Worker {
         self.core.ledger.read().tasks.values().flat_map(specs_of).any(|spec| spec.runtime == runtime)
     }
 
-    /// Removes the pulled images that no unfinished task needs.
-    pub(crate) async fn collect_images(&self) {
-        let needed: Vec<ContainerSpec> = {
-            let contents = self.core.ledger.read();
-            let live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-            let mut seen = BTreeSet::new();
-            live.flat_map(specs_of).filter(|spec| seen.insert(std::ptr::from_ref(*spec))).cloned().collect()
+    /// The containers whose images unfinished or prepared tasks need.
+    pub(crate) fn needed_images(&self) -> Vec<ContainerSpec> {
+        let contents = self.core.ledger.read();
+        let live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
+        let mut seen = BTreeSet::new();
+        let own = live.flat_map(specs_of).filter(|spec| seen.insert(std::ptr::from_ref(*spec))).cloned();
+        own.chain(self.core.prepared.containers(self.core.clock.monotonic())).collect()
+    }
+
+    /// The containers of the finished tasks whose job has a newer version on this node.
+    fn superseded(&self) -> Vec<Unit> {
+        let contents = self.core.ledger.read();
+        let mut newest = BTreeMap::new();
+        for task in contents.tasks.values().map(|entry| &entry.assigned) {
+            let version = newest.entry((&task.namespace, &task.job)).or_insert(task.version);
+            *version = task.version.max(*version);
+        }
+        let is_superseded = |entry: &&TaskEntry| {
+            let task = &entry.assigned;
+            entry.record.status.state.is_terminal()
+                && newest.get(&(&task.namespace, &task.job)) > Some(&task.version)
         };
+        let entries = contents.tasks.values().filter(is_superseded);
+        let mains = entries.filter_map(|entry| Some((entry, self.unit(entry, &contents.cluster)?)));
+        mains
+            .flat_map(|(entry, main)| containers_of(entry).map(move |(name, _)| main.sibling(name)))
+            .collect()
+    }
+
+    /// Removes the pulled images that no task needs, with the old containers that hold them.
+    pub(crate) async fn collect_images(&self) {
+        self.core.prepared.note_shortage(self.core.clock.monotonic());
+        let needed = self.needed_images();
+        let superseded = self.superseded();
         for runtime in self.core.runtimes.all() {
-            if !self.core.runtimes.is_down(runtime.kind()) {
-                runtime.collect_images(&needed).await;
+            if self.core.runtimes.is_down(runtime.kind()) {
+                continue;
             }
+            for unit in &superseded {
+                runtime.collect_container(unit, &needed).await;
+            }
+            runtime.collect_images(&needed).await;
         }
     }
 
@@ -113,7 +143,7 @@ impl Worker {
                 .find_map(|spec| Some((spec, self.core.runtimes.get(spec.runtime)?.pulling(spec)?)))?;
             Some(TaskProgress {
                 task_id: id.0,
-                activity: format!("pulling {}", cut(spec.image.as_deref().unwrap_or_default(), MAX_REASON)),
+                activity: pull.activity(cut(spec.image.as_deref().unwrap_or_default(), MAX_REASON)),
                 done_bytes: pull.done_bytes,
                 total_bytes: pull.total_bytes,
             })

@@ -13,7 +13,7 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status};
 
-use super::Dispatcher;
+use super::{Dispatcher, grants::Extent};
 use crate::{access::certificate::speaks_for, keys};
 
 impl Dispatcher {
@@ -35,13 +35,11 @@ impl SecretDeliveryService for Dispatcher {
         // A stale view could show a task that has since been stopped.
         let view = self.core.view(None).await?;
         let id = TaskId(body.task_id);
+        let node = quorate_state::volume::node(&view, &body.node).filter(|node| node.agent == body.agent_id);
+        let spec = node.and_then(|node| self.entitlement(&view, node, id, Extent::Everything));
         let assigned = || {
-            let task = view.task(id).filter(|task| task.is_live())?;
-            view.node(task.node?)
-                .filter(|node| node.name.as_str() == body.node && node.agent == body.agent_id)?;
-            let spec = view.spec_of(task)?;
-            let (_, container) = spec.containers.iter().find(|(name, _)| name.as_str() == body.container)?;
-            Some((&spec.namespace, &**container))
+            let spec = spec.as_ref()?;
+            Some((&spec.namespace, &**spec.containers.get(body.container.as_str())?))
         };
         let (namespace, container) = assigned().ok_or_else(|| {
             ApiError::new(Reason::PermissionDenied, format!("{id} is not a live task of this node"))

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorate_model::{ImagePull, Job, JobSpec, JobVersion, task::cut};
 use quorate_state::{
     Command, State,
+    pb::{ImageOperation, ImagePlatforms},
     pb::{RolloutRestart, RolloutRevert, rollout_operation::Kind},
 };
 use quorate_wire::{
@@ -122,7 +123,11 @@ impl JobApi {
             let job = find(&view, &key)?;
             let spec = retained(job, job.version)?;
             self.admit(&view, spec)?;
-            (restart.digests, warnings) = self.current_digests(&view, spec).await?;
+            let put_platforms;
+            (restart.digests, warnings, put_platforms) = self.current_digests(&view, spec).await?;
+            if !request.validate_only {
+                self.core.record_images(ImageOperation { put_platforms, ..Default::default() }).await?;
+            }
             // The digests belong to the images of this version.
             restart.expect = expect.or(Some(job.edited.0));
         }
@@ -138,12 +143,12 @@ impl JobApi {
         })
     }
 
-    /// What the spec's tags refer to now, by container, with a warning for each image that stays unpinned.
+    /// What the spec's tags refer to now, by container, with a warning for each image that stays unpinned, and the platforms to record.
     async fn current_digests(
         &self,
         view: &State,
         stored: &JobSpec,
-    ) -> Result<(BTreeMap<String, String>, Vec<String>), ApiError> {
+    ) -> Result<(BTreeMap<String, String>, Vec<String>, Vec<ImagePlatforms>), ApiError> {
         let mut spec = stored.clone();
         spec.containers.retain(|_, one| {
             one.pull != ImagePull::Never && one.image.as_ref().is_some_and(|image| !image.contains('@'))
@@ -152,7 +157,8 @@ impl JobApi {
             container.digest = None;
             container.pull = ImagePull::Always;
         }
-        let warnings = self.relays.pin(view, &mut spec).await.warnings(&spec);
+        let lookups = self.relays.pin(view, &mut spec).await;
+        let warnings = lookups.warnings(&spec);
         let mut digests = BTreeMap::new();
         for (name, container) in spec.containers {
             if let Some(digest) = container.digest {
@@ -163,7 +169,7 @@ impl JobApi {
                 return Err(ApiError::new(Reason::WrongState, text));
             }
         }
-        Ok((digests, warnings))
+        Ok((digests, warnings, lookups.platforms))
     }
 }
 

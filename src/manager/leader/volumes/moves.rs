@@ -10,7 +10,7 @@ use quorate_state::{
     volume::{self, VolumeTransfer, transfers},
 };
 use quorate_wire::{
-    agent::{MirrorMode, MirrorOrder, PullOrder, assignment, relay_order::Order},
+    agent::{MirrorMode, MirrorOrder, PullPurpose},
     status::{ApiError, Reason},
 };
 use tracing::info;
@@ -19,14 +19,15 @@ use super::{
     duty::{Attempts, Duty, begin, engine_names},
     permits::Lane,
 };
-use crate::relay::copies::{End, Progress};
+use crate::relay::{
+    copies::{End, Progress},
+    pull::{Upcoming, transfer_error},
+};
 
 /// After a pass that took no longer, the last one will be about as short.
 const SHORT_PASS: Duration = Duration::from_secs(2);
 /// A volume that is written as fast as it is copied never gets there. The last pass has no limit on its rate.
 const MAX_PASSES: u32 = 4;
-/// Bounds the order. Further tasks have the same images.
-const MAX_PULLED_TASKS: usize = 16;
 
 pub(super) async fn run(duty: &Duty, key: &str) {
     let mut attempts = Attempts::default();
@@ -75,8 +76,7 @@ async fn copy_live(duty: &Duty, transfer: &VolumeTransfer, is_first: bool) -> Re
         let _permit = duty.permits.acquire(lanes).await;
         if is_first {
             begin(&progress, "pulling images");
-            let order = Order::Pull(images(&duty.view(), transfer));
-            duty.copies.order(&transfer.node, order, &progress).await?;
+            Box::pin(prepare(duty, transfer, &progress)).await?;
         }
         begin(&progress, if is_first { "copying" } else { "copying the changes" });
         mirror(duty, transfer, MirrorMode::Live, transfer.limit_rate, &progress).await
@@ -84,12 +84,25 @@ async fn copy_live(duty: &Duty, transfer: &VolumeTransfer, is_first: bool) -> Re
     duty.watch_transfer(transfer, &progress, copy.boxed()).await
 }
 
-fn images(view: &State, transfer: &VolumeTransfer) -> PullOrder {
-    let mut tasks = transfers::group(view, transfer).placed_tasks(view);
-    tasks.dedup_by_key(|task| (task.job, task.version));
-    PullOrder {
-        tasks: tasks.into_iter().take(MAX_PULLED_TASKS).filter_map(|task| assignment(view, task)).collect(),
+/// Has the new node fetch what the tasks need, so that they neither wait for it nor stop in vain.
+async fn prepare(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Result<(), ApiError> {
+    let (node, tasks) = {
+        let view = duty.view();
+        let mut tasks = transfers::group(&view, transfer).placed_tasks(&view);
+        tasks.dedup_by_key(|task| (task.job, task.version));
+        let upcoming = tasks.into_iter().filter_map(|task| {
+            Some(Upcoming { spec: view.spec_of(task)?.clone(), version: task.version, slot: task.slot })
+        });
+        (volume::node(&view, &transfer.node).cloned(), upcoming.collect::<Vec<_>>())
+    };
+    let gone = || ApiError::new(Reason::NodeNotFound, format!("there is no node {}", transfer.node));
+    let node = node.ok_or_else(gone)?;
+    for task in &tasks {
+        if let Some(failure) = duty.copies.pull(&node, task, PullPurpose::Run, progress).await?.pull_failure {
+            return Err(transfer_error(&transfer.node, &failure));
+        }
     }
+    Ok(())
 }
 
 /// Copies the last changes. The tasks are stopped, so this waits neither for a permit nor for a silent node.

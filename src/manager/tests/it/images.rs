@@ -37,7 +37,7 @@ async fn answer_for(stage: &mut Stage, image: &str, digest: Option<String>) {
     assert_eq!(order.image, image);
     relay
         .say(match digest {
-            Some(digest) => relay_request::Body::Image(pb::ResolvedImage { digest }),
+            Some(digest) => relay_request::Body::Image(pb::ResolvedImage { digest, platforms: Vec::new() }),
             None => relay_request::Body::Fault(pb::RelayFault {
                 reason: "INTERNAL".to_owned(),
                 message: "the registry is away".to_owned(),

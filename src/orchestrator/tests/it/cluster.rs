@@ -49,6 +49,21 @@ impl Cluster {
         self.nodes.push(self.lab.node_with(self.nodes.len() as u32, facts).unwrap());
     }
 
+    /// Like [`Self::new`], with agents that prepare for tasks and keep images.
+    pub(crate) fn preparing(nodes: u32) -> Self {
+        let mut cluster = Self::new(0);
+        (0..nodes).for_each(|_| cluster.join_preparing("x86_64"));
+        cluster
+    }
+
+    pub(crate) fn join_preparing(&mut self, arch: &str) {
+        let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
+        facts.arch = arch.to_owned();
+        facts.capabilities = quorate_model::capability::supported();
+        facts.capabilities.insert(quorate_model::capability::PREPARATION.to_owned());
+        self.nodes.push(self.lab.node_with(self.nodes.len() as u32, facts).unwrap());
+    }
+
     /// Like [`Self::with`], at cluster version 1.
     pub(crate) fn v1_with(nodes: u32, spec: JobSpec) -> (Self, JobId) {
         let mut cluster = Self::on(Lab::new(), nodes);

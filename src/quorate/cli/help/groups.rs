@@ -9,7 +9,10 @@ pub(crate) const GROUPS: &[(&str, &[&str])] = &[
         "Inspect and debug",
         &["status", "ps", "logs", "top", "events", "exec", "cp", "port-forward", "task", "ui"],
     ),
-    ("Networks and data", &["service", "gateway", "network", "volume", "secret", "config"]),
+    (
+        "Networks and data",
+        &["service", "gateway", "network", "volume", "secret", "config", "registry", "image"],
+    ),
     ("Set up machines", &["dev", "cluster", "node", "doctor", "manager", "agent"]),
     ("Operate the cluster", &["notify", "quota", "rebalance", "snapshot", "raft", "debug"]),
     ("Control access", &["auth", "audit", "ca"]),

@@ -1,10 +1,10 @@
 //! Builds images with the user's `docker` command, which knows their context, builder and registry logins.
 
+mod arguments;
 pub(super) mod command;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 
 use quorate_compose::{Build, Project};
 use quorate_model::platform::Platform;
@@ -14,6 +14,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 
+use self::arguments::Arguments;
 use super::deployed::Deployed;
 use super::plan::service_of;
 use super::platform::{Architectures, Fit};
@@ -213,7 +214,12 @@ impl<'a> Builder<'a> {
                 |why: String| failed(build, &printable(&why)).hint("omit --no-build to build the image");
             described(build, found.map_err(missing)?).await?
         } else {
-            let reported = self.run(build, platform.as_deref()).await;
+            // The builder finds these only by their tags.
+            for base in &build.bases {
+                let platform = platform.as_deref().filter(|_| base.platform.is_none());
+                self.run(base, platform, true).await.map_err(|error| cannot_run(base, &error))??;
+            }
+            let reported = self.run(build, platform.as_deref(), self.source == Source::Build).await;
             self.locate(build, reported.map_err(|error| cannot_run(build, &error))??).await?
         };
         let requested = build.platform.as_deref().or(platform.as_deref()).or(default).unwrap_or_default();
@@ -245,7 +251,16 @@ impl<'a> Builder<'a> {
     }
 
     /// Returns the ID that the builder reports. `platform` is the nodes', if the build would get another.
-    async fn run(&self, build: &Build, platform: Option<&str>) -> io::Result<Result<String, Failure>> {
+    async fn run(
+        &self,
+        build: &Build,
+        platform: Option<&str>,
+        sets_tags: bool,
+    ) -> io::Result<Result<String, Failure>> {
+        let arguments = match Arguments::of(build, sets_tags) {
+            Ok(arguments) => arguments,
+            Err(why) => return Ok(Err(failed(build, &printable(&why)))),
+        };
         let scratch = tempfile::tempdir()?;
         let id_file = scratch.path().join("id");
         let inline = scratch.path().join("Dockerfile");
@@ -256,7 +271,8 @@ impl<'a> Builder<'a> {
             .arg(&id_file)
             .args(self.has_load_flag.then_some("--load"))
             .args(platform.map(|platform| format!("--platform={platform}")))
-            .args(arguments(build, self.source))
+            .args(arguments.flags)
+            .envs(arguments.variables)
             .args(&self.flags)
             .args(["--", build.context.as_str()])
             // An attestation has a timestamp, which would give every build a new ID.
@@ -303,37 +319,4 @@ async fn follow(context: &Context, activity: &str, output: io::PipeReader) -> io
     }
     display.frame(context, Vec::new());
     Ok(tail)
-}
-
-/// The flags of `docker build`. Each value is joined to its flag, so that none can be read as another flag.
-fn arguments(build: &Build, source: Source) -> Vec<String> {
-    let context = Path::new(&build.context);
-    let dockerfile = match (&build.dockerfile_inline, &build.dockerfile) {
-        (Some(_), _) => Some("-".to_owned()),
-        (None, Some(file)) if context.is_absolute() => Some(context.join(file).display().to_string()),
-        (None, file) => file.clone(),
-    };
-    let shm_size = build.shm_size.map(|bytes| bytes.to_string());
-    let tags = [&build.image].into_iter().chain(&build.tags);
-    let tags: Vec<String> = tags.filter(|_| source == Source::Build).cloned().collect();
-    let lists = [
-        ("file", dockerfile.as_slice()),
-        ("tag", tags.as_slice()),
-        ("target", build.target.as_slice()),
-        ("network", build.network.as_slice()),
-        ("platform", build.platform.as_slice()),
-        ("cache-from", build.cache_from.as_slice()),
-        ("add-host", build.extra_hosts.as_slice()),
-        ("shm-size", shm_size.as_slice()),
-    ];
-    let mut arguments = Vec::new();
-    for (flag, values) in lists {
-        arguments.extend(values.iter().map(|value| format!("--{flag}={value}")));
-    }
-    for (flag, pairs) in [("build-arg", &build.args), ("label", &build.labels)] {
-        arguments.extend(pairs.iter().map(|(name, value)| format!("--{flag}={name}={value}")));
-    }
-    arguments.extend(build.no_cache.then(|| "--no-cache".to_owned()));
-    arguments.extend(build.pull.then(|| "--pull".to_owned()));
-    arguments
 }

@@ -212,6 +212,7 @@ pub(super) async fn prune(
             .map(|change| change.name.clone())
             .collect()
     };
+    // Older clients gave the records of `compose pull` the label of the stack.
     let records = inactive.iter().map(|job| pulled::config_name(job.as_str()));
     let pruning = StackPruning {
         keep_secrets: names(Kind::Secret),

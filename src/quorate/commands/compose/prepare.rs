@@ -37,7 +37,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     let recreate = project.services.iter().filter(|service| args.recreates(service));
     let mut recreate: Vec<String> = recreate.map(|service| service.spec.name.to_string()).collect();
     let pull = args.pull == Some(Pull::Always);
-    let pull_jobs = pulled_jobs(context, &project, &deployed, cluster.form, args).await?;
+    let pull_jobs = pulled_jobs(context, &project, cluster.form, args).await?;
 
     let is_candidate =
         |job: &str| deployed.spec(job).is_some_and(is_released) && !recreate.iter().any(|name| name == job);
@@ -59,11 +59,18 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     let files = files::read(context, &project).await?;
     files::apply(context, &mut project, &files, &deployed, &recreate).await?;
     plan::check_size(&project)?;
+    let dependencies =
+        project.services.iter().filter(|service| args.is_for_run && !args.services.contains(&service.name));
+    let skip_pull_jobs: Vec<String> = dependencies
+        .map(|service| service.spec.name.to_string())
+        .filter(|job| deployed.spec(job).is_some())
+        .collect();
     let spec = |recreate: &[String]| StackSpec {
         remove_orphans: args.remove_orphans,
         recreate: recreate.to_vec(),
         pull,
         pull_jobs: pull_jobs.clone(),
+        skip_pull_jobs: skip_pull_jobs.clone(),
         ..plan::stack_spec(&project)
     };
     let mut plan = plan::request(context, &project, spec(&recreate)).await?;
@@ -79,11 +86,10 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
 async fn pulled_jobs(
     context: &Context,
     project: &Project,
-    deployed: &Deployed,
     form: Form,
     args: &UpArgs,
 ) -> Result<Vec<String>, Failure> {
-    if deployed.0.is_empty() || args.pull == Some(Pull::Never) {
+    if args.pull == Some(Pull::Never) {
         return Ok(Vec::new());
     }
     let mut jobs = pulled::list(context, &Stack::of(project)).await?;

@@ -98,7 +98,17 @@ pub(super) async fn run(context: &Context, args: PullArgs) -> Result<(), Failure
                         failures.push(format!("{}: {why}", service.name));
                         continue;
                     }
-                    Ok(_) if running.is_none() => "found".to_owned(),
+                    Ok(_) if running.is_none() && args.change.dry_run => "found".to_owned(),
+                    Ok(_) if running.is_none() => {
+                        // The stack may have pinned the tag before it was taken down.
+                        match pulled::record(context, &stack, job).await {
+                            Err(failure) if failure.exit == pulled::PERMISSION_DENIED => {
+                                "found; to deploy it instead of an earlier one, use up --pull always"
+                                    .to_owned()
+                            }
+                            recorded => recorded.map(|()| "found".to_owned())?,
+                        }
+                    }
                     Ok(found) if is_running(&found, image, running) => "up to date".to_owned(),
                     Ok(_) if args.change.dry_run => difference(running).to_owned(),
                     Ok(_) => {

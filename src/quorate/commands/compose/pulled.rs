@@ -1,10 +1,10 @@
 //! Records which services `compose pull` has found a newer image for, so that the next `up` deploys it.
 //!
-//! A record is a config of the stack. It therefore reaches an `up` on another machine, and `down` removes it.
+//! A record is a config, so it reaches an `up` on another machine. It lacks the stack's label, because it must outlast `down`
+//! like the pins that it renews.
 
 use std::collections::BTreeMap;
 
-use quorate_model::stack::STACK_LABEL;
 use quorate_wire::api::{CreateConfigRequest, DeleteConfigRequest, ListConfigsRequest};
 use quorate_wire::status::Reason;
 
@@ -17,19 +17,18 @@ use crate::cli::wait::has_reason;
 /// The label of a record, whose value is the job.
 const LABEL: &str = "quorate.pulled";
 const CONFLICT: u8 = 7;
-const PERMISSION_DENIED: u8 = 8;
+pub(super) const PERMISSION_DENIED: u8 = 8;
 
 pub(super) fn config_name(job: &str) -> String {
     format!("{job}.pulled")
 }
 
 pub(super) async fn record(context: &Context, stack: &Stack, job: &str) -> Result<(), Failure> {
-    let labels = [(STACK_LABEL, stack.name.as_str()), (LABEL, job)];
     let request = CreateConfigRequest {
         namespace: stack.namespace.clone(),
         name: config_name(job),
         value: "The next quorate compose up resolves this job's image tags again.\n".into(),
-        labels: BTreeMap::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned()))),
+        labels: BTreeMap::from([(LABEL.to_owned(), job.to_owned())]),
         request_id: String::new(),
     };
     match Box::pin(context.client.create_config(request)).await.map_err(Failure::from) {
@@ -42,9 +41,9 @@ pub(super) async fn record(context: &Context, stack: &Stack, job: &str) -> Resul
     }
 }
 
-/// The jobs that have a record. None if the caller may not read configs, and so could not have made one.
+/// The jobs of the stack's namespace that have a record. None if the caller may not read configs, and so could not have made one.
 pub(super) async fn list(context: &Context, stack: &Stack) -> Result<Vec<String>, Failure> {
-    let selector = format!("{STACK_LABEL}={}", stack.name);
+    let selector = LABEL.to_owned();
     let request = ListConfigsRequest { namespace: stack.namespace.clone(), selector, ..Default::default() };
     match pages::configs(context, request).await {
         Ok(listed) => {

@@ -148,6 +148,7 @@ impl RunArgs {
             no_deps: self.no_deps,
             no_build: self.no_build,
             pull: self.pull,
+            is_for_run: true,
             ..UpArgs::default()
         }
     }

@@ -28,8 +28,10 @@ use crate::cli::wait::group::{self, Member};
 use crate::cli::with_client;
 use crate::commands::job::warn;
 use crate::commands::job::write::deployed_version;
+use crate::commands::registry;
 use crate::render;
 use crate::render::style::Color;
+use quorate_model::ImagePull;
 
 pub(super) fn dispatch(
     mut global: Global,
@@ -56,10 +58,21 @@ pub(super) async fn run(context: &Context, args: UpArgs) -> Result<(), Failure> 
     // A mistake in the flags needs no cluster to be found.
     let mut wanted = project.clone();
     args.adjust(&mut wanted)?;
+    if args.with_registry_auth && !args.dry_run {
+        Box::pin(registry::pass_on(context, wanted.namespace.as_str(), &pulled_images(&wanted))).await?;
+    }
     if args.no_recreate {
         return Box::pin(existing::run(context, project, &wanted, args)).await;
     }
     deploy(context, project, &args).await
+}
+
+/// The images that the nodes get from a registry.
+fn pulled_images(project: &Project) -> Vec<&str> {
+    let containers = project.services.iter().flat_map(|service| service.spec.containers.values());
+    let pulled = containers.filter(|container| container.pull != ImagePull::Never);
+    let images = pulled.filter_map(|container| container.image.as_deref());
+    images.filter(|image| project.builds.iter().all(|build| build.image != *image)).collect()
 }
 
 /// Validates, applies and waits for a loaded project.

@@ -62,6 +62,7 @@ impl<'a> Generator<'a> {
             49..=56 => self.volume_copy().into(),
             57..=58 => self.notification().into(),
             _ if self.rng.chance(0.2) => self.clock().into(),
+            _ if self.rng.chance(0.15) => self.image().into(),
             _ => self.quota().into(),
         }
     }
@@ -73,6 +74,42 @@ impl<'a> Generator<'a> {
         let from_ms = self.state.now().as_millis();
         let to_ms = from_ms.saturating_sub(self.one_of(&[20_000, 3_600_000, 80 * 3_600_000]));
         pb::clock_operation::Action::Rewind(pb::ClockRewind { from_ms, to_ms })
+    }
+
+    fn image(&mut self) -> pb::ImageOperation {
+        let namespace = "default".to_owned();
+        let image_id = self.text(&["sha256:0", "sha256:1"]);
+        let task = self.state.tasks().last();
+        let begun = task.map(|task| pb::Preparation {
+            job: task.job.0,
+            slot: task.slot.0,
+            task: task.id.0,
+            state: pb::PreparationState::Running.into(),
+            ..Default::default()
+        });
+        let known = self.state.list::<pb::Preparation>("").next().cloned().unwrap_or_default();
+        let copy = pb::ImageCopy {
+            namespace: namespace.clone(),
+            image: format!("a@{image_id}"),
+            ..Default::default()
+        };
+        let pin =
+            pb::StackPin { namespace: namespace.clone(), digest: image_id.clone(), ..Default::default() };
+        let platforms = pb::ImagePlatforms { namespace, image_id, ..Default::default() };
+        let mut operation = pb::ImageOperation::default();
+        match self.rng.below(8) {
+            0 => operation.begin.push(begun.unwrap_or_default()),
+            1 => {
+                operation.report.push(pb::Preparation { state: pb::PreparationState::Ready.into(), ..known })
+            }
+            2 => operation.forget.push(known),
+            3 => operation.put_copies.push(copy),
+            4 => operation.delete_copies.push(copy),
+            5 => operation.put_platforms.push(platforms),
+            6 => operation.delete_platforms.push(platforms),
+            _ => operation.pin.push(pin),
+        }
+        operation
     }
 
     fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {

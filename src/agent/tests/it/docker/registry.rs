@@ -74,7 +74,14 @@ async fn a_password_works_from_a_file_a_secret_and_a_helper() {
     assert!(runtime.pull(&work).await.unwrap_err().message.contains("requires a valid login"));
     work.secrets.registry = RegistrySecret::new(format!("ann:{PASSWORD}").as_bytes());
     runtime.pull(&work).await.unwrap();
-    assert_eq!(runtime.resolve_as(&image, true, work.secrets.registry.clone()).await.unwrap(), digest);
+    let order = quorate_wire::agent::ResolveOrder {
+        image: image.clone(),
+        fresh: true,
+        registry_secret: format!("ann:{PASSWORD}").into(),
+        platforms: true,
+    };
+    let found = runtime.look_up(&order).await.unwrap();
+    assert_eq!((&found.digest, found.platforms.len()), (&digest, 1));
     docker(&["rmi", &image]);
 
     // An agent process finds its user's configuration, and the helper on its PATH.

@@ -109,6 +109,9 @@ services:
       no_cache: true
       pull: true
       platforms: [linux/arm64]
+      additional_contexts: [library=../library, "base=service:swarm"]
+      ssh: [default, deploy=key]
+      secrets: [variable, {source: file, target: token}]
     cpu_quota: 10000
     cpu_period: 20000
     deploy: {mode: replicated-job}

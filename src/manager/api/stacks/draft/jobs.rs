@@ -97,6 +97,9 @@ impl Draft<'_> {
             let mut following =
                 container.references().filter(|reference| reference.fixed_version().is_none());
             following.any(|reference| {
+                if self.state.keeps_images() && container.only_pulls_with(&reference.key()) {
+                    return false;
+                }
                 let latest = self.latest_own_version(stored, &reference);
                 latest.is_some() && container.pinned_version(&reference) != latest
             })

@@ -67,7 +67,7 @@ const EXPECTED: &[(Level, &str)] = &[
     (Submitter, "DispatchJob PauseJob"),
     (Submitter, "StopTask RestartTask SignalTask CreateConfig RotateConfig DeleteConfig"),
     (Elsewhere, "ListStorageClasses"),
-    (Reader, "GetVolume ListVolumes ListVolumeDeletions"),
+    (Reader, "GetVolume ListVolumes ListVolumeDeletions ListImageCopies"),
     (Submitter, "CreateVolume CheckImage UploadImageBlob CreateImage"),
     (Owner, "DeleteVolume DownloadFiles UploadFiles"),
     (Reader, "ListVolumeBackups ListVolumeTransfers ListVolumePolicies"),

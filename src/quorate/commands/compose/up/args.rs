@@ -75,6 +75,9 @@ pub(crate) struct UpArgs {
     /// With always, update the services whose image tags have moved
     #[arg(long, value_enum, value_name = "WHEN")]
     pub(crate) pull: Option<Pull>,
+    /// Store this machine's Docker logins for the images' registries in the namespace
+    #[arg(long)]
+    pub(crate) with_registry_auth: bool,
     /// Override the replicas of a service; repeatable
     #[arg(long, value_name = "SERVICE=N", value_parser = scale_arg)]
     pub(crate) scale: Vec<(String, u32)>,
@@ -90,6 +93,9 @@ pub(crate) struct UpArgs {
     /// The deployed jobs that `--no-recreate` leaves out of the request.
     #[arg(skip)]
     pub(crate) kept: Vec<String>,
+    /// Whether deployed dependencies are left as they are, so that their tags need no lookup.
+    #[arg(skip)]
+    pub(crate) is_for_run: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -287,11 +287,36 @@ fn version_4(earlier: usize) -> Vec<Command> {
         },
         Command::RaiseVersion { version },
         Command::RegisterNode { name: name("n1"), agent: "agent-1".into(), facts },
+        images().into(),
         Action::Tick(ClockTick {}).into(),
     ];
     let from_ms = time_of(earlier + commands.len()).as_millis();
     commands.push(Action::Rewind(ClockRewind { from_ms, to_ms: from_ms - 3_600_000 }).into());
     commands
+}
+
+fn images() -> quorate_state::pb::ImageOperation {
+    use quorate_state::pb::{ImageCopy, ImageOperation, ImagePlatforms, StackPin};
+    let namespace = "default".to_owned();
+    let digest = format!("sha256:{}", "1".repeat(64));
+    let copy = ImageCopy {
+        namespace: namespace.clone(),
+        image: format!("r.test/web:1@{digest}"),
+        node: 1,
+        configuration: "2".repeat(64),
+        spare: true,
+        ..ImageCopy::default()
+    };
+    let platforms = vec!["linux/arm64".to_owned()];
+    let platforms =
+        ImagePlatforms { namespace: namespace.clone(), image_id: digest.clone(), platforms, created_ms: 0 };
+    let pin = StackPin { namespace, stack: "shop".into(), tag: "r.test/web:1".into(), digest };
+    ImageOperation {
+        put_copies: vec![copy],
+        put_platforms: vec![platforms],
+        pin: vec![pin],
+        ..Default::default()
+    }
 }
 
 /// When the command at `index` is proposed.

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Sequence
 
-from e2e.harness.bed import BED, MANAGERS, TIMEOUT, address, run, spawn, until
+from e2e.harness.bed import BED, MANAGERS, TIMEOUT, address, enroll, run, until
 from e2e.harness.cli import quorate
 from e2e.harness.commands import Outcome, run_command
 from e2e.harness.tasks import IMAGE
@@ -17,12 +17,6 @@ PORT = 8000
 # A response needs several full packets.
 PAGE_BYTES = 8192
 LOG_LINE = "serving"
-
-
-def enroll(host: str, *words: str) -> None:
-    pid = spawn(host, host, "quorate", "cluster", *words, "--foreground", "--advertise", address(host))
-    (BED / f"{host}.pid").write_text(str(pid))
-    until(f"{host} to be ready", lambda: " is ready as " in (BED / f"{host}.log").read_text())
 
 
 def join_others() -> None:

@@ -10,7 +10,7 @@ import time
 from e2e.half_failures import cluster, hosts
 from e2e.half_failures.faults import ALONE, FAULTS, Fault
 from e2e.half_failures.load import Load
-from e2e.harness.bed import BED, HOSTS, MANAGERS, until
+from e2e.harness.bed import BED, HOSTS, MANAGERS, enroll, until
 from e2e.harness.checks import Failure, exit_on_failure, expect, expect_equal, passed
 from e2e.harness.engines import containers
 
@@ -20,7 +20,7 @@ def set_up() -> None:
         executable = BED / "hosts" / host / "bin/quorate"
         if not executable.exists():
             executable.symlink_to(os.environ["QUORATE"])
-    cluster.enroll("m1", "init")
+    enroll("m1", "init")
     hosts.save_disk("m1", ALONE)
     cluster.join_others()
     cluster.deploy()

@@ -41,6 +41,13 @@ def spawn(host: str, log: str, *words: str | Path) -> int:
         return subprocess.Popen(["on", host, *words], stdin=subprocess.DEVNULL, stdout=file, stderr=file).pid
 
 
+def enroll(host: str, *words: str) -> None:
+    """Runs `cluster init` or `cluster join` on a host of an empty bed, and waits until its node is ready."""
+    pid = spawn(host, host, "quorate", "cluster", *words, "--foreground", "--advertise", address(host))
+    (BED / f"{host}.pid").write_text(str(pid))
+    until(f"{host} to be ready", lambda: " is ready as " in (BED / f"{host}.log").read_text())
+
+
 def has_exited(pid: int) -> bool:
     """A process keeps its locks and ports until its last thread has ended, which may be after its first."""
     try:

@@ -16,6 +16,8 @@ use crate::harness::wait::{Poll, until};
 /// Start-up timeout. After a crash, the engine first stops the containers that it left behind.
 const LIMIT: Duration = Duration::from_secs(120);
 const CONTAINERD: &str = "/run/containerd/containerd.sock";
+/// Lists the hosts whose engines use the containerd image store, or says `all`.
+const CONTAINERD_STORE_VARIABLE: &str = "BED_CONTAINERD_STORE";
 
 /// A `dockerd` at the host's default socket. As in Docker's packages, containerd is a separate service.
 #[derive(Debug)]
@@ -50,13 +52,17 @@ pub struct Container {
 impl Engine {
     pub(super) fn configure(host: &Host, cgroup: &str, live_restore: bool) -> Result<Self> {
         let path = host.directory.join("docker.sock");
-        let settings = json!({
+        let mut settings = json!({
             "hosts": ["unix:///var/run/docker.sock", format!("unix://{}", path.display())],
             "containerd": CONTAINERD,
             "cgroup-parent": format!("/{cgroup}/{}", host.name),
             "exec-opts": ["native.cgroupdriver=cgroupfs"],
             "live-restore": live_restore,
         });
+        let chosen = std::env::var(CONTAINERD_STORE_VARIABLE).unwrap_or_default();
+        if chosen.split(',').any(|name| name == "all" || name == host.name) {
+            settings["features"] = json!({"containerd-snapshotter": true});
+        }
         let daemon = |program: &str, flag: &str, file: &str, text: &str| -> Result<Process> {
             let file = host.directory.join(file);
             std::fs::write(&file, text)?;

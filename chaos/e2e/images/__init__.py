@@ -1,0 +1,1 @@
+"""Updates and failovers while a registry is slow, wrong or gone."""

@@ -123,5 +123,6 @@ def run_all() -> None:
     for _ in range(1, ROUNDS):
         for stack, image in images.items():
             times[stack].append(failover(stack, ports[stack], image))
-    passed(f"failover of a large image without a registry, beside a tiny one: {compared(times['large'], times['tiny'])}")
+    by_size = compared(times["large"], times["tiny"])
+    passed(f"failover of a large image without a registry, beside a tiny one: {by_size}")
     transfer_memory()

@@ -74,7 +74,8 @@ def run() -> None:
     for host in others:
         quorate("node", "cordon", host)
     quorate("scale", "shop-web=3", "shop-worker=2")
-    expect_equal("the new replicas", [site.nodes_of(job).count(NEWCOMER) for job in ("shop-web", "shop-worker")], [1, 1])
+    arrived = [site.nodes_of(job).count(NEWCOMER) for job in ("shop-web", "shop-worker")]
+    expect_equal("the new replicas", arrived, [1, 1])
     passed(f"{NEWCOMER} joined, and got both images from the cluster")
 
     for host in others:

@@ -61,10 +61,14 @@ def bad_updates() -> None:
 
 
 def tags() -> None:
-    log_in(registry.behaviour.password)
     image = push("app:latest", "one")
     services = {"web": site.service(image, PORT)}
+    with wrong_password():
+        expect(not site.up("tags", services).succeeded, "up succeeded without a login")
     site.up("tags", services).checked()
+    site.until_kept(image)
+    passed("a stack whose first up lacked the login gets its copies")
+
     push("app:latest", "two")
     services["worker"] = site.service(image, PORT + 1)
     site.up("tags", services).checked()

@@ -1,16 +1,18 @@
 //! `ImageService`. The leader serves every call about uploads, so that an upload stays on one manager.
 
+mod rows;
+
 use std::sync::Arc;
 
 use quorate_model::{
-    Invalid, Name, NodeId,
+    Invalid, Name,
     caps::Cap,
     image::{CHUNK_BYTES, PREFIX, check_blobs, namespace_of, platform_named_in},
 };
 use quorate_state::{
-    ErrorKind, Rejection, Resource as _, State, Stored,
-    image::{copies, platforms::new_platforms},
-    pb::{ImageCopy, ImageOperation, ImageRecord, volume_operation::Action},
+    ErrorKind, Rejection, State,
+    image::platforms::new_platforms,
+    pb::{ImageOperation, ImageRecord, volume_operation::Action},
 };
 use quorate_wire::{
     api::{
@@ -24,6 +26,7 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
+use self::rows::Row;
 use crate::{
     access,
     api::{
@@ -84,23 +87,6 @@ fn owner(within: &str, reference: &str) -> Result<Name, ApiError> {
     namespace_of(reference)
         .filter(|owner| *owner == within)
         .ok_or_else(|| invalid(Invalid::new("reference", expected)))
-}
-
-fn describe(view: &State, copy: &ImageCopy) -> Option<pb::ImageCopy> {
-    let is_away = copies::holder(view, copy).is_none();
-    let is_exportable = !copy.configuration.is_empty() || copy.image.starts_with(PREFIX);
-    let problem = match copy.problem.as_str() {
-        "" if is_away => "the node or its engine is down",
-        "" if !is_exportable => "only for its own tasks, because the engine cannot export it",
-        reported => reported,
-    };
-    Some(pb::ImageCopy {
-        image: copy.image.clone(),
-        platform: copy.platform.clone(),
-        node: view.node(NodeId(copy.node))?.name.to_string(),
-        problem: problem.to_owned(),
-        released: copy.released_ms != 0,
-    })
 }
 
 impl ImageApi {
@@ -203,14 +189,14 @@ impl ImageApi {
         request: pb::ListImageCopiesRequest,
         page: &Page,
     ) -> Result<pb::ListImageCopiesResponse, ApiError> {
-        let prefix = format!("{}/", namespace(&request.namespace)?);
+        let namespace = namespace(&request.namespace)?;
+        let prefix = format!("{namespace}/");
         let after = page.key(|key| Some(key.to_owned()))?;
         let pages = self.router.pages();
         let view = pages.view(page, request.read.as_ref()).await?;
-        let rest =
-            view.scan(ImageCopy::KIND, &prefix, after.as_deref()).filter_map(Stored::downcast::<ImageCopy>);
-        let (copies, next_page_token) =
-            pages.cut(&view, rest, page, |copy| copy.key(), |copy| describe(&view, copy));
+        let unpinned = rows::unpinned_tags(&view, &namespace);
+        let rest = rows::after(&view, &prefix, &unpinned, after.as_deref());
+        let (copies, next_page_token) = pages.cut(&view, rest, page, Row::key, |row| row.describe(&view));
         Ok(pb::ListImageCopiesResponse { meta: Some(self.core.meta(&view)), copies, next_page_token })
     }
 

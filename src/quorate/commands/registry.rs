@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use quorate_docker_login::{DockerCredential, Lookup};
 use quorate_model::registry::{self, DEFAULT, TOKEN_USER, host_of_login, login_secret};
-use quorate_wire::api::{CreateSecretRequest, DeleteSecretRequest, ListSecretsRequest, RotateSecretRequest};
+use quorate_wire::api::{
+    CreateSecretRequest, DataObject, DeleteSecretRequest, ListSecretsRequest, RotateSecretRequest,
+};
 use quorate_wire::status::Reason;
 use serde_json::{Value, json};
 
@@ -113,6 +115,11 @@ fn typed_login(context: &Context, username: String, from_stdin: bool) -> Result<
     if username.is_empty() || password.is_empty() {
         return Err(Failure::new(5, "neither the user nor the password may be empty"));
     }
+    if username.contains(':') {
+        return Err(
+            Failure::new(5, "a user name cannot contain a colon").hint("give only the user to --username")
+        );
+    }
     Ok(Login { username, password })
 }
 
@@ -200,5 +207,8 @@ async fn list(context: &Context, namespace: &str) -> Result<(), Failure> {
     all.secrets.retain(|secret| host_of_login(&secret.name).is_some());
     let printer = &context.printer;
     let table = || printer.table_or("no registry logins", LOGIN_COLUMNS, &all.secrets, &ListArgs::default());
-    printer.list(&all, &all.secrets, |secret| host_of_login(&secret.name).unwrap_or_default(), table)
+    let describe = |secret: &DataObject| json!({"registry": host_of_login(&secret.name), "secret": secret});
+    let logins: Vec<Value> = all.secrets.iter().map(describe).collect();
+    let name = |login: &Value| login["registry"].as_str().unwrap_or_default().to_owned();
+    printer.list(&json!({"logins": logins}), &logins, name, table)
 }

@@ -13,7 +13,7 @@ pub(crate) const COLUMNS: &[Column<ImageCopy>] = &[
     column("image", "IMAGE", Align::Left, Keep::Always, |one, _| parts(one).0.into()),
     column("digest", "DIGEST", Align::Left, Keep::Until(1), |one, _| or_none(parts(one).1).into()),
     column("platform", "PLATFORM", Align::Left, Keep::Wide, |one, _| or_none(&one.platform).into()),
-    column("node", "NODE", Align::Left, Keep::Always, |one, _| one.node.as_str().into()),
+    column("node", "NODE", Align::Left, Keep::Always, |one, _| or_none(&one.node).into()),
     column("status", "STATUS", Align::Left, Keep::Shorten(20), |one, _| status(one).into()),
 ];
 

@@ -39,6 +39,14 @@ impl Observation {
             .filter(|one| one.previous_version > 0 && one.status() != DeploymentStatus::Successful)
     }
 
+    /// What a running update waits for while no task is on its way, such as a pull before the old task stops.
+    pub(crate) fn update_obstacle(&self) -> Option<&str> {
+        let update = self.update().filter(|one| one.status() == DeploymentStatus::Running)?;
+        // The reason of a rollback is the failure that caused it.
+        let is_waiting = update.rollback_of == 0 && !update.reason.is_empty() && self.unsettled().is_empty();
+        is_waiting.then_some(update.reason.as_str())
+    }
+
     /// Wanted tasks that are not ready yet, least advanced first.
     pub(crate) fn unsettled(&self) -> Vec<&Task> {
         let mut out: Vec<&Task> = self
@@ -135,6 +143,7 @@ pub(crate) fn frame(
     };
     let mut lines = vec![bar(&job.name, (done, wanted), &text, elapsed)];
     lines.extend(job.waiting_for.iter().map(|dependency| format!("    waiting for {dependency}")));
+    lines.extend(observed.update_obstacle().map(|obstacle| format!("    {obstacle}")));
     let unsettled = observed.unsettled();
     for task in unsettled.iter().take(SHOWN) {
         lines.push(format!("    {}  {}  {}", name(task), or_none(&task.node), summary(task, now)));
@@ -168,6 +177,9 @@ pub(crate) fn line(observed: &Observation) -> String {
     out.push_str(&format!(" failed={}", counts.failed));
     if let Some(update) = observed.update() {
         out.push_str(&format!(" deployment={} healthy={}", deployment::status(update), update.healthy));
+    }
+    if let Some(obstacle) = observed.update_obstacle() {
+        out.push_str(&format!(" reason={obstacle:?}"));
     }
     if !job.waiting_for.is_empty() {
         out.push_str(&format!(" waiting_for={:?}", job.waiting_for.join("; ")));
@@ -282,6 +294,21 @@ mod tests {
         assert!(observed.keeps_failing(), "nobody knows how this one ends");
         observed.tasks[2] = next(TaskState::Running);
         assert!(!observed.keeps_failing(), "one failure that was made good");
+    }
+
+    #[test]
+    fn an_update_shows_the_pull_that_it_waits_for() {
+        let pull = "preparing n01: pulling db:2 (1MiB of 4MiB)";
+        let mut job = service("db", TaskCounts { desired: 1, outdated: 1, ..TaskCounts::default() });
+        job.deployment = Some(Deployment {
+            previous_version: 7,
+            status: DeploymentStatus::Running.into(),
+            reason: pull.to_owned(),
+            ..Deployment::default()
+        });
+        let observed = Observation { job, tasks: vec![task(1, 0, TaskState::Running)] };
+        assert_eq!(frame(&observed, false, Duration::ZERO, NOW)[1..], [format!("    {pull}")]);
+        assert!(line(&observed).ends_with(&format!(" reason=\"{pull}\"")), "{}", line(&observed));
     }
 
     #[test]

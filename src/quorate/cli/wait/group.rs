@@ -211,6 +211,7 @@ fn activity(context: &Context, observed: &Observation) -> String {
     parts.extend(
         observed.update().map(|one| if one.rollback_of > 0 { "rolling back" } else { "updating" }.to_owned()),
     );
+    parts.extend(observed.update_obstacle().map(str::to_owned));
     parts.extend(observed.unsettled().first().map(|one| task::summary(one, context.now())));
     parts.join(" · ")
 }

@@ -286,7 +286,8 @@ impl<'a> Builder<'a> {
         let tail = follow(self.context, &format!("building {}{target}", build.service), reader).await?;
         let status = child.wait().await?;
         if status.success() {
-            return Ok(Ok(std::fs::read_to_string(id_file)?.trim().to_owned()));
+            let id = std::fs::read_to_string(id_file).map(|id| id.trim().to_owned());
+            return Ok(id.map_err(|error| failed(build, &format!("docker build reported no image: {error}"))));
         }
         let failure =
             failed(build, &format!("docker build{target} ended with {status}")).detail(tail.join("\n"));

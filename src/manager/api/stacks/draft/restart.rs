@@ -16,8 +16,9 @@ pub(super) fn needed(state: &State, stack: &Stack, old: &Job, wanted: &JobSpec) 
         return None;
     }
     let stored = job.spec()?;
-    let digests = if pulls(&stack.rest, &job.name) { new_digests(stored, wanted) } else { BTreeMap::new() };
-    let has_new_image = !digests.is_empty();
+    let is_pulled = pulls(&stack.rest, &job.name);
+    let digests = new_digests(stored, wanted, is_pulled);
+    let has_new_image = is_pulled && !digests.is_empty();
     let is_requested = stack.rest.recreate.iter().any(|name| name == job.name.as_str());
     let needs_restart = is_requested || has_new_image || pb::job(state, job).has_failed;
     needs_restart.then(|| RolloutRestart {
@@ -28,13 +29,13 @@ pub(super) fn needed(state: &State, stack: &Stack, old: &Job, wanted: &JobSpec) 
     })
 }
 
-/// The digests of the containers whose tags now resolve to another image, by container.
-fn new_digests(stored: &JobSpec, wanted: &JobSpec) -> BTreeMap<String, String> {
+/// The digests that a restart sets, by container: those that were missing, and after a pull those of moved tags.
+fn new_digests(stored: &JobSpec, wanted: &JobSpec, is_pulled: bool) -> BTreeMap<String, String> {
     let mut digests = BTreeMap::new();
     for (name, container) in &wanted.containers {
         if let Some(digest) = &container.digest
             && let Some(pinned) = stored.containers.get(name)
-            && pinned.digest.as_ref() != Some(digest)
+            && pinned.digest.as_ref().is_none_or(|old| is_pulled && old != digest)
         {
             digests.insert(name.to_string(), digest.clone());
         }

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from e2e.harness.bed import MANAGERS, run
 from e2e.harness.checks import expect, expect_equal, passed
 from e2e.harness.cli import quorate
 from e2e.harness.engines import containers, expect_untouched
@@ -11,6 +12,7 @@ from e2e.images.registry import ADDRESS, USER, misbehaving, push
 
 PORT = 8001
 LAYER_BYTES = 200_000
+CONTAINERD_DOWNLOADS = "containerd/daemon/io.containerd.content.v1.content/ingest"
 
 
 def log_in(password: str) -> None:
@@ -26,6 +28,20 @@ def wrong_password() -> Iterator[None]:
     log_in("wrong")
     yield
     log_in(registry.behaviour.password)
+
+
+@contextmanager
+def full_disks() -> Iterator[None]:
+    """Leaves the engines less room for their downloads than a layer needs."""
+    mounted = []
+    for host in MANAGERS:
+        root, driver = run("on", host, "docker", "info", "--format", "{{.DockerRootDir}} {{.Driver}}").split()
+        downloads = f"{root}/{CONTAINERD_DOWNLOADS if driver == 'overlayfs' else 'tmp'}"
+        run("on", host, "mount", "--mkdir", "--types", "tmpfs", "--options", "size=64k", "full", downloads)
+        mounted.append((host, downloads))
+    yield
+    for host, downloads in mounted:
+        run("on", host, "umount", "--lazy", downloads)
 
 
 def refuses(title: str, services: dict[str, site.Service], *words: str) -> None:
@@ -49,6 +65,9 @@ def bad_updates() -> None:
     missing = {"type": "bind", "source": "/var/lib/missing", "target": "/missing", "bind": {"create_host_path": False}}
     refuses("a missing mount source", database(good, volumes=["data:/data", missing]), "/var/lib/missing")
     refuses("a missing device", database(good, devices=["/dev/missing"]), "/dev/missing")
+    large = push("db:large", "large", LAYER_BYTES)
+    with full_disks():
+        refuses("a full disk", database(large), "no space left on device")
     for fault, words in [
         ("limit", ["rate limit is reached"]),
         ("damage", ["does not match the digest"]),

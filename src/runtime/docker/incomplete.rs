@@ -30,7 +30,10 @@ pub(super) async fn inspect_image(engine: &Docker, reference: &str) -> Result<Im
     if let Some(known) = lock(&KNOWN).get(reference) {
         return Ok(known.clone());
     }
-    // On a task of its own, so that the container is removed even if the caller is cancelled.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the container must be removed even if the caller is cancelled"
+    )]
     let described = tokio::spawn(describe(engine.clone(), reference.to_owned())).await;
     let found = described.map_err(std::io::Error::from)??;
     if reference.contains("sha256:") {

@@ -30,7 +30,7 @@ struct Change {
     exit_code: i32,
     /// The fewest replicas that must respond at any time.
     budget: usize,
-    /// The leader is killed within this time after the first new task appears. The change cannot finish sooner.
+    /// The leader is killed within this time after the first new task or preparation. The change cannot finish sooner.
     kill_within: Duration,
     /// The replicas of each version afterwards.
     result: &'static [(&'static str, usize)],
@@ -163,10 +163,17 @@ async fn apply(
         anyhow::Ok(printed)
     };
     let fault = async {
-        until("the first new task", LIMIT, async || {
+        until("the first new task or preparation", LIMIT, async || {
             let tasks = tasks().await?;
-            let begun = tasks.iter().any(|task| before.iter().all(|old| old.id != task.id));
-            Ok(if begun { Poll::Done(()) } else { Poll::NotYet("there is none".to_owned()) })
+            let has_new_task = tasks.iter().any(|task| before.iter().all(|old| old.id != task.id));
+            // An update to a missing image never gets as far as a task.
+            let job = retry("the job", LIMIT, async || api.job("default", JOB).await).await?;
+            let is_preparing = job.deployment.is_some_and(|latest| latest.reason.starts_with("preparing"));
+            Ok(if has_new_task || is_preparing {
+                Poll::Done(())
+            } else {
+                Poll::NotYet("there is none".to_owned())
+            })
         })
         .await?;
         Clock::system().sleep(delay).await;

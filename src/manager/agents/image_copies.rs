@@ -17,7 +17,7 @@ use crate::core::Core;
 
 /// Each transfer buffers a few MiB on the leader. Further ones wait.
 const MAX_TRANSFERS: usize = 8;
-/// How many nodes are asked before the receiver is told that none could send.
+/// How many nodes are asked before the receiver is notified that none could send.
 const MAX_ASKED: usize = 3;
 /// How often a silent transfer checks that its source is still there.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ struct Source {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// How an agent is told which image a record means.
+/// The image of a record, as an order to an agent names it.
 pub(crate) fn held(copy: &ImageCopy) -> HeldImage {
     HeldImage {
         namespace: copy.namespace.clone(),

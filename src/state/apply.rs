@@ -30,27 +30,27 @@ pub struct Applied {
 /// and the replicated time, with what [follows from that](crate::clock).
 pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
     state.meta.applied = at;
-    crate::clock::advance(state, envelope.proposed_at);
+    let mut events = Vec::new();
+    crate::clock::advance(state, envelope.proposed_at, &mut events);
     if let Some(planned) = envelope.fence
         && planned != at.term
     {
-        return refused(at.index, Rejection::StaleFence { planned, term: at.term });
+        return refused(at.index, Rejection::StaleFence { planned, term: at.term }, events);
     }
     if let Some(request) = &envelope.request {
         match state.replay(&envelope.actor, request) {
             None => {}
-            Some(Err(rejection)) => return refused(at.index, rejection),
+            Some(Err(rejection)) => return refused(at.index, rejection, events),
             Some(Ok(record)) => {
                 return Applied {
                     revision: record.revision,
                     replayed: true,
                     outcome: record.answer.clone(),
-                    events: Vec::new(),
+                    events,
                 };
             }
         }
     }
-    let mut events = Vec::new();
     let outcome = run(state, at.index, envelope, &mut events);
     if envelope.audit.is_some() {
         let edit = &Edit::of(at.index, envelope);
@@ -104,8 +104,8 @@ impl Edit {
     }
 }
 
-fn refused(revision: Revision, rejection: Rejection) -> Applied {
-    Applied { revision, replayed: false, outcome: Err(rejection), events: Vec::new() }
+fn refused(revision: Revision, rejection: Rejection, events: Vec<Event>) -> Applied {
+    Applied { revision, replayed: false, outcome: Err(rejection), events }
 }
 
 fn run(

@@ -3,6 +3,7 @@
 //! No step can be known to be right when it happens, so each is recorded, and the opposite step undoes it. See
 //! `docs/internals/adr/0055-steps-of-time-can-be-undone.md`.
 
+mod events;
 mod rewrite;
 mod shift;
 mod steps;
@@ -139,7 +140,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &ClockOperation) -> Res
             if rewind.from_ms != tx.state.now().as_millis() || rewind.to_ms >= rewind.from_ms {
                 return Err(Rejection::new(ErrorKind::Conflict, "the time changed after this was planned"));
             }
-            steps::rewind(tx.state, rewind.to_ms);
+            tx.events.extend(events::of_step(tx.state, |state| steps::rewind(state, rewind.to_ms)));
         }
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }

@@ -29,12 +29,13 @@ type Decode = fn(&[u8]) -> Result<Arc<dyn Erased>, DecodeError>;
 /// The decoder of one [`Resource`].
 pub(crate) struct Kind {
     number: u32,
+    is_watched: bool,
     decode: Decode,
 }
 
 impl Kind {
     pub(crate) const fn of<T: Resource>() -> Self {
-        Self { number: T::KIND, decode: |bytes| Ok(Arc::new(T::decode(bytes)?)) }
+        Self { number: T::KIND, is_watched: T::WATCHED, decode: |bytes| Ok(Arc::new(T::decode(bytes)?)) }
     }
 }
 
@@ -170,6 +171,11 @@ impl State {
         };
         let range = table.map(|table| table.range((start, Bound::Excluded(end))));
         range.into_iter().flatten().map(|(_, stored)| stored)
+    }
+
+    /// The resources of all kinds whose changes produce events.
+    pub(crate) fn watched(&self) -> impl Iterator<Item = &Stored> {
+        operation::kinds().filter(|kind| kind.is_watched).flat_map(|kind| self.scan(kind.number, "", None))
     }
 
     /// The resources that were created, updated or deleted since `before`, each with its latest value. The cost is

@@ -1,6 +1,6 @@
 //! Every stored time, and what a step of time does to it.
 //!
-//! Revisions stay and there are no events: no object changes in a way that a plan or an etag depends on.
+//! Revisions stay: no object changes in a way that a plan or an etag depends on.
 //!
 //! These times are left alone:
 //! * those of audit events and runs, which record what the clock showed;

@@ -5,12 +5,12 @@ use std::cmp::Reverse;
 use quorate_base::Timestamp;
 
 use super::{
-    MAX_GAP, TOLERANCE, rewrite,
+    MAX_GAP, TOLERANCE, events, rewrite,
     shift::{ClockError, Shift},
     start_of, total_span,
 };
 use crate::{
-    State,
+    Event, State,
     access::audit_log,
     pb::{ClockHistory, ClockStep},
 };
@@ -24,10 +24,10 @@ const MAX_OUTAGE_MS: u64 = 30 * DAY_MS;
 const MAX_STEPS: usize = 32;
 
 /// Moves replicated time forward to the stamp of a command.
-pub(crate) fn advance(state: &mut State, stamp: Timestamp) {
+pub(crate) fn advance(state: &mut State, stamp: Timestamp, changes: &mut Vec<Event>) {
     let is_new_day = stamp.as_millis() / DAY_MS > state.now().as_millis() / DAY_MS;
     if state.is_leap(stamp) {
-        leap(state, stamp.as_millis());
+        changes.extend(events::of_step(state, |state| leap(state, stamp.as_millis())));
     }
     state.meta.now = state.meta.now.max(stamp);
     if is_new_day {

@@ -6,14 +6,14 @@ use quorate_base::Timestamp;
 use quorate_model::{JobId, Slot, proto::timestamp};
 use quorate_proto::api::{AccessToken, AuditEvent};
 use quorate_state::{
-    Command, NewTasks, Record, Resource as _,
+    Command, NewTasks, Object, Record, Resource as _,
     access::is_expired,
     clock::TOLERANCE,
     lab::Lab,
     pb::{self, access_operation::Kind as Access, clock_operation::Action},
 };
 
-use crate::{batch, generator, refusal, service, truth};
+use crate::{batch, generator, properties::check_events, refusal, service, truth};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_hours(1);
@@ -288,5 +288,26 @@ fn the_correction_of_a_setback_restores_jobs_and_nodes() {
         set_ahead(&mut lab, YEAR * 10);
         assert_eq!(Vec::from_iter(lab.state.jobs()), Vec::from_iter(before.jobs()));
         assert_eq!(Vec::from_iter(lab.state.nodes()), Vec::from_iter(before.nodes()));
+    }
+}
+
+#[test]
+fn watchers_learn_of_rewritten_times() {
+    for mut lab in random_clusters() {
+        let before = lab.state.clone();
+        lab.now = lab.now.saturating_sub(YEAR);
+        let step = rewind(&lab);
+        let applied = lab.apply(step.clone());
+        check_events(&before, &lab.state, &applied);
+        for deployment in lab.state.scan(pb::Deployment::KIND, "", None) {
+            assert!(applied.events.iter().any(|event| event.object == Object::Resource(deployment.clone())));
+        }
+
+        // Any command can carry the correction, even one that is refused.
+        let before = lab.state.clone();
+        lab.pass(YEAR);
+        let applied = lab.apply(step);
+        assert!(applied.outcome.is_err());
+        check_events(&before, &lab.state, &applied);
     }
 }

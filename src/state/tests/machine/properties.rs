@@ -44,7 +44,7 @@ fn key(event: &Event) -> Option<Key> {
 }
 
 /// Replaying the events over the old objects gives the new ones, and no event is empty.
-fn check_events(before: &State, after: &State, applied: &Applied) {
+pub(crate) fn check_events(before: &State, after: &State, applied: &Applied) {
     let mut replayed = objects(before);
     for event in &applied.events {
         assert_eq!(event.revision, after.applied().index);
@@ -105,8 +105,9 @@ fn step(lab: &mut Lab, envelope: &Envelope) -> Applied {
     let records = truth::records(&lab.state);
     assert_eq!(truth::records(&twin.state), records, "and the same state");
     truth::check_indexes(&lab.state);
-    // A step of time rewrites stored times without events. The module `clock` checks those.
+    // A step of time rewrites stored times that are otherwise fixed. The module `clock` checks those.
     if lab.state.clock_history() != before.clock_history() {
+        check_events(&before, &lab.state, &applied);
         return applied;
     }
     if applied.outcome.is_err() || applied.replayed {

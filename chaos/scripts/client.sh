@@ -15,6 +15,12 @@ check_here() {
         fail "the client depends on these crates of a node; make them part of the feature 'server'"
     fi
     cargo clippy "${client[@]}" -- -D warnings
+
+    crates=$(cargo tree --locked --package quorate-client --edges normal --prefix none --format '{p}')
+    if grep '^quorate-state ' <<<"$crates" >&2; then
+        fail "the client library depends on the state machine; keep that code behind quorate-wire's feature 'state'"
+    fi
+    cargo clippy --locked --package quorate-client -- -D warnings
 }
 
 build_for_macos() {

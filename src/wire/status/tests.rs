@@ -1,6 +1,6 @@
 use quorate_base::id::RequestId;
-use quorate_model::{ClusterVersion, JobId, Revision, TaskId, Term};
-use quorate_state::SeenTask;
+use quorate_model::{ClusterVersion, JobId, Name, Revision, TaskId, Term};
+use quorate_state::{ErrorKind, Rejection, SeenTask};
 
 use super::*;
 

@@ -4,6 +4,7 @@ pub(crate) mod complete;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod contexts_file;
+pub(crate) mod exit;
 pub(crate) mod failure;
 pub(crate) mod global;
 pub(crate) mod help;
@@ -69,7 +70,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::new(1, format!("cannot start: {error}")))
+        .map_err(|error| Failure::new(exit::ERROR, format!("cannot start: {error}")))
 }
 
 fn log_verbosely(verbosity: u8) -> Result<(), Failure> {
@@ -79,7 +80,7 @@ fn log_verbosely(verbosity: u8) -> Result<(), Failure> {
         _ => "debug,quorate_client=trace",
     };
     let config = LogConfig { filter: filter.to_owned(), format: Format::Text, identity: Identity::Anonymous };
-    logging::init(config).map(drop).map_err(|error| Failure::new(1, error.to_string()))
+    logging::init(config).map(drop).map_err(|error| Failure::new(exit::ERROR, error.to_string()))
 }
 
 /// Runs a command that needs a connection to the cluster.

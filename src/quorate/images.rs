@@ -11,6 +11,7 @@ use quorate_model::image::{PREFIX, check_blobs};
 use quorate_wire::api::{CheckImageRequest, CreateImageRequest, UploadImageBlobRequest};
 
 use self::archive::Archive;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 /// A new leader lacks what the old one received, so an upload may have to start again.
@@ -62,9 +63,12 @@ pub(crate) async fn push(
         .unwrap_or_else(|error| Err(error.into()));
     let archive = saved.map_err(|error| unreadable(&error))?;
     let blobs: Vec<_> = archive.blobs.iter().map(|(_, blob)| blob.clone()).collect();
-    check_blobs(name, &blobs).map_err(|invalid| Failure::new(5, invalid.to_string()))?;
+    check_blobs(name, &blobs).map_err(|invalid| Failure::new(exit::INVALID, invalid.to_string()))?;
     if blobs.first().is_none_or(|first| reference(namespace, name, &first.digest) != image.reference) {
-        return Err(Failure::new(1, format!("another build replaced the image of {name}: try again")));
+        return Err(Failure::new(
+            exit::ERROR,
+            format!("another build replaced the image of {name}: try again"),
+        ));
     }
     let create = CreateImageRequest {
         namespace: namespace.to_owned(),
@@ -73,8 +77,10 @@ pub(crate) async fn push(
         request_id: String::new(),
         files: false,
     };
-    let mut failure =
-        Failure::new(9, format!("the leader kept changing during the upload of {name}: try again"));
+    let mut failure = Failure::new(
+        exit::UNAVAILABLE,
+        format!("the leader kept changing during the upload of {name}: try again"),
+    );
     for _ in 0..ATTEMPTS {
         Box::pin(upload(client, namespace, &archive, progress)).await?;
         if let Err(error) = client.create_image(create.clone()).await {
@@ -98,8 +104,11 @@ pub(crate) async fn is_stored(client: &Client, image: &CheckImageRequest) -> Res
         }
     };
     tokio::time::timeout(COPY_TIMEOUT, poll).await.map_err(|_| {
-        Failure::new(9, format!("a majority of the managers did not copy {} in time", image.reference))
-            .hint("check their free disk space and their logs, then try again")
+        Failure::new(
+            exit::UNAVAILABLE,
+            format!("a majority of the managers did not copy {} in time", image.reference),
+        )
+        .hint("check their free disk space and their logs, then try again")
     })?
 }
 
@@ -131,7 +140,7 @@ async fn upload(
 }
 
 fn unreadable(error: &io::Error) -> Failure {
-    let failure = Failure::new(1, format!("cannot export the image with docker save: {error}"));
+    let failure = Failure::new(exit::ERROR, format!("cannot export the image with docker save: {error}"));
     if error.to_string().to_lowercase().contains("no space left") {
         failure.hint("the export needs room in TMPDIR, which defaults to /var/tmp")
     } else {

@@ -15,6 +15,7 @@ use self::meter::Meter;
 pub(crate) use self::sink::Sink;
 pub(crate) use self::source::Source;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
 use crate::render::style::Tint;
@@ -85,11 +86,11 @@ async fn stopped() -> Failure {
     let (Ok(mut interrupt), Ok(mut terminate)) =
         (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
     else {
-        return Failure::new(1, "cannot handle signals");
+        return Failure::new(exit::ERROR, "cannot handle signals");
     };
     let exit = tokio::select! {
-        _ = interrupt.recv() => 130,
-        _ = terminate.recv() => 143,
+        _ = interrupt.recv() => exit::INTERRUPTED,
+        _ = terminate.recv() => exit::TERMINATED,
     };
     Failure::new(exit, "the transfer was cancelled")
 }

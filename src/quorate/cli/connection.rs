@@ -12,6 +12,7 @@ use quorate_wire::api::{GetCaRequest, ListManagersRequest};
 use super::contexts_file::{Contexts, MAX_BYTES, Saved};
 use super::failure::Failure;
 use super::global::Global;
+use crate::cli::exit;
 
 pub(crate) const DEFAULT_MANAGER: &str = "127.0.0.1:7420";
 /// The longest that refreshing a context may delay a command.
@@ -69,7 +70,7 @@ pub(crate) fn security(saved: &Saved) -> Result<Security, Failure> {
     let implies_tls = [&saved.ca, &saved.token, &saved.cert].iter().any(|part| part.is_some())
         || saved.managers.iter().any(|address| address.starts_with("https://"));
     let mode = match &saved.security {
-        Some(text) => text.parse::<Mode>().map_err(|error| Failure::new(5, error.to_string()))?,
+        Some(text) => text.parse::<Mode>().map_err(|error| Failure::new(exit::INVALID, error.to_string()))?,
         None if implies_tls => Mode::Mtls,
         None => Mode::default(),
     };
@@ -77,10 +78,10 @@ pub(crate) fn security(saved: &Saved) -> Result<Security, Failure> {
         return Ok(security);
     }
     if saved.cert.is_some() != saved.key.is_some() {
-        return Err(Failure::new(2, "a client certificate needs both --tls-cert and --tls-key"));
+        return Err(Failure::new(exit::USAGE, "a client certificate needs both --tls-cert and --tls-key"));
     }
     let tls = Tls::client(saved.ca.as_deref(), saved.cert.as_deref().zip(saved.key.as_deref()));
-    let tls = tls.map_err(|error| Failure::new(5, error.to_string()))?;
+    let tls = tls.map_err(|error| Failure::new(exit::INVALID, error.to_string()))?;
     #[cfg(feature = "server")]
     if let Ok(dir) = quorate_daemon::node::dir::NodeDir::locate(saved.node_dir.as_deref()) {
         tls.set_local_routes(dir.local_routes());
@@ -102,7 +103,9 @@ pub(crate) fn client(saved: &Saved, options: Options) -> Result<Client, Failure>
     let learns = options.learns && !saved.balanced;
     let client = Client::new(&managers, Options { security, learns, ..options })?;
     match token {
-        Some(token) => client.with_token(&token).map_err(|error| Failure::new(5, error.to_string())),
+        Some(token) => {
+            client.with_token(&token).map_err(|error| Failure::new(exit::INVALID, error.to_string()))
+        }
         None => Ok(client),
     }
 }
@@ -141,8 +144,9 @@ pub(crate) async fn refresh(client: &Client, name: &str, before: &Saved) {
 /// Reads a token, certificate or key from a file, or from standard input for `-`.
 pub(crate) fn read_secret(path: impl AsRef<Path>) -> Result<String, Failure> {
     let path = path.as_ref();
-    let invalid =
-        |why: &dyn std::fmt::Display| Failure::new(5, format!("cannot read {}: {why}", path.display()));
+    let invalid = |why: &dyn std::fmt::Display| {
+        Failure::new(exit::INVALID, format!("cannot read {}: {why}", path.display()))
+    };
     let input: Box<dyn Read> = if path == Path::new("-") {
         Box::new(std::io::stdin())
     } else {

@@ -19,6 +19,7 @@ use super::failure::Failure;
 use super::global::{Consistency, Global};
 use super::output::Output;
 use super::print::{Printer, print};
+use crate::cli::exit;
 use crate::render::network::GatewayPorts;
 
 /// Default timeout of commands that wait for tasks.
@@ -135,7 +136,7 @@ impl Context {
                 let message = format!(
                     "--request-id identifies one write, but this command makes {writes}: run them separately"
                 );
-                Err(Failure::new(2, message))
+                Err(Failure::new(exit::USAGE, message))
             }
             given => Ok(given.clone().unwrap_or_default()),
         }
@@ -154,7 +155,7 @@ impl Context {
         let Some(limit) = self.global.timeout else { return work.await };
         tokio::time::timeout(limit.saturating_add(TIMEOUT_SLACK), work).await.unwrap_or_else(|_| {
             let message = format!("no complete response within {}", format_duration(limit));
-            Err(Failure::new(9, message).hint("increase --timeout, or narrow the query"))
+            Err(Failure::new(exit::UNAVAILABLE, message).hint("increase --timeout, or narrow the query"))
         })
     }
 
@@ -216,7 +217,7 @@ fn check_consistency(global: &Global) -> Result<(), Failure> {
     let bounded = global.min_revision.is_some() || global.max_staleness.is_some();
     if global.consistency == Consistency::Bounded && !bounded {
         let message = "--consistency bounded needs --min-revision or --max-staleness";
-        return Err(Failure::new(2, message));
+        return Err(Failure::new(exit::USAGE, message));
     }
     Ok(())
 }
@@ -230,7 +231,7 @@ pub(crate) fn stale() -> Option<common::ReadOptions> {
 }
 
 pub(crate) fn name(what: &str, text: &str) -> Result<Name, Failure> {
-    Name::parse(what, text).map_err(|invalid| Failure::new(5, invalid.to_string()))
+    Name::parse(what, text).map_err(|invalid| Failure::new(exit::INVALID, invalid.to_string()))
 }
 
 fn job_key(text: &str, namespace: Option<&Name>) -> Result<JobKey, Failure> {
@@ -240,7 +241,7 @@ fn job_key(text: &str, namespace: Option<&Name>) -> Result<JobKey, Failure> {
     };
     if namespace.is_some_and(|asked| *asked != space) {
         let message = format!("{text} and --namespace contradict each other: specify the namespace once");
-        return Err(Failure::new(5, message));
+        return Err(Failure::new(exit::INVALID, message));
     }
     let job = name("job", job)?;
     Ok(JobKey { namespace: space.to_string(), name: job.to_string() })

@@ -12,6 +12,7 @@ use quorate_pki::Mode;
 use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
+use crate::cli::exit;
 
 pub(super) const MAX_BYTES: u64 = 1 << 20;
 
@@ -90,7 +91,7 @@ impl Contexts {
 
     fn read(path: &Path) -> Result<Self, Failure> {
         let broken = |why: String| {
-            Failure::new(5, format!("{}: {}", path.display(), why.trim_end()))
+            Failure::new(exit::INVALID, format!("{}: {}", path.display(), why.trim_end()))
                 .hint("fix or delete the file; quorate context set NAME creates a new one")
         };
         let text = match fs::metadata(path) {
@@ -109,9 +110,13 @@ impl Contexts {
     /// Changes the file under a lock, so that concurrent commands lose no update.
     pub(crate) fn update<T>(change: impl FnOnce(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
         let Some(path) = path() else {
-            return Err(Failure::new(1, "cannot locate the contexts file: set HOME or XDG_CONFIG_HOME"));
+            return Err(Failure::new(
+                exit::ERROR,
+                "cannot locate the contexts file: set HOME or XDG_CONFIG_HOME",
+            ));
         };
-        let failed = |error| Failure::new(1, format!("{}: cannot be written: {error}", path.display()));
+        let failed =
+            |error| Failure::new(exit::ERROR, format!("{}: cannot be written: {error}", path.display()));
         let dir = path.parent().unwrap_or(&path);
         let lock = user_files::create_private_dir(dir).and_then(|()| fs::File::open(dir)).map_err(failed)?;
         // Some network file systems cannot lock a directory. The write is still atomic there.
@@ -136,7 +141,7 @@ impl Contexts {
 
     pub(crate) fn get(&self, name: &str) -> Result<&Saved, Failure> {
         self.contexts.get(name).ok_or_else(|| {
-            let failure = Failure::new(6, format!("context {name:?} not found"));
+            let failure = Failure::new(exit::NOT_FOUND, format!("context {name:?} not found"));
             match did_you_mean(name, self.names()) {
                 Some(word) => failure.hint(format!("did you mean {word}?")),
                 None => failure.hint("quorate context ls    list the saved contexts"),

@@ -10,6 +10,7 @@ use quorate_wire::common::moment;
 use quorate_wire::status::{ApiError, Reason};
 use serde_json::{Value, json};
 
+use crate::cli::exit;
 use crate::render::Style;
 use crate::render::words::age;
 
@@ -104,7 +105,7 @@ impl Failure {
     /// Merges failures, keeping all details, the first failure's hints and the most severe exit code (failed
     /// job, then unplaced tasks, then timeout).
     pub(crate) fn of_all(failures: Vec<Self>) -> Option<Self> {
-        const BY_SEVERITY: [u8; 3] = [4, 3, 9];
+        const BY_SEVERITY: [u8; 3] = [exit::FAILED, exit::UNPLACED, exit::UNAVAILABLE];
         let rank = |failure: &Self| {
             BY_SEVERITY.iter().position(|exit| *exit == failure.exit).unwrap_or(BY_SEVERITY.len())
         };
@@ -124,7 +125,7 @@ impl Failure {
     /// Standard output cannot be written to.
     pub(crate) fn output(error: &io::Error) -> Self {
         let broken_pipe = error.kind() == io::ErrorKind::BrokenPipe;
-        Self { broken_pipe, ..Self::new(1, format!("cannot write to standard output: {error}")) }
+        Self { broken_pipe, ..Self::new(exit::ERROR, format!("cannot write to standard output: {error}")) }
     }
 
     /// Removes hints that contain `words`, such as a flag that the user already passed.
@@ -216,7 +217,7 @@ impl Failure {
 
 impl From<Problems> for Failure {
     fn from(problems: Problems) -> Self {
-        Self::new(5, "").with_problems(problems.0)
+        Self::new(exit::INVALID, "").with_problems(problems.0)
     }
 }
 
@@ -226,12 +227,12 @@ impl From<quorate_daemon::Error> for Failure {
         use quorate_daemon::{Error, ErrorKind};
         let Error { kind, message, hints, problems, others } = error;
         let exit = match kind {
-            ErrorKind::Failed => 1,
-            ErrorKind::Usage => 2,
-            ErrorKind::Invalid => 5,
-            ErrorKind::NotFound => 6,
-            ErrorKind::Conflict => 7,
-            ErrorKind::Unreachable => 9,
+            ErrorKind::Failed => exit::ERROR,
+            ErrorKind::Usage => exit::USAGE,
+            ErrorKind::Invalid => exit::INVALID,
+            ErrorKind::NotFound => exit::NOT_FOUND,
+            ErrorKind::Conflict => exit::CONFLICT,
+            ErrorKind::Unreachable => exit::UNAVAILABLE,
         };
         let report = Report { message, hints, problems, ..Report::default() };
         let first = Self { exit, report: Box::new(report), ..Self::default() };
@@ -242,10 +243,10 @@ impl From<quorate_daemon::Error> for Failure {
 impl From<PkiError> for Failure {
     fn from(error: PkiError) -> Self {
         let exit = match error {
-            PkiError::File { .. } => 1,
-            PkiError::Invalid(_) => 5,
-            PkiError::Refused(_) => 8,
-            PkiError::Unavailable(_) => 9,
+            PkiError::File { .. } => exit::ERROR,
+            PkiError::Invalid(_) => exit::INVALID,
+            PkiError::Refused(_) => exit::DENIED,
+            PkiError::Unavailable(_) => exit::UNAVAILABLE,
         };
         Self::new(exit, error.to_string())
     }
@@ -262,7 +263,7 @@ impl From<ClientError> for Failure {
                 failure
             }
             ClientError::Foreign { code, .. } => {
-                let mut failure = Self::new(1, error.to_string());
+                let mut failure = Self::new(exit::ERROR, error.to_string());
                 failure.report.code = Some((code_name(*code), "FOREIGN".to_owned()));
                 if *code == tonic::Code::Unimplemented {
                     failure = failure
@@ -280,7 +281,7 @@ impl From<ClientError> for Failure {
                 deadline(&error.to_string(), last.as_deref(), *outcome_unknown, request_id.as_deref(), tries)
             }
             ClientError::Address(_) | ClientError::NoManagers | ClientError::RequestId(_) => {
-                Self::new(5, error.to_string())
+                Self::new(exit::INVALID, error.to_string())
             }
         };
         if matches!(error, ClientError::Unreachable { .. } | ClientError::Deadline { .. })
@@ -340,7 +341,7 @@ fn deadline(
     };
     let mut failure = Failure::of_api(&finding);
     // A timeout is retryable regardless of earlier errors.
-    failure.exit = 9;
+    failure.exit = exit::UNAVAILABLE;
     if outcome_unknown {
         failure.report.details.push("the write may or may not have been committed".to_owned());
     }

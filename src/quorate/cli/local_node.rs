@@ -13,12 +13,14 @@ use quorate_pki::{ManagerAddresses, Mode, Role};
 use super::connection::DEFAULT_MANAGER;
 use super::contexts_file::{Contexts, Saved};
 use super::failure::Failure;
+use crate::cli::exit;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A client that uses the node's own certificate.
 pub(crate) fn client(dir: &NodeDir, options: Options) -> Result<Client, Failure> {
-    let security = Mode::Mtls.load(&dir.tls()).map_err(|error| Failure::new(5, error.to_string()))?;
+    let security =
+        Mode::Mtls.load(&dir.tls()).map_err(|error| Failure::new(exit::INVALID, error.to_string()))?;
     if let Some(tls) = security.tls() {
         tls.set_local_routes(dir.local_routes());
     }

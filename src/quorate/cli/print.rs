@@ -10,6 +10,7 @@ use super::failure::Failure;
 use super::global::Global;
 use super::list::ListArgs;
 use super::output::Output;
+use crate::cli::exit;
 use crate::render::Style;
 use crate::render::style::Color;
 use crate::render::table::{self, Column, Layout};
@@ -93,8 +94,10 @@ impl Printer {
     pub(crate) fn document<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         let text = document(&self.output, value);
         print(&text.map_err(|why| match self.output {
-            Output::Template(_) => Failure::new(2, why).hint("quorate help output    show example templates"),
-            _ => Failure::new(1, format!("cannot serialize the response: {why}")),
+            Output::Template(_) => {
+                Failure::new(exit::USAGE, why).hint("quorate help output    show example templates")
+            }
+            _ => Failure::new(exit::ERROR, format!("cannot serialize the response: {why}")),
         })?)
     }
 
@@ -140,7 +143,7 @@ pub(crate) fn document<T: Serialize>(output: &Output, value: &T) -> Result<Strin
 }
 
 fn unknown_column(why: String) -> Failure {
-    Failure::new(2, why).hint("quorate help filters    list the available columns")
+    Failure::new(exit::USAGE, why).hint("quorate help filters    list the available columns")
 }
 
 /// Prompts for confirmation unless `--yes` was given. Fails if the user declines or cannot be prompted.
@@ -156,16 +159,16 @@ pub(crate) fn confirm(global: &Global, question: &str) -> Result<(), Failure> {
         () => {
             let _ = write!(io::stderr(), "{} [y/N] ", sanitize(question));
             let mut line = String::new();
-            io::stdin()
-                .read_line(&mut line)
-                .map_err(|error| Failure::new(1, format!("cannot read the confirmation: {error}")))?;
+            io::stdin().read_line(&mut line).map_err(|error| {
+                Failure::new(exit::ERROR, format!("cannot read the confirmation: {error}"))
+            })?;
             return match line.trim().to_lowercase().as_str() {
                 "y" | "yes" => Ok(()),
-                _ => Err(Failure::new(1, "nothing was changed")),
+                _ => Err(Failure::new(exit::ERROR, "nothing was changed")),
             };
         }
     };
-    Err(Failure::new(2, format!("{why}: {question}")).hint("add --yes to confirm"))
+    Err(Failure::new(exit::USAGE, format!("{why}: {question}")).hint("add --yes to confirm"))
 }
 
 /// Prints a line to standard output.

@@ -21,13 +21,14 @@ use quorate_wire::status::Reason;
 
 use self::deployment::Follower;
 use self::display::Display;
-pub(crate) use self::errors::{FAILED, INTERRUPTED, TIMED_OUT, given_up};
+pub(crate) use self::errors::given_up;
 use self::errors::{failed, interrupted, key, timed_out};
 use self::pulls::Pulls;
 use self::verdict::{Judge, Verdict};
 use super::context::{Context, JobKey, stale};
 use super::failure::Failure;
 use super::watch::feed::{Feed, FeedEvent};
+use crate::cli::exit;
 use crate::render::progress::Observation;
 
 /// Polling interval after a change.
@@ -87,7 +88,7 @@ pub(crate) async fn interruptible<T>(work: impl Future<Output = Result<T, Failur
     tokio::select! {
         done = work => done,
         // Without a signal handler the default one still ends the process.
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::silent(INTERRUPTED)),
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::silent(exit::INTERRUPTED)),
     }
 }
 
@@ -126,7 +127,10 @@ async fn watch(
         match seen {
             Seen::Gone if waiting.goal == Goal::Purged => return Ok(None),
             Seen::Gone => {
-                return Err(Failure::new(1, format!("job {} was removed while waiting", key(waiting))));
+                return Err(Failure::new(
+                    exit::ERROR,
+                    format!("job {} was removed while waiting", key(waiting)),
+                ));
             }
             Seen::Nothing => {}
             Seen::Observation(observed) if judge.has_exited(&observed) => return Ok(Some(observed.job)),
@@ -212,7 +216,9 @@ fn show(
         Verdict::Verifying(left) => Ok(Step::After(delay.min(left))),
         Verdict::Done => Ok(Step::Done),
         Verdict::Failed => Err(failed(waiting, observed, context.now())),
-        Verdict::Stopped => Err(Failure::new(1, format!("job {} was stopped while waiting", key(waiting)))),
+        Verdict::Stopped => {
+            Err(Failure::new(exit::ERROR, format!("job {} was stopped while waiting", key(waiting))))
+        }
         Verdict::GivenUp => Err(given_up(&key(waiting), observed, context.now())),
         Verdict::Unplaced => Err(timed_out(context, waiting, Some(observed))),
     }
@@ -319,6 +325,6 @@ mod tests {
             }
         };
         let ended: Result<(), Failure> = interruptible(work).await;
-        assert_eq!(ended.unwrap_err().exit, INTERRUPTED);
+        assert_eq!(ended.unwrap_err().exit, exit::INTERRUPTED);
     }
 }

@@ -11,15 +11,13 @@ use quorate_wire::api::{CheckAccessRequest, WhoAmIRequest};
 #[cfg(feature = "server")]
 pub(crate) use self::token::create_admin_token;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 #[cfg(feature = "server")]
 use crate::cli::node_flags::DirArgs;
 use crate::cli::with_client;
 use crate::render;
-
-/// The exit code of a denial.
-const DENIED: u8 = 8;
 
 const WHOAMI: &str = "\
 Examples:
@@ -97,5 +95,5 @@ async fn can(context: &Context, args: CanArgs) -> Result<(), Failure> {
     let response = context.client.check_access(request).await?;
     let word = if response.allowed { "yes" } else { "no" };
     context.written(&serde_json::json!({ "allowed": response.allowed }), word, || word.to_owned())?;
-    if response.allowed { Ok(()) } else { Err(Failure::silent(DENIED)) }
+    if response.allowed { Ok(()) } else { Err(Failure::silent(exit::DENIED)) }
 }

@@ -11,6 +11,7 @@ use clap::Subcommand;
 use quorate_pki::PkiError;
 
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -68,10 +69,10 @@ pub(crate) async fn run(context: &Context, command: CaCommand) -> Result<(), Fai
 
 fn failure(error: PkiError) -> Failure {
     let exit = match error {
-        PkiError::File { .. } => 1,
-        PkiError::Invalid(_) => 5,
-        PkiError::Refused(_) => 8,
-        PkiError::Unavailable(_) => 9,
+        PkiError::File { .. } => exit::ERROR,
+        PkiError::Invalid(_) => exit::INVALID,
+        PkiError::Refused(_) => exit::DENIED,
+        PkiError::Unavailable(_) => exit::UNAVAILABLE,
     };
     Failure::new(exit, error.to_string())
 }
@@ -90,9 +91,7 @@ async fn wait<T>(
             context.clock.sleep(POLL_INTERVAL).await;
         }
     };
-    let timed_out = |_| {
-        Failure::new(crate::cli::wait::TIMED_OUT, "timed out; the change continues in the background")
-            .hint(hint)
-    };
+    let timed_out =
+        |_| Failure::new(exit::UNAVAILABLE, "timed out; the change continues in the background").hint(hint);
     tokio::time::timeout(context.wait_timeout(), poll).await.map_err(timed_out)?
 }

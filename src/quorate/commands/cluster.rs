@@ -29,18 +29,10 @@ use quorate_wire::api::{GetClusterStatusRequest, ManagerRole};
 
 use self::members::{AddArgs, MembersArgs, ReplaceArgs, TransferArgs};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::with_client;
-
-/// Exit code: manager states have diverged.
-pub(super) const DIFFERENT: u8 = 1;
-
-/// Exit code: the request conflicts with existing state.
-pub(super) const CONFLICT: u8 = 7;
-
-/// Exit code: no leader is available.
-pub(super) const NO_LEADER: u8 = 9;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -127,7 +119,7 @@ pub(super) async fn check_credentials(context: &Context) -> Result<(), Failure> 
 }
 
 pub(super) fn no_manager() -> Failure {
-    Failure::new(NO_LEADER, "no manager is reachable")
+    Failure::new(exit::UNAVAILABLE, "no manager is reachable")
         .hint("start the managers, or pass their addresses with --manager HOST:PORT,…")
         .hint(crate::cli::failure::no_cluster_hint())
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use clap_complete::env::Shells;
 
 use crate::cli::complete;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::print;
 
@@ -31,8 +32,8 @@ pub(super) fn run(shell: clap_complete::Shell) -> Result<(), Failure> {
             "quorate",
             &mut script,
         ),
-        None => return Err(Failure::new(5, format!("completion for {shell} is not supported"))),
+        None => return Err(Failure::new(exit::INVALID, format!("completion for {shell} is not supported"))),
     };
-    written.map_err(|error| Failure::new(1, error.to_string()))?;
+    written.map_err(|error| Failure::new(exit::ERROR, error.to_string()))?;
     print(String::from_utf8_lossy(&script).trim())
 }

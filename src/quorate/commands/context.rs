@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::cli::connection;
 use crate::cli::contexts_file::{self, Contexts, Saved};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
@@ -145,8 +146,9 @@ const COLUMNS: &[Column<Row>] = &[
 pub(super) fn run(global: &Global, command: ContextCommand) -> Result<(), Failure> {
     let contexts = Contexts::load()?;
     let or_current = |name: Option<String>| {
-        name.or_else(|| contexts.current.clone())
-            .ok_or_else(|| Failure::new(6, "no current context is set").hint("quorate context use NAME"))
+        name.or_else(|| contexts.current.clone()).ok_or_else(|| {
+            Failure::new(exit::NOT_FOUND, "no current context is set").hint("quorate context use NAME")
+        })
     };
     let printer = Printer::new(global);
     match command {
@@ -173,11 +175,11 @@ pub(super) fn run(global: &Global, command: ContextCommand) -> Result<(), Failur
             let mut saved = contexts.get(&or_current(name.or_else(|| global.context.clone()))?)?.clone();
             saved.add_managers_of_node();
             let text = toml::to_string(&Saved { node_dir: None, ..saved });
-            print(text.map_err(|error| Failure::new(1, error.to_string()))?.trim_end())
+            print(text.map_err(|error| Failure::new(exit::ERROR, error.to_string()))?.trim_end())
         }
         ContextCommand::Import { name, file } => {
             let saved: Saved = contexts_file::parse(&connection::read_secret(&file)?)
-                .map_err(|why| Failure::new(5, format!("{}: {why}", file.display())))?;
+                .map_err(|why| Failure::new(exit::INVALID, format!("{}: {why}", file.display())))?;
             if contexts.contexts.contains_key(&name) {
                 confirm(global, &format!("Replace context {name}?"))?;
             }
@@ -193,7 +195,7 @@ pub(super) fn run(global: &Global, command: ContextCommand) -> Result<(), Failur
                 connection::overridden(global, contexts.contexts.get(&name).cloned().unwrap_or_default())?;
             if refresh && (saved.ca.is_none() || global.balanced) {
                 return Err(Failure::new(
-                    2,
+                    exit::USAGE,
                     "--refresh needs the cluster's own CA (--tls-ca), and no --balanced",
                 ));
             }
@@ -224,10 +226,13 @@ fn update(
 }
 
 fn save(global: &Global, name: &str, saved: Saved) -> Result<(), Failure> {
-    let invalid = |why: String| Failure::new(5, why);
+    let invalid = |why: String| Failure::new(exit::INVALID, why);
     Name::parse("context", name).map_err(|error| invalid(error.to_string()))?;
     if saved.managers.is_empty() {
-        return Err(Failure::new(2, format!("context {name} needs managers: add --manager HOST:PORT,…")));
+        return Err(Failure::new(
+            exit::USAGE,
+            format!("context {name} needs managers: add --manager HOST:PORT,…"),
+        ));
     }
     saved.check().map_err(invalid)?;
     connection::security(&saved)?;

@@ -8,6 +8,7 @@ use quorate_wire::common::FileOwner;
 
 use super::volume::qualify;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::transfer::{self, Sink, Source, TransferArgs};
 
@@ -124,7 +125,7 @@ impl Remote {
 }
 
 pub(super) async fn run(context: &Context, args: CopyArgs) -> Result<(), Failure> {
-    args.check().map_err(|why| Failure::new(2, why))?;
+    args.check().map_err(|why| Failure::new(exit::USAGE, why))?;
     let source = match &args.source {
         Endpoint::Stream => Source::archive(None).await?,
         Endpoint::Local(path) => Source::files(path).await?,

@@ -11,6 +11,7 @@ use quorate_wire::api::{
 use super::job::write::{Accepted, settle};
 use super::job::{get_request, version_arg};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
@@ -93,7 +94,7 @@ impl Target {
         let text = &self.deployment;
         let Some((job, version)) = text.split_once('@') else { return Ok((context.job(text)?, 0)) };
         let version = version_arg(version)
-            .map_err(|why| Failure::new(2, format!("invalid deployment {text:?}: {why}")))?;
+            .map_err(|why| Failure::new(exit::USAGE, format!("invalid deployment {text:?}: {why}")))?;
         Ok((context.job(job)?, version))
     }
 }
@@ -179,7 +180,7 @@ async fn status(context: &Context, target: Target) -> Result<(), Failure> {
     let tasks = if latest { pages::tasks(context, request).await?.tasks } else { Vec::new() };
     let layout = context.printer.layout(&ListArgs::default());
     let text = details(&deployment, latest.then_some((&job, tasks.as_slice())), &layout, context.now());
-    print(&text.map_err(|why| Failure::new(2, why))?)
+    print(&text.map_err(|why| Failure::new(exit::USAGE, why))?)
 }
 
 async fn list(context: &Context, job: Option<String>, args: ListArgs) -> Result<(), Failure> {

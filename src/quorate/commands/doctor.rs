@@ -5,6 +5,7 @@ use quorate_daemon::node::dir::NodeDir;
 use quorate_daemon::node::doctor::{examine, obstacles_after_setup};
 use quorate_network::doctor::{Check, Outcome};
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
@@ -47,7 +48,11 @@ pub(super) fn run(global: &Global, args: &DoctorArgs) -> Result<(), Failure> {
     let layout = Layout { width: None, ..printer.layout(&ListArgs::default()) };
     let draw = || table::draw(&COLUMNS, &checks, &layout, printer.now());
     printer.list(&serde_json::json!({ "checks": checks }), &checks, |check| check.name.clone(), draw)?;
-    if checks.iter().any(|check| check.result == Outcome::Failed) { Err(Failure::silent(1)) } else { Ok(()) }
+    if checks.iter().any(|check| check.result == Outcome::Failed) {
+        Err(Failure::silent(exit::ERROR))
+    } else {
+        Ok(())
+    }
 }
 
 /// Warns of what keeps traffic from a node that was just set up.

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand, ValueHint};
 use quorate_wire::api::{AcmeDirectory, GetGatewayRequest, GetGatewayResponse, UpdateGatewayRequest};
 
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::render::gateway::{certificates, route_url, routes};
@@ -102,7 +103,10 @@ async fn list_routes(context: &Context) -> Result<(), Failure> {
     let request = GetGatewayRequest { include_routes: true, ..request(context) };
     let found = context.client.get_gateway(request).await?;
     let Some(total) = found.total_routes else {
-        return Err(Failure::new(1, "the manager is too old to list routes: use quorate service ls"));
+        return Err(Failure::new(
+            exit::ERROR,
+            "the manager is too old to list routes: use quorate service ls",
+        ));
     };
     let printer = &context.printer;
     let gateway = context.gateway_ports().await;
@@ -130,8 +134,10 @@ fn url(directory: &str) -> &str {
 
 fn read(path: &Path) -> Result<String, Failure> {
     let text = File::open(path).and_then(|file| std::io::read_to_string(file.take(MAX_READ_BYTES)));
-    match text.map_err(|error| Failure::new(5, format!("cannot read {}: {error}", path.display())))? {
-        text if text.is_empty() => Err(Failure::new(5, format!("{} is empty", path.display()))),
+    match text
+        .map_err(|error| Failure::new(exit::INVALID, format!("cannot read {}: {error}", path.display())))?
+    {
+        text if text.is_empty() => Err(Failure::new(exit::INVALID, format!("{} is empty", path.display()))),
         text => Ok(text),
     }
 }

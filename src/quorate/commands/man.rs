@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, CommandFactory as _, ValueHint};
 
 use super::Cli;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::help;
 
@@ -25,5 +26,6 @@ pub(super) fn run(dir: &Path) -> Result<(), Failure> {
     let written = std::fs::create_dir_all(dir)
         .and_then(|()| clap_mangen::generate_to(Cli::command(), dir))
         .and_then(|()| help::manual().try_for_each(|(name, page)| std::fs::write(dir.join(name), page)));
-    written.map_err(|error| Failure::new(1, format!("{}: cannot be written: {error}", dir.display())))
+    written
+        .map_err(|error| Failure::new(exit::ERROR, format!("{}: cannot be written: {error}", dir.display())))
 }

@@ -12,6 +12,7 @@ use quorate_wire::common::duration;
 
 use super::secret::input;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::say;
@@ -128,10 +129,10 @@ async fn get(context: &Context) -> Result<GetNotificationsResponse, Failure> {
 /// Reads a text that must not be empty from a file, standard input or a prompt.
 fn read(context: &Context, file: Option<&Path>, what: &str) -> Result<String, Failure> {
     let bytes = input::read(&context.global, file, what)?;
-    let text =
-        String::from_utf8(bytes).map_err(|_| Failure::new(5, format!("the {what} is not UTF-8 text")))?;
+    let text = String::from_utf8(bytes)
+        .map_err(|_| Failure::new(exit::INVALID, format!("the {what} is not UTF-8 text")))?;
     match text.trim_start_matches('\u{feff}').trim() {
-        "" => Err(Failure::new(5, format!("the {what} is empty"))),
+        "" => Err(Failure::new(exit::INVALID, format!("the {what} is empty"))),
         text => Ok(text.to_owned()),
     }
 }
@@ -139,7 +140,7 @@ fn read(context: &Context, file: Option<&Path>, what: &str) -> Result<String, Fa
 async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
     let SetArgs { name, url, format, namespaces, kinds, group_wait, secret_file, target_ca } = args;
     if name.contains("://") {
-        return Err(Failure::new(2, "the target's name comes first: quorate notify set NAME URL"));
+        return Err(Failure::new(exit::USAGE, "the target's name comes first: quorate notify set NAME URL"));
     }
     if let Some(namespace) = context.namespace.as_ref().filter(|_| namespaces.is_empty()) {
         say(&format!(
@@ -182,7 +183,9 @@ async fn test(context: &Context, name: String) -> Result<(), Failure> {
     let leader = response.meta.as_ref().map_or("", |meta| &meta.manager);
     if !response.delivered {
         let message = format!("manager {leader} cannot deliver to {name}: {}", printable(&response.error));
-        return Err(Failure::new(1, message).hint(format!("quorate notify set {name}    correct the URL")));
+        return Err(
+            Failure::new(exit::ERROR, message).hint(format!("quorate notify set {name}    correct the URL"))
+        );
     }
     context.written(&response, &name, || format!("{name} accepted a test message from manager {leader}"))
 }

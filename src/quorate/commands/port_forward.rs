@@ -21,6 +21,7 @@ use super::job::warn;
 use super::task::exec::{target, terminal::signals};
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
 use crate::cli::wait::has_reason;
@@ -128,7 +129,7 @@ pub(super) async fn run(context: &Context, args: PortForwardArgs) -> Result<(), 
 async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Failure> {
     let bound = TcpListener::bind(address).await.and_then(|listener| Ok((listener.local_addr()?, listener)));
     let (local, listener) = bound.map_err(|error| {
-        Failure::new(1, format!("cannot listen on {address}: {}", error_text(&error)))
+        Failure::new(exit::ERROR, format!("cannot listen on {address}: {}", error_text(&error)))
             .hint("choose another local port with LOCAL:REMOTE, or any free one with :REMOTE")
     })?;
     Ok((listener, local))

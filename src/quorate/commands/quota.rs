@@ -8,6 +8,7 @@ use quorate_model::quota::{CPU, DEVICE_PREFIX, JOBS, MEMORY, TASKS, check_resour
 use quorate_wire::api::{self, Quota};
 
 use crate::cli::context::{Context, name};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::render::caps::{self, Shown};
@@ -160,9 +161,9 @@ fn changes(args: &SetArgs) -> Result<api::SetQuotaRequest, Invalid> {
 }
 
 async fn set(context: &Context, args: &SetArgs) -> Result<(), Failure> {
-    let mut request = changes(args).map_err(|invalid| Failure::new(5, invalid.to_string()))?;
+    let mut request = changes(args).map_err(|invalid| Failure::new(exit::INVALID, invalid.to_string()))?;
     if request.limits.is_empty() && request.remove.is_empty() {
-        return Err(Failure::new(2, "no limit was given")
+        return Err(Failure::new(exit::USAGE, "no limit was given")
             .hint("add --cpu, --memory, --tasks, --jobs, --device or --cap"));
     }
     request.namespace = namespace(context, args.target.as_deref())?;
@@ -173,7 +174,7 @@ async fn set(context: &Context, args: &SetArgs) -> Result<(), Failure> {
     let layout = context.printer.layout(&ListArgs::default());
     let text = details(&quota, &[], &layout)
         .and_then(|text| caps::append(text, done.caps.as_slice(), Shown::Changed, &layout));
-    let text = text.map_err(|why| Failure::new(1, why))?;
+    let text = text.map_err(|why| Failure::new(exit::ERROR, why))?;
     context.written(&done, &quota.namespace, || text)
 }
 
@@ -184,7 +185,7 @@ async fn inspect(context: &Context, target: Option<&str>) -> Result<(), Failure>
     let layout = context.printer.layout(&ListArgs::default());
     let text = details(&quota, &found.jobs, &layout)
         .and_then(|text| caps::append(text, found.caps.as_slice(), Shown::All, &layout));
-    let text = text.map_err(|why| Failure::new(1, why))?;
+    let text = text.map_err(|why| Failure::new(exit::ERROR, why))?;
     context.written(&found, &quota.namespace, || text)
 }
 

@@ -3,8 +3,9 @@
 use clap::Subcommand;
 use quorate_wire::api::{ListLogEntriesRequest, ListLogEntriesResponse, LogEntry, MarkStateRequest};
 
-use super::cluster::{DIFFERENT, NO_LEADER, no_manager};
+use super::cluster::no_manager;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::render::raft::{self, Comparison};
@@ -35,9 +36,6 @@ Examples:
   quorate raft log show 4711
   # Show a range
   quorate raft log show 4711 4720";
-
-/// Exit code: the entry does not exist.
-const NOT_FOUND: u8 = 6;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RaftCommand {
@@ -131,7 +129,10 @@ fn show(context: &Context, response: &ListLogEntriesResponse) -> Result<(), Fail
 async fn entries(context: &Context, first: u64, last: Option<u64>) -> Result<(), Failure> {
     let last = last.unwrap_or(first);
     if last < first {
-        return Err(Failure::new(5, format!("the last entry, {last}, comes before the first, {first}")));
+        return Err(Failure::new(
+            exit::INVALID,
+            format!("the last entry, {last}, comes before the first, {first}"),
+        ));
     }
     let mut whole = ListLogEntriesResponse::default();
     let mut next = first;
@@ -153,10 +154,13 @@ async fn entries(context: &Context, first: u64, last: Option<u64>) -> Result<(),
         let manager = whole.meta.unwrap_or_default().manager;
         let begin = whole.first_index;
         let end = whole.last_index;
-        return Err(Failure::new(NOT_FOUND, format!("the log of {manager} has entries {begin} to {end}"))
-            .hint(
-                "older entries were compacted into a snapshot; another manager may still have them (--manager)",
-            ));
+        return Err(Failure::new(
+            exit::NOT_FOUND,
+            format!("the log of {manager} has entries {begin} to {end}"),
+        )
+        .hint(
+            "older entries were compacted into a snapshot; another manager may still have them (--manager)",
+        ));
     }
     show(context, &whole)
 }
@@ -196,13 +200,15 @@ fn judge(comparison: &Comparison, managers: usize) -> Result<(), Failure> {
                 format!("{} differs from {} at revision {revision}", other.join(", "), same.join(" and "))
             }
         };
-        return Err(Failure::new(DIFFERENT, message)
+        return Err(Failure::new(exit::ERROR, message)
             .hint("this is a bug: run quorate debug bundle and attach the archive to a report")
             .hint("stop the manager that differs, empty its data directory and restart it to copy the state from its peers"));
     }
     if same.len() < managers {
         let message = format!("{} of {managers} managers were compared", same.len());
-        return Err(Failure::new(NO_LEADER, message).hint("start the unreachable managers and try again"));
+        return Err(
+            Failure::new(exit::UNAVAILABLE, message).hint("start the unreachable managers and try again")
+        );
     }
     Ok(())
 }

@@ -13,11 +13,11 @@ use quorate_wire::api::{
 
 use crate::cli::complete;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::cli::wait::display::{Display, succeeded};
-use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
 use crate::render::scheduling::{MOVES, REBALANCES, job, progress, slot};
 use crate::render::table::draw;
 use crate::render::words::{job_name, task_count};
@@ -47,10 +47,6 @@ Examples:
   quorate rebalance cancel web";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Exit code: a rebalance failed.
-const FAILED: u8 = 4;
-/// Exit code of `plan --exit-code`: tasks would move.
-const MOVES_SUGGESTED: u8 = 10;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RebalanceCommand {
@@ -190,7 +186,7 @@ async fn suggest(context: &Context, key: &JobKey, exit_code: bool) -> Result<(),
         count => format!("{} would move. To apply: quorate rebalance start{scope}", task_count(count)),
     };
     context.printer.list(&plan, &plan.moves, slot, || plan_text(context, &plan, conclusion))?;
-    if exit_code && !plan.moves.is_empty() { Err(Failure::silent(MOVES_SUGGESTED)) } else { Ok(()) }
+    if exit_code && !plan.moves.is_empty() { Err(Failure::silent(exit::PLAN_CHANGES)) } else { Ok(()) }
 }
 
 async fn start(context: &Context, key: &JobKey, detach: bool) -> Result<(), Failure> {
@@ -201,7 +197,7 @@ async fn start(context: &Context, key: &JobKey, detach: bool) -> Result<(), Fail
         0 => "No rebalance started.".to_owned(),
         count => format!("Rebalancing {}.", job_count(count)),
     };
-    let text = plan_text(context, &plan, conclusion).map_err(|why| Failure::new(2, why))?;
+    let text = plan_text(context, &plan, conclusion).map_err(|why| Failure::new(exit::USAGE, why))?;
     if context.names_only() {
         plan.moves.iter().try_for_each(|one| print(&slot(one)))?;
     } else {
@@ -212,7 +208,7 @@ async fn start(context: &Context, key: &JobKey, detach: bool) -> Result<(), Fail
     }
     tokio::select! {
         end = Box::pin(follow(context, key, response.revision)) => end,
-        Ok(()) = tokio::signal::ctrl_c() => Err(unfinished(INTERRUPTED)),
+        Ok(()) = tokio::signal::ctrl_c() => Err(unfinished(exit::INTERRUPTED)),
     }
 }
 
@@ -242,16 +238,19 @@ async fn follow(context: &Context, key: &JobKey, revision: u64) -> Result<(), Fa
             counted_from = context.clock.monotonic();
         }
     }
-    Err(unfinished(TIMED_OUT))
+    Err(unfinished(exit::UNAVAILABLE))
 }
 
 fn conclude(context: &Context, ended: &[Rebalance], elapsed: Duration) -> Result<(), Failure> {
     let moved = task_count(ended.iter().map(|one| one.moved as usize).sum());
     let any = |status| ended.iter().any(|one| one.status() == status);
     let failure = if any(RebalanceStatus::Failed) {
-        Failure::new(FAILED, format!("a rebalance failed after moving {moved}; the rest stay where they are"))
+        Failure::new(
+            exit::FAILED,
+            format!("a rebalance failed after moving {moved}; the rest stay where they are"),
+        )
     } else if any(RebalanceStatus::Cancelled) {
-        Failure::new(1, format!("a rebalance was cancelled after moving {moved}"))
+        Failure::new(exit::ERROR, format!("a rebalance was cancelled after moving {moved}"))
     } else {
         if !ended.is_empty() {
             succeeded(context, &format!("moved {moved} in {:.1}s", elapsed.as_secs_f64()));

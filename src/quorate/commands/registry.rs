@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::job::warn;
 use super::secret::input;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::pages;
@@ -91,7 +92,7 @@ pub(super) async fn run(context: &Context, command: RegistryCommand) -> Result<(
 }
 
 fn host(typed: &str) -> Result<String, Failure> {
-    registry::parse_host("registry", typed).map_err(|invalid| Failure::new(5, invalid.reason))
+    registry::parse_host("registry", typed).map_err(|invalid| Failure::new(exit::INVALID, invalid.reason))
 }
 
 async fn log_in(context: &Context, namespace: &str, args: LoginArgs) -> Result<(), Failure> {
@@ -101,7 +102,7 @@ async fn log_in(context: &Context, namespace: &str, args: LoginArgs) -> Result<(
         Some(username) => typed_login(context, username, args.password_stdin)?,
         None => local_login(&host)
             .await?
-            .map_err(|why| Failure::new(5, why).hint("give a user with --username"))?,
+            .map_err(|why| Failure::new(exit::INVALID, why).hint("give a user with --username"))?,
     };
     let document = store(context, namespace, &host, &login).await?;
     context
@@ -110,15 +111,15 @@ async fn log_in(context: &Context, namespace: &str, args: LoginArgs) -> Result<(
 
 fn typed_login(context: &Context, username: String, from_stdin: bool) -> Result<Login, Failure> {
     let typed = input::read(&context.global, from_stdin.then_some("-".as_ref()), "password")?;
-    let text = String::from_utf8(typed).map_err(|_| Failure::new(5, "the password is not UTF-8 text"))?;
+    let text = String::from_utf8(typed)
+        .map_err(|_| Failure::new(exit::INVALID, "the password is not UTF-8 text"))?;
     let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
     if username.is_empty() || password.is_empty() {
-        return Err(Failure::new(5, "neither the user nor the password may be empty"));
+        return Err(Failure::new(exit::INVALID, "neither the user nor the password may be empty"));
     }
     if username.contains(':') {
-        return Err(
-            Failure::new(5, "a user name cannot contain a colon").hint("give only the user to --username")
-        );
+        return Err(Failure::new(exit::INVALID, "a user name cannot contain a colon")
+            .hint("give only the user to --username"));
     }
     Ok(Login { username, password })
 }
@@ -128,8 +129,9 @@ async fn local_login(host: &str) -> Result<Result<Login, String>, Failure> {
     let missing = format!("this machine's Docker client has no login for {host}");
     let Some(file) = quorate_docker_login::user_file() else { return Ok(Err(missing)) };
     let server = if host == DEFAULT { DEFAULT_SERVER } else { host };
-    let found =
-        quorate_docker_login::read(&file, server, &[host]).await.map_err(|why| Failure::new(5, why))?;
+    let found = quorate_docker_login::read(&file, server, &[host])
+        .await
+        .map_err(|why| Failure::new(exit::INVALID, why))?;
     Ok(match found {
         Lookup::Found { credential: DockerCredential::UsernamePassword(username, password), .. } => {
             Ok(Login { username, password })

@@ -16,6 +16,7 @@ pub(crate) use self::args::{ConfigCommand, SecretCommand};
 use self::args::{RemoveArgs, RotateArgs, ValueArgs};
 use super::job::write::{Accepted, settle};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
@@ -51,7 +52,7 @@ pub(super) fn dispatch_config(global: Global, command: ConfigCommand) -> Result<
 fn qualify(context: &Context, text: &str) -> Result<(String, String), Failure> {
     let default = context.namespace.as_ref().map_or("default", |namespace| namespace.as_str());
     let (namespace, name) = text.split_once('/').unwrap_or((default, text));
-    check_name("name", name).map_err(|invalid| Failure::new(5, invalid.reason))?;
+    check_name("name", name).map_err(|invalid| Failure::new(exit::INVALID, invalid.reason))?;
     let namespace = api::namespace(namespace).map_err(|error| Failure::of_api(&error))?;
     Ok((namespace.to_string(), name.to_owned()))
 }
@@ -74,7 +75,7 @@ fn load(context: &Context, kind: DataKind, args: &ValueArgs) -> Result<Input, Fa
     };
     let value = input::read(&context.global, file, "value")?;
     check_object(kind, &name, &labels, value.len())
-        .map_err(|list| Failure::new(5, format!("invalid {kind} {namespace}/{name}: {list}")))?;
+        .map_err(|list| Failure::new(exit::INVALID, format!("invalid {kind} {namespace}/{name}: {list}")))?;
     Ok(Input { namespace, name, value, labels })
 }
 
@@ -164,7 +165,7 @@ async fn list(context: &Context, (kind, args): (DataKind, ListArgs)) -> Result<(
     }
     if !redraws(context) {
         return Err(Failure::new(
-            2,
+            exit::USAGE,
             format!("{kind}s have no change events: --watch needs a table on a terminal"),
         ));
     }
@@ -209,9 +210,9 @@ async fn inspect_secret(context: &Context, text: String) -> Result<(), Failure> 
 
 async fn inspect_config(context: &Context, (text, value): (String, bool)) -> Result<(), Failure> {
     let (text, version) = text.split_once('@').unwrap_or((&text, "0"));
-    let version = version
-        .parse()
-        .map_err(|_| Failure::new(5, format!("invalid version {version:?}: expected a number")))?;
+    let version = version.parse().map_err(|_| {
+        Failure::new(exit::INVALID, format!("invalid version {version:?}: expected a number"))
+    })?;
     let (namespace, name) = qualify(context, text)?;
     let request = api::GetConfigRequest {
         namespace: namespace.clone(),
@@ -250,7 +251,7 @@ async fn config_without_value(
 fn show(context: &Context, kind: DataKind, document: &Value, object: &DataObject) -> Result<(), Failure> {
     let full = full_name(object);
     let layout = context.printer.layout(&ListArgs::default());
-    let details = details(object, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
+    let details = details(object, &layout, context.now()).map_err(|why| Failure::new(exit::ERROR, why))?;
     context.written(document, &full, || format!("{kind} {full}: version {}\n{details}", object.version))
 }
 

@@ -5,6 +5,7 @@ use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{self, ObjectKind, change::Object};
 
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::watch::redraw::{clear, redraws};
@@ -49,7 +50,8 @@ async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
     let service = found.service.clone().unwrap_or_default();
     let row = ServiceRow { service, gateway: context.gateway_ports().await };
     let layout = context.printer.layout(&ListArgs::default());
-    let details = service_details(&row, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
+    let details =
+        service_details(&row, &layout, context.now()).map_err(|why| Failure::new(exit::ERROR, why))?;
     context.written(&found, &full_name(&row.service), || details)
 }
 

@@ -14,8 +14,8 @@ use quorate_snapshot::BackupFile;
 use quorate_storage::StorageError;
 use quorate_wire::api::SaveSnapshotRequest;
 
-use super::cluster::CONFLICT;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
@@ -68,7 +68,7 @@ impl Drop for Unfinished<'_> {
 pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(), Failure> {
     let path = file.unwrap_or_else(|| default_path(context.now()));
     let failed = |error: io::Error| {
-        Failure::new(1, format!("{}: cannot be written: {error}", path.display()))
+        Failure::new(exit::ERROR, format!("{}: cannot be written: {error}", path.display()))
             .hint("choose another file: quorate snapshot save FILE")
     };
     let mut name = path.clone().into_os_string();
@@ -88,7 +88,7 @@ pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(),
     if let Some(other) = other_cluster(&path, &backup) {
         let text =
             format!("{} is a backup of another cluster, {other}: refusing to overwrite it", path.display());
-        return Err(Failure::new(CONFLICT, text)
+        return Err(Failure::new(exit::CONFLICT, text)
             .hint("check that --manager or the context points to the right cluster: quorate cluster status")
             .hint("or choose another file: quorate snapshot save FILE"));
     }
@@ -120,10 +120,10 @@ fn read(path: &Path) -> Result<BackupFile, Failure> {
 /// Converts the error of reading a backup, adding a hint.
 pub(super) fn unreadable(error: &StorageError) -> Failure {
     if error.is_damage() {
-        return Failure::new(5, error.to_string())
+        return Failure::new(exit::INVALID, error.to_string())
             .hint("use a different backup; verify it with quorate snapshot inspect FILE");
     }
-    Failure::new(1, error.to_string())
+    Failure::new(exit::ERROR, error.to_string())
 }
 
 pub(super) fn inspect(global: &Global, path: &Path) -> Result<(), Failure> {

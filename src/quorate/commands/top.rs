@@ -8,6 +8,7 @@ use quorate_wire::api::{ListNodesRequest, ListTasksRequest, ListUsageRequest, Li
 use serde::Serialize;
 
 use crate::cli::context::{Context, stale};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::pages;
@@ -185,10 +186,10 @@ fn lines<T: Serialize>(
     if context.json() {
         let output = context.global.output();
         let texts: Result<_, String> = rows.iter().map(|row| document(&output, row)).collect();
-        return Ok((None, texts.map_err(|why| Failure::new(2, why))?));
+        return Ok((None, texts.map_err(|why| Failure::new(exit::USAGE, why))?));
     }
     let layout = context.printer.layout(&args.list);
-    let text = draw(columns, rows, &layout, context.now()).map_err(|why| Failure::new(2, why))?;
+    let text = draw(columns, rows, &layout, context.now()).map_err(|why| Failure::new(exit::USAGE, why))?;
     let mut lines = text.lines().map(str::to_owned);
     let heading = if layout.headings { lines.next() } else { None };
     Ok((heading, lines.collect()))

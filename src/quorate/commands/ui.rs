@@ -14,6 +14,7 @@ use quorate_wire::api::ListManagersRequest;
 use self::proxy::Proxy;
 use crate::cli::connection;
 use crate::cli::context::{Context, stale};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -35,7 +36,7 @@ pub(crate) struct UiArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: UiArgs) -> Result<(), Failure> {
-    let failed = |error: &dyn std::fmt::Display| Failure::new(1, error.to_string());
+    let failed = |error: &dyn std::fmt::Display| Failure::new(exit::ERROR, error.to_string());
     // Also checks the credentials. The read is stale, because the UI is most needed without a quorum.
     let discover = || context.client.list_managers(ListManagersRequest { read: stale() });
     discover().await?;

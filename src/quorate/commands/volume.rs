@@ -18,6 +18,7 @@ use quorate_wire::status::Reason;
 
 use self::erasure::Deleted;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
@@ -186,7 +187,7 @@ fn pairs(texts: &[String]) -> BTreeMap<String, String> {
 /// The value of `--size`, where 0 means unlimited.
 fn size_bytes(flag: Option<&str>) -> Result<u64, Failure> {
     flag.map_or(Ok(0), |text| parse_memory("--size", text))
-        .map_err(|invalid| Failure::new(5, invalid.to_string()))
+        .map_err(|invalid| Failure::new(exit::INVALID, invalid.to_string()))
 }
 
 async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
@@ -207,7 +208,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     let volume = created.volume.clone().unwrap_or_default();
     let full = full_name(&volume);
     if volume.state() == VolumeState::Failed {
-        return Err(Failure::new(1, format!("volume {full}: {}", summary(&volume)))
+        return Err(Failure::new(exit::ERROR, format!("volume {full}: {}", summary(&volume)))
             .hint(format!("the node keeps trying; to give up: quorate volume rm {full}")));
     }
     context.written(&created, &full, || match volume.state() {

@@ -14,11 +14,10 @@ use quorate_wire::common::ImageBlob;
 use super::Tree;
 use super::pack::{self, Blobs, LARGE_BYTES};
 use super::scan::changed;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::images::{ATTEMPTS, is_stored};
 
-/// The exit code for a project that cannot be deployed as it is.
-const INVALID: u8 = 5;
 /// One round sends the listings, and one or two the packs.
 const ROUNDS: usize = 4;
 
@@ -36,7 +35,7 @@ impl Content {
             Self::File(path) => {
                 let mut chunk = vec![0; length];
                 let read = File::open(path).and_then(|file| file.read_exact_at(&mut chunk, offset));
-                read.map(|()| chunk.into()).map_err(|_| Failure::new(INVALID, changed(path)))
+                read.map(|()| chunk.into()).map_err(|_| Failure::new(exit::INVALID, changed(path)))
             }
         }
     }
@@ -58,7 +57,7 @@ pub(crate) async fn send(
     if Box::pin(is_stored(client, &upload)).await? {
         return Ok(());
     }
-    let blobs = pack::divide(tree).map_err(|why| Failure::new(INVALID, why))?;
+    let blobs = pack::divide(tree).map_err(|why| Failure::new(exit::INVALID, why))?;
     let listings: Vec<ImageBlob> = blobs.listings.iter().map(|(blob, _)| blob.clone()).collect();
     let question = CheckImageRequest { listings: listings.clone(), ..upload.clone() };
     let create = CreateImageRequest {
@@ -68,7 +67,8 @@ pub(crate) async fn send(
         request_id: String::new(),
         files: true,
     };
-    let mut failure = Failure::new(9, "the leader kept changing during the upload: try again");
+    let mut failure =
+        Failure::new(exit::UNAVAILABLE, "the leader kept changing during the upload: try again");
     for _ in 0..ATTEMPTS {
         for _ in 0..ROUNDS {
             let missing = BTreeSet::from_iter(client.check_image(question.clone()).await?.missing);
@@ -106,7 +106,7 @@ async fn send_missing(
                 Content::File(tree.path_of(file))
             }
             entries => Content::Memory(
-                pack::assemble(tree, entries).map_err(|why| Failure::new(INVALID, why))?.into(),
+                pack::assemble(tree, entries).map_err(|why| Failure::new(exit::INVALID, why))?.into(),
             ),
         };
         let blob = ImageBlob { digest: digest.clone(), size_bytes: *size_bytes };
@@ -137,7 +137,7 @@ async fn send_blob(
             // The leader has verified the blob, and a file is not what it was when it was read.
             match content {
                 Content::File(path) if failure.message().contains("does not match the digest") => {
-                    Failure::new(INVALID, changed(path))
+                    Failure::new(exit::INVALID, changed(path))
                 }
                 _ => failure,
             }

@@ -13,6 +13,7 @@ use quorate_wire::common::{FileOwner, TransferSummary};
 use tokio::sync::mpsc;
 
 use super::worker::{self, Outcome, Worker};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 /// How long an abandoned worker may take to remove its temporary file.
@@ -36,7 +37,7 @@ impl Sink {
     pub(crate) fn archive(file: Option<&Path>) -> Result<Self, Failure> {
         if file.is_none() && io::stdout().is_terminal() {
             return Err(Failure::new(
-                2,
+                exit::USAGE,
                 "standard output is a terminal: redirect the archive to a file or a pipe",
             ));
         }
@@ -47,7 +48,7 @@ impl Sink {
                 None => ("standard output".to_owned(), print(input)),
             };
             // Even a closed pipe is a failure here, because its reader has only a part of the data.
-            written.map_err(|error| Failure::new(1, format!("cannot write to {name}: {error}")))?;
+            written.map_err(|error| Failure::new(exit::ERROR, format!("cannot write to {name}: {error}")))?;
             Ok(TransferSummary::default())
         })
     }
@@ -71,9 +72,11 @@ impl Sink {
     pub(super) async fn failure(&mut self) -> Failure {
         match self {
             Self::Cluster(upload) => upload.failure().await.into(),
-            Self::Local(_, worker) => {
-                worker.outcome().await.err().unwrap_or_else(|| Failure::new(1, "the archive ended early"))
-            }
+            Self::Local(_, worker) => worker
+                .outcome()
+                .await
+                .err()
+                .unwrap_or_else(|| Failure::new(exit::ERROR, "the archive ended early")),
         }
     }
 

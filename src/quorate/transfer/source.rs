@@ -10,6 +10,7 @@ use quorate_wire::common::TransferSummary;
 use tokio::sync::mpsc;
 
 use super::worker::{self, Outcome, Worker};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 const BLOCK_BYTES: usize = 512;
@@ -43,10 +44,14 @@ impl Source {
     /// An archive in a file, or else on standard input.
     pub(crate) async fn archive(file: Option<&Path>) -> Result<Self, Failure> {
         if file.is_none() && io::stdin().is_terminal() {
-            return Err(Failure::new(2, "standard input is a terminal: redirect a tar archive to it"));
+            return Err(Failure::new(
+                exit::USAGE,
+                "standard input is a terminal: redirect a tar archive to it",
+            ));
         }
         let name = file.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string());
-        let unreadable = move |error: io::Error| Failure::new(5, format!("cannot read {name}: {error}"));
+        let unreadable =
+            move |error: io::Error| Failure::new(exit::INVALID, format!("cannot read {name}: {error}"));
         let input: Box<dyn Read + Send> = match file {
             Some(path) => Box::new(File::open(path).map_err(&unreadable)?),
             None => Box::new(io::stdin()),
@@ -62,7 +67,7 @@ impl Source {
         let (mut output, chunks) = pipe::writer();
         let worker = Worker::spawn(move || {
             let summary = work(&mut output)?;
-            output.flush().map_err(|error| Failure::new(1, error.to_string()))?;
+            output.flush().map_err(|error| Failure::new(exit::ERROR, error.to_string()))?;
             Ok(summary)
         })?;
         Self::begin(Origin::Local(chunks, worker)).await

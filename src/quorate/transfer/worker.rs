@@ -8,6 +8,7 @@ use quorate_wire::common::TransferSummary;
 use quorate_wire::status::Reason;
 use tokio::sync::oneshot;
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 pub(super) type Outcome = Result<TransferSummary, Failure>;
@@ -19,20 +20,20 @@ impl Worker {
     pub(super) fn spawn(work: impl FnOnce() -> Outcome + Send + 'static) -> Result<Self, Failure> {
         let (sender, outcome) = oneshot::channel();
         let spawned = spawn_thread("quorate-files", move || drop(sender.send(work())));
-        spawned.map_err(|error| Failure::new(1, format!("cannot start a thread: {error}")))?;
+        spawned.map_err(|error| Failure::new(exit::ERROR, format!("cannot start a thread: {error}")))?;
         Ok(Self(outcome))
     }
 
     /// Waits for the thread. Only the first call that completes gets its outcome.
     pub(super) async fn outcome(&mut self) -> Outcome {
         let outcome = if self.0.is_terminated() { None } else { (&mut self.0).await.ok() };
-        outcome.unwrap_or_else(|| Err(Failure::new(1, "the transfer ended unexpectedly")))
+        outcome.unwrap_or_else(|| Err(Failure::new(exit::ERROR, "the transfer ended unexpectedly")))
     }
 }
 
 /// This machine's root, and a path in it.
 pub(super) fn locate(path: &Path) -> Result<(Root, PathBuf), Failure> {
-    let failed = |error| Failure::new(1, format!("cannot find {}: {error}", path.display()));
+    let failed = |error| Failure::new(exit::ERROR, format!("cannot find {}: {error}", path.display()));
     // Unlike `absolute`, joining keeps a final `/.`, which stands for a directory's content.
     let full = if path.is_absolute() {
         path.to_owned()

@@ -8,8 +8,9 @@ use quorate_wire::api::{
 };
 
 use super::display::Display;
-use super::{FAILED, Goal, Waiting};
+use super::{Goal, Waiting};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::render::deployment::{name, next_steps, reason, status, strategy};
 use crate::render::job::tasks;
@@ -75,7 +76,7 @@ impl Follower {
                 Err(next_steps(latest).into_iter().fold(failure, Failure::first_hint))
             }
             DeploymentStatus::Paused => {
-                let failure = Failure::new(1, format!("deployment {} is paused", name(latest)));
+                let failure = Failure::new(exit::ERROR, format!("deployment {} is paused", name(latest)));
                 Err(next_steps(latest).into_iter().fold(failure, Failure::hint))
             }
             DeploymentStatus::Running if is_new_update && !self.announced => {
@@ -138,7 +139,7 @@ async fn fetch(context: &Context, latest: &Deployment, version: u32) -> Deployme
 async fn explain(context: &Context, deployment: &Deployment, outcome: &str) -> Failure {
     let reason = reason(deployment);
     let task = &deployment.failed_task;
-    let mut failure = Failure::new(FAILED, format!("deployment {} {outcome}", name(deployment)));
+    let mut failure = Failure::new(exit::FAILED, format!("deployment {} {outcome}", name(deployment)));
     if !reason.is_empty() {
         failure = failure.detail(reason);
     }

@@ -5,22 +5,14 @@ use quorate_wire::api::Task;
 
 use super::{Goal, Waiting};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::render::progress::Observation;
 use crate::render::task::{name, summary};
 
-/// Exit code of a command that was interrupted while it waited.
-pub(crate) const INTERRUPTED: u8 = 130;
-/// Exit code: accepted, but not all tasks can be placed.
-const UNPLACED: u8 = 3;
-/// Exit code: the job failed.
-pub(crate) const FAILED: u8 = 4;
-/// Exit code: timed out.
-pub(crate) const TIMED_OUT: u8 = 9;
-
 pub(super) fn failed(waiting: &Waiting<'_>, observed: &Observation, now: Timestamp) -> Failure {
     let key = key(waiting);
-    let mut failure = Failure::new(FAILED, format!("job {key} failed"));
+    let mut failure = Failure::new(exit::FAILED, format!("job {key} failed"));
     if !observed.job.failure_reason.is_empty() {
         failure = failure.detail(&observed.job.failure_reason);
     }
@@ -41,7 +33,7 @@ pub(crate) fn given_up(key: &str, observed: &Observation, now: Timestamp) -> Fai
     let (replicas, them) =
         if count == 1 { ("1 replica", "it") } else { (&*format!("{count} replicas"), "them") };
     let message = format!("job {key}: {replicas} failed too often and will not be retried");
-    let mut failure = Failure::new(FAILED, message);
+    let mut failure = Failure::new(exit::FAILED, message);
     let missing = observed.missing();
     for task in missing.iter().take(3) {
         failure = failure.detail(format!("{} gave up: {}", name(task), summary(task, now)));
@@ -62,31 +54,34 @@ pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&
     let key = key(waiting);
     let now = context.now();
     let Some(observed) = last else {
-        return Failure::new(TIMED_OUT, format!("job {key}: accepted, but no manager reported its progress"))
-            .hint("quorate cluster status    check which managers are reachable");
+        return Failure::new(
+            exit::UNAVAILABLE,
+            format!("job {key}: accepted, but no manager reported its progress"),
+        )
+        .hint("quorate cluster status    check which managers are reachable");
     };
     let unplaced = observed.unplaced();
     let mut failure = if waiting.goal == Goal::Purged {
-        Failure::new(TIMED_OUT, format!("job {key} has not been purged yet; the operation continues"))
+        Failure::new(exit::UNAVAILABLE, format!("job {key} has not been purged yet; the operation continues"))
     } else if observed.job.converged && unplaced.is_empty() {
         let message = format!(
             "job {key} is running, but its tasks have not stayed up long enough yet; the operation continues"
         );
-        Failure::new(TIMED_OUT, message)
+        Failure::new(exit::UNAVAILABLE, message)
     } else if observed.keeps_failing() {
         // Scripts need to distinguish a bad release from a slow cluster.
         Failure::new(
-            FAILED,
+            exit::FAILED,
             format!("job {key} has not converged yet: its tasks keep failing; the operation continues"),
         )
     } else if let Some(update) = observed.update().filter(|update| update.unplaceable) {
-        Failure::new(UNPLACED, format!("job {key}: accepted, but its new tasks cannot be placed"))
+        Failure::new(exit::UNPLACED, format!("job {key}: accepted, but its new tasks cannot be placed"))
             .detail(crate::render::deployment::reason(update))
     } else if unplaced.is_empty() {
-        Failure::new(TIMED_OUT, format!("job {key} has not converged yet; the operation continues"))
+        Failure::new(exit::UNAVAILABLE, format!("job {key} has not converged yet; the operation continues"))
     } else {
         let more = observed.job.counts.map_or(0, |counts| counts.pending);
-        Failure::new(UNPLACED, format!("job {key}: accepted, but {more} of its tasks cannot be placed"))
+        Failure::new(exit::UNPLACED, format!("job {key}: accepted, but {more} of its tasks cannot be placed"))
     };
     for dependency in &observed.job.waiting_for {
         failure = failure.detail(format!("waiting for {dependency}"));
@@ -105,7 +100,7 @@ pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&
 pub(super) fn interrupted(waiting: &Waiting<'_>) -> Failure {
     let key = key(waiting);
     let gone = if waiting.goal == Goal::Purged { " --gone" } else { "" };
-    Failure::new(INTERRUPTED, format!("stopped waiting; the operation on job {key} continues"))
+    Failure::new(exit::INTERRUPTED, format!("stopped waiting; the operation on job {key} continues"))
         .hint(format!("quorate job wait {key}{gone}    resume waiting"))
         .hint(format!("quorate ps {key}    check progress"))
 }

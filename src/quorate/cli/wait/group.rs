@@ -12,8 +12,9 @@ use tokio::sync::watch::{Receiver, channel};
 use super::deployment::Follower;
 use super::display::Display;
 use super::verdict::{Judge, STABLE};
-use super::{FAILED, Goal, INTERRUPTED, Waiting, watch};
+use super::{Goal, Waiting, watch};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::render::progress::Observation;
 use crate::render::style::Tint;
@@ -89,7 +90,7 @@ pub(crate) async fn wait(context: &Context, members: &[Member], revision: u64) -
         _ = join_all(waits) => {}
         () = redraw => {}
         Ok(()) = tokio::signal::ctrl_c() => {
-            let failure = Failure::new(INTERRUPTED, "stopped waiting; the operation continues");
+            let failure = Failure::new(exit::INTERRUPTED, "stopped waiting; the operation continues");
             return Err(failure.hint("quorate compose ps    check progress"));
         }
     }
@@ -123,11 +124,14 @@ async fn hopeless(context: &Context, row: &Row<'_>, all: &[Row<'_>], revision: u
         let looping = restarts.looping(&observed, context.clock.monotonic().since(began));
         let is_blocked = !observed.job.waiting_for.is_empty();
         if is_blocked && let Some(failed) = all.iter().find(is_failed_dependency) {
-            return Failure::new(FAILED, format!("job {name} is waiting for {}", failed.member.key.name));
+            return Failure::new(
+                exit::FAILED,
+                format!("job {name} is waiting for {}", failed.member.key.name),
+            );
         }
         if must_become_healthy && let Some(one) = broken(&observed, revision).or(looping) {
             return Failure::new(
-                FAILED,
+                exit::FAILED,
                 format!("job {name} did not become healthy; the cluster keeps trying"),
             )
             .detail(format!("{} {}", task::name(one), task::summary(one, context.now())))

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_base::format_duration;
 
-use super::TIMED_OUT;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 pub(crate) const POLL: Duration = Duration::from_millis(200);
@@ -28,12 +28,13 @@ pub(crate) async fn until<T>(
         let outage = match check().await {
             Ok(Some(result)) => return Ok(result),
             Ok(None) => None,
-            Err(failure) if failure.exit == TIMED_OUT => Some(failure),
+            Err(failure) if failure.exit == exit::UNAVAILABLE => Some(failure),
             Err(failure) => return Err(failure),
         };
         let waited = context.clock.monotonic().since(began);
         if let Some(limit) = limit.filter(|limit| waited >= *limit) {
-            let late = Failure::new(TIMED_OUT, format!("waited {} for {what}", format_duration(limit)));
+            let late =
+                Failure::new(exit::UNAVAILABLE, format!("waited {} for {what}", format_duration(limit)));
             return Err(outage.unwrap_or_else(|| late.hint(hint)));
         }
         context.clock.sleep((waited / SLOWDOWN).clamp(POLL, SLOWEST_POLL)).await;

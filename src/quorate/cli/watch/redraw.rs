@@ -8,6 +8,7 @@ use quorate_wire::api::WatchRequest;
 
 use super::feed::{Feed, FeedEvent};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::{print_raw, say};
 use crate::cli::wait::interruptible;
@@ -20,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of distinct errors shown below one frame.
 const MAX_REASONS: usize = 5;
 /// Exit codes of transient errors: an expired page token or an unavailable cluster.
-const TRANSIENT: [u8; 2] = [7, 9];
+const TRANSIENT: [u8; 2] = [exit::CONFLICT, exit::UNAVAILABLE];
 
 /// When to redraw.
 pub(crate) struct Refresh {

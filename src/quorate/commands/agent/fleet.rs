@@ -8,6 +8,7 @@ use quorate_pki::{Mode, Security};
 use quorate_telemetry::logging::{Format, Identity, LogConfig};
 use quorate_wire::agent::MapScope;
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -54,18 +55,21 @@ pub(crate) enum MapPart {
 pub(crate) fn run(args: &FleetArgs, mode: Option<Mode>) -> Result<(), Failure> {
     let filter = args.log.level.clone().unwrap_or_else(|| "warn".to_owned());
     let format = match &args.log.format {
-        Some(text) => text.parse::<Format>().map_err(|error| Failure::new(5, error.to_string()))?,
+        Some(text) => {
+            text.parse::<Format>().map_err(|error| Failure::new(exit::INVALID, error.to_string()))?
+        }
         None => Format::Auto,
     };
-    let security = quorate_daemon_shared::plaintext(mode.unwrap_or_default())
-        .ok_or_else(|| Failure::new(2, "simulated agents have no certificates: use a plaintext cluster"))?;
+    let security = quorate_daemon_shared::plaintext(mode.unwrap_or_default()).ok_or_else(|| {
+        Failure::new(exit::USAGE, "simulated agents have no certificates: use a plaintext cluster")
+    })?;
     let config = config(args, security)?;
     let log = LogConfig { filter, format, identity: Identity::Anonymous };
     Ok(quorate_daemon::run_fleet(&config, log)?)
 }
 
 fn config(args: &FleetArgs, security: Security) -> Result<FleetConfig, Failure> {
-    let invalid = |error: Invalid| Failure::new(5, error.to_string());
+    let invalid = |error: Invalid| Failure::new(exit::INVALID, error.to_string());
     Ok(FleetConfig {
         count: args.count,
         prefix: args.prefix.clone(),

@@ -11,6 +11,7 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, 
 #[cfg(feature = "server")]
 use super::create_admin_token;
 use crate::cli::contexts_file::{Contexts, Saved, numbered};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 #[cfg(feature = "server")]
@@ -64,7 +65,10 @@ pub(super) fn login(global: &Global) -> Result<(), Failure> {
     let base = Saved { token: None, cert: None, key: None, namespace, security, ..base };
     let mut saved = connection::overridden(global, base)?;
     if connection::security(&saved)?.tls().is_none() {
-        return Err(Failure::new(2, "logging in needs TLS: remove --security and QUORATE_SECURITY"));
+        return Err(Failure::new(
+            exit::USAGE,
+            "logging in needs TLS: remove --security and QUORATE_SECURITY",
+        ));
     }
     if saved.token.is_none() && saved.cert.is_none() {
         saved.token = Some(read_token(global)?);
@@ -121,7 +125,8 @@ fn only_namespace(me: &WhoAmIResponse) -> Option<String> {
 pub(super) fn logout(global: &Global) -> Result<(), Failure> {
     let name = Contexts::update(|contexts| {
         let name = requested(global).map(str::to_owned).or_else(|| contexts.current.clone());
-        let name = name.ok_or_else(|| Failure::new(6, "not logged in: there is no current context"))?;
+        let name =
+            name.ok_or_else(|| Failure::new(exit::NOT_FOUND, "not logged in: there is no current context"))?;
         let saved = Saved { token: None, cert: None, key: None, ..contexts.get(&name)?.clone() };
         contexts.contexts.insert(name.clone(), saved);
         Ok(name)
@@ -142,11 +147,12 @@ fn read_token(global: &Global) -> Result<String, Failure> {
         return connection::read_secret("-").map_err(|failure| failure.hint(hint));
     }
     if global.no_input {
-        return Err(Failure::new(2, "a token is required, but --no-input is set").hint(hint));
+        return Err(Failure::new(exit::USAGE, "a token is required, but --no-input is set").hint(hint));
     }
-    let line = prompt_hidden().map_err(|error| Failure::new(1, format!("cannot read the token: {error}")))?;
+    let line = prompt_hidden()
+        .map_err(|error| Failure::new(exit::ERROR, format!("cannot read the token: {error}")))?;
     if line.contains(&CTRL_C) {
-        return Err(Failure::silent(130));
+        return Err(Failure::silent(exit::INTERRUPTED));
     }
     Ok(String::from_utf8_lossy(&line).trim().to_owned())
 }

@@ -6,6 +6,7 @@ use quorate_wire::api::{ApplyPolicyRequest, DeletePolicyRequest, ListPoliciesReq
 
 use super::policy_file;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::render::access::{POLICIES, policy};
@@ -69,7 +70,10 @@ pub(super) async fn run(context: &Context, command: PolicyCommand) -> Result<(),
     match command {
         PolicyCommand::Apply { file, format } => match &Source::read_all(&file, format)?[..] {
             [source] => apply(context, source).await,
-            _ => Err(Failure::new(2, format!("{file} is a directory: apply one policy file at a time"))),
+            _ => Err(Failure::new(
+                exit::USAGE,
+                format!("{file} is a directory: apply one policy file at a time"),
+            )),
         },
         PolicyCommand::Ls => {
             let response = list().await?;
@@ -80,7 +84,7 @@ pub(super) async fn run(context: &Context, command: PolicyCommand) -> Result<(),
         PolicyCommand::Inspect { name } => {
             match list().await?.policies.iter().find(|policy| policy.name == name) {
                 Some(found) => context.written(found, &name, || policy(found)),
-                None => Err(Failure::new(6, format!("there is no policy {name:?}"))
+                None => Err(Failure::new(exit::NOT_FOUND, format!("there is no policy {name:?}"))
                     .hint("quorate auth policy ls    list them")),
             }
         }

@@ -13,6 +13,7 @@ use quorate_wire::status::Reason;
 use crate::cli::context::Context;
 #[cfg(feature = "server")]
 use crate::cli::contexts_file::numbered;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::list::ListArgs;
@@ -117,7 +118,7 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
 }
 
 fn generate() -> Result<AccessToken, Failure> {
-    AccessToken::generate().map_err(|error| Failure::new(1, error.to_string()))
+    AccessToken::generate().map_err(|error| Failure::new(exit::ERROR, error.to_string()))
 }
 
 /// Sends only the hash, so that a retry after a lost response yields the same token.

@@ -14,6 +14,7 @@ use quorate_wire::common::{duration, moment};
 use super::failure;
 use crate::cli::connection::read_secret;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::positive_duration;
 use crate::cli::list::ListArgs;
@@ -134,11 +135,15 @@ pub(super) async fn revoke(
     let hint = "quorate ca ls    list the certificates";
     let holder = match &found[..] {
         [one] => one,
-        [] => return Err(Failure::new(6, format!("there is no certificate {given:?}")).hint(hint)),
+        [] => {
+            return Err(Failure::new(exit::NOT_FOUND, format!("there is no certificate {given:?}")).hint(hint));
+        }
         _ => {
-            return Err(
-                Failure::new(2, format!("{given:?} has {} certificates; give an ID", found.len())).hint(hint)
-            );
+            return Err(Failure::new(
+                exit::USAGE,
+                format!("{given:?} has {} certificates; give an ID", found.len()),
+            )
+            .hint(hint));
         }
     };
     if holder.role() == CertificateRole::Agent {

@@ -8,6 +8,7 @@ use quorate_wire::api::{
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
 
@@ -64,7 +65,7 @@ pub(crate) async fn demote(context: &Context, args: RoleArgs) -> Result<(), Fail
     // Checked here too, so that no node is demoted if the last one would be refused.
     let before = managers(context).await?;
     if before.len() > 1 && before.iter().all(|manager| args.names.contains(&manager.name)) {
-        return Err(Failure::new(7, "cannot demote all managers; promote another node first"));
+        return Err(Failure::new(exit::CONFLICT, "cannot demote all managers; promote another node first"));
     }
     for name in &args.names {
         let response = set_role(context, &args, name, CertificateRole::Agent).await?;

@@ -13,6 +13,7 @@ use super::local_setup::Setup;
 use super::setup::{InitArgs, context_name, founded_as, unlock_key_note};
 use super::token::join_command;
 use crate::cli::contexts_file::{Contexts, Saved, numbered};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::say;
@@ -47,7 +48,7 @@ pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
             }
             let lifetime = args.cert_lifetime.unwrap_or(quorate_pki::DEFAULT_LIFETIME);
             quorate_pki::init(&setup.dir.tls(), name.as_str(), lifetime)
-                .map_err(|error| Failure::new(5, error.to_string()))?;
+                .map_err(|error| Failure::new(exit::INVALID, error.to_string()))?;
         }
     }
     let network = if is_new {

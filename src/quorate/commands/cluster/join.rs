@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::local_setup::{Setup, interrupted};
 use super::setup::{JoinArgs, parse_token};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
@@ -140,7 +141,10 @@ fn call_cluster<T>(
     runtime.shutdown_background();
     result.unwrap_or_else(|_| {
         let limit = format_duration(setup.timeout);
-        Err(Failure::new(9, format!("cannot join through {} within {limit}", addresses.join(", "))))
+        Err(Failure::new(
+            exit::UNAVAILABLE,
+            format!("cannot join through {} within {limit}", addresses.join(", ")),
+        ))
     })
 }
 

@@ -12,6 +12,7 @@ use quorate_daemon::node::systemd::Unit;
 use quorate_pki::Role;
 
 use crate::cli::contexts_file::Contexts;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::node_flags::DirArgs;
@@ -52,9 +53,9 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         is_manager && membership.is_some_and(|now| now.managers.iter().all(|one| one.name == name.as_str()));
     if is_manager && !args.force {
         return Err(if is_last {
-            Failure::new(7, format!("{name} is the only manager; --force destroys the cluster"))
+            Failure::new(exit::CONFLICT, format!("{name} is the only manager; --force destroys the cluster"))
         } else {
-            Failure::new(7, format!("{name} is a manager"))
+            Failure::new(exit::CONFLICT, format!("{name} is a manager"))
                 .hint(format!("quorate node demote {name}    demote it first"))
                 .hint("if the cluster has already removed it, add --force")
         });
@@ -123,7 +124,7 @@ fn unlink_contexts(dir: &NodeDir) -> Result<(), Failure> {
 async fn remove_network(dir: &NodeDir) -> Result<(), Failure> {
     use quorate_network::daemon;
     Box::pin(daemon::remove(&dir.agent().join(daemon::DIRECTORY))).await.map_err(|error| {
-        Failure::new(1, format!("cannot remove the node's network: {error}"))
+        Failure::new(exit::ERROR, format!("cannot remove the node's network: {error}"))
             .hint("fix that and repeat this command")
     })
 }
@@ -132,12 +133,17 @@ async fn remove_network(dir: &NodeDir) -> Result<(), Failure> {
 async fn stop(dir: &NodeDir, limit: Duration) -> Result<(), Failure> {
     let Some(pid) = dir.owner().filter(|pid| pid.as_raw() > 0) else { return Ok(()) };
     kill(pid, Signal::SIGINT)
-        .map_err(|error| Failure::new(1, format!("cannot stop process {pid}: {error}")))?;
+        .map_err(|error| Failure::new(exit::ERROR, format!("cannot stop process {pid}: {error}")))?;
     let stopped = async {
         while dir.owner() == Some(pid) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let stuck = |_| Failure::new(9, format!("process {pid} did not stop; kill it and repeat this command"));
+    let stuck = |_| {
+        Failure::new(
+            exit::UNAVAILABLE,
+            format!("process {pid} did not stop; kill it and repeat this command"),
+        )
+    };
     tokio::time::timeout(limit, stopped).await.map_err(stuck)
 }

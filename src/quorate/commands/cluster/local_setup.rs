@@ -18,6 +18,7 @@ use quorate_daemon_shared::NodeOptions;
 use quorate_model::Name;
 use quorate_pki::{Mode, Role};
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::node_flags::SetupArgs;
@@ -52,7 +53,7 @@ impl<'a> Setup<'a> {
     pub(crate) fn open(global: &Global, args: &'a SetupArgs) -> Result<Self, Failure> {
         if let Some(mode) = global.security.filter(|mode| *mode != Mode::Mtls) {
             return Err(Failure::new(
-                2,
+                exit::USAGE,
                 format!("this command sets up mutual TLS, but the security mode is {mode}"),
             )
             .hint("remove --security and unset QUORATE_SECURITY"));
@@ -93,7 +94,7 @@ impl<'a> Setup<'a> {
     }
 
     pub(crate) fn conflict(&self, why: &str) -> Failure {
-        Failure::new(7, format!("the node in {} {why}", self.dir.path().display()))
+        Failure::new(exit::CONFLICT, format!("the node in {} {why}", self.dir.path().display()))
             .hint(format!("{}    remove it and start over", self.dir.command("cluster leave")))
             .hint("for another node on this machine, add --name, --data-dir and --port")
     }
@@ -222,7 +223,7 @@ impl<'a> Setup<'a> {
                         health.map_or_else(|| "it has not started".to_owned(), |health| health.status);
                     let message =
                         format!("the node was not ready within {}: {status}", format_duration(self.timeout));
-                    return Err(Failure::new(9, message)
+                    return Err(Failure::new(exit::UNAVAILABLE, message)
                         .hint("check its log and the firewall, then repeat this command"));
                 }
                 _ => clock.sleep(POLL_INTERVAL).await,
@@ -257,7 +258,7 @@ impl<'a> Setup<'a> {
         let network = self.dir.agent().join(quorate_network::daemon::DIRECTORY);
         if network.exists() {
             let removed = crate::cli::runtime()?.block_on(quorate_network::daemon::remove(&network));
-            removed.map_err(|error| Failure::new(1, error))?;
+            removed.map_err(|error| Failure::new(exit::ERROR, error))?;
         }
         self.dir.clear()?;
         // Another node may have appeared in a parent directory.
@@ -275,5 +276,5 @@ impl Drop for Setup<'_> {
 }
 
 pub(crate) fn interrupted() -> Failure {
-    Failure::new(130, "interrupted before the node was set up")
+    Failure::new(exit::INTERRUPTED, "interrupted before the node was set up")
 }

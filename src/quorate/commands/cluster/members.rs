@@ -13,9 +13,9 @@ use quorate_wire::api::{
 use super::no_manager;
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::cli::wait::INTERRUPTED;
 use crate::cli::wait::display::Display;
 use crate::render::cluster::View;
 use crate::render::manager::{Row, table};
@@ -64,8 +64,6 @@ Examples:
 
 /// Polling interval while waiting for a membership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Exit code: timed out.
-const TIMED_OUT: u8 = 9;
 
 #[derive(Debug, Args)]
 #[command(after_help = ADD_EXAMPLES)]
@@ -327,7 +325,10 @@ async fn wait(
                 display.line(context, line);
             }
             if context.clock.monotonic() >= give_up {
-                return Err(unfinished(TIMED_OUT, "timed out; the change continues in the background"));
+                return Err(unfinished(
+                    exit::UNAVAILABLE,
+                    "timed out; the change continues in the background",
+                ));
             }
             context.clock.sleep(POLL_INTERVAL).await;
         }
@@ -335,7 +336,7 @@ async fn wait(
     let end = tokio::select! {
         end = poll => end,
         Ok(()) = tokio::signal::ctrl_c() => {
-            Err(unfinished(INTERRUPTED, "stopped waiting; the change continues in the background"))
+            Err(unfinished(exit::INTERRUPTED, "stopped waiting; the change continues in the background"))
         }
     };
     display.close();

@@ -11,9 +11,9 @@ use quorate_raft::{OfflineStore, RecoveryError, Voter};
 use quorate_storage::{OpenError, StorageError};
 use serde_json::Value;
 
-use super::CONFLICT;
 use crate::cli::connection;
 use crate::cli::contexts_file::Contexts;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
@@ -50,7 +50,7 @@ pub(crate) async fn run(global: &Global, args: &RecoverArgs) -> Result<(), Failu
     // The first directory wins a tie.
     let rank = |(at, one): &(usize, &OfflineStore)| (one.rank(), Reverse(*at));
     let Some(best) = all.iter().enumerate().max_by_key(rank).map(|(at, _)| at) else {
-        let mut failure = Failure::new(5, "none of the data directories can be used");
+        let mut failure = Failure::new(exit::INVALID, "none of the data directories can be used");
         for (_, why) in unusable {
             failure = failure.detail(why);
         }
@@ -59,7 +59,7 @@ pub(crate) async fn run(global: &Global, args: &RecoverArgs) -> Result<(), Failu
     if let Some(other) = all.iter().find(|one| one.cluster != all[best].cluster) {
         let one = all[best].path.display();
         let two = other.path.display();
-        return Err(Failure::new(5, format!("{one} and {two} belong to different clusters"))
+        return Err(Failure::new(exit::INVALID, format!("{one} and {two} belong to different clusters"))
             .hint("pass data directories from a single cluster"));
     }
     let security = peer_security(global, &all[best])?;
@@ -70,7 +70,7 @@ pub(crate) async fn run(global: &Global, args: &RecoverArgs) -> Result<(), Failu
         (Err(why), _) | (_, Err(why)) => return Err(cannot_check_peers(&why)),
     };
     if let Some(still_available) = still_available(&answering, leader, &all[best]).filter(|_| !args.force) {
-        let mut failure = Failure::new(CONFLICT, still_available);
+        let mut failure = Failure::new(exit::CONFLICT, still_available);
         for one in answering {
             failure = failure.detail(format!("{} is running at {}", one.name, one.addr));
         }
@@ -83,7 +83,7 @@ pub(crate) async fn run(global: &Global, args: &RecoverArgs) -> Result<(), Failu
     let document = global.output().is_document().then(|| findings.to_json());
     if document.is_none() && global.output() != Output::Name {
         let table = findings.to_text(&printer.layout(&ListArgs::default()));
-        print(&table.map_err(|why| Failure::new(1, why))?)?;
+        print(&table.map_err(|why| Failure::new(exit::ERROR, why))?)?;
     }
     if args.dry_run {
         return document.iter().try_for_each(|found| printer.document(found));
@@ -136,12 +136,14 @@ fn peer_security(global: &Global, store: &OfflineStore) -> Result<Security, Fail
 
 /// A transport without credentials that recognizes the managers of the CA `root`.
 pub(crate) fn trusting(root: &str) -> Result<Security, Failure> {
-    Tls::client(Some(root), None).map(Security::Tls).map_err(|error| Failure::new(5, error.to_string()))
+    Tls::client(Some(root), None)
+        .map(Security::Tls)
+        .map_err(|error| Failure::new(exit::INVALID, error.to_string()))
 }
 
 /// Other managers could not be checked, and continuing would shut down any that are running.
 pub(crate) fn cannot_check_peers(why: &EndpointError) -> Failure {
-    Failure::new(5, format!("cannot check whether other managers are running: {why}"))
+    Failure::new(exit::INVALID, format!("cannot check whether other managers are running: {why}"))
         .hint("use the same security mode as the managers: --security plaintext-anywhere")
         .hint("--force skips the check; any running managers will shut down")
 }
@@ -159,7 +161,7 @@ fn still_available(answering: &[Voter], leader: Option<String>, best: &OfflineSt
 /// A second recovery would hide the first one's report of missing writes.
 fn already_recovered(one: &OfflineStore) -> Failure {
     let text = format!("{} was already recovered or restored: nothing was changed", one.manager);
-    let failure = Failure::new(CONFLICT, text).hint(format!("start {}", one.manager));
+    let failure = Failure::new(exit::CONFLICT, text).hint(format!("start {}", one.manager));
     match one.replaced() {
         Some(old) => failure
             .hint(format!("to redo the recovery, pass its previous data: --data-dir {}", old.display())),
@@ -199,7 +201,7 @@ pub(super) fn manager_dir(path: &Path) -> PathBuf {
 /// A transient read error must not cause an older directory to be chosen.
 fn unread(path: &Path, error: &StorageError) -> Failure {
     let text = format!("{} could not be read: {error}; nothing was changed", path.display());
-    Failure::new(1, text)
+    Failure::new(exit::ERROR, text)
         .hint("logs are copied to a temporary directory: set TMPDIR to one with enough space")
         .hint("or omit this directory and recover without its data")
 }
@@ -233,12 +235,12 @@ fn why_unusable(error: &RecoveryError) -> String {
 /// Converts a recovery or restore error, adding a hint.
 pub(crate) fn refused(error: RecoveryError) -> Failure {
     let (exit, hint) = match &error {
-        RecoveryError::Open(OpenError::NotEmpty { .. }) => (CONFLICT, ""),
-        RecoveryError::Open(OpenError::Locked { .. }) => (CONFLICT, "nothing was changed"),
+        RecoveryError::Open(OpenError::NotEmpty { .. }) => (exit::CONFLICT, ""),
+        RecoveryError::Open(OpenError::Locked { .. }) => (exit::CONFLICT, "nothing was changed"),
         RecoveryError::Storage(error) => return crate::commands::snapshot::unreadable(error),
-        RecoveryError::Open(_) => (1, ""),
+        RecoveryError::Open(_) => (exit::ERROR, ""),
         RecoveryError::NothingThere { .. } | RecoveryError::Unreadable { .. } | RecoveryError::NotFormed => {
-            (5, "")
+            (exit::INVALID, "")
         }
     };
     let failure = Failure::new(exit, error.to_string());

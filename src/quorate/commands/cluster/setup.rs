@@ -12,6 +12,7 @@ use super::remote::{self, SshArgs};
 use super::{ClusterCommand, token};
 use crate::cli::connection::read_secret;
 use crate::cli::contexts_file::Contexts;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::{Global, duration_arg};
 use crate::cli::node_flags::SetupArgs;
@@ -112,18 +113,21 @@ impl JoinArgs {
     /// Fails if the flags contradict the role that the token grants.
     pub(super) fn check_role(&self, granted: Role) -> Result<(), Failure> {
         if let Some(asked) = self.asked_role().filter(|asked| *asked != granted) {
-            return Err(Failure::new(2, format!("the token is for the role {granted}, not {asked}"))
-                .hint(format!("quorate cluster token create --role {asked}")));
+            return Err(Failure::new(
+                exit::USAGE,
+                format!("the token is for the role {granted}, not {asked}"),
+            )
+            .hint(format!("quorate cluster token create --role {asked}")));
         }
         if self.setup.options.dedicated && granted != Role::Manager {
-            return Err(Failure::new(2, "--dedicated needs a manager token"));
+            return Err(Failure::new(exit::USAGE, "--dedicated needs a manager token"));
         }
         Ok(())
     }
 }
 
 pub(super) fn parse_token(text: &str) -> Result<JoinToken, Failure> {
-    text.trim().parse::<JoinToken>().map_err(|error| Failure::new(5, error.to_string()))
+    text.trim().parse::<JoinToken>().map_err(|error| Failure::new(exit::INVALID, error.to_string()))
 }
 
 /// The name for the admin context. Fails now if the context could not be saved later.
@@ -197,7 +201,7 @@ pub(super) fn join(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
 
 #[cfg(not(feature = "server"))]
 fn needs_ssh() -> Failure {
-    Failure::new(2, "this is the client-only build, which cannot make this machine a node")
+    Failure::new(exit::USAGE, "this is the client-only build, which cannot make this machine a node")
         .hint("add --ssh USER@HOST to set up a Linux machine")
 }
 

@@ -2,8 +2,9 @@
 
 use quorate_wire::api::NoticeTopic;
 
-use super::{DIFFERENT, NO_LEADER, no_manager};
+use super::no_manager;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::render::cluster::{Health, View};
@@ -13,8 +14,6 @@ Examples:
   # Check health; exits with 9 without a leader, or 12 if one more failure would lose quorum
   quorate cluster status";
 
-/// Exit code: the cluster is available but cannot tolerate another failure.
-const FRAGILE: u8 = 12;
 const TASKS_WITHOUT_LEADER: &str = "only singleInstance tasks stop without a leader";
 
 pub(super) async fn run(context: &Context) -> Result<(), Failure> {
@@ -32,35 +31,40 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     let has_open_rollback =
         notices.any(|notice| notice.topic() == NoticeTopic::Rollback && notice.ago.is_none());
     match view.health() {
-        Health::NoLeader if has_open_rollback => Err(Failure::new(NO_LEADER, "the cluster has no leader")
-            .hint("a manager was rolled back: follow its notice")
-            .hint(TASKS_WITHOUT_LEADER)),
+        Health::NoLeader if has_open_rollback => {
+            Err(Failure::new(exit::UNAVAILABLE, "the cluster has no leader")
+                .hint("a manager was rolled back: follow its notice")
+                .hint(TASKS_WITHOUT_LEADER))
+        }
         Health::Good => Ok(()),
         Health::Fragile => Err(fragile(&view, responses.iter().all(|one| one.answer.is_ok()))),
-        Health::PartlyKnown if responses.iter().any(|one| one.answer.is_err()) => {
-            Err(Failure::new(FRAGILE, "the cluster has a leader, but this client cannot reach every manager")
-                .hint("check the firewalls between this machine and the unreachable managers"))
-        }
+        Health::PartlyKnown if responses.iter().any(|one| one.answer.is_err()) => Err(Failure::new(
+            exit::QUORUM_AT_RISK,
+            "the cluster has a leader, but this client cannot reach every manager",
+        )
+        .hint("check the firewalls between this machine and the unreachable managers")),
         Health::PartlyKnown => Err(Failure::new(
-            FRAGILE,
+            exit::QUORUM_AT_RISK,
             "the cluster has a leader, but the health of the other managers is unknown",
         )
         .detail("with a balanced connection, only the given addresses are asked")
         .hint("give the addresses of all managers with -m, or with quorate context set NAME -m")),
-        Health::Diverged => Err(Failure::new(DIFFERENT, "manager states have diverged")
+        Health::Diverged => Err(Failure::new(exit::ERROR, "manager states have diverged")
             .hint("quorate raft verify    find the manager that differs")),
-        Health::NotFormed => Err(Failure::new(NO_LEADER, "the cluster is not formed yet")
+        Health::NotFormed => Err(Failure::new(exit::UNAVAILABLE, "the cluster is not formed yet")
             .hint("start the remaining managers; each manager logs the peers it is waiting for")),
-        Health::NoQuorum => Err(Failure::new(NO_LEADER, format!("no quorum: {}", view.quorum_words()))
-            .hint("start the unreachable managers")
-            .hint(TASKS_WITHOUT_LEADER)),
+        Health::NoQuorum => {
+            Err(Failure::new(exit::UNAVAILABLE, format!("no quorum: {}", view.quorum_words()))
+                .hint("start the unreachable managers")
+                .hint(TASKS_WITHOUT_LEADER))
+        }
         Health::Silent => Err(no_manager()),
         Health::NoLeader if responses.iter().all(|one| one.answer.is_ok()) => {
-            Err(Failure::new(NO_LEADER, "the cluster has no leader")
+            Err(Failure::new(exit::UNAVAILABLE, "the cluster has no leader")
                 .hint("an election may be in progress: retry in a few seconds")
                 .hint(TASKS_WITHOUT_LEADER))
         }
-        Health::NoLeader => Err(Failure::new(NO_LEADER, "the cluster has no leader")
+        Health::NoLeader => Err(Failure::new(exit::UNAVAILABLE, "the cluster has no leader")
             .hint("start the unreachable managers")
             .hint(TASKS_WITHOUT_LEADER)),
     }
@@ -72,7 +76,8 @@ fn fragile(view: &View<'_>, all_respond: bool) -> Failure {
     } else {
         "start the unreachable managers"
     };
-    let failure = Failure::new(FRAGILE, "one more manager failure will stop all writes").hint(remedy);
+    let failure =
+        Failure::new(exit::QUORUM_AT_RISK, "one more manager failure will stop all writes").hint(remedy);
     match view.possible_swap() {
         Some((lost, spare)) => {
             failure.hint(format!("quorate cluster demote {lost}    give its vote to {spare} now"))

@@ -14,6 +14,7 @@ use semver::Version;
 
 use self::plan::{Action, Member, Plan, Role};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::pages;
@@ -24,8 +25,6 @@ Examples:
   # Name the machine to upgrade next; exits with 12 while no step is safe
   quorate cluster upgrade-plan --to 0.2.0";
 
-/// Exit code: no step is safe at the moment.
-const UNSAFE: u8 = 12;
 /// A manager that is further behind than this many log entries has not caught up.
 const MAX_LAG: u64 = 100;
 /// How many of the later steps the text output names.
@@ -47,7 +46,8 @@ pub(super) async fn run(context: &Context, args: UpgradeArgs) -> Result<(), Fail
     let members = members(context).await?;
     let versions = members.iter().map(|member| member.version.as_str()).chain([env!("CARGO_PKG_VERSION")]);
     let target = args.to.or_else(|| versions.filter_map(|text| Version::parse(text).ok()).max());
-    let plan = plan::plan(members, &target.ok_or_else(|| Failure::new(2, "name a version with --to"))?);
+    let plan =
+        plan::plan(members, &target.ok_or_else(|| Failure::new(exit::USAGE, "name a version with --to"))?);
     match (context.global.output(), &plan.member) {
         (output, _) if output.is_document() => context.printer.document(&plan)?,
         (Output::Name, Some(next)) if plan.action == Action::Upgrade => print(&next.name)?,
@@ -58,9 +58,12 @@ pub(super) async fn run(context: &Context, args: UpgradeArgs) -> Result<(), Fail
     }
     let Some(Member { name, role, problem: Some(problem), .. }) = plan.member else { return Ok(()) };
     let remove = if role == Role::Agent { "node rm" } else { "cluster remove" };
-    Err(Failure::new(UNSAFE, format!("no step is safe yet: {} {name} {problem}", role.as_str()))
-        .hint("wait for it or repair it, then run this command again")
-        .hint(format!("quorate {remove} {name}    if it is gone for good")))
+    Err(Failure::new(
+        exit::QUORUM_AT_RISK,
+        format!("no step is safe yet: {} {name} {problem}", role.as_str()),
+    )
+    .hint("wait for it or repair it, then run this command again")
+    .hint(format!("quorate {remove} {name}    if it is gone for good")))
 }
 
 async fn members(context: &Context) -> Result<Vec<Member>, Failure> {

@@ -19,6 +19,7 @@ use super::deployed::Deployed;
 use super::plan::service_of;
 use super::platform::{Architectures, Fit};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::wait::display::Display;
@@ -29,8 +30,6 @@ use crate::render::words::printable;
 
 /// How many of the last lines of a failed build are shown.
 const TAIL_LINES: usize = 30;
-/// The exit code of a request that the caller may not make.
-const PERMISSION_DENIED: u8 = 8;
 
 /// The result of a build.
 struct Built {
@@ -122,7 +121,7 @@ fn architectures(project: &Project, build: &Build, nodes: &[Node]) -> Architectu
 async fn nodes(context: &Context) -> Result<Vec<Node>, Failure> {
     match pages::nodes(context, ListNodesRequest { read: context.read(), ..Default::default() }).await {
         Ok(listed) => Ok(listed.nodes),
-        Err(failure) if failure.exit == PERMISSION_DENIED => Ok(Vec::new()),
+        Err(failure) if failure.exit == exit::DENIED => Ok(Vec::new()),
         Err(failure) => Err(failure),
     }
 }
@@ -169,7 +168,7 @@ fn tagged(image: &str) -> String {
 }
 
 fn failed(build: &Build, why: &str) -> Failure {
-    Failure::new(1, format!("cannot build service {}; nothing was deployed", build.service))
+    Failure::new(exit::ERROR, format!("cannot build service {}; nothing was deployed", build.service))
         .with_problems(vec![build.origin.problem(why)])
 }
 

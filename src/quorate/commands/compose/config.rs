@@ -11,6 +11,7 @@ use super::convert::escape_dollars;
 use super::no_meaning;
 use super::project::{ProjectArgs, report};
 use crate::cli::context::name;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
@@ -174,8 +175,9 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConfigArgs) -> Resu
     match args.destination.0 {
         _ if global.quiet => Ok(()),
         None => lines.iter().try_for_each(|line| print(line)),
-        Some(path) => std::fs::write(&path, lines.join("\n") + "\n")
-            .map_err(|error| Failure::new(1, format!("cannot write to {}: {error}", path.display()))),
+        Some(path) => std::fs::write(&path, lines.join("\n") + "\n").map_err(|error| {
+            Failure::new(exit::ERROR, format!("cannot write to {}: {error}", path.display()))
+        }),
     }
 }
 
@@ -205,6 +207,6 @@ fn render(global: &Global, format: Option<Format>, mut resolved: Value) -> Resul
         None if global.output.is_document() => &global.output,
         Some(Format::Yaml) | None => &Output::Yaml,
     };
-    let text = document(output, &resolved).map_err(|why| Failure::new(1, why))?;
+    let text = document(output, &resolved).map_err(|why| Failure::new(exit::ERROR, why))?;
     Ok(text.trim_start_matches("---\n").to_owned())
 }

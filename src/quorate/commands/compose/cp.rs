@@ -11,6 +11,7 @@ use super::general::ChangeArgs;
 use super::no_meaning;
 use super::selection::Selection;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
 use crate::cli::wait::display::succeeded;
@@ -59,7 +60,7 @@ fn remote(text: &str) -> Option<(&str, &str)> {
 }
 
 pub(super) async fn run(context: &Context, args: CpArgs) -> Result<(), Failure> {
-    let usage = |message: &str| Err(Failure::new(2, message));
+    let usage = |message: &str| Err(Failure::new(exit::USAGE, message));
     let (is_upload, (service, path)) = match (remote(&args.source), remote(&args.destination)) {
         _ if args.source.is_empty() || args.destination.is_empty() => return usage("a path is empty"),
         (None, Some(remote)) => (true, remote),
@@ -112,7 +113,7 @@ async fn replicas(context: &Context, args: &CpArgs, service: &str) -> Result<Vec
         return Ok(replicas);
     }
     let which = index.map(|index| format!(" {index}")).unwrap_or_default();
-    let failure = Failure::new(6, format!("service {service:?} has no running replica{which}"));
+    let failure = Failure::new(exit::NOT_FOUND, format!("service {service:?} has no running replica{which}"));
     Err(failure.hint("quorate cp volume:NAME:PATH .    copy from a volume while nothing runs"))
 }
 

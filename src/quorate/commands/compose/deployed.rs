@@ -12,6 +12,7 @@ use quorate_wire::status::Reason;
 
 use super::project::ProjectArgs;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::render::stack::{published, service_name, volume_location};
@@ -88,7 +89,7 @@ impl Stack {
     }
 
     pub(super) fn lacks(&self, UnknownService(service): UnknownService) -> Failure {
-        let failure = Failure::new(6, format!("stack {self} has no service {service:?}"));
+        let failure = Failure::new(exit::NOT_FOUND, format!("stack {self} has no service {service:?}"));
         failure.hint(format!("quorate compose -p {} ps    list its services", self.name))
     }
 

@@ -8,6 +8,7 @@ use quorate_wire::api::{ExecStart, Job, Task, removal};
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::task::exec::{execute, target, terminal};
 
@@ -95,7 +96,7 @@ pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure
     let ExecArgs { service, command, project, process, index, privileged } = args;
     let stack = Stack::select(context, &project)?;
     let not_running = |what: String| {
-        Failure::new(1, format!("service {service:?} {what}"))
+        Failure::new(exit::ERROR, format!("service {service:?} {what}"))
             .hint(format!("quorate compose -p {} ps    list the stack's services", stack.name))
     };
     let jobs = stack.jobs(context, &[]).await?;

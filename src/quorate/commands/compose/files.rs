@@ -12,6 +12,7 @@ use quorate_wire::api::{CheckImageRequest, ListTasksRequest, TaskEventKind};
 use super::deployed::Deployed;
 use super::plan;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::print::say;
@@ -50,8 +51,9 @@ pub(super) async fn read(context: &Context, project: &Project) -> Result<Vec<Rea
         };
         uploads.into_iter().map(scan_one).collect::<Vec<_>>()
     };
-    let scanned =
-        tokio::task::spawn_blocking(scan).await.map_err(|error| Failure::new(1, error.to_string()))?;
+    let scanned = tokio::task::spawn_blocking(scan)
+        .await
+        .map_err(|error| Failure::new(exit::ERROR, error.to_string()))?;
     let mut all = Vec::new();
     let mut problems = Vec::new();
     for (tree, upload) in scanned {
@@ -64,7 +66,7 @@ pub(super) async fn read(context: &Context, project: &Project) -> Result<Vec<Rea
             Err(why) => problems.push(upload.origin.problem(why)),
         }
     }
-    plan::undeployable(project, 5, problems).map(|()| all)
+    plan::undeployable(project, exit::INVALID, problems).map(|()| all)
 }
 
 /// Makes the jobs refer to the uploads. A job that is not to be recreated keeps its upload if only times have changed.

@@ -6,6 +6,7 @@ use quorate_wire::api::{Job, ReadLogsRequest};
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::task::logs::{Log, Prefix, RangeArgs, print_merged};
 use crate::render::stack::{is_one_off, service_name};
@@ -51,14 +52,14 @@ pub(crate) struct LogsArgs {
 
 pub(super) async fn run(context: &Context, args: LogsArgs) -> Result<(), Failure> {
     if args.index.is_some() && args.services.len() != 1 {
-        return Err(Failure::new(2, "--index needs exactly one service"));
+        return Err(Failure::new(exit::USAGE, "--index needs exactly one service"));
     }
     let (context, range) = args.range.resolve(context).await?;
     let stack = Stack::select(&context, &args.project)?;
     let mut jobs = stack.jobs(&context, &args.services).await?;
     jobs.retain(|job| !is_one_off(job) || !args.services.is_empty());
     if jobs.is_empty() {
-        return Err(Failure::new(6, format!("there is no stack {stack}"))
+        return Err(Failure::new(exit::NOT_FOUND, format!("there is no stack {stack}"))
             .hint("quorate compose ls    list the stacks"));
     }
     let sources: Vec<_> = jobs.iter().flat_map(|job| sources(job, &args)).collect();

@@ -1,5 +1,6 @@
 //! Docker Compose's flags that have no meaning on a cluster. Each is accepted, and says so with its reason.
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::say;
@@ -9,8 +10,6 @@ use crate::render::style::Tint;
 pub(super) const HELP: &str = "Has no meaning here";
 /// The help of a flag for [`unsupported`].
 pub(super) const UNSUPPORTED_HELP: &str = "Not supported";
-/// The exit code for invalid usage.
-const USAGE: u8 = 2;
 
 /// Warns of a flag that the command can do without. `why` continues "FLAG has no meaning here: ".
 pub(super) fn ignore(global: &Global, is_given: bool, flag: &str, why: &str) {
@@ -22,12 +21,16 @@ pub(super) fn ignore(global: &Global, is_given: bool, flag: &str, why: &str) {
 
 /// Fails for a flag without which the command would do something that the user did not ask for.
 pub(super) fn refuse(is_given: bool, flag: &str, why: &str) -> Result<(), Failure> {
-    if is_given { Err(Failure::new(USAGE, message(flag, why))) } else { Ok(()) }
+    if is_given { Err(Failure::new(exit::USAGE, message(flag, why))) } else { Ok(()) }
 }
 
 /// Fails for a flag that could have a meaning here, but is not implemented. `instead` says what to do.
 pub(super) fn unsupported(is_given: bool, flag: &str, instead: &str) -> Result<(), Failure> {
-    if is_given { Err(Failure::new(USAGE, format!("{flag} is not supported: {instead}"))) } else { Ok(()) }
+    if is_given {
+        Err(Failure::new(exit::USAGE, format!("{flag} is not supported: {instead}")))
+    } else {
+        Ok(())
+    }
 }
 
 fn message(flag: &str, why: &str) -> String {

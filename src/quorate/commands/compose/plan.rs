@@ -12,6 +12,7 @@ use quorate_wire::status::Reason;
 use super::prepare::{Prepared, prepare};
 use super::up::UpArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
@@ -45,7 +46,7 @@ pub(super) fn undeployable(project: &Project, exit: u8, problems: Vec<Problem>) 
 }
 
 pub(super) fn check_size(project: &Project) -> Result<(), Failure> {
-    undeployable(project, 5, quorate_stack::oversized_data(project).into_iter().collect())
+    undeployable(project, exit::INVALID, quorate_stack::oversized_data(project).into_iter().collect())
 }
 
 /// The checks that the stack request does not cover.
@@ -60,7 +61,7 @@ pub(super) async fn check(context: &Context, project: &Project) -> Result<(), Fa
         let response = context.client.get_network_settings(api::GetNetworkSettingsRequest::default()).await?;
         problems.extend(quorate_stack::unencrypted_network(project, &response.settings.unwrap_or_default()));
     }
-    undeployable(project, 5, problems)
+    undeployable(project, exit::INVALID, problems)
 }
 
 /// Whether the cluster or the user's engine has the volume. A node would otherwise create an empty one.
@@ -109,7 +110,7 @@ pub(super) async fn request(
 
 /// Fails if a new service has no node because its host ports are taken, and this update frees none.
 pub(super) fn check_host_ports(project: &Project, plan: &PlanStackResponse) -> Result<(), Failure> {
-    undeployable(project, 7, quorate_stack::host_port_clashes(project, plan))
+    undeployable(project, exit::CONFLICT, quorate_stack::host_port_clashes(project, plan))
 }
 
 pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackResponse) -> Result<(), Failure> {

@@ -8,6 +8,7 @@ use super::containers;
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::render::network::host_and_port;
 use crate::render::stack::container::{Container, State};
@@ -49,7 +50,7 @@ pub(super) async fn run(context: &Context, args: PortArgs) -> Result<(), Failure
         |one: &&Container| one.state() == State::Running && index.is_none_or(|n| n == one.index());
     let Some(container) = containers.iter().find(is_wanted) else {
         let replica = index.map(|index| format!("replica {index} of ")).unwrap_or_default();
-        return Err(Failure::new(1, format!("{replica}service {service:?} is not running")));
+        return Err(Failure::new(exit::ERROR, format!("{replica}service {service:?} is not running")));
     };
     let publishers = container.publishers();
     let found = publishers.iter().find(|one| one.target_port == u32::from(port) && one.protocol == protocol);
@@ -58,7 +59,7 @@ pub(super) async fn run(context: &Context, args: PortArgs) -> Result<(), Failure
             publishers.iter().map(|one| format!("{}/{}", one.target_port, one.protocol)).collect();
         let others = if others.is_empty() { "none".to_owned() } else { others.join(", ") };
         let message = format!("{} does not publish port {port}/{protocol}", container.name());
-        return Err(Failure::new(1, message).detail(format!("published ports: {others}")));
+        return Err(Failure::new(exit::ERROR, message).detail(format!("published ports: {others}")));
     };
     let host =
         if found.needs_node_address { node_address(context, container).await } else { found.address.clone() };

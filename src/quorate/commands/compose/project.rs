@@ -8,6 +8,7 @@ use quorate_jobfile::Variables;
 use quorate_jobfile::document::{Problem, Problems, Source};
 use quorate_model::Name;
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::say;
@@ -52,8 +53,9 @@ impl ProjectArgs {
 
     pub(super) fn options(&self, namespace: Option<Name>) -> Result<Options, Failure> {
         let Self { files, project_name, project_directory, env_files, profiles, strict } = self.clone();
-        let working_directory = std::env::current_dir()
-            .map_err(|error| Failure::new(1, format!("cannot read the current directory: {error}")))?;
+        let working_directory = std::env::current_dir().map_err(|error| {
+            Failure::new(exit::ERROR, format!("cannot read the current directory: {error}"))
+        })?;
         let environment = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
@@ -110,9 +112,10 @@ pub(crate) fn recognize(
         |path: &String| path == "-" || Path::new(path).metadata().is_ok_and(|m| !m.is_file() && !m.is_dir());
     match paths {
         [path] if consumed(path) => Ok(Some(quorate_compose::load_text(&first.name, &first.text, &options)?)),
-        _ if paths.iter().any(consumed) => {
-            Err(Failure::new(2, "to merge a pipe with other Compose files, use quorate compose -f FILE -f -"))
-        }
+        _ if paths.iter().any(consumed) => Err(Failure::new(
+            exit::USAGE,
+            "to merge a pipe with other Compose files, use quorate compose -f FILE -f -",
+        )),
         _ => Ok(Some(quorate_compose::load(&Options { files: paths.to_vec(), ..options })?)),
     }
 }

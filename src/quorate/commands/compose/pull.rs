@@ -12,6 +12,7 @@ use super::deployed::Stack;
 use super::general::ChangeArgs;
 use super::{no_meaning, pulled};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
 use crate::cli::wait::display::Display;
@@ -102,7 +103,7 @@ pub(super) async fn run(context: &Context, args: PullArgs) -> Result<(), Failure
                     Ok(_) if running.is_none() => {
                         // The stack may have pinned the tag before it was taken down.
                         match pulled::record(context, &stack, job).await {
-                            Err(failure) if failure.exit == pulled::PERMISSION_DENIED => {
+                            Err(failure) if failure.exit == exit::DENIED => {
                                 "found; to deploy it instead of an earlier one, use up --pull always"
                                     .to_owned()
                             }
@@ -124,7 +125,9 @@ pub(super) async fn run(context: &Context, args: PullArgs) -> Result<(), Failure
         failures.iter().for_each(|why| say(&format!("warning: {why}")));
         return Ok(());
     }
-    Err(failures.into_iter().fold(Failure::new(1, "not every image could be found"), Failure::detail))
+    Err(failures
+        .into_iter()
+        .fold(Failure::new(exit::ERROR, "not every image could be found"), Failure::detail))
 }
 
 fn reason_to_skip(

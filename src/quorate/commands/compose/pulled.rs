@@ -10,14 +10,13 @@ use quorate_wire::status::Reason;
 
 use super::deployed::Stack;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::wait::has_reason;
 
 /// The label of a record, whose value is the job.
 const LABEL: &str = "quorate.pulled";
-const CONFLICT: u8 = 7;
-pub(super) const PERMISSION_DENIED: u8 = 8;
 
 pub(super) fn config_name(job: &str) -> String {
     format!("{job}.pulled")
@@ -33,7 +32,7 @@ pub(super) async fn record(context: &Context, stack: &Stack, job: &str) -> Resul
     };
     match Box::pin(context.client.create_config(request)).await.map_err(Failure::from) {
         Err(failure)
-            if failure.exit == CONFLICT && list(context, stack).await?.iter().any(|one| one == job) =>
+            if failure.exit == exit::CONFLICT && list(context, stack).await?.iter().any(|one| one == job) =>
         {
             Ok(())
         }
@@ -49,7 +48,7 @@ pub(super) async fn list(context: &Context, stack: &Stack) -> Result<Vec<String>
         Ok(listed) => {
             Ok(listed.configs.iter().filter_map(|config| config.labels.get(LABEL)).cloned().collect())
         }
-        Err(failure) if failure.exit == PERMISSION_DENIED => Ok(Vec::new()),
+        Err(failure) if failure.exit == exit::DENIED => Ok(Vec::new()),
         Err(failure) => Err(failure),
     }
 }

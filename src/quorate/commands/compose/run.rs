@@ -20,6 +20,7 @@ use super::no_meaning;
 use super::project::{ProjectArgs, report};
 use super::up::{Pull, UpArgs};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
@@ -200,7 +201,9 @@ fn load(context: &Context, args: &RunArgs) -> Result<Project, Failure> {
     if !project.services.iter().any(|one| one.name == service) {
         let message =
             format!("service {service:?} shares the network of another service, so it cannot run on its own");
-        return Err(Failure::new(5, message).hint(format!("quorate compose exec {service} COMMAND")));
+        return Err(
+            Failure::new(exit::INVALID, message).hint(format!("quorate compose exec {service} COMMAND"))
+        );
     }
     // `up` shows the notes. They are kept, so that preparing the stack does not take them for new.
     let all = project.diagnostics.clone();

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::job::warn;
 use crate::render::stack::{is_one_off, service_name};
@@ -72,7 +73,7 @@ impl Selection {
             None if self.chosen.is_empty() => format!("stack {stack} has no deployed services"),
             None => return Ok(()),
         };
-        Err(Failure::new(6, message).hint("quorate compose up    deploy it"))
+        Err(Failure::new(exit::NOT_FOUND, message).hint("quorate compose up    deploy it"))
     }
 
     /// The jobs that were not chosen.

@@ -13,9 +13,10 @@ use quorate_wire::status::Reason;
 use super::deployed::Stack;
 use super::progress::POLL;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::{Global, positive_duration};
-use crate::cli::wait::{TIMED_OUT, has_reason};
+use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
 use crate::render::stack::service_name;
 
@@ -107,7 +108,7 @@ impl ShutdownArgs {
             context.clock.sleep(grace).await;
             loop {
                 match kill_stopping_tasks(context, stack, jobs).await {
-                    Err(failure) if failure.exit != TIMED_OUT => return failure,
+                    Err(failure) if failure.exit != exit::UNAVAILABLE => return failure,
                     _ => context.clock.sleep(POLL).await,
                 }
             }

@@ -9,6 +9,7 @@ use quorate_wire::api::start::{Progress, follow_dependencies, progress};
 use super::deployed::Stack;
 use super::progress::POLL;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::group::Member;
 use crate::commands::job::warn;
@@ -17,8 +18,6 @@ use crate::render::words::printable;
 
 /// How long a service without health checks must stay up. One that crashes on start is briefly running too.
 const STABLE: Duration = Duration::from_millis(500);
-/// The exit code for a service that has failed.
-const FAILED: u8 = 4;
 
 /// How to wait for a job to be healthy.
 pub(super) fn member(stack: &Stack, spec: &JobSpec, may_exit: bool) -> Member {
@@ -70,8 +69,9 @@ fn conclude(context: &Context, stack: &Stack, all: BTreeMap<String, Progress>) -
             Progress::Stalled(why) => why,
             Progress::Starting => "it needs longer than the time limit".to_owned(),
             Progress::Failed(why) => {
-                failures
-                    .push(Failure::new(FAILED, format!("job {name} did not start")).detail(printable(&why)));
+                failures.push(
+                    Failure::new(exit::FAILED, format!("job {name} did not start")).detail(printable(&why)),
+                );
                 continue;
             }
         };

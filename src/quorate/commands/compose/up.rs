@@ -20,6 +20,7 @@ use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report};
 use super::{build, down, files, plan, pulled, started};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::{confirm, print, say};
@@ -78,9 +79,8 @@ fn pulled_images(project: &Project) -> Vec<&str> {
 /// Validates, applies and waits for a loaded project.
 pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) -> Result<(), Failure> {
     if loaded.services.is_empty() {
-        return Err(
-            Failure::new(5, "no service is selected").hint("name a service, or enable one with --profile")
-        );
+        return Err(Failure::new(exit::INVALID, "no service is selected")
+            .hint("name a service, or enable one with --profile"));
     }
     let began = context.clock.monotonic();
     let name = plan::full_name(&loaded);

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::{AdminArgs, admin, reachable};
 use crate::cli::context::{Context, stale};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::print::print;
@@ -80,7 +81,7 @@ pub(super) async fn run(context: &Context, args: BundleArgs) -> Result<(), Failu
     bundle.finish();
     let failed = |error: io::Error| {
         let hint = "choose another file: --out FILE";
-        Failure::new(1, format!("{}: cannot be written: {error}", path.display())).hint(hint)
+        Failure::new(exit::ERROR, format!("{}: cannot be written: {error}", path.display())).hint(hint)
     };
     let packed = pack(&bundle.files, now).map_err(failed)?;
     write(&path, &packed).map_err(failed)?;

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::{AdminArgs, admin};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::print::print;
@@ -45,11 +46,11 @@ pub(super) async fn run(context: &Context, args: LogLevelArgs) -> Result<(), Fai
                 levels.push((address.clone(), response.text().trim().to_owned()))
             }
             Ok(response) => {
-                let exit = if response.status == 400 { 5 } else { 1 };
+                let exit = if response.status == 400 { exit::INVALID } else { exit::ERROR };
                 failures.push(Failure::new(exit, format!("{address}: {}", response.words())));
             }
             Err(why) => failures.push(
-                Failure::new(9, format!("{address}: {why}"))
+                Failure::new(exit::UNAVAILABLE, format!("{address}: {why}"))
                     .hint("start the manager, or pass its admin address with --admin HOST:PORT,…"),
             ),
         }

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::{full_name, get_request};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 pub(super) const EXAMPLES: &str = "\
@@ -26,6 +27,6 @@ pub(super) async fn run(context: &Context, job: String) -> Result<(), Failure> {
         return Err(Failure::of_api(&ApiError::new(Reason::PermissionDenied, why)));
     }
     let spec = accept_spec(job.spec).map_err(|error| Failure::of_api(&error))?;
-    let content = quorate_jobfile::export(&spec).map_err(|why| Failure::new(5, why))?;
+    let content = quorate_jobfile::export(&spec).map_err(|why| Failure::new(exit::INVALID, why))?;
     context.written(&json!({"content": content}), &name, || content.trim_end().to_owned())
 }

@@ -8,6 +8,7 @@ use quorate_jobfile::{JobFiles, LoadOptions, Loaded, Variables};
 use quorate_model::Name;
 
 use super::warn;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::commands::compose::project;
@@ -90,7 +91,8 @@ pub(super) fn refused(job: &Loaded, error: ClientError) -> Failure {
     if let Some(at) = violations.iter().position(|one| one.path == "etag") {
         let message = format!("--etag: {}", violations.swap_remove(at).reason);
         if violations.is_empty() {
-            return Failure::new(5, message).hint("quorate status JOB    show the job's current etag");
+            return Failure::new(exit::INVALID, message)
+                .hint("quorate status JOB    show the job's current etag");
         }
     }
     let problems = violations.iter().map(|one| job.problem(&one.path, &one.reason)).collect();
@@ -122,6 +124,6 @@ pub(super) fn check_uploads(global: &Global, jobs: &[Loaded]) -> Result<(), Fail
     if problems.is_empty() {
         Ok(())
     } else {
-        Err(Failure::new(5, "the jobs cannot run").with_problems(problems))
+        Err(Failure::new(exit::INVALID, "the jobs cannot run").with_problems(problems))
     }
 }

@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use clap::{Args, ValueEnum, ValueHint};
 use quorate_jobfile::{TemplateKind, TemplateRuntime};
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
@@ -53,7 +54,7 @@ pub(super) fn run(global: &Global, args: InitArgs) -> Result<(), Failure> {
         (Runtime::Docker, image) => TemplateRuntime::Docker { image },
         (Runtime::Process, None) => TemplateRuntime::Process,
         (Runtime::Process, Some(_)) => {
-            return Err(Failure::new(2, "--image cannot be used with --runtime process"));
+            return Err(Failure::new(exit::USAGE, "--image cannot be used with --runtime process"));
         }
     };
     let text = quorate_jobfile::template(args.kind, &name, &runtime)?;
@@ -62,13 +63,17 @@ pub(super) fn run(global: &Global, args: InitArgs) -> Result<(), Failure> {
         return print(text.trim_end());
     }
     if [".toml", ".json"].iter().any(|extension| file.to_lowercase().ends_with(extension)) {
-        return Err(Failure::new(2, format!("{file}: job init writes YAML; use a .yaml file name")));
+        return Err(Failure::new(
+            exit::USAGE,
+            format!("{file}: job init writes YAML; use a .yaml file name"),
+        ));
     }
     let created = if args.force { File::create(&file) } else { File::create_new(&file) };
     created.and_then(|mut out| out.write_all(text.as_bytes())).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => Failure::new(7, format!("{file} already exists"))
+        io::ErrorKind::AlreadyExists => Failure::new(exit::CONFLICT, format!("{file} already exists"))
             .hint("choose another --name or --file, or overwrite it with --force"),
-        _ => Failure::new(1, format!("cannot write {file}: {error}")).hint("choose another path with --file"),
+        _ => Failure::new(exit::ERROR, format!("cannot write {file}: {error}"))
+            .hint("choose another path with --file"),
     })?;
     match global.output() {
         Output::Table | Output::Wide => print(&format!("created {file}")),

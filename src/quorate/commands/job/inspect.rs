@@ -6,6 +6,7 @@ use quorate_wire::api::ListTasksRequest;
 
 use super::{full_name, get_request};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
@@ -58,7 +59,10 @@ pub(crate) async fn status(context: &Context, job: String) -> Result<(), Failure
     let tasks = with_history(context, request, tasks, Show::Slots).await?;
     let job = response.job.unwrap_or_default();
     let layout = context.printer.layout(&ListArgs::default());
-    print(&render::job::details(&job, &tasks, &layout, context.now()).map_err(|why| Failure::new(2, why))?)?;
+    print(
+        &render::job::details(&job, &tasks, &layout, context.now())
+            .map_err(|why| Failure::new(exit::USAGE, why))?,
+    )?;
     let observed = Observation { job, tasks };
     if observed.gave_up() { Err(wait::given_up(&name, &observed, context.now())) } else { Ok(()) }
 }

@@ -14,6 +14,7 @@ use super::warn;
 use super::write::{Accepted, report, settle};
 use crate::cli::complete;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::Goal;
 
@@ -63,7 +64,7 @@ fn read_payload(path: &Path) -> Result<Vec<u8>, Failure> {
         File::open(path).and_then(|file| file.take(limit).read_to_end(&mut payload))
     };
     read.map(|_| payload).map_err(|error| {
-        Failure::new(5, format!("cannot read the payload {}: {error}", path.display()))
+        Failure::new(exit::INVALID, format!("cannot read the payload {}: {error}", path.display()))
             .hint("give the path of a file, or - for standard input")
     })
 }
@@ -74,7 +75,10 @@ pub(super) async fn run(context: &Context, args: LaunchArgs) -> Result<(), Failu
     let mut parameters = BTreeMap::new();
     for (name, value) in args.parameters {
         if parameters.insert(name.clone(), value).is_some() {
-            return Err(Failure::new(2, format!("parameter {name:?} is given twice: remove one of them")));
+            return Err(Failure::new(
+                exit::USAGE,
+                format!("parameter {name:?} is given twice: remove one of them"),
+            ));
         }
     }
     let payload = args.payload.as_deref().map(read_payload).transpose()?.unwrap_or_default().into();

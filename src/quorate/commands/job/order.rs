@@ -9,6 +9,7 @@ use quorate_wire::status::Reason;
 
 use super::get_request;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::has_reason;
 
@@ -80,6 +81,6 @@ fn cycle_error(jobs: &[Loaded], cycle: &[&JobKey]) -> Failure {
     let names: Vec<&str> = cycle.iter().map(|job| job.name.as_str()).collect();
     let member = jobs.iter().find(|job| cycle.contains(&&key(job)));
     let problem = member.map(|job| job.problem("dependsOn", "remove one of the dependencies in the cycle"));
-    Failure::new(5, format!("dependency cycle: {}; nothing was written", names.join(" → ")))
+    Failure::new(exit::INVALID, format!("dependency cycle: {}; nothing was written", names.join(" → ")))
         .with_problems(problem.into_iter().collect())
 }

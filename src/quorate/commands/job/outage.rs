@@ -8,17 +8,13 @@ use super::files::{Input, JobFileArgs};
 use super::warn;
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::render::cluster::View;
 use crate::render::scheduling::{MOVES, outage, slot};
 use crate::render::table::draw;
-
-/// Exit code: some tasks would not run.
-const UNPLACED: u8 = 11;
-/// Exit code: everything fits, but the managers would lose quorum.
-const QUORUM_LOST: u8 = 12;
 
 #[derive(Debug, Args)]
 pub(crate) struct OutageArgs {
@@ -41,8 +37,11 @@ pub(super) async fn run(context: &Context, input: &JobFileArgs, args: &OutageArg
     let mut specs = Vec::new();
     if !input.files.is_empty() || !input.more.is_empty() {
         let Input::Jobs(files) = input.load(&context.global, context.namespace.clone())? else {
-            return Err(Failure::new(2, "--without-node and --without-zone do not accept Compose files")
-                .hint("omit the file to check the jobs that are deployed"));
+            return Err(Failure::new(
+                exit::USAGE,
+                "--without-node and --without-zone do not accept Compose files",
+            )
+            .hint("omit the file to check the jobs that are deployed"));
         };
         specs = files.jobs.iter().map(|job| (&job.spec).into()).collect();
     }
@@ -60,15 +59,18 @@ pub(super) async fn run(context: &Context, input: &JobFileArgs, args: &OutageArg
     } else {
         if !plan.tasks.is_empty() {
             let layout = context.printer.layout(&ListArgs::default());
-            print(&draw(MOVES, &plan.tasks, &layout, context.now()).map_err(|why| Failure::new(2, why))?)?;
+            print(
+                &draw(MOVES, &plan.tasks, &layout, context.now())
+                    .map_err(|why| Failure::new(exit::USAGE, why))?,
+            )?;
             print("")?;
         }
         print(&outage(&plan))?;
         plan.warnings.iter().for_each(|warning| warn(&context.global, warning));
     }
     match (plan.fits, plan.quorum_lost) {
-        (false, _) => Err(Failure::silent(UNPLACED)),
-        (true, true) => Err(Failure::silent(QUORUM_LOST)),
+        (false, _) => Err(Failure::silent(exit::PLAN_UNPLACED)),
+        (true, true) => Err(Failure::silent(exit::QUORUM_AT_RISK)),
         (true, false) => Ok(()),
     }
 }

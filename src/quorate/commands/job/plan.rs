@@ -7,6 +7,7 @@ use quorate_wire::api::{PlanJobRequest, PlanJobResponse};
 
 use super::files::{Input, JobFileArgs, refused};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{confirm, print};
@@ -35,11 +36,6 @@ pub(crate) struct PlanArgs {
     outage: super::outage::OutageArgs,
 }
 
-/// Exit code: something would change.
-const CHANGES: u8 = 10;
-/// Exit code: there are changes, and some tasks cannot be placed.
-const UNPLACED: u8 = 11;
-
 /// Plans the jobs of all files.
 pub(super) async fn run(context: &Context, args: PlanArgs) -> Result<(), Failure> {
     if args.outage.is_set() {
@@ -53,8 +49,8 @@ pub(super) async fn run(context: &Context, args: PlanArgs) -> Result<(), Failure
         Input::Stack(project) => Box::pin(compose::plan::preview(context, *project)).await?,
     };
     match (args.exit_code, changes, unplaced) {
-        (true, true, true) => Err(Failure::silent(UNPLACED)),
-        (true, true, false) => Err(Failure::silent(CHANGES)),
+        (true, true, true) => Err(Failure::silent(exit::PLAN_UNPLACED)),
+        (true, true, false) => Err(Failure::silent(exit::PLAN_CHANGES)),
         _ => Ok(()),
     }
 }

@@ -8,6 +8,7 @@ use super::files::{Input, JobFileArgs, check_uploads, refused};
 use super::write::{Accepted, WriteArgs, deployed_version, finish, one_etag};
 use super::{full_name, order, warn};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::compose::up::{self, UpArgs};
 
@@ -43,7 +44,10 @@ pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure>
             files.jobs
         }
         Input::Stack(_) if args.write.etag.is_some() => {
-            return Err(Failure::new(2, "--etag applies to one job: use --plan-first for a Compose file"));
+            return Err(Failure::new(
+                exit::USAGE,
+                "--etag applies to one job: use --plan-first for a Compose file",
+            ));
         }
         Input::Stack(project) => {
             let WriteArgs { dry_run, detach, .. } = args.write;

@@ -9,6 +9,7 @@ use quorate_wire::api::ScaleJobRequest;
 use super::write::{Accepted, WriteArgs, finish, one_etag, report};
 use crate::cli::complete;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::Goal;
 
@@ -35,7 +36,7 @@ pub(super) async fn run(context: &Context, args: ScaleArgs) -> Result<(), Failur
     let mut seen = BTreeSet::new();
     if let Some((twice, _)) = targets.iter().find(|(key, _)| !seen.insert(key)) {
         let message = format!("{}/{} is given twice: name each job once", twice.namespace, twice.name);
-        return Err(Failure::new(2, message));
+        return Err(Failure::new(exit::USAGE, message));
     }
     one_etag(&args.write, targets.len())?;
     let request_id = context.request_id(targets.len())?;
@@ -60,7 +61,7 @@ pub(super) async fn run(context: &Context, args: ScaleArgs) -> Result<(), Failur
 
 /// `JOB=N`
 fn target(context: &Context, text: &str) -> Result<(JobKey, u32), Failure> {
-    let bad = || Failure::new(2, format!("{text:?} is not JOB=REPLICAS (for example, web=5)"));
+    let bad = || Failure::new(exit::USAGE, format!("{text:?} is not JOB=REPLICAS (for example, web=5)"));
     let (job, replicas) = text.split_once('=').ok_or_else(bad)?;
     Ok((context.job(job)?, replicas.parse().map_err(|_| bad())?))
 }

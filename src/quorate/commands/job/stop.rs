@@ -9,6 +9,7 @@ use super::full_name;
 use super::write::{Accepted, WriteArgs, finish, one_etag, report};
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::confirm;
 use crate::cli::wait::{self, Goal};
@@ -93,7 +94,7 @@ pub(super) async fn run(context: &Context, args: StopArgs) -> Result<(), Failure
         accepted.push(Accepted::new(key, response.revision, goal));
     }
     match finish(context, &write, accepted, start).await {
-        Err(failure) if failure.exit == wait::INTERRUPTED => return Err(failure),
+        Err(failure) if failure.exit == exit::INTERRUPTED => return Err(failure),
         ended => failures.extend(ended.err()),
     }
     Failure::of_all(failures).map_or(Ok(()), Err)

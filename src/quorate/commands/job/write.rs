@@ -9,6 +9,7 @@ use quorate_wire::api::{DeploymentStatus, Job};
 
 use super::full_name;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::display::succeeded;
 use crate::cli::wait::{self, Goal, Waiting};
@@ -66,7 +67,7 @@ pub(crate) fn one_etag(write: &WriteArgs, jobs: usize) -> Result<(), Failure> {
         Some(_) if jobs > 1 => {
             let message =
                 format!("--etag applies to one job, but {jobs} were given: run the command once per job");
-            Err(Failure::new(2, message))
+            Err(Failure::new(exit::USAGE, message))
         }
         _ => Ok(()),
     }
@@ -107,7 +108,7 @@ pub(crate) async fn settle(context: &Context, accepted: Vec<Accepted>, start: Mo
             Some(dependency) => {
                 let job = full_name(&key);
                 let dependency = full_name(dependency);
-                Err(Failure::new(1, format!("job {job} was accepted, but depends on {dependency}")))
+                Err(Failure::new(exit::ERROR, format!("job {job} was accepted, but depends on {dependency}")))
             }
             None => {
                 wait::wait(context, &Waiting { key: &key, revision, goal, start, version, deadline }).await
@@ -118,7 +119,7 @@ pub(crate) async fn settle(context: &Context, accepted: Vec<Accepted>, start: Mo
                 succeeded(context, &outcome(&key, job.as_ref(), context.clock.monotonic().since(start)))
             }
             // Ctrl-C skips the remaining jobs.
-            Err(failure) if failure.exit == wait::INTERRUPTED => return Err(failure),
+            Err(failure) if failure.exit == exit::INTERRUPTED => return Err(failure),
             Err(failure) => {
                 failures.push(failure);
                 failed.push(key);

@@ -8,6 +8,7 @@ use quorate_wire::api::{GetNetworkSettingsRequest, UpdateNetworkSettingsRequest}
 use quorate_wire::common::NetworkSettings;
 
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 #[cfg(feature = "server")]
@@ -128,11 +129,12 @@ impl InitNetworkArgs {
             || advertised.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
         let possible = !loopback && (!runs_tasks || nix::unistd::geteuid().is_root());
         let mode = self.network.as_deref().unwrap_or(if possible { "overlay" } else { "off" });
-        let settings = quorate_wire::api::merge_settings(None, &self.settings.change(Some(mode)))
-            .map_err(|problems| Failure::new(5, format!("invalid network settings: {problems}")))?;
+        let settings = quorate_wire::api::merge_settings(None, &self.settings.change(Some(mode))).map_err(
+            |problems| Failure::new(exit::INVALID, format!("invalid network settings: {problems}")),
+        )?;
         if settings.is_overlay() && runs_tasks {
             crate::cli::runtime()?.block_on(quorate_network::host::preflight(&settings)).map_err(|why| {
-                Failure::new(5, format!("cannot set up networking: {why}"))
+                Failure::new(exit::INVALID, format!("cannot set up networking: {why}"))
                     .hint("add --network off to create the cluster without networking")
             })?;
         } else if !possible && self.network.is_none() {
@@ -147,7 +149,8 @@ impl InitNetworkArgs {
 pub(super) async fn configure(context: &Context, args: &ConfigureArgs) -> Result<(), Failure> {
     let change = args.settings.change(args.mode.as_deref());
     if change == NetworkSettings::default() {
-        return Err(Failure::new(2, "no setting to change").hint("to enable networking, add --mode overlay"));
+        return Err(Failure::new(exit::USAGE, "no setting to change")
+            .hint("to enable networking, add --mode overlay"));
     }
     let request_id = context.request_id(1)?;
     let validate_only = args.dry_run;
@@ -157,7 +160,7 @@ pub(super) async fn configure(context: &Context, args: &ConfigureArgs) -> Result
     let settings = done.settings.clone().unwrap_or_default();
     if uses_safeguards && !settings.uses_safeguards() {
         return Err(Failure::new(
-            1,
+            exit::ERROR,
             "the manager is too old for --open-ports and --allow-*, and ignored them",
         )
         .hint("upgrade all managers, then repeat the command"));
@@ -173,7 +176,7 @@ pub(super) async fn status(context: &Context) -> Result<(), Failure> {
     let mut text = render::settings(&settings);
     if settings.is_overlay() && !found.nodes.is_empty() {
         let table = render::nodes(&found.nodes, &context.printer.layout(&ListArgs::default()), context.now());
-        text = format!("{text}\n\n{}", table.map_err(|why| Failure::new(1, why))?);
+        text = format!("{text}\n\n{}", table.map_err(|why| Failure::new(exit::ERROR, why))?);
     }
     let warnings = render::warnings(&found);
     if !warnings.is_empty() {

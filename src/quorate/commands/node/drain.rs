@@ -10,12 +10,12 @@ use quorate_wire::common::duration;
 
 use super::edit::NodeArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{confirm, print};
 use crate::cli::wait::display::{Display, succeeded};
-use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
 use crate::render::drain::{COLUMNS, frame, left, line, volume_line};
 use crate::render::table::draw;
 use crate::render::words::task_count;
@@ -86,7 +86,10 @@ pub(super) async fn run(context: &Context, args: DrainArgs) -> Result<(), Failur
     let structured = context.json() || context.names_only();
     if !structured && !plan.tasks.is_empty() {
         let layout = context.printer.layout(&ListArgs::default());
-        print(&draw(COLUMNS, &plan.tasks, &layout, context.now()).map_err(|why| Failure::new(2, why))?)?;
+        print(
+            &draw(COLUMNS, &plan.tasks, &layout, context.now())
+                .map_err(|why| Failure::new(exit::USAGE, why))?,
+        )?;
     }
     if !structured && !plan.volumes.is_empty() {
         print(&Vec::from_iter(plan.volumes.iter().map(volume_line)).join("\n"))?;
@@ -108,7 +111,7 @@ pub(super) async fn run(context: &Context, args: DrainArgs) -> Result<(), Failur
     }
     tokio::select! {
         end = Box::pin(follow(context, node, leaving(plan.tasks))) => end,
-        Ok(()) = tokio::signal::ctrl_c() => Err(unfinished(INTERRUPTED, node, &[])),
+        Ok(()) = tokio::signal::ctrl_c() => Err(unfinished(exit::INTERRUPTED, node, &[])),
     }
 }
 
@@ -170,7 +173,10 @@ async fn follow(context: &Context, node: &str, mut remaining: Vec<DrainTask>) ->
             Err(error) => return Err(error.into()),
         };
         let Some(drain) = plan.node.and_then(|node| node.drain) else {
-            return Err(Failure::new(1, format!("the drain of node {node} was cancelled while waiting")));
+            return Err(Failure::new(
+                exit::ERROR,
+                format!("the drain of node {node} was cancelled while waiting"),
+            ));
         };
         let now = context.clock.monotonic();
         let before = std::mem::replace(&mut remaining, leaving(plan.tasks));
@@ -194,7 +200,7 @@ async fn follow(context: &Context, node: &str, mut remaining: Vec<DrainTask>) ->
             counted_from = now;
         }
     }
-    Err(unfinished(TIMED_OUT, node, &remaining))
+    Err(unfinished(exit::UNAVAILABLE, node, &remaining))
 }
 
 fn unfinished(exit: u8, node: &str, remaining: &[DrainTask]) -> Failure {

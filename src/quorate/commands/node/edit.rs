@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::confirm;
 
@@ -129,7 +130,10 @@ pub(super) async fn label(context: &Context, LabelArgs { target, labels }: Label
     };
     for (key, value) in labels {
         if request.set.contains_key(&key) || request.remove.contains(&key) {
-            return Err(Failure::new(2, format!("label {key:?} is given twice: name each label once")));
+            return Err(Failure::new(
+                exit::USAGE,
+                format!("label {key:?} is given twice: name each label once"),
+            ));
         }
         match value {
             Some(value) => drop(request.set.insert(key, value)),

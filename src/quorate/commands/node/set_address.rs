@@ -15,6 +15,7 @@ use quorate_pki::ManagerAddresses;
 use quorate_pki::keyring::KEY_FILE;
 
 use crate::cli::contexts_file::Contexts;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::node_flags::DirArgs;
@@ -114,9 +115,12 @@ fn plan(
     let host = args.advertise.clone().or_else(|| listed(own_name));
     let to = from.moved(host, args.listen, address::is_local, || detect::address(other))?;
     if !address::is_local(to.listen) {
-        return Err(Failure::new(5, format!("this machine does not have the address {}", to.listen))
-            .hint("ip -brief address    list its addresses")
-            .hint("behind NAT, add --listen 0.0.0.0"));
+        return Err(Failure::new(
+            exit::INVALID,
+            format!("this machine does not have the address {}", to.listen),
+        )
+        .hint("ip -brief address    list its addresses")
+        .hint("behind NAT, add --listen 0.0.0.0"));
     }
     for own in managers.iter_mut().filter(|manager| manager.name == own_name) {
         *own = readdress::manager_at(own, &to.host);
@@ -132,7 +136,7 @@ fn plan(
     for (name, edits) in edits.into_iter().filter(|(_, edits)| !edits.is_empty()) {
         let path = dir.path().join(name);
         let text = std::fs::read_to_string(&path).map_err(files::cannot("read", &path))?;
-        let invalid = |why| Failure::new(5, format!("cannot edit {}: {why}", path.display()));
+        let invalid = |why| Failure::new(exit::INVALID, format!("cannot edit {}: {why}", path.display()));
         files.push((name, readdress::apply(&text, &edits).map_err(invalid)?));
     }
     Ok(Plan { change, files, managers })
@@ -143,12 +147,18 @@ fn check_names(args: &SetAddressArgs, own_name: &str, known: &[ManagerAddresses]
     let mut given: Vec<(&str, &str)> = args.advertise.iter().map(|host| (own_name, host.as_str())).collect();
     for (name, host) in &args.moved {
         if name != own_name && !names.contains(&name.as_str()) {
-            return Err(Failure::new(6, format!("{name:?} is not a manager that this node knows"))
-                .hint(format!("list only managers: {}", names.join(", "))));
+            return Err(Failure::new(
+                exit::NOT_FOUND,
+                format!("{name:?} is not a manager that this node knows"),
+            )
+            .hint(format!("list only managers: {}", names.join(", "))));
         }
         if let Some((_, other)) = given.iter().find(|(other_name, other)| other_name == name && other != host)
         {
-            return Err(Failure::new(2, format!("{name} is given two addresses: {other} and {host}")));
+            return Err(Failure::new(
+                exit::USAGE,
+                format!("{name} is given two addresses: {other} and {host}"),
+            ));
         }
         given.push((name, host));
     }

@@ -10,6 +10,7 @@ use quorate_pki::{Mode, Profile, Security};
 use rustix::termios::{LocalModes, OptionalActions, QueueSelector, tcflush, tcgetattr, tcsetattr};
 
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 
@@ -23,16 +24,17 @@ pub(crate) fn read(global: &Global, file: Option<&Path>, what: &str) -> Result<V
             File::open(path).and_then(|file| file.take(limit).read_to_end(&mut value))
         }
         None if io::stdin().is_terminal() && global.no_input => {
-            return Err(Failure::new(2, format!("the {what} is required, but --no-input is set")));
+            return Err(Failure::new(exit::USAGE, format!("the {what} is required, but --no-input is set")));
         }
         None if io::stdin().is_terminal() => {
-            return prompt(what).map_err(|error| Failure::new(1, format!("cannot read the {what}: {error}")));
+            return prompt(what)
+                .map_err(|error| Failure::new(exit::ERROR, format!("cannot read the {what}: {error}")));
         }
         _ => io::stdin().take(limit).read_to_end(&mut value),
     };
     // The path is left out: it may be the value itself, given by mistake.
     read.map(|_| value).map_err(|error| {
-        Failure::new(5, format!("cannot read the file with the {what}: {error}"))
+        Failure::new(exit::INVALID, format!("cannot read the file with the {what}: {error}"))
             .hint("give the path of a file, or - for standard input")
     })
 }
@@ -58,7 +60,9 @@ fn prompt(what: &str) -> io::Result<Vec<u8>> {
 
 pub(crate) fn unlock_key(global: &Global, file: Option<&Path>) -> Result<UnlockKey, Failure> {
     let text = read(global, file, "unlock key")?;
-    String::from_utf8_lossy(&text).parse().map_err(|error: KeyError| Failure::new(5, error.to_string()))
+    String::from_utf8_lossy(&text)
+        .parse()
+        .map_err(|error: KeyError| Failure::new(exit::INVALID, error.to_string()))
 }
 
 /// Refuses to send anything confidential over a network in plain text.
@@ -70,7 +74,8 @@ pub(crate) fn require_private(context: &Context) -> Result<(), Failure> {
         {
             let text =
                 format!("refusing to send a secret or key over the network in the security mode {mode}");
-            Err(Failure::new(5, text).hint("move the cluster to mTLS: see docs/operate/security.md"))
+            Err(Failure::new(exit::INVALID, text)
+                .hint("move the cluster to mTLS: see docs/operate/security.md"))
         }
         _ => Ok(()),
     }

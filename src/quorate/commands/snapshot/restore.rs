@@ -17,11 +17,12 @@ use quorate_manager::ManagerConfig;
 use quorate_pki::keyring::DataKey;
 use quorate_raft::{Backup, RestoreTarget};
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, say};
-use crate::commands::cluster::{CONFLICT, offline_key, recover};
+use crate::commands::cluster::{offline_key, recover};
 use crate::render::recovery::{founded, founded_json};
 
 const EXAMPLES: &str = "\
@@ -85,7 +86,7 @@ pub(super) async fn run(global: &Global, args: &RestoreArgs) -> Result<(), Failu
     }
     if let (Some(key), Some(_)) = (&key, authority) {
         quorate_manager::restore_identity(&state, key, &tls.dir, &new.manager).map_err(|why| {
-            Failure::new(1, why)
+            Failure::new(exit::ERROR, why)
                 .hint(format!("fix the cause, empty {} and restore again", config.data_dir.display()))
         })?;
         give_to_owner(&tls.dir, &config.data_dir).map_err(files::cannot("change the owner of", &tls.dir))?;
@@ -116,7 +117,7 @@ fn target(
     let node = NodeDir::locate(args.data_dir.as_deref().map(Path::new))?;
     if node.owner().is_some() {
         return Err(Failure::new(
-            CONFLICT,
+            exit::CONFLICT,
             format!("the node in {} is running: stop it first", node.path().display()),
         ));
     }
@@ -141,8 +142,10 @@ fn data_key(
 ) -> Result<Option<DataKey>, Failure> {
     match (backup.state().keyring(), &args.unlock_key_file) {
         (Some(stored), Some(file)) => offline_key::open_key(global, Some(file), &stored.wrapped).map(Some),
-        _ if required => Err(Failure::new(2, "the CA key and the secrets in this backup are encrypted")
-            .hint("add --unlock-key-file FILE, with the key from cluster init or cluster unlock-key")),
+        _ if required => {
+            Err(Failure::new(exit::USAGE, "the CA key and the secrets in this backup are encrypted")
+                .hint("add --unlock-key-file FILE, with the key from cluster init or cluster unlock-key"))
+        }
         _ => Ok(None),
     }
 }
@@ -163,7 +166,7 @@ async fn require_stopped(backup: &Backup, config: &ManagerConfig) -> Result<(), 
 fn still_there(running: &[&str]) -> Failure {
     let names = running.join(", ");
     let verb = if running.len() == 1 { "is running" } else { "are running" };
-    Failure::new(CONFLICT, format!("this backup's cluster is still up: {names} {verb}"))
+    Failure::new(exit::CONFLICT, format!("this backup's cluster is still up: {names} {verb}"))
         .hint("to replace a manager, start it with an empty data directory: it joins the others")
         .hint(
             "to roll back to the backup, stop the other managers first; --force shuts them down and discards their state",

@@ -6,6 +6,7 @@ use quorate_wire::api::{RestartTaskRequest, SignalTaskRequest, StopTaskRequest};
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 pub(super) const STOP_EXAMPLES: &str = "\
@@ -64,7 +65,7 @@ impl TaskWriteArgs {
                 let message = format!(
                     "--etag applies to one task, but {tasks} were given: run the command once per task"
                 );
-                Err(Failure::new(2, message))
+                Err(Failure::new(exit::USAGE, message))
             }
             etag => Ok(etag.clone().unwrap_or_default()),
         }

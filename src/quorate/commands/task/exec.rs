@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use self::terminal::{Raw, printer, read_stdin, signals, window};
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -27,9 +28,6 @@ Examples:
   quorate exec 'web[1]' ls -l /data
   # Copy a directory out of a task
   quorate exec t42 -T -- tar c /data > data.tar";
-
-/// Exit code after Ctrl-C.
-const INTERRUPTED: i32 = 130;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -73,7 +71,10 @@ fn variable(text: &str) -> Result<(String, String), String> {
 /// Runs a command in a task's container; ends with the command's exit code.
 pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure> {
     if args.tty && !io::stdin().is_terminal() {
-        return Err(Failure::new(2, "--tty requires standard input to be a terminal: omit the flag"));
+        return Err(Failure::new(
+            exit::USAGE,
+            "--tty requires standard input to be a terminal: omit the flag",
+        ));
     }
     let tty = args.tty || (terminal::is_interactive() && !args.no_tty);
     let stdin = args.interactive || tty || !io::stdin().is_terminal();
@@ -110,8 +111,8 @@ async fn relay(mut exec: Exec, stdin: bool, tty: bool) -> Result<i32, Failure> {
     let control = exec.input();
     tokio::select! {
         code = forward_output(&mut exec) => code,
-        error = forward_input(&keys, typed) => Err(Failure::new(1, format!("cannot read standard input: {error}"))),
-        () = forward_signals(&control, winch, interrupt, tty) => Ok(INTERRUPTED),
+        error = forward_input(&keys, typed) => Err(Failure::new(exit::ERROR, format!("cannot read standard input: {error}"))),
+        () = forward_signals(&control, winch, interrupt, tty) => Ok(i32::from(exit::INTERRUPTED)),
     }
 }
 
@@ -126,7 +127,7 @@ async fn forward_output(exec: &mut Exec) -> Result<i32, Failure> {
             Ok(Some(exec_response::Body::Started(_))) => continue,
             // Flush the output received so far before reporting the error.
             Err(error) => break Err(error.into()),
-            Ok(None) => break Err(Failure::new(1, "the command ended without an exit code")),
+            Ok(None) => break Err(Failure::new(exit::ERROR, "the command ended without an exit code")),
         };
         if output.send(part).await.is_err() {
             // The output thread reports the cause below.

@@ -6,6 +6,7 @@ use quorate_wire::api::ExplainTaskRequest;
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
@@ -47,8 +48,8 @@ pub(super) async fn run(context: &Context, args: ExplainArgs) -> Result<(), Fail
         return Ok(());
     }
     let layout = context.printer.layout(&ListArgs::default());
-    let table =
-        draw(VERDICTS, &response.nodes, &layout, context.now()).map_err(|why| Failure::new(2, why))?;
+    let table = draw(VERDICTS, &response.nodes, &layout, context.now())
+        .map_err(|why| Failure::new(exit::USAGE, why))?;
     print(&format!("\n{table}"))?;
     match (response.nodes_evaluated as usize).saturating_sub(response.nodes.len()) {
         more @ 1.. if args.node.is_none() => print(&format!("and {more} more: select one with --node")),

@@ -5,6 +5,7 @@ use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{GetTaskRequest, ListTasksRequest};
 
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
@@ -44,5 +45,5 @@ pub(super) async fn run(context: &Context, args: InspectArgs) -> Result<(), Fail
     let slot = pages::tasks(context, request).await?.tasks;
     let layout = context.printer.layout(&ListArgs::default());
     let text = render::task_screen::screen(&task, &slot, &layout, context.now());
-    print(&text.map_err(|why| Failure::new(2, why))?)
+    print(&text.map_err(|why| Failure::new(exit::USAGE, why))?)
 }

@@ -10,6 +10,7 @@ use quorate_wire::status::{ApiError, Reason};
 
 use super::{pairs, qualify, size_bytes};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::has_reason;
 use crate::transfer::{self, Sink, Source, TransferArgs};
@@ -188,6 +189,6 @@ fn check_matches(volume: &api::Volume, wanted: &api::CreateVolumeRequest) -> Res
         return Ok(());
     };
     let full = super::full_name(volume);
-    Err(Failure::new(7, format!("volume {full} already exists, and does not match {flag}"))
+    Err(Failure::new(exit::CONFLICT, format!("volume {full} already exists, and does not match {flag}"))
         .hint(format!("omit the flag, use another name, or delete the volume: quorate volume rm {full}")))
 }

@@ -10,11 +10,11 @@ use serde::Serialize;
 
 use super::qualify;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::pages;
 use crate::cli::wait::display::{Display, succeeded};
-use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
 use crate::render::volume_transfer::{COLUMNS, first_volume, outcome, progress, step, title};
 use crate::render::words::printable;
 use crate::transfer::rate;
@@ -93,7 +93,7 @@ pub(super) async fn settle(
     started: Option<VolumeTransfer>,
 ) -> Result<VolumeTransfer, Failure> {
     let forgotten =
-        || Failure::new(1, "this request was already served, and its transfer is no longer listed");
+        || Failure::new(exit::ERROR, "this request was already served, and its transfer is no longer listed");
     let started = started.ok_or_else(forgotten)?;
     if args.detach { Ok(started) } else { wait(context, started).await }
 }
@@ -110,10 +110,13 @@ pub(super) fn report<T: Serialize>(
 async fn wait(context: &Context, started: VolumeTransfer) -> Result<VolumeTransfer, Failure> {
     let ended = tokio::select! {
         ended = Box::pin(follow(context, started.clone())) => ended?,
-        Ok(()) = tokio::signal::ctrl_c() => return Err(unfinished(INTERRUPTED, &started)),
+        Ok(()) = tokio::signal::ctrl_c() => return Err(unfinished(exit::INTERRUPTED, &started)),
     };
     if ended.phase() == Phase::Failed {
-        return Err(Failure::new(1, format!("the {} failed: {}", title(&ended), printable(&ended.message))));
+        return Err(Failure::new(
+            exit::ERROR,
+            format!("the {} failed: {}", title(&ended), printable(&ended.message)),
+        ));
     }
     Ok(ended)
 }
@@ -137,7 +140,12 @@ async fn follow(context: &Context, mut transfer: VolumeTransfer) -> Result<Volum
         context.clock.sleep((elapsed / 50).clamp(MIN_POLL, MAX_POLL)).await;
         transfer = match read(context, &transfer).await {
             Ok(Some(current)) => current,
-            Ok(None) => return Err(Failure::new(1, format!("the {} is no longer listed", title(&transfer)))),
+            Ok(None) => {
+                return Err(Failure::new(
+                    exit::ERROR,
+                    format!("the {} is no longer listed", title(&transfer)),
+                ));
+            }
             Err(ClientError::Deadline { .. } | ClientError::Unreachable { .. }) => continue,
             Err(error) => return Err(error.into()),
         };
@@ -145,7 +153,7 @@ async fn follow(context: &Context, mut transfer: VolumeTransfer) -> Result<Volum
             counted_from = context.clock.monotonic();
         }
     }
-    Err(unfinished(TIMED_OUT, &transfer).detail(step(&transfer)))
+    Err(unfinished(exit::UNAVAILABLE, &transfer).detail(step(&transfer)))
 }
 
 async fn read(context: &Context, transfer: &VolumeTransfer) -> Result<Option<VolumeTransfer>, ClientError> {
@@ -178,7 +186,8 @@ pub(super) async fn list(context: &Context, args: TransfersArgs) -> Result<(), F
         return printer.list(&all, &all.transfers, |transfer| transfer.id.clone(), table);
     };
     let has_volume = |transfer: &VolumeTransfer| transfer.volumes.iter().any(|volume| volume.name == name);
-    let none = || Failure::new(6, format!("no transfer of volume {namespace}/{name} is listed"));
+    let none =
+        || Failure::new(exit::NOT_FOUND, format!("no transfer of volume {namespace}/{name} is listed"));
     let latest = all.transfers.into_iter().rfind(has_volume).ok_or_else(none)?;
     let ended = wait(context, latest).await?;
     report(context, &ended, &ended)

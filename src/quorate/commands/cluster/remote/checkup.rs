@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::args::SshArgs;
 use super::machine::{Machine, remote_failure};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::node_flags::SetupArgs;
 
@@ -117,7 +118,8 @@ pub(super) async fn before(machine: &Machine<'_>, setup: &SetupArgs, needs: &Nee
     if missing.is_empty() {
         return Ok(());
     }
-    let failure = Failure::new(5, format!("{} lacks what a node needs; it was not set up", machine.host()));
+    let failure =
+        Failure::new(exit::INVALID, format!("{} lacks what a node needs; it was not set up", machine.host()));
     let failure = missing.iter().map(Check::line).fold(failure, Failure::detail);
     let failure = failure.hint("fix that there, then repeat this command");
     let lacks_engine = missing.iter().any(|check| check.name == "docker");
@@ -143,8 +145,10 @@ pub(super) async fn after(machine: &Machine<'_>, setup: &SetupArgs) -> Result<()
             return Ok(());
         }
         if clock.monotonic().since(started) >= SETTLE {
-            let failure =
-                Failure::new(1, format!("{} is a node now, but it fails its checks", machine.host()));
+            let failure = Failure::new(
+                exit::ERROR,
+                format!("{} is a node now, but it fails its checks", machine.host()),
+            );
             return Err(failed
                 .into_iter()
                 .fold(failure, Failure::detail)
@@ -156,7 +160,7 @@ pub(super) async fn after(machine: &Machine<'_>, setup: &SetupArgs) -> Result<()
 
 /// Adds `doctor`'s findings to the failure of a node that did not become ready.
 pub(super) async fn explain(machine: &Machine<'_>, setup: &SetupArgs, failure: Failure) -> Failure {
-    let is_timeout_there = failure.exit == 9 && failure.message().starts_with(machine.host());
+    let is_timeout_there = failure.exit == exit::UNAVAILABLE && failure.message().starts_with(machine.host());
     if !is_timeout_there {
         return failure;
     }

@@ -8,6 +8,7 @@ use super::checkup::{self, Needs};
 use super::machine::Machine;
 use super::route;
 use crate::cli::contexts_file::{self, Contexts, Saved, numbered};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
@@ -111,10 +112,13 @@ fn show(args: &InitArgs, report: &Value, is_new: bool) -> Result<(), Failure> {
 
 fn out_of_reach(destination: &str, context: &str, exported: &Saved) -> Failure {
     let address = exported.managers.first().map_or("", String::as_str);
-    Failure::new(9, format!("the cluster is running, but this computer cannot reach its API at {address}"))
-        .hint("allow that TCP port in the firewall, then repeat this command")
-        .hint(format!(
-            "or keep a tunnel open with ssh -N -L 7420:{address} {destination}, and run: \
+    Failure::new(
+        exit::UNAVAILABLE,
+        format!("the cluster is running, but this computer cannot reach its API at {address}"),
+    )
+    .hint("allow that TCP port in the firewall, then repeat this command")
+    .hint(format!(
+        "or keep a tunnel open with ssh -N -L 7420:{address} {destination}, and run: \
              quorate context set {context} -m 127.0.0.1:7420"
-        ))
+    ))
 }

@@ -17,6 +17,7 @@ use super::route;
 use crate::cli::connection;
 use crate::cli::context::Context;
 use crate::cli::contexts_file::Contexts;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
@@ -60,7 +61,7 @@ async fn with_token(
     let role = parse_token(&token)?.role();
     args.check_role(role)?;
     if args.addresses.is_empty() {
-        return Err(Failure::new(2, "a join token needs the address of a manager").hint(
+        return Err(Failure::new(exit::USAGE, "a join token needs the address of a manager").hint(
             "add the address, or remove the token and unset QUORATE_JOIN_TOKEN to use the current context",
         ));
     }
@@ -76,9 +77,12 @@ async fn with_context(global: &Global, destination: &str, args: &JoinArgs) -> Re
     args.check_role(role)?;
     let context = Context::new(global.clone(), None)?;
     if context.security.tls().is_none() {
-        return Err(Failure::new(2, "joining over SSH needs the admin context of a secure cluster")
-            .hint("quorate cluster init --ssh USER@HOST    create a cluster, or get the context of one")
-            .hint("quorate context use NAME    select a saved context"));
+        return Err(Failure::new(
+            exit::USAGE,
+            "joining over SSH needs the admin context of a secure cluster",
+        )
+        .hint("quorate cluster init --ssh USER@HOST    create a cluster, or get the context of one")
+        .hint("quorate context use NAME    select a saved context"));
     }
     let client = &context.client;
     let managers = client.list_managers(ListManagersRequest::default()).await?.managers;
@@ -100,7 +104,7 @@ async fn with_context(global: &Global, destination: &str, args: &JoinArgs) -> Re
     let invitation = Invitation { token: created.token, role, addresses, ports, network };
     let joined = tokio::select! {
         joined = Box::pin(admit(&mut machine, args, &invitation)) => joined,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(130, "interrupted; repeat this command to continue")),
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(exit::INTERRUPTED, "interrupted; repeat this command to continue")),
     };
     revoke(client, &id).await;
     let report = joined?;
@@ -140,7 +144,7 @@ async fn admit(
     if is_blocked(&invitation.ports, &closed) && !machine.was_node() {
         let message =
             format!("{} cannot connect to {}; nothing was changed", machine.host(), closed.join(", "));
-        return Err(Failure::new(9, message)
+        return Err(Failure::new(exit::UNAVAILABLE, message)
             .hint("allow these TCP ports in the firewalls of both machines, then repeat this command"));
     }
     machine.install().await?;

@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::args::SshArgs;
 use super::package::{self, Kind, Package};
 use super::ssh::{Printed, Ssh};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::{Global, Progress};
 use crate::cli::node_flags::SetupArgs;
@@ -48,26 +49,29 @@ impl Facts {
     fn qualify(&self, host: &str, package: Option<Kind>) -> Result<(), Failure> {
         let system = self.get("system").unwrap_or("an unknown system");
         if system != "Linux" {
-            return Err(Failure::new(5, format!("{host} runs {system}, but a node needs Linux")));
+            return Err(Failure::new(exit::INVALID, format!("{host} runs {system}, but a node needs Linux")));
         }
         if self.get("access").is_none() {
             let user = self.get("user").unwrap_or("this user");
-            return Err(Failure::new(8, format!("{user} cannot use sudo without a password on {host}"))
-                .hint(format!(
-                    "connect as root, or add this line with visudo: {user} ALL=(ALL) NOPASSWD: ALL"
-                )));
+            return Err(Failure::new(
+                exit::DENIED,
+                format!("{user} cannot use sudo without a password on {host}"),
+            )
+            .hint(format!("connect as root, or add this line with visudo: {user} ALL=(ALL) NOPASSWD: ALL")));
         }
         if self.get("systemd").is_none() {
-            return Err(Failure::new(5, format!("{host} does not run systemd"))
+            return Err(Failure::new(exit::INVALID, format!("{host} does not run systemd"))
                 .hint("run this command on the machine itself, with --foreground instead of --ssh"));
         }
         match package {
             _ if self.keeps_installation(package) => Ok(()),
-            None => Err(Failure::new(5, format!("Quorate is not installed on {host}")).hint(package::HINT)),
-            Some(Kind::Deb) if self.get("apt").is_none() => {
-                Err(Failure::new(5, format!("{host} cannot install a Debian package, because it has no apt"))
-                    .hint("give --package the tarball instead"))
-            }
+            None => Err(Failure::new(exit::INVALID, format!("Quorate is not installed on {host}"))
+                .hint(package::HINT)),
+            Some(Kind::Deb) if self.get("apt").is_none() => Err(Failure::new(
+                exit::INVALID,
+                format!("{host} cannot install a Debian package, because it has no apt"),
+            )
+            .hint("give --package the tarball instead")),
             Some(_) => Ok(()),
         }
     }
@@ -88,19 +92,22 @@ impl<'a> Machine<'a> {
     ) -> Result<Self, Failure> {
         if setup.foreground {
             return Err(Failure::new(
-                2,
+                exit::USAGE,
                 "--ssh installs a systemd service, so it cannot run in the foreground",
             )
             .hint("remove --foreground and unset QUORATE_FOREGROUND"));
         }
         if setup.dir.data_dir.as_ref().is_some_and(|dir| dir.is_relative()) {
-            return Err(Failure::new(2, "with --ssh, --data-dir must be an absolute path on that machine"));
+            return Err(Failure::new(
+                exit::USAGE,
+                "with --ssh, --data-dir must be an absolute path on that machine",
+            ));
         }
         let package = args.package.as_deref().map(Package::open).transpose()?;
         let mut ssh = Ssh::new(destination, &args.ssh_options, !global.no_input)?;
         let probed = ssh.run(include_str!("probe.sh"), &[]).await?;
         if probed.stdout.is_empty() {
-            return Err(Failure::new(5, format!("cannot run a shell on {destination}"))
+            return Err(Failure::new(exit::INVALID, format!("cannot run a shell on {destination}"))
                 .detail(probed.stderr)
                 .hint("connect as a user who may run commands there"));
         }
@@ -138,7 +145,7 @@ impl<'a> Machine<'a> {
         self.announce(&format!("installing {}", package.name));
         let created = self.ssh.run(UPLOAD_DIR, &[]).await?;
         if !created.succeeded {
-            return Err(Failure::new(1, format!("cannot write to /var/cache on {}", self.host()))
+            return Err(Failure::new(exit::ERROR, format!("cannot write to /var/cache on {}", self.host()))
                 .detail(created.stderr));
         }
         let kind = if package.kind == Kind::Deb { "deb" } else { "tarball" };
@@ -151,11 +158,12 @@ impl<'a> Machine<'a> {
             return Ok(());
         }
         let (exit, hint) = match installed.stdout.trim() {
-            "architecture" => {
-                (5, "run make dist on a machine with that architecture and the same or an older glibc")
-            }
-            "damaged" => (5, package::HINT),
-            _ => (1, "fix that, then repeat this command"),
+            "architecture" => (
+                exit::INVALID,
+                "run make dist on a machine with that architecture and the same or an older glibc",
+            ),
+            "damaged" => (exit::INVALID, package::HINT),
+            _ => (exit::ERROR, "fix that, then repeat this command"),
         };
         let message = format!("cannot install {} on {}", package.name, self.host());
         Err(Failure::new(exit, message).detail(installed.stderr).hint(hint))
@@ -195,7 +203,7 @@ impl<'a> Machine<'a> {
     }
 
     pub(super) fn unexpected(&self, why: &dyn std::fmt::Display) -> Failure {
-        Failure::new(1, format!("cannot read the answer of Quorate on {}: {why}", self.host()))
+        Failure::new(exit::ERROR, format!("cannot read the answer of Quorate on {}: {why}", self.host()))
             .hint("install the same version there as here")
     }
 }
@@ -222,7 +230,7 @@ pub(super) fn remote_failure(host: &str, stderr: &str) -> Failure {
         serde_json::from_value::<RemoteError>(document.get_mut("error")?.take()).ok()
     };
     let Some(error) = stderr.lines().rev().find_map(parse) else {
-        return Failure::new(1, format!("Quorate failed on {host}")).detail(stderr);
+        return Failure::new(exit::ERROR, format!("Quorate failed on {host}")).detail(stderr);
     };
     let message = if error.message.is_empty() { "the node's settings are invalid" } else { &error.message };
     let problems = error.problems.iter().filter_map(|problem| Some(problem["message"].as_str()?.to_owned()));

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 pub(super) const HINT: &str = "add --package with the .deb or .tar.gz that make dist builds";
@@ -27,7 +28,7 @@ impl Package {
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let name = path.display().to_string();
         let unreadable =
-            |error: io::Error| Failure::new(5, format!("cannot read {name}: {error}")).hint(HINT);
+            |error: io::Error| Failure::new(exit::INVALID, format!("cannot read {name}: {error}")).hint(HINT);
         let mut file = File::open(path).map_err(unreadable)?;
         let mut head = Vec::new();
         (&file).take(8).read_to_end(&mut head).map_err(unreadable)?;
@@ -37,9 +38,11 @@ impl Package {
             [b'!', b'<', b'a', b'r', b'c', b'h', b'>', b'\n'] => Kind::Deb,
             [0x1f, 0x8b, ..] => Kind::Tarball,
             _ => {
-                return Err(
-                    Failure::new(5, format!("{name} is not a Debian package or a tarball")).hint(HINT)
-                );
+                return Err(Failure::new(
+                    exit::INVALID,
+                    format!("{name} is not a Debian package or a tarball"),
+                )
+                .hint(HINT));
             }
         };
         Ok(Self { name, kind, bytes, file })

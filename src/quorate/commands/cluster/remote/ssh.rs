@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 /// The exit code with which `ssh` reports its own failure.
@@ -54,7 +55,8 @@ impl Ssh {
     pub(super) fn new(destination: &str, user_options: &[String], may_prompt: bool) -> Result<Self, Failure> {
         // Not TMPDIR, because the path of a socket is limited to about 100 bytes.
         let sockets = tempfile::Builder::new().prefix("quorate-ssh-").tempdir_in("/tmp");
-        let sockets = sockets.map_err(|error| Failure::new(1, format!("cannot write to /tmp: {error}")))?;
+        let sockets =
+            sockets.map_err(|error| Failure::new(exit::ERROR, format!("cannot write to /tmp: {error}")))?;
         let mut options = user_options.to_vec();
         options.extend(OPTIONS.map(str::to_owned));
         options.push(format!("ControlPath={}/control", sockets.path().display()));
@@ -105,7 +107,7 @@ impl Ssh {
         if printed.succeeded {
             return Ok(());
         }
-        Err(Failure::new(1, format!("cannot copy the package to {}", self.destination))
+        Err(Failure::new(exit::ERROR, format!("cannot copy the package to {}", self.destination))
             .detail(printed.stderr)
             .hint("free some disk space there, then repeat this command"))
     }
@@ -116,7 +118,7 @@ impl Ssh {
         if output.status.code().is_none_or(|code| code == CONNECTION_FAILED) {
             let message = format!("the SSH connection to {} failed", self.destination);
             let cause = if stderr.is_empty() { "it was closed halfway".to_owned() } else { stderr };
-            return Err(Failure::new(9, message).detail(cause).hint(format!(
+            return Err(Failure::new(exit::UNAVAILABLE, message).detail(cause).hint(format!(
                 "check that ssh {} works, then repeat this command; it continues where it stopped",
                 self.destination
             )));
@@ -141,7 +143,7 @@ fn is_control_path(option: &str) -> bool {
 }
 
 fn cannot_run(error: std::io::Error) -> Failure {
-    Failure::new(1, format!("cannot run ssh: {error}")).hint("install the OpenSSH client")
+    Failure::new(exit::ERROR, format!("cannot run ssh: {error}")).hint("install the OpenSSH client")
 }
 
 /// Wraps a script so that none of it runs unless all of it has arrived: the shell parses a whole `{ }` first.

@@ -4,8 +4,8 @@ use quorate_wire::api::Job;
 use quorate_wire::api::lifecycle::{Exit, Exits, Since};
 
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
-use crate::cli::wait::FAILED;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::selection;
 use crate::render::task;
@@ -38,7 +38,7 @@ pub(crate) async fn refresh(context: &Context, stack: &Stack, all: &mut [Watched
                 watched.job = job.clone();
             }
             None if watched.is_complete() && watched.exits.seen().next().is_some() => {}
-            None => return Err(Failure::new(1, format!("job {name} was removed while waiting"))),
+            None => return Err(Failure::new(exit::ERROR, format!("job {name} was removed while waiting"))),
         }
     }
     Ok(())
@@ -53,7 +53,8 @@ pub(crate) fn conclude<'a>(
         None => Ok(()),
         Some(Exit { code: Some(code), .. }) => Err(Failure::silent(u8::try_from(*code).unwrap_or(u8::MAX))),
         Some(Exit { task: one, code: None }) => {
-            let failure = Failure::new(FAILED, format!("{} has ended without an exit code", task::name(one)));
+            let failure =
+                Failure::new(exit::FAILED, format!("{} has ended without an exit code", task::name(one)));
             Err(failure.detail(task::summary(one, context.now())))
         }
     }

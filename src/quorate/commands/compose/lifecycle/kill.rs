@@ -13,9 +13,9 @@ use tokio::signal::unix::SignalKind;
 
 use super::{Verb, stop};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::display::Display;
-use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::general::ChangeArgs;
 use crate::commands::compose::progress::POLL;
@@ -137,7 +137,7 @@ async fn end(
         // If this fails, the nodes kill the containers after their grace period.
         let _killed = send(context, tasks, KILL).await;
     }
-    let failure = Failure::new(INTERRUPTED, "stopped waiting; the services continue to stop");
+    let failure = Failure::new(exit::INTERRUPTED, "stopped waiting; the services continue to stop");
     Err(failure.hint("quorate compose ps    check progress"))
 }
 
@@ -209,7 +209,7 @@ async fn await_nodes(
 }
 
 const fn is_unreachable(failure: &Failure) -> bool {
-    failure.exit == TIMED_OUT
+    failure.exit == exit::UNAVAILABLE
 }
 
 /// Signals every task, and returns one failure for each node that has any.

@@ -8,8 +8,8 @@ use quorate_wire::api::{GetTaskRequest, Job, RestartTaskRequest, Task};
 use super::Verb;
 use super::start::{Starting, stopped_dependencies, warn_of_failed_update};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
-use crate::cli::wait::FAILED;
 use crate::cli::wait::display::succeeded;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::general::ChangeArgs;
@@ -89,7 +89,7 @@ async fn restart(context: &Context, stack: &Stack, job: &Job) -> Result<(), Fail
     }
     let wants_tasks = job.counts.is_some_and(|counts| counts.desired > 0);
     if tasks.is_empty() && wants_tasks && !is_down(job) {
-        let failure = Failure::new(FAILED, format!("job {} has no container to restart yet", job.name));
+        let failure = Failure::new(exit::FAILED, format!("job {} has no container to restart yet", job.name));
         return Err(failure.hint("quorate compose ps    see what it waits for"));
     }
     // Replicas that serve go last, so that a failure of the others spares them.
@@ -108,7 +108,7 @@ async fn restart_in_place(context: &Context, id: &str) -> Result<(), Failure> {
     let before = read().await?;
     let name = task::name(&before);
     let failed = |now: &Task, why: &str| {
-        Failure::new(FAILED, format!("{name} did not restart: {why}"))
+        Failure::new(exit::FAILED, format!("{name} did not restart: {why}"))
             .detail(task::summary(now, context.now()))
             .hint(format!("quorate logs {id}    show its output"))
     };

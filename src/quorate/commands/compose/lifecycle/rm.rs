@@ -9,6 +9,7 @@ use quorate_wire::status::Reason;
 
 use super::{Verb, stop};
 use crate::cli::context::{Context, name};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::{confirm, say};
 use crate::cli::wait::group::{self, Member};
@@ -59,7 +60,8 @@ pub(super) async fn run(context: &Context, args: RmArgs) -> Result<(), Failure> 
     let Selection { stack, all, chosen, is_guess, .. } =
         Selection::of(context, &args.change.project, &args.services).await?;
     if is_guess {
-        let failure = Failure::new(5, "without the Compose file, it is unknown which services to remove");
+        let failure =
+            Failure::new(exit::INVALID, "without the Compose file, it is unknown which services to remove");
         let hint = format!("correct the file, name the services, or select all with -p {}", stack.name);
         return Err(failure.hint(hint));
     }
@@ -131,7 +133,7 @@ async fn still_stopped(context: &Context, stack: &Stack, jobs: &[Job]) -> Result
     if let Some(job) = current.iter().find(|job| !is_stopped(job)) {
         let service = service_name(job);
         let message = format!("service {service} was started meanwhile, so no service was removed");
-        return Err(Failure::new(7, message));
+        return Err(Failure::new(exit::CONFLICT, message));
     }
     Ok(current)
 }

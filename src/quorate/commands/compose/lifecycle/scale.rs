@@ -7,6 +7,7 @@ use quorate_wire::api::{Job, JobStatus, ScaleJobRequest};
 use super::Verb;
 use super::start::{self, Starting, stopped_dependencies};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::Goal;
 use crate::cli::wait::group::{self, Member};
@@ -102,7 +103,7 @@ pub(crate) async fn request(
     if replicas(job).is_none() {
         let message =
             format!("service {} is global or one-shot, so it has no replica count", service_name(job));
-        return Err(Failure::new(5, message));
+        return Err(Failure::new(exit::INVALID, message));
     }
     let request = ScaleJobRequest {
         namespace: stack.namespace.clone(),

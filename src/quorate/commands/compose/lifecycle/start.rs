@@ -15,6 +15,7 @@ use quorate_wire::status::Reason;
 
 use super::{Verb, scale};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::wait::group::{self, Member};
@@ -37,8 +38,6 @@ Examples:
   quorate compose start --wait web";
 
 const START: Verb = Verb { infinitive: "start", past: "started" };
-/// The exit code for a request that the cluster has accepted, but cannot carry out yet.
-const ACCEPTED: u8 = 3;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -149,7 +148,7 @@ impl Starting {
         if Box::pin(started::wait(context, stack, &versions, &self.earlier)).await? {
             return Ok(());
         }
-        let failure = Failure::new(ACCEPTED, "not every service has started; the cluster keeps trying");
+        let failure = Failure::new(exit::UNPLACED, "not every service has started; the cluster keeps trying");
         Err(failure.hint("quorate compose ps    check progress"))
     }
 

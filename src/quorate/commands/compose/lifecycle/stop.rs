@@ -7,9 +7,10 @@ use quorate_wire::status::Reason;
 
 use super::Verb;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::display::Display;
-use crate::cli::wait::{TIMED_OUT, has_reason};
+use crate::cli::wait::has_reason;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::general::ChangeArgs;
 use crate::commands::compose::progress::until;
@@ -131,7 +132,7 @@ pub(super) fn confirm(lost: &[Task]) -> Result<(), Failure> {
     if lost.is_empty() {
         return Ok(());
     }
-    let failure = Failure::new(TIMED_OUT, "not every container is known to have stopped");
+    let failure = Failure::new(exit::UNAVAILABLE, "not every container is known to have stopped");
     Err(lost.iter().fold(failure, |failure, one| {
         failure.detail(format!("{} stops when node {} returns", task::name(one), one.node))
     }))

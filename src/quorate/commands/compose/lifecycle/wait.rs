@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::exits::{self, Watched};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::print;
 use crate::commands::compose::down::{self, DownArgs};
@@ -45,7 +46,10 @@ pub(super) async fn run(context: &Context, args: WaitArgs) -> Result<(), Failure
     })
     .await?;
     if let Some(idle) = all.iter().find(|watched| watched.exits.seen().next().is_none()) {
-        return Err(Failure::new(6, format!("job {} has no container to wait for", idle.job.name)));
+        return Err(Failure::new(
+            exit::NOT_FOUND,
+            format!("job {} has no container to wait for", idle.job.name),
+        ));
     }
     let seen: Vec<&Exit> = all.iter().flat_map(|watched| watched.exits.seen()).collect();
     for Exit { task: one, code } in &seen {

@@ -16,6 +16,7 @@ use tokio::sync::{Notify, mpsc};
 use super::submit::Submitted;
 use super::waiting;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::wait::has_reason;
 use crate::commands::task::exec::terminal::{self, Raw};
@@ -48,7 +49,13 @@ impl Signals {
         let receiving = self.0.iter_mut().map(|(name, kind, signal)| {
             Box::pin(async move {
                 signal.recv().await;
-                (*name, Failure::silent(u8::try_from(128 + kind.as_raw_value()).unwrap_or(1)))
+                (
+                    *name,
+                    Failure::silent(
+                        u8::try_from(i32::from(exit::SIGNAL_BASE) + kind.as_raw_value())
+                            .unwrap_or(exit::ERROR),
+                    ),
+                )
             })
         });
         select_all(receiving).await.0
@@ -110,7 +117,7 @@ impl Connection<'_> {
         match ended {
             Ok(AttachEnd { exit_code, is_complete: true }) => terminal::exit_with(exit_code),
             Ok(AttachEnd { exit_code, is_complete: false }) => {
-                let exit = u8::try_from(exit_code).unwrap_or(1).max(1);
+                let exit = u8::try_from(exit_code).unwrap_or(exit::ERROR).max(exit::ERROR);
                 let text = format!(
                     "the command exited with {exit_code}, but some of its input or output may have been lost"
                 );
@@ -174,7 +181,9 @@ impl Connection<'_> {
             while let Some(read) = typed.recv().await {
                 let bytes = match read {
                     Ok(bytes) => bytes,
-                    Err(error) => return Failure::new(1, format!("cannot read standard input: {error}")),
+                    Err(error) => {
+                        return Failure::new(exit::ERROR, format!("cannot read standard input: {error}"));
+                    }
                 };
                 if input.send(bytes.into()).await.is_err() {
                     // The command has ended.

@@ -7,6 +7,7 @@ use quorate_wire::api::{
 };
 
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::prepare::{Prepared, prepare};
@@ -35,8 +36,9 @@ pub(super) async fn submit(
     // Prepared as a service, it gets the images, files and volumes that `up` would give it.
     let Prepared { mut project, images, files, plan, .. } = Box::pin(prepare(context, loaded, args)).await?;
     let position = project.services.iter().position(|service| args.services.contains(&service.name));
-    let mut service =
-        project.services.remove(position.ok_or_else(|| Failure::new(5, "no service is selected"))?);
+    let mut service = project
+        .services
+        .remove(position.ok_or_else(|| Failure::new(exit::INVALID, "no service is selected"))?);
     let dependencies = project.services.iter().map(|one| one.spec.name.to_string()).collect();
     project.inactive.push(service.spec.name.clone());
     leave_running_services(context, &mut project, &plan);
@@ -64,7 +66,7 @@ pub(super) async fn submit(
     };
     if is_service || (one_off.name.is_some() && context.client.get_job(request).await.is_ok()) {
         return Err(Failure::new(
-            1,
+            exit::ERROR,
             format!("the name {} is taken: choose another one, or remove that job", job.name),
         ));
     }

@@ -8,6 +8,7 @@ use quorate_wire::api::{GetJobRequest, Job, ListTasksRequest, Task, TaskState};
 
 use super::submit::Submitted;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::wait::display::Display;
@@ -17,8 +18,6 @@ use crate::render::words::printable;
 const POLL: Duration = Duration::from_millis(200);
 /// A quicker start shows no progress.
 const SILENT: Duration = Duration::from_secs(2);
-/// The exit code for a time limit.
-const TIMED_OUT: u8 = 9;
 
 /// Waits until the job's task has started. Pulling its image has no time limit.
 pub(super) async fn until_started(context: &Context, submitted: &Submitted) -> Result<(), Failure> {
@@ -44,8 +43,10 @@ pub(super) async fn until_started(context: &Context, submitted: &Submitted) -> R
         };
         let has_node = tasks.iter().any(|one| one.state() > TaskState::Assigned && !one.node_down);
         if !has_node && waited >= context.wait_timeout() {
-            let failure =
-                Failure::new(TIMED_OUT, format!("the command has not started: {}", printable(&activity)));
+            let failure = Failure::new(
+                exit::UNAVAILABLE,
+                format!("the command has not started: {}", printable(&activity)),
+            );
             return Err(with_causes(failure, all).hint("increase --timeout"));
         }
         // Whole lines, because the command's output may follow at any moment.
@@ -58,7 +59,7 @@ pub(super) async fn until_started(context: &Context, submitted: &Submitted) -> R
 
 /// The failure of a task whose program never ran, with the exit code of Docker Compose.
 pub(super) fn not_started(why: &str) -> Failure {
-    Failure::new(1, format!("the command did not start: {}", printable(why)))
+    Failure::new(exit::ERROR, format!("the command did not start: {}", printable(why)))
 }
 
 /// The state of a one-off job.

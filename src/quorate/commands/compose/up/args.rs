@@ -5,6 +5,7 @@ use quorate_compose::{Project, Service};
 use quorate_model::{ImagePull, JobKind, RestartCondition};
 
 use super::attached::AttachArgs;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::commands::compose::lifecycle::scale::scale_arg;
@@ -180,7 +181,7 @@ impl UpArgs {
             let service = project.services.iter_mut().find(|service| service.name == *name);
             let Some(JobKind::Service { replicas }) = service.map(|service| &mut service.spec.kind) else {
                 return Err(Failure::new(
-                    5,
+                    exit::INVALID,
                     format!("--scale: {name:?} is not a replicated service of this project"),
                 ));
             };

@@ -11,6 +11,7 @@ use quorate_wire::api::lifecycle::{Exit, Since, is_one_shot, stop_waves};
 
 use super::UpArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::say;
@@ -81,7 +82,9 @@ impl AttachArgs {
     pub(super) fn check_services(&self, project: &Project) -> Result<(), Failure> {
         let mut named = self.exit_code_from.iter().chain(&self.shown);
         match named.find(|name| project.services.iter().all(|service| service.name != **name)) {
-            Some(name) => Err(Failure::new(5, format!("{name:?} is not among the services that up starts"))),
+            Some(name) => {
+                Err(Failure::new(exit::INVALID, format!("{name:?} is not among the services that up starts")))
+            }
             None => Ok(()),
         }
     }
@@ -168,7 +171,10 @@ async fn supervise(
     let own = all.iter().filter(|one| service_name(&one.job) == service).flat_map(|one| one.exits.seen());
     let own: Vec<&Exit> = own.collect();
     if own.is_empty() {
-        return Err(Failure::new(4, format!("service {service} never started, so it has no exit code")));
+        return Err(Failure::new(
+            exit::FAILED,
+            format!("service {service} never started, so it has no exit code"),
+        ));
     }
     exits::conclude(context, own)
 }
@@ -195,7 +201,7 @@ async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: D
     let matches = LogsArgs::augment_args(Command::new("logs")).try_get_matches_from(words);
     let followed = match matches.and_then(|matches| LogsArgs::from_arg_matches(&matches)) {
         Ok(args) => logs::run(context, args).await,
-        Err(error) => Err(Failure::new(1, error.to_string())),
+        Err(error) => Err(Failure::new(exit::ERROR, error.to_string())),
     };
     if let Some(failure) = followed.err().filter(|failure| !failure.quiet && !failure.broken_pipe) {
         say(&format!("cannot show the logs: {}", failure.message()));

@@ -4,6 +4,7 @@ use quorate_model::TaskId;
 use quorate_wire::api::{ListTasksRequest, Task, TaskState};
 
 use crate::cli::context::{Context, JobKey};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::render::task::{is_ready, is_restarting};
@@ -17,7 +18,7 @@ pub(crate) async fn resolve(context: &Context, text: &str) -> Result<String, Fai
     let tasks = tasks_of(context, &key).await?;
     best(&tasks).map(|task| task.id.clone()).ok_or_else(|| {
         let JobKey { namespace, name } = key;
-        Failure::new(1, format!("job {namespace}/{name} has no running task"))
+        Failure::new(exit::ERROR, format!("job {namespace}/{name} has no running task"))
             .hint(format!("quorate status {namespace}/{name}    show why"))
     })
 }

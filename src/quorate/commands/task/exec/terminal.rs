@@ -8,14 +8,13 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 /// Bytes of standard input per message.
 const CHUNK: usize = 16 << 10;
 /// Capacity of the input and output queues, in chunks.
 const QUEUE_CHUNKS: usize = 4;
-/// The exit code of a process that SIGPIPE has ended.
-const CLOSED_PIPE: u8 = 141;
 
 /// Whether a user sits at both ends, so that a command gets a terminal by default.
 pub(crate) fn is_interactive() -> bool {
@@ -24,12 +23,12 @@ pub(crate) fn is_interactive() -> bool {
 
 /// Ends this process as the container's command has ended.
 pub(crate) fn exit_with(code: i32) -> Result<(), Failure> {
-    if code == 0 { Ok(()) } else { Err(Failure::silent(u8::try_from(code).unwrap_or(1))) }
+    if code == 0 { Ok(()) } else { Err(Failure::silent(u8::try_from(code).unwrap_or(exit::ERROR))) }
 }
 
 /// A closed pipe is no error for a listing. For a command, whose own exit code is then unknown, 0 would claim a success.
 pub(crate) fn fail_on_closed_pipe(failure: Failure) -> Failure {
-    if failure.broken_pipe { Failure::silent(CLOSED_PIPE) } else { failure }
+    if failure.broken_pipe { Failure::silent(exit::CLOSED_PIPE) } else { failure }
 }
 
 /// Bytes to print, and whether to standard error.
@@ -83,7 +82,7 @@ fn write(out: &mut impl io::Write, bytes: &[u8]) -> Result<(), Failure> {
 }
 
 fn terminal_error(error: &io::Error) -> Failure {
-    Failure::new(1, format!("cannot use the terminal: {error}"))
+    Failure::new(exit::ERROR, format!("cannot use the terminal: {error}"))
 }
 
 /// The size of this terminal.

@@ -6,6 +6,7 @@ use quorate_wire::api::{CheckAccessRequest, ListJobsRequest};
 use quorate_wire::status::Reason;
 
 use crate::cli::context::{Context, name};
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::time::time_arg;
 use crate::cli::wait::has_reason;
@@ -68,7 +69,12 @@ impl RangeArgs {
             }
             ([], [text]) if self.tail.is_none() => (None, tail_arg(text).ok()),
             ([other], [text]) if self.tail.is_none() => (Some(*other), tail_arg(text).ok()),
-            _ => return Err(Failure::new(2, "-n is ambiguous here: use --namespace and --tail, each once")),
+            _ => {
+                return Err(Failure::new(
+                    exit::USAGE,
+                    "-n is ambiguous here: use --namespace and --tail, each once",
+                ));
+            }
         };
         let namespace = namespace.map(|text| name("--namespace", text)).transpose()?;
         let range = Range { since: self.since, until: self.until, tail: tail.and_then(|tail| tail.0) };

@@ -12,6 +12,7 @@ use quorate_wire::common::{moment, timestamp};
 use super::printer::{LogPrinter, Prefix};
 use super::range::Range;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
 
@@ -104,8 +105,11 @@ impl<'a> Log<'a> {
         }
         match self.unread {
             0 => Ok(None),
-            1 => Err(Failure::new(1, "the log of one task could not be read: see above")),
-            count => Err(Failure::new(1, format!("the logs of {count} tasks could not be read: see above"))),
+            1 => Err(Failure::new(exit::ERROR, "the log of one task could not be read: see above")),
+            count => Err(Failure::new(
+                exit::ERROR,
+                format!("the logs of {count} tasks could not be read: see above"),
+            )),
         }
     }
 

@@ -10,15 +10,17 @@ mod names;
 mod one_off;
 mod project;
 mod report;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub use cluster::{Cluster, Form};
+pub use cluster::{Cluster, Edition, Form};
 use files::Files;
 pub use files::{is_placeholder, is_secret_content};
 pub use inspect::variables;
@@ -32,7 +34,9 @@ pub use quorate_model::job::SERVICE_LABEL;
 pub use quorate_model::stack::SOURCE_LABEL;
 use report::Report;
 pub use report::{Diagnostic, Level};
+pub use sources::Sources;
 pub use tree::Origin;
+pub use watch::{WatchAction, WatchCommand, WatchRule};
 
 /// A job label that the jobs of release 0.2.0 lack.
 pub const FORM_LABEL: &str = "quorate.form";
@@ -150,7 +154,7 @@ fn source(name: &str, text: &str) -> Result<Source, Problem> {
 struct Input {
     model: load::Model,
     options: Options,
-    files: Files,
+    files: Arc<Files>,
     /// What loading has reported.
     report: Report,
 }
@@ -175,6 +179,28 @@ impl Input {
 }
 
 impl Project {
+    /// A variable of the caller or of `.env`.
+    #[must_use]
+    pub fn variable(&self, name: &str) -> Option<&str> {
+        self.input.as_ref()?.model.environment.get(name).map(String::as_str)
+    }
+
+    /// The project with these services selected too, whatever their profiles. `None` if it has all that the files define.
+    ///
+    /// # Errors
+    /// As [`load()`].
+    pub fn with_services(&self, names: &[&str]) -> Result<Option<Self>, Problems> {
+        let Some(input) = &self.input else { return Ok(None) };
+        let mut report = input.report.clone();
+        let Some(model) = input.model.with_services(names, &input.files, &mut report) else {
+            return Ok(None);
+        };
+        report.check()?;
+        let widened =
+            Input { model, options: input.options.clone(), files: Arc::clone(&input.files), report };
+        Arc::new(widened).convert(&Cluster::default()).map(Some)
+    }
+
     /// Converts the project again, for a particular cluster. Changes to `self` are not carried over.
     ///
     /// # Errors
@@ -187,5 +213,6 @@ impl Project {
 fn run(options: &Options, given: Option<Source>, files: Files) -> Result<Project, Problems> {
     let mut report = Report::default();
     let model = load::model(options, given, &files, &mut report)?;
-    Arc::new(Input { model, options: options.clone(), files, report }).convert(&Cluster::default())
+    Arc::new(Input { model, options: options.clone(), files: Arc::new(files), report })
+        .convert(&Cluster::default())
 }

@@ -21,6 +21,7 @@ use crate::files::Files;
 use crate::report::Report;
 use crate::tree::{NULL, Node};
 
+pub(crate) use canonical::checked_develop;
 pub(crate) use select::is_build_secret;
 
 const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
@@ -37,6 +38,10 @@ pub(crate) struct Model {
     pub(crate) root: Node,
     /// Dependencies first.
     pub(crate) selected: Vec<String>,
+    /// The variables of the caller and of `.env`.
+    pub(crate) environment: interpolate::Environment,
+    /// The tree before the selection, if that left a service out.
+    whole: Option<Node>,
 }
 
 impl Model {
@@ -47,6 +52,30 @@ impl Model {
 
     pub(crate) fn is_selected(&self, service: &str) -> bool {
         self.selected.iter().any(|name| name == service)
+    }
+
+    /// Selects these services too, whatever their profiles. `None` if that adds none.
+    pub(crate) fn with_services(&self, names: &[&str], files: &Files, report: &mut Report) -> Option<Self> {
+        let root = self.whole.as_ref()?;
+        let all = root.at("services");
+        let added = names.iter().filter(|name| all.entry(name).is_some() && !self.is_selected(name));
+        let named: Vec<String> =
+            self.selected.iter().cloned().chain(added.map(ToString::to_string)).collect();
+        if named.len() == self.selected.len() {
+            return None;
+        }
+        let selected = select::services(all, &named, Vec::new(), report);
+        let mut model = Self { root: root.clone(), selected, ..self.clone() };
+        model.narrow(files, report);
+        Some(model)
+    }
+
+    /// Drops the resources that no selected service uses, and reads the files of those services.
+    fn narrow(&mut self, files: &Files, report: &mut Report) {
+        select::resources(&mut self.root, &self.selected, report);
+        for name in &self.selected {
+            defaults::read_files(self.root.slot("services").slot(name), &self.environment, files, report);
+        }
     }
 
     /// The tree with only the selected services, and without the values of secrets.
@@ -88,10 +117,9 @@ pub(crate) fn model(
         let means = if files.enabled { "--profile" } else { "the variable COMPOSE_PROFILES" };
         report.error(root.at("services"), format!("every service has a profile: enable one with {means}"));
     }
-    select::resources(&mut root, &selected, report);
-    for name in &selected {
-        defaults::read_files(root.slot("services").slot(name), &environment, files, report);
-    }
+    let whole = (selected.len() < root.at("services").entries().count()).then(|| root.clone());
+    let mut model = Model { name, directory, root, selected, environment, whole };
+    model.narrow(files, report);
     report.check()?;
-    Ok(Model { name, directory, root, selected })
+    Ok(model)
 }

@@ -3,7 +3,6 @@
 mod deployment;
 pub(crate) mod display;
 mod errors;
-pub(crate) mod group;
 pub(crate) mod poll;
 mod pulls;
 mod verdict;
@@ -20,10 +19,12 @@ use quorate_wire::common;
 use quorate_wire::status::Reason;
 
 use self::deployment::Follower;
+pub(crate) use self::deployment::with_last_output;
 use self::display::Display;
 pub(crate) use self::errors::given_up;
 use self::errors::{failed, interrupted, key, timed_out};
 use self::pulls::Pulls;
+pub(crate) use self::verdict::UNPLACEABLE;
 use self::verdict::{Judge, Verdict};
 use super::context::{Context, JobKey, stale};
 use super::failure::Failure;
@@ -86,6 +87,8 @@ enum Seen {
 /// Runs `work` until Ctrl-C. A single listener covers all of it, so no signal is lost between await points.
 pub(crate) async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     tokio::select! {
+        // A wait inside `work` says more about the interruption.
+        biased;
         done = work => done,
         // Without a signal handler the default one still ends the process.
         Ok(()) = tokio::signal::ctrl_c() => Err(Failure::silent(exit::INTERRUPTED)),
@@ -98,7 +101,7 @@ pub(crate) async fn wait(context: &Context, waiting: &Waiting<'_>) -> Result<Opt
     let mut display = Display::new(context);
     let mut follower = Follower::new(waiting);
     let end = tokio::select! {
-        end = Box::pin(watch(context, waiting, &mut display, &mut follower, Judge::new(waiting.goal))) => end,
+        end = Box::pin(watch(context, waiting, &mut display, &mut follower)) => end,
         // Without a signal handler the default one still ends the process.
         Ok(()) = tokio::signal::ctrl_c() => Err(interrupted(waiting)),
     };
@@ -113,8 +116,8 @@ async fn watch(
     waiting: &Waiting<'_>,
     display: &mut Display,
     follower: &mut Follower,
-    mut judge: Judge,
 ) -> Result<Option<Job>, Failure> {
+    let mut judge = Judge::new(waiting.goal);
     let mut feed = Feed::new(&context.client, watch_request(waiting));
     let mut pause = MIN_POLL_INTERVAL;
     let mut last = None;
@@ -133,7 +136,6 @@ async fn watch(
                 ));
             }
             Seen::Nothing => {}
-            Seen::Observation(observed) if judge.has_exited(&observed) => return Ok(Some(observed.job)),
             Seen::Observation(observed) if let Some(note) = follower.refreshed(&observed) => {
                 display.note(context, &note);
                 return Ok(Some(observed.job));

@@ -1,21 +1,27 @@
 //! `compose`
 
+mod attach;
 mod build;
 mod config;
 mod containers;
 mod convert;
 mod cp;
+mod create;
 mod deployed;
 mod down;
 mod events;
 mod exec;
 mod files;
+mod follow;
 mod general;
 mod images;
 mod lifecycle;
 mod list;
 mod logs;
 mod no_meaning;
+mod older;
+#[cfg(test)]
+mod parity;
 pub(super) mod plan;
 mod platform;
 mod port;
@@ -25,15 +31,15 @@ pub(super) mod project;
 mod pull;
 mod pulled;
 mod released;
-mod removal;
 mod run;
 mod selection;
 mod shutdown;
-mod started;
+mod stats;
 mod top;
 pub(super) mod up;
 mod version;
-mod volumes;
+mod volume_list;
+mod watch;
 
 use clap::{Args, Subcommand};
 
@@ -58,6 +64,8 @@ pub(crate) struct ComposeArgs {
 enum ComposeCommand {
     /// Deploy or update a stack and wait until it is healthy
     Up(up::UpArgs),
+    /// Deploy services without starting them
+    Create(create::CreateArgs),
     /// Remove a stack, but keep its volumes
     Down(down::DownArgs),
     #[command(flatten)]
@@ -70,6 +78,14 @@ enum ComposeCommand {
     Exec(exec::ExecArgs),
     /// Run a one-off command with the settings of a service
     Run(run::RunArgs),
+    /// Connect to the input and output of a running service
+    Attach(attach::AttachArgs),
+    /// Update services when their source files change
+    Watch(watch::WatchArgs),
+    /// Show the resource usage of a stack's containers
+    Stats(stats::StatsArgs),
+    /// List the volumes of a stack
+    Volumes(volume_list::VolumesArgs),
     /// List the processes of a stack's containers
     Top(top::TopArgs),
     /// Print the public address of a service's port
@@ -82,6 +98,8 @@ enum ComposeCommand {
     Cp(cp::CpArgs),
     /// Build the images of services on this machine
     Build(build::command::BuildArgs),
+    /// Push built images to their registries
+    Push(build::publish::PushArgs),
     /// Look for newer images, which the next up deploys
     Pull(pull::PullArgs),
     /// Validate a project, and print it merged and interpolated
@@ -101,13 +119,36 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
     args.general.apply(&mut global);
     match args.command {
         ComposeCommand::Up(args) => up::dispatch(global, outer, dry_run, args),
+        ComposeCommand::Create(args) => up::dispatch(global, outer, dry_run, args.into()),
         ComposeCommand::Down(args) => down::dispatch(global, outer, dry_run, args),
         ComposeCommand::Lifecycle(command) => lifecycle::dispatch(global, outer, dry_run, command),
         ComposeCommand::Cp(mut args) => {
             args.change.inherit(outer, dry_run);
             with_client(global, args, cp::run)
         }
+        ComposeCommand::Attach(mut args) => {
+            no_meaning::refuse(dry_run, "--dry-run", "to only read the output, use quorate compose logs -f")?;
+            args.project = outer.merge(args.project);
+            with_client(global, args, attach::run)
+        }
+        ComposeCommand::Watch(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, watch::run)
+        }
+        ComposeCommand::Stats(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, stats::run)
+        }
+        ComposeCommand::Volumes(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, volume_list::run)
+        }
+        ComposeCommand::Push(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, build::publish::run)
+        }
         ComposeCommand::Build(mut args) => {
+            build::command::check_short_flag(&global)?;
             args.change.inherit(outer, dry_run);
             with_client(global, args, build::command::run)
         }

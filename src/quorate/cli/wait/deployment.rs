@@ -144,14 +144,22 @@ async fn explain(context: &Context, deployment: &Deployment, outcome: &str) -> F
         failure = failure.detail(reason);
     }
     if !task.is_empty() {
-        let lines = tokio::time::timeout(LOG_TIMEOUT, last_output(context, task)).await.unwrap_or_default();
-        if !lines.is_empty() {
-            failure = failure.detail(format!("last output of {task}:\n{}", lines.join("\n")));
-        }
+        failure = with_last_output(context, failure, task).await;
         failure = failure.hint(format!("quorate task inspect {task}    show what happened to the task"));
     }
     failure
         .hint(format!("quorate job history {}/{}    list the versions", deployment.namespace, deployment.job))
+}
+
+/// Adds the last lines that a task wrote, if they can be read.
+pub(crate) async fn with_last_output(context: &Context, failure: Failure, task: &str) -> Failure {
+    let lines =
+        tokio::time::timeout(LOG_TIMEOUT, Box::pin(last_output(context, task))).await.unwrap_or_default();
+    if lines.is_empty() {
+        failure
+    } else {
+        failure.detail(format!("last output of {task}:\n{}", lines.join("\n")))
+    }
 }
 
 /// The last lines that a task wrote. Errors are ignored: it may never have started.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use quorate_base::Mono;
 use serde_json::json;
-use tokio::sync::watch;
 
 use crate::cli::context::Context;
 use crate::cli::global::Progress;
@@ -28,8 +27,6 @@ pub(crate) enum Display {
         before: String,
         json: bool,
     },
-    /// One job of a group: sends its observations to the group, and logs them unless the group draws a table.
-    Row(watch::Sender<Observation>, Box<Self>),
     Quiet,
 }
 
@@ -56,12 +53,6 @@ impl Display {
         }
     }
 
-    /// The display of one job of a group.
-    pub(super) fn row(context: &Context, group: watch::Sender<Observation>) -> Self {
-        let log = Some(Self::new(context)).filter(|own| !matches!(own, Self::Terminal(_)));
-        Self::Row(group, Box::new(log.unwrap_or(Self::Quiet)))
-    }
-
     /// Shows progress and returns the time until the next refresh is due.
     pub(crate) fn show(
         &mut self,
@@ -72,10 +63,6 @@ impl Display {
     ) -> Duration {
         match self {
             Self::Quiet => Duration::MAX,
-            Self::Row(group, log) => {
-                group.send_replace(observed.clone());
-                log.show(context, observed, verifying, elapsed)
-            }
             Self::Log { before, json } => {
                 let line = if *json {
                     progress::document(observed, verifying).to_string()
@@ -104,7 +91,6 @@ impl Display {
     pub(crate) fn line(&mut self, context: &Context, text: String) {
         match self {
             Self::Quiet => {}
-            Self::Row(_, log) => log.line(context, text),
             Self::Log { before, .. } if *before == text => {}
             Self::Log { before, .. } => {
                 before.clone_from(&text);
@@ -128,7 +114,6 @@ impl Display {
     pub(crate) fn note(&mut self, context: &Context, text: &str) {
         match self {
             Self::Quiet => {}
-            Self::Row(_, log) => log.note(context, text),
             Self::Log { json: true, .. } => say(&noted(context, text)),
             Self::Log { .. } => say(&stamped(context, text, false)),
             Self::Terminal(screen) => screen.above(&context.global.style().dim(text)),

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use quorate_base::Mono;
 use quorate_model::update::OnFailure;
-use quorate_wire::api::{DeploymentStatus, JobStatus, Task, TaskCounts, TaskState};
+use quorate_wire::api::{DeploymentStatus, JobStatus, TaskCounts, TaskState};
 
 use super::Goal;
 use crate::render::deployment::policy;
 use crate::render::job::completions;
 use crate::render::progress::Observation;
-use crate::render::task::{is_restarting, last_of_idle_slots};
+use crate::render::task::is_restarting;
 
 /// How long a service's tasks must stay up. A task that crashes on start is briefly running too.
 pub(crate) const STABLE: Duration = Duration::from_secs(1);
@@ -75,30 +75,11 @@ pub(crate) struct Judge {
     was_active: Option<bool>,
     /// Whether an unfinished update was observed.
     saw_update: bool,
-    /// How long the tasks of a service must stay up.
-    stable: Duration,
-    /// Whether a service may end with exit code 0.
-    may_exit: bool,
 }
 
 impl Judge {
     pub(crate) const fn new(goal: Goal) -> Self {
-        Self { goal, last: None, was_active: None, saw_update: false, stable: STABLE, may_exit: false }
-    }
-
-    pub(crate) fn with(self, stable: Duration, may_exit: bool) -> Self {
-        Self { stable, may_exit, ..self }
-    }
-
-    /// Whether the service may end, and all its replicas have done so successfully.
-    pub(crate) fn has_exited(&self, observed: &Observation) -> bool {
-        let deployed_version = observed.deployment().map_or(0, |deployment| deployment.version);
-        let has_completed =
-            |task: &&Task| task.state() == TaskState::Complete && task.job_version >= deployed_version;
-        let completed = last_of_idle_slots(&observed.tasks).into_iter().filter(has_completed).count();
-        let desired = observed.job.counts.map_or(0, |counts| counts.desired);
-        // A service without replicas has not exited: it never ran.
-        self.may_exit && completed >= desired.max(1) as usize
+        Self { goal, last: None, was_active: None, saw_update: false }
     }
 
     /// Evaluates an observation made at `now`. The first rule that applies decides.
@@ -170,16 +151,15 @@ impl Judge {
         if observed.job.converged && observed.tasks.iter().any(is_restarting) {
             return Verdict::Pending;
         }
-        let has_nothing_to_verify = !observed.wants_tasks() || self.stable.is_zero();
-        if has_nothing_to_verify {
+        if !observed.wants_tasks() {
             return Verdict::Done;
         }
-        if unchanged_for < self.stable {
-            return Verdict::Verifying(self.stable - unchanged_for);
+        if unchanged_for < STABLE {
+            return Verdict::Verifying(STABLE - unchanged_for);
         }
         // The leader watches a new job for longer, to catch a program that fails after a moment.
         if self.followed_status(observed) == Some(DeploymentStatus::Running) {
-            return Verdict::Verifying(self.stable);
+            return Verdict::Verifying(STABLE);
         }
         Verdict::Done
     }
@@ -241,7 +221,7 @@ mod tests {
     use crate::render::job::tests::service;
     use crate::render::task::tests::task;
     use quorate_base::{Clock, Timestamp};
-    use quorate_wire::api::{Job, PlacementFailure};
+    use quorate_wire::api::{Job, PlacementFailure, Task};
 
     fn observed(counts: TaskCounts, tasks: Vec<Task>) -> Observation {
         Observation { job: service("web", counts), tasks }

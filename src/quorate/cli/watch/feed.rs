@@ -48,7 +48,7 @@ impl Feed {
                 }
                 Ok(WatchEvent::Restarted { .. }) => return FeedEvent::Change,
                 Ok(WatchEvent::Bookmark { meta, .. } | WatchEvent::Moved { meta, .. }) => {
-                    if let Some(words) = note(&mut self.leader, &meta.leader) {
+                    if let Some(words) = leader_change(&mut self.leader, &meta.leader) {
                         return FeedEvent::Leader(words);
                     }
                 }
@@ -63,11 +63,12 @@ impl Feed {
 
     /// Records the leader and returns a message if it changed.
     pub(crate) fn leads(&mut self, leader: &str) -> Option<String> {
-        note(&mut self.leader, leader)
+        leader_change(&mut self.leader, leader)
     }
 }
 
-fn note(known: &mut String, leader: &str) -> Option<String> {
+/// Remembers the leader, and describes a change from a `known` one.
+pub(crate) fn leader_change(known: &mut String, leader: &str) -> Option<String> {
     if leader.is_empty() || known == leader {
         return None;
     }

@@ -3,9 +3,10 @@
 use clap::ValueEnum;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_client::ClientError;
-use quorate_wire::api::{Job, ListJobVersionsRequest, ListTasksRequest};
+use quorate_wire::api::{ListJobVersionsRequest, ListTasksRequest};
 use quorate_wire::status::Reason;
 
+use super::deployed::Service;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
@@ -21,9 +22,9 @@ pub(super) enum ListFormat {
     Json,
 }
 
-/// The containers of these jobs, also the stopped ones, by job and replica.
-pub(super) async fn list(context: &Context, jobs: &[Job]) -> Result<Vec<Container>, Failure> {
-    let lists = stream::iter(jobs).map(|job| of_job(context, job)).buffered(CONCURRENCY);
+/// The containers of these services, also the stopped ones, by service and replica.
+pub(super) async fn of_services(context: &Context, services: &[Service]) -> Result<Vec<Container>, Failure> {
+    let lists = stream::iter(services).map(|service| of_service(context, service)).buffered(CONCURRENCY);
     lists.map(empty_if_removed).try_concat().await
 }
 
@@ -35,7 +36,8 @@ pub(super) fn empty_if_removed<T: Default>(read: Result<T, Failure>) -> Result<T
     }
 }
 
-async fn of_job(context: &Context, job: &Job) -> Result<Vec<Container>, Failure> {
+async fn of_service(context: &Context, service: &Service) -> Result<Vec<Container>, Failure> {
+    let Service { name, job, container: guest } = service;
     let request = ListTasksRequest {
         namespace: job.namespace.clone(),
         job: job.name.clone(),
@@ -44,8 +46,10 @@ async fn of_job(context: &Context, job: &Job) -> Result<Vec<Container>, Failure>
         ..ListTasksRequest::default()
     };
     let tasks = current(pages::tasks(context, request).await?.tasks);
-    let mut containers: Vec<Container> = tasks.into_iter().map(|task| Container::new(job, task)).collect();
-    if containers.iter().all(|container| container.task.job_version == job.version) {
+    let mut containers: Vec<Container> =
+        tasks.into_iter().map(|task| Container::of_service(job, name, guest, task)).collect();
+    // The list of versions has only the images of main containers.
+    if !guest.is_empty() || containers.iter().all(|container| container.task.job_version == job.version) {
         return Ok(containers);
     }
     // A task of an earlier version may have another image.

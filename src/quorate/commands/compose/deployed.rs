@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use quorate_model::stack::guests;
 use quorate_model::{JobSpec, Name};
 use quorate_wire::api::removal::{self, UnknownService};
 use quorate_wire::api::{
@@ -21,6 +22,40 @@ use crate::render::stack::{published, service_name, volume_location};
 pub(crate) struct Stack {
     pub(super) namespace: String,
     pub(super) name: String,
+}
+
+/// A deployed service.
+#[derive(Clone)]
+pub(super) struct Service {
+    pub(super) name: String,
+    pub(super) job: Job,
+    /// Its container, if it shares the network of another service and so runs in that one's job. Otherwise empty.
+    pub(super) container: String,
+}
+
+/// The service of each job, followed by those that share its network.
+pub(super) fn services_of(jobs: &[Job]) -> Vec<Service> {
+    let mut services = Vec::new();
+    for job in jobs {
+        let service = |name: &str, container: &str| Service {
+            name: name.to_owned(),
+            job: job.clone(),
+            container: container.to_owned(),
+        };
+        services.push(service(service_name(job), ""));
+        let spec = job.spec.clone().and_then(|spec| JobSpec::try_from(spec).ok());
+        services
+            .extend(spec.iter().flat_map(guests).map(|(name, container)| service(name, container.as_str())));
+    }
+    services
+}
+
+impl Service {
+    /// Whether `name` means this one of `all`. The name of a job stands for its service, unless a service has it too.
+    pub(super) fn is_named(&self, name: &str, all: &[Self]) -> bool {
+        let is_own_job = self.container.is_empty() && self.job.name == name;
+        self.name == name || (is_own_job && all.iter().all(|other| other.name != name))
+    }
 }
 
 /// The specs of a stack's jobs.
@@ -68,6 +103,23 @@ impl Stack {
         // An older manager ignores the filter.
         jobs.retain(|job| crate::render::stack::stack_name(job) == self.name);
         removal::select(jobs, services).map_err(|unknown| self.lacks(unknown))
+    }
+
+    /// The named services, or all of them if none is named.
+    pub(super) async fn services(
+        &self,
+        context: &Context,
+        names: &[String],
+    ) -> Result<Vec<Service>, Failure> {
+        let all = services_of(&self.jobs(context, &[]).await?);
+        if let Some(unknown) =
+            names.iter().find(|name| !all.iter().any(|service| service.is_named(name, &all)))
+        {
+            return Err(self.lacks(UnknownService(unknown.clone())));
+        }
+        let is_wanted =
+            |service: &&Service| names.is_empty() || names.iter().any(|name| service.is_named(name, &all));
+        Ok(all.iter().filter(is_wanted).cloned().collect())
     }
 
     /// The tasks of one of its jobs, ordered by slot and then by age.

@@ -41,12 +41,14 @@ pub(crate) struct ImagesArgs {
 }
 
 pub(super) async fn run(context: &Context, args: ImagesArgs) -> Result<(), Failure> {
-    let jobs = Stack::select(context, &args.project)?.jobs(context, &args.services).await?;
-    let mut containers = containers::list(context, &jobs).await?;
+    let services = Stack::select(context, &args.project)?.services(context, &args.services).await?;
+    let mut containers = containers::of_services(context, &services).await?;
     containers.retain(|container| !container.task.instance.is_empty());
     let calls = containers.iter().map(|container| {
         let task = container.task.id.clone();
-        context.client.get_container_image(GetContainerImageRequest { task, container: String::new() })
+        context
+            .client
+            .get_container_image(GetContainerImageRequest { task, container: container.guest.clone() })
     });
     let responses: Vec<_> = stream::iter(calls).buffered(CONCURRENCY).collect().await;
     let mut rows = Vec::new();

@@ -2,27 +2,25 @@
 
 pub(super) mod exits;
 mod kill;
+pub(super) mod operation;
+mod pause;
 mod restart;
-pub(super) mod rm;
+mod rm;
 pub(super) mod scale;
 pub(super) mod start;
-pub(super) mod stop;
+mod stop;
 mod wait;
 
 use clap::Subcommand;
-use quorate_wire::api::Job;
-use serde_json::json;
 
+use self::operation::{Action, Request};
 use super::deployed::Stack;
-use super::no_meaning;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
-use crate::cli::print::print;
 use crate::cli::wait::interruptible;
 use crate::cli::with_client;
-use crate::render::stack::service_name;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LifecycleCommand {
@@ -34,6 +32,10 @@ pub(super) enum LifecycleCommand {
     Restart(restart::RestartArgs),
     /// Stop services at once, or send them a signal
     Kill(kill::KillArgs),
+    /// Freeze the containers of services
+    Pause(pause::PauseArgs),
+    /// Resume paused services
+    Unpause(pause::PauseArgs),
     /// Remove stopped services
     Rm(rm::RmArgs),
     /// Set the number of replicas of services
@@ -48,14 +50,12 @@ pub(super) fn dispatch(
     dry_run: bool,
     command: LifecycleCommand,
 ) -> Result<(), Failure> {
-    let why = "it identifies one write, and this command may make several";
-    no_meaning::refuse(global.request_id.is_some(), "--request-id", why)?;
     macro_rules! run {
-        ($module:ident, $args:ident) => {{
+        ($module:ident, $args:ident $(, $action:expr)?) => {{
             let mut args = $args;
             args.change.inherit(outer, dry_run);
             with_client(global, args, async |context: &Context, args| {
-                interruptible(Box::pin($module::run(context, args))).await
+                interruptible(Box::pin($module::run(context, args $(, $action)?))).await
             })
         }};
     }
@@ -72,42 +72,21 @@ pub(super) fn dispatch(
             args.shutdown.separate(&mut global);
             run!(restart, args)
         }
-        // It chooses the moment at which an interruption ends it.
-        LifecycleCommand::Kill(mut args) => {
-            args.change.inherit(outer, dry_run);
-            with_client(global, args, kill::run)
-        }
+        LifecycleCommand::Kill(args) => run!(kill, args),
+        LifecycleCommand::Pause(args) => run!(pause, args, Action::Pause),
+        LifecycleCommand::Unpause(args) => run!(pause, args, Action::Unpause),
         LifecycleCommand::Rm(args) => run!(rm, args),
         LifecycleCommand::Scale(args) => run!(scale, args),
         LifecycleCommand::Wait(args) => run!(wait, args),
     }
 }
 
-/// What a command does to services, in words.
-struct Verb {
-    /// As in "nothing to stop".
-    infinitive: &'static str,
-    past: &'static str,
-}
-
-impl Verb {
-    /// Prints the services that the command has acted on, or would in a dry run.
-    fn report<'a>(
-        &self,
-        context: &Context,
-        stack: &Stack,
-        dry_run: bool,
-        jobs: impl IntoIterator<Item = &'a Job>,
-    ) -> Result<(), Failure> {
-        let services: Vec<&str> = jobs.into_iter().map(service_name).collect();
-        if context.names_only() {
-            return services.into_iter().try_for_each(print);
-        }
-        let document = json!({"stack": stack.to_string(), "services": services, "dryRun": dry_run});
-        context.written(&document, "", || match (services.join(", "), dry_run) {
-            (names, _) if names.is_empty() => format!("stack {stack}: nothing to {}", self.infinitive),
-            (names, true) => format!("stack {stack}: would {} {names}", self.infinitive),
-            (names, false) => format!("stack {stack}: {} {names}", self.past),
-        })
-    }
+/// Restarts these services and no others, and waits for them.
+pub(super) async fn restart_services(
+    context: &Context,
+    stack: &Stack,
+    services: Vec<String>,
+) -> Result<(), Failure> {
+    let action = Action::Restart { grace: None, no_deps: true };
+    Request { stack, services, action, dry_run: false }.carry_out(context).await.map(drop)
 }

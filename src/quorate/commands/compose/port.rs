@@ -44,10 +44,12 @@ pub(crate) struct PortArgs {
 pub(super) async fn run(context: &Context, args: PortArgs) -> Result<(), Failure> {
     let PortArgs { service, port, project, index, protocol } = args;
     let protocol = protocol.to_lowercase();
-    let jobs = Stack::select(context, &project)?.jobs(context, std::slice::from_ref(&service)).await?;
-    let containers = containers::list(context, &jobs).await?;
-    let is_wanted =
-        |one: &&Container| one.state() == State::Running && index.is_none_or(|n| n == one.index());
+    let services =
+        Stack::select(context, &project)?.services(context, std::slice::from_ref(&service)).await?;
+    let containers = containers::of_services(context, &services).await?;
+    let is_wanted = |one: &&Container| {
+        matches!(one.state(), State::Running | State::Paused) && index.is_none_or(|n| n == one.index())
+    };
     let Some(container) = containers.iter().find(is_wanted) else {
         let replica = index.map(|index| format!("replica {index} of ")).unwrap_or_default();
         return Err(Failure::new(exit::ERROR, format!("{replica}service {service:?} is not running")));

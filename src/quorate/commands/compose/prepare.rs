@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use quorate_compose::{Cluster, Form, Project, SOURCE_LABEL};
+use quorate_compose::{Cluster, Edition, Form, Project, SOURCE_LABEL, Service};
+use quorate_model::stack::guests;
 use quorate_model::{JobSpec, Volume};
-use quorate_stack::{is_released, one_shots_due};
+use quorate_stack::{is_previous, is_released, one_shots_due};
 use quorate_wire::api::{PlanStackResponse, StackSpec};
 
 use super::deployed::{Deployed, Stack};
 use super::project::report;
-use super::up::{Pull, UpArgs};
-use super::{build, files, plan, pulled, released};
+use super::up::{Pull, UpArgs, leave_out};
+use super::{build, files, older, plan, pulled, released};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::commands::job::warn;
@@ -25,31 +26,50 @@ pub(super) struct Prepared {
 }
 
 pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) -> Result<Prepared, Failure> {
-    let deployed = Stack::of(loaded).deployed(context).await?;
-    let cluster = Box::pin(cluster(context, loaded, &deployed)).await?;
+    let stack = Stack::of(loaded);
+    let (deployed, capabilities, pulled, is_current) = tokio::try_join!(
+        stack.deployed(context),
+        capabilities(context, loaded),
+        pulled::list(context, &stack),
+        check_version(context, &stack, args),
+    )?;
+    let widened = loaded.with_services(&deployed_guests(loaded, &deployed, args))?;
+    let reported = &loaded.diagnostics;
+    let loaded = widened.as_ref().unwrap_or(loaded);
+    let cluster = Box::pin(cluster(context, loaded, &deployed, &capabilities)).await?;
     let mut project = loaded.for_cluster(&cluster)?;
-    project.diagnostics.retain(|diagnostic| !loaded.diagnostics.contains(diagnostic));
+    project.diagnostics.retain(|diagnostic| !reported.contains(diagnostic));
     report(&context.global, &project);
     args.adjust(&mut project)?;
+    let kept = leave_out(&mut project, |service| {
+        args.no_recreate && deployed.spec(service.spec.name.as_str()).is_some()
+    });
     plan::check(context, &project).await?;
     let images = Box::pin(build::all(context, &project, &deployed, args.image_source())).await?;
     images.apply(&mut project);
     let recreate = project.services.iter().filter(|service| args.recreates(service));
     let mut recreate: Vec<String> = recreate.map(|service| service.spec.name.to_string()).collect();
     let pull = args.pull == Some(Pull::Always);
-    let pull_jobs = pulled_jobs(context, &project, cluster.form, args).await?;
+    let pull_jobs = pulled_jobs(context, &project, cluster.form, args, pulled);
 
-    let is_candidate =
-        |job: &str| deployed.spec(job).is_some_and(is_released) && !recreate.iter().any(|name| name == job);
-    let has_candidates = project.services.iter().any(|service| is_candidate(service.spec.name.as_str()));
-    // A file that the old form cannot express has changed since it was deployed.
-    if has_candidates
-        && cluster.form != Form::Released
-        && let Ok(mut old) = loaded.for_cluster(&Cluster { form: Form::Released, ..cluster })
-    {
+    // The project as an earlier release converted it, with only the jobs that are still that release's.
+    let as_before = |earlier: Cluster, is_of_it: fn(&JobSpec) -> bool| -> Result<Option<Project>, Failure> {
+        let is_candidate = |service: &Service| {
+            let job = service.spec.name.to_string();
+            deployed.spec(&job).is_some_and(is_of_it) && !recreate.contains(&job) && !args.no_recreate
+        };
+        if earlier == cluster || !loaded.services.iter().any(is_candidate) {
+            return Ok(None);
+        }
+        // A file that the old form cannot express has changed since it was deployed.
+        let Ok(mut old) = loaded.for_cluster(&earlier) else { return Ok(None) };
         args.adjust(&mut old)?;
         images.apply(&mut old);
-        old.services.retain(|service| is_candidate(service.spec.name.as_str()));
+        old.services.retain(is_candidate);
+        Ok(Some(old))
+    };
+    // Before the files are read, because release 0.2.0 uploaded none.
+    if let Some(old) = as_before(Cluster { form: Form::Released, ..cluster.clone() }, is_released)? {
         Box::pin(released::keep(context, &mut project, &old, pull)).await?;
     }
 
@@ -58,6 +78,11 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     }
     let files = files::read(context, &project).await?;
     files::apply(context, &mut project, &files, &deployed, &recreate).await?;
+    if let Some(mut old) = as_before(Cluster { edition: Edition::Previous, ..cluster.clone() }, is_previous)?
+    {
+        files::apply(context, &mut old, &files, &deployed, &recreate).await?;
+        Box::pin(released::keep(context, &mut project, &old, pull)).await?;
+    }
     plan::check_size(&project)?;
     let dependencies =
         project.services.iter().filter(|service| args.is_for_run && !args.services.contains(&service.name));
@@ -65,8 +90,19 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         .map(|service| service.spec.name.to_string())
         .filter(|job| deployed.spec(job).is_some())
         .collect();
+    let job_name = |service: &Service| service.spec.name.to_string();
+    let is_renewed = |service: &&Service| args.renew_anon_volumes && args.names(service);
     let spec = |recreate: &[String]| StackSpec {
         remove_orphans: args.remove_orphans,
+        prune: args.remove_orphans && is_current,
+        no_deps: args.no_deps && is_current,
+        no_start: args.no_start,
+        keep_jobs: kept.iter().map(job_name).collect(),
+        keep_replicas: kept
+            .iter()
+            .filter_map(|service| Some((job_name(service), args.replicas_of(service)?)))
+            .collect(),
+        renew_anonymous_volumes: project.services.iter().filter(is_renewed).map(job_name).collect(),
         recreate: recreate.to_vec(),
         pull,
         pull_jobs: pull_jobs.clone(),
@@ -75,24 +111,47 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     };
     let mut plan = plan::request(context, &project, spec(&recreate)).await?;
     let due = one_shots_due(&project, &plan);
-    if !due.is_empty() {
+    if !due.is_empty() && !args.no_start {
         recreate.extend(due);
         plan = plan::request(context, &project, spec(&recreate)).await?;
     }
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan })
 }
 
-/// The jobs for which `compose pull` has found a newer image.
-async fn pulled_jobs(
+/// Whether the cluster understands all the flags. Fails if the command cannot do without one of them.
+async fn check_version(context: &Context, stack: &Stack, args: &UpArgs) -> Result<bool, Failure> {
+    let matters = args.needs_upgrade().is_some() || args.no_deps || args.remove_orphans;
+    if !matters || older::is_current(context, stack).await? {
+        return Ok(true);
+    }
+    if let Some(what) = args.needs_upgrade() {
+        return Err(older::refusal(what));
+    }
+    if args.remove_orphans {
+        warn(&context.global, "until the cluster is upgraded, unused networks, secrets and configs stay");
+    }
+    Ok(false)
+}
+
+/// The services that run in the jobs of the selected ones. Applying those jobs without them would remove them.
+fn deployed_guests<'a>(project: &Project, deployed: &'a Deployed, args: &UpArgs) -> Vec<&'a str> {
+    // `run` leaves the job of its own service alone.
+    let applied = project.services.iter().filter(|service| !(args.is_for_run && args.names(service)));
+    let specs = applied.filter_map(|service| deployed.spec(service.spec.name.as_str()));
+    specs.flat_map(guests).map(|(service, _)| service).collect()
+}
+
+/// The project's jobs among those for which `compose pull` has found a newer image.
+fn pulled_jobs(
     context: &Context,
     project: &Project,
     form: Form,
     args: &UpArgs,
-) -> Result<Vec<String>, Failure> {
+    mut jobs: Vec<String>,
+) -> Vec<String> {
     if args.pull == Some(Pull::Never) {
-        return Ok(Vec::new());
+        return Vec::new();
     }
-    let mut jobs = pulled::list(context, &Stack::of(project)).await?;
     jobs.retain(|job| plan::service_of(project, job).is_some());
     // An older leader would ignore the list.
     if form == Form::Released && args.pull != Some(Pull::Always) && !jobs.is_empty() {
@@ -102,28 +161,35 @@ async fn pulled_jobs(
         );
         jobs.clear();
     }
-    Ok(jobs)
+    jobs
+}
+
+async fn capabilities(context: &Context, project: &Project) -> Result<Vec<String>, Failure> {
+    let Stack { namespace, name } = Stack::of(project);
+    let empty = StackSpec { namespace, name, ..StackSpec::default() };
+    Ok(plan::request(context, project, empty).await?.capabilities)
 }
 
 /// What the conversion must know about the cluster.
-async fn cluster(context: &Context, project: &Project, deployed: &Deployed) -> Result<Cluster, Failure> {
-    let stack = Stack::of(project);
-    let empty =
-        StackSpec { namespace: stack.namespace.clone(), name: stack.name.clone(), ..StackSpec::default() };
-    let capabilities = plan::request(context, project, empty).await?.capabilities;
-    let (form, warning) = quorate_stack::choose_form(project, &capabilities, &deployed.0);
+async fn cluster(
+    context: &Context,
+    project: &Project,
+    deployed: &Deployed,
+    capabilities: &[String],
+) -> Result<Cluster, Failure> {
+    let (cluster, warning) = quorate_stack::choose_form(project, capabilities, &deployed.0);
     if let Some(why) = warning {
         warn(&context.global, why);
     }
     if project.uploads.is_empty() {
-        return Ok(Cluster { form, ..Cluster::default() });
+        return Ok(cluster);
     }
-    let existing = stack.volumes(context).await?;
+    let existing = Stack::of(project).volumes(context).await?;
     let volume_sources =
         existing.iter().filter_map(|volume| volume.labels.get(SOURCE_LABEL).cloned()).collect();
     let volumes = existing.into_iter().map(|volume| volume.name).collect();
     let node_paths = deployed.0.iter().flat_map(written_project_paths).map(Into::into).collect();
-    Ok(Cluster { form, volumes, volume_sources, node_paths })
+    Ok(Cluster { volumes, volume_sources, node_paths, ..cluster })
 }
 
 /// The writable bind mounts of a job that stand for paths of the project. Only an absolute path is created or marked as data.

@@ -7,6 +7,8 @@ use crate::cli::failure::Failure;
 use crate::cli::wait::poll;
 pub(super) use crate::cli::wait::poll::POLL;
 
+pub(super) const HINT: &str = "quorate compose ps    check progress";
+
 /// [`poll::until`], with the hint that suits every stack.
 pub(super) async fn until<T>(
     context: &Context,
@@ -14,5 +16,5 @@ pub(super) async fn until<T>(
     what: &str,
     check: impl AsyncFnMut() -> Result<Option<T>, Failure>,
 ) -> Result<T, Failure> {
-    poll::until(context, limit, what, "quorate compose ps    check progress", check).await
+    poll::until(context, limit, what, HINT, check).await
 }

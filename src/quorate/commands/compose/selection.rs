@@ -1,24 +1,25 @@
 //! The deployed services that a command acts on.
 
 use quorate_compose::Options;
-use quorate_wire::api::removal::{self, UnknownService};
+use quorate_wire::api::lifecycle::is_stopped;
+use quorate_wire::api::removal::UnknownService;
 use quorate_wire::api::{Job, JobStatus};
 use serde_json::Value;
 
-use super::deployed::Stack;
+use super::deployed::{Service, Stack, services_of};
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::job::warn;
-use crate::render::stack::{is_one_off, service_name};
+use crate::render::stack::is_one_off;
 
 pub(super) struct Selection {
     pub(super) stack: Stack,
-    /// The jobs of all the stack's services.
-    pub(super) all: Vec<Job>,
+    /// All the stack's services.
+    pub(super) all: Vec<Service>,
     /// Those that were named. Without names, those that the Compose file enables, or all if there is no file.
-    pub(super) chosen: Vec<Job>,
+    pub(super) chosen: Vec<Service>,
     /// The named services that are in the file, but not deployed.
     pub(super) absent: Vec<String>,
     /// Whether all services were chosen only because the Compose file could not be read.
@@ -28,7 +29,7 @@ pub(super) struct Selection {
 }
 
 /// The jobs that stand for the stack's services, and not for single runs.
-pub(super) async fn services(context: &Context, stack: &Stack) -> Result<Vec<Job>, Failure> {
+pub(super) async fn jobs(context: &Context, stack: &Stack) -> Result<Vec<Job>, Failure> {
     let mut jobs = stack.jobs(context, &[]).await?;
     jobs.retain(|job| job.run_of.is_empty() && !is_one_off(job) && job.status() != JobStatus::Purging);
     Ok(jobs)
@@ -41,25 +42,23 @@ impl Selection {
         names: &[String],
     ) -> Result<Self, Failure> {
         let (stack, file) = read_file(context, project, names)?;
-        let all = services(context, &stack).await?;
+        let all = services_of(&jobs(context, &stack).await?);
         let is_declared = |name: &str| file.as_ref().is_some_and(|file| file["services"].get(name).is_some());
         let mut chosen = all.clone();
-        let mut absent = Vec::new();
+        let mut absent: Vec<String> = Vec::new();
         if names.is_empty() {
-            chosen.retain(|job| file.is_none() || is_declared(service_name(job)));
+            chosen.retain(|service| file.is_none() || is_declared(&service.name));
         } else {
             // A service of the file may have the name of another one's job.
-            let is_deployed = |name: &str| {
-                all.iter().any(|job| service_name(job) == name || (job.name == name && !is_declared(name)))
+            let means = |name: &str, service: &Service| {
+                service.name == name || (!is_declared(name) && service.is_named(name, &all))
             };
-            let (present, missing): (Vec<String>, _) =
-                names.iter().cloned().partition(|name| is_deployed(name));
-            absent = missing;
+            absent
+                .extend(names.iter().filter(|name| !all.iter().any(|service| means(name, service))).cloned());
             if let Some(unknown) = absent.iter().find(|name| !is_declared(name)) {
                 return Err(stack.lacks(UnknownService(unknown.clone())));
             }
-            chosen.retain(|_| !present.is_empty());
-            chosen = removal::select(chosen, &present).map_err(|unknown| stack.lacks(unknown))?;
+            chosen.retain(|service| names.iter().any(|name| means(name, service)));
         }
         let is_guess = names.is_empty() && file.is_none() && has_file(project);
         Ok(Self { stack, all, chosen, absent, is_guess, file })
@@ -76,24 +75,33 @@ impl Selection {
         Err(Failure::new(exit::NOT_FOUND, message).hint("quorate compose up    deploy it"))
     }
 
-    /// The jobs that were not chosen.
-    pub(super) fn others(&self) -> impl Iterator<Item = &Job> {
-        self.all.iter().filter(|job| !self.has(job))
+    pub(super) fn names(&self) -> Vec<String> {
+        self.chosen.iter().map(|service| service.name.clone()).collect()
     }
 
-    pub(super) fn has(&self, job: &Job) -> bool {
-        self.chosen.iter().any(|chosen| chosen.name == job.name)
+    /// The services that were not chosen.
+    fn others(&self) -> impl Iterator<Item = &Service> {
+        self.all.iter().filter(|service| self.chosen.iter().all(|chosen| chosen.name != service.name))
     }
 
-    /// Adds the services whose `depends_on` entry for a chosen one has `restart: true`, and theirs in turn.
+    /// Without names, the user may expect the whole stack to stop.
+    pub(super) fn warn_of_others(&self, context: &Context) {
+        for service in self.others().filter(|service| !is_stopped(&service.job)) {
+            let why = "it is not in the file, or its profile is off";
+            warn(&context.global, &format!("service {} keeps running, because {why}", service.name));
+        }
+    }
+
+    /// Adds the services whose `depends_on` entry for a chosen one has `restart: true`, and theirs in turn. The jobs of
+    /// earlier releases do not record that, so the leader cannot always tell.
     pub(super) fn add_restarting_dependents(&mut self) {
         let Some(file) = &self.file else { return };
-        let follows = |dependent: &Job, dependency: &Job| {
-            let entry = &file["services"][service_name(dependent)]["depends_on"][service_name(dependency)];
+        let follows = |dependent: &Service, dependency: &Service| {
+            let entry = &file["services"][&dependent.name]["depends_on"][&dependency.name];
             entry["restart"] == true
         };
         loop {
-            let next = self.others().find(|job| self.chosen.iter().any(|chosen| follows(job, chosen)));
+            let next = self.others().find(|other| self.chosen.iter().any(|chosen| follows(other, chosen)));
             let Some(next) = next.cloned() else { return };
             self.chosen.push(next);
         }

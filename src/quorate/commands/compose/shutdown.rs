@@ -1,26 +1,11 @@
-//! Docker Compose's shutdown timeout, and the signals that enforce it.
+//! Docker Compose's shutdown timeout.
 
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
-use futures::future::join_all;
-use quorate_base::format_duration;
-use quorate_model::JobSpec;
-use quorate_wire::api::lifecycle::is_live;
-use quorate_wire::api::{Job, SignalTaskRequest, Task};
-use quorate_wire::status::Reason;
 
-use super::deployed::Stack;
-use super::progress::POLL;
-use crate::cli::context::Context;
-use crate::cli::exit;
-use crate::cli::failure::Failure;
 use crate::cli::global::{Global, positive_duration};
-use crate::cli::wait::has_reason;
-use crate::commands::job::warn;
-use crate::render::stack::service_name;
 
-pub(super) const KILL: &str = "SIGKILL";
 const SHORT_FLAG: &str = "shutdown_seconds";
 /// The ID of the global flag, which this one replaces and whose value it sets.
 const LONG_FLAG: &str = "timeout";
@@ -44,7 +29,7 @@ impl Args for ShutdownArgs {
             .short('t')
             .value_name("SECONDS")
             .value_parser(value_parser!(u32))
-            .help("Shutdown timeout, if it is shorter than stop_grace_period");
+            .help("Shutdown timeout, instead of stop_grace_period");
         let long = Arg::new(LONG_FLAG)
             .long("timeout")
             .value_name("SECONDS|TIME")
@@ -76,73 +61,5 @@ impl ShutdownArgs {
         if self.has_set_time_limit {
             global.timeout = None;
         }
-    }
-
-    /// Warns of each service that its node kills sooner than the user has asked for.
-    pub(super) fn warn_if_too_long<'a>(self, global: &Global, jobs: impl IntoIterator<Item = &'a Job>) {
-        let Some(wanted) = self.grace else { return };
-        for job in jobs {
-            let spec = job.spec.clone().and_then(|spec| JobSpec::try_from(spec).ok());
-            let own = spec.as_ref().and_then(JobSpec::main_container).map(|main| main.stop.grace);
-            if let Some(own) = own.filter(|own| *own < wanted) {
-                let service = service_name(job);
-                let own = format_duration(own);
-                warn(
-                    global,
-                    &format!("service {service} is killed after {own}: raise its stop_grace_period"),
-                );
-            }
-        }
-    }
-
-    /// Runs `wait`, and kills the stopping tasks of `jobs` once the timeout has passed.
-    pub(super) async fn enforce<T>(
-        self,
-        context: &Context,
-        stack: &Stack,
-        jobs: &[String],
-        wait: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
-        let Some(grace) = self.grace else { return wait.await };
-        let kill = async {
-            context.clock.sleep(grace).await;
-            loop {
-                match kill_stopping_tasks(context, stack, jobs).await {
-                    Err(failure) if failure.exit != exit::UNAVAILABLE => return failure,
-                    _ => context.clock.sleep(POLL).await,
-                }
-            }
-        };
-        tokio::select! {
-            done = wait => done,
-            failure = kill => Err(failure),
-        }
-    }
-
-    /// No time at all.
-    pub(super) const fn immediate() -> Self {
-        Self { grace: Some(Duration::ZERO), has_set_time_limit: false }
-    }
-}
-
-async fn kill_stopping_tasks(context: &Context, stack: &Stack, jobs: &[String]) -> Result<(), Failure> {
-    let mut tasks = Vec::new();
-    for job in jobs {
-        tasks.extend(stack.tasks(context, job, false).await?);
-    }
-    // A live task may belong to a job that someone has started again.
-    tasks.retain(|task| !is_live(task) && !task.node.is_empty() && !task.node_down);
-    let sent = join_all(tasks.iter().map(|task| signal(context, task, KILL))).await;
-    sent.into_iter().try_for_each(|sent| sent.map(drop))
-}
-
-/// Sends a signal. Returns false if the task has no running container.
-pub(super) async fn signal(context: &Context, task: &Task, signal: &str) -> Result<bool, Failure> {
-    let request = SignalTaskRequest { id: task.id.clone(), signal: signal.to_owned(), ..Default::default() };
-    let absent = [Reason::TaskNotRunning, Reason::TaskNotFound];
-    match Box::pin(context.client.signal_task(request)).await {
-        Ok(_) => Ok(true),
-        Err(error) if absent.into_iter().any(|reason| has_reason(&error, reason)) => Ok(false),
-        Err(error) => Err(error.into()),
     }
 }

@@ -37,13 +37,14 @@ pub(crate) struct TopArgs {
 }
 
 pub(super) async fn run(context: &Context, args: TopArgs) -> Result<(), Failure> {
-    let jobs = Stack::select(context, &args.project)?.jobs(context, &args.services).await?;
-    let mut containers = containers::list(context, &jobs).await?;
+    let services = Stack::select(context, &args.project)?.services(context, &args.services).await?;
+    let mut containers = containers::of_services(context, &services).await?;
     // A container whose state is unknown may be running, so failing to ask it is an error.
-    containers.retain(|container| matches!(container.state(), State::Running | State::Unknown));
+    containers
+        .retain(|container| matches!(container.state(), State::Running | State::Paused | State::Unknown));
     let calls = containers.iter().map(|container| {
         let task = container.task.id.clone();
-        context.client.list_processes(ListProcessesRequest { task, container: String::new() })
+        context.client.list_processes(ListProcessesRequest { task, container: container.guest.clone() })
     });
     let responses: Vec<_> = stream::iter(calls).buffered(CONCURRENCY).collect().await;
     let mut rows = Vec::new();

@@ -2,37 +2,33 @@
 
 mod args;
 mod attached;
-mod existing;
-
-use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::Mono;
-use quorate_compose::{Options, Project, Service};
+use quorate_compose::{Options, Project};
+use quorate_model::ImagePull;
 use quorate_wire::api::{
-    ApplyStackRequest, ApplyStackResponse, DeploymentStatus, Job, PlanStackResponse, StackAction,
-    StackChange, StackSpec,
+    ApplyStackRequest, ApplyStackResponse, JobStatus, PlanStackResponse, StackAction, StackChange,
+    StackHealth, StackSpec,
 };
 
-pub(crate) use self::args::{Pull, UpArgs};
+pub(crate) use self::args::{Pull, UpArgs, leave_out};
 use super::deployed::Stack;
-use super::lifecycle::{rm, start};
+use super::follow::{self, Follow, Goal};
+use super::lifecycle::start;
 use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report};
-use super::{build, down, files, plan, pulled, started};
+use super::{build, down, files, plan, pulled};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::{confirm, print, say};
 use crate::cli::wait::display::succeeded;
-use crate::cli::wait::group::{self, Member};
 use crate::cli::with_client;
 use crate::commands::job::warn;
 use crate::commands::job::write::deployed_version;
 use crate::commands::registry;
-use crate::render;
 use crate::render::style::Color;
-use quorate_model::ImagePull;
 
 pub(super) fn dispatch(
     mut global: Global,
@@ -48,22 +44,20 @@ pub(super) fn dispatch(
         global.color = Color::Never;
     }
     args.check_meaning(&global)?;
-    with_client(global, args, run)
+    if args.watch { with_client(global, args, super::watch::up) } else { with_client(global, args, run) }
 }
 
-pub(super) async fn run(context: &Context, args: UpArgs) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failure> {
     let options =
         Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
     let project = quorate_compose::load(&options)?;
     report(&context.global, &project);
+    args.read_variables(&project)?;
     // A mistake in the flags needs no cluster to be found.
     let mut wanted = project.clone();
     args.adjust(&mut wanted)?;
     if args.with_registry_auth && !args.dry_run {
         Box::pin(registry::pass_on(context, wanted.namespace.as_str(), &pulled_images(&wanted))).await?;
-    }
-    if args.no_recreate {
-        return Box::pin(existing::run(context, project, &wanted, args)).await;
     }
     deploy(context, project, &args).await
 }
@@ -84,23 +78,30 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     }
     let began = context.clock.monotonic();
     let name = plan::full_name(&loaded);
-    let Prepared { project, images, files, spec, plan } = Box::pin(prepare(context, &loaded, args)).await?;
+    let Prepared { project, images, files, spec, mut plan } =
+        Box::pin(prepare(context, &loaded, args)).await?;
     plan::check_host_ports(&project, &plan)?;
+    if args.ignores_orphans {
+        plan.changes.retain(|change| change.action() != StackAction::Orphan);
+    }
     let text = !context.json() && !context.names_only();
     if text || args.dry_run {
         plan::show(context, &project, &plan)?;
     }
     let stack = Stack::of(&project);
     if args.dry_run {
-        return renew_anonymous_volumes(context, &loaded, args).await;
+        for job in &spec.renew_anonymous_volumes {
+            say(&format!("would delete the anonymous volumes of {job}"));
+        }
+        return Ok(());
     }
     let writes = plan::has_writes(&plan);
-    if args.plan_first && writes {
+    if args.plan_first && (writes || plan.needs_apply) {
         confirm(&context.global, "Apply this plan?")?;
     }
     build::push(context, project.namespace.as_str(), &images).await?;
     Box::pin(files::push(context, &project, &files)).await?;
-    renew_anonymous_volumes(context, &loaded, args).await?;
+    let kept_jobs = spec.keep_jobs.clone();
     let pulled_jobs = spec.pull_jobs.clone();
     let applying_since = context.clock.monotonic();
     let applied = apply(context, &project, spec, plan, args.plan_first).await?;
@@ -110,24 +111,23 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     }
     if args.attach.is_attached() {
         let applied_for = context.clock.monotonic().since(applying_since);
-        return Box::pin(attached::run(context, &project, args, &versions(&applied), applied_for)).await;
+        return Box::pin(attached::run(
+            context,
+            &project,
+            args,
+            awaited(&applied, Goal::Started),
+            applied_for,
+        ))
+        .await;
     }
-    let waits_until_healthy = args.waits_until_healthy();
-    let outcome = if waits_until_healthy {
-        settle(context, &project, &stack, &applied, began).await
-    } else {
-        Box::pin(await_start(context, &stack, &applied)).await
-    };
+    let outcome = Box::pin(conclude(context, &stack, &applied, args.goal(), began)).await;
     // A file that was not delivered may be why a service has failed.
     let reported = Box::pin(files::report_conflicts(context, &project)).await;
     outcome.and(reported)?;
-    if !waits_until_healthy {
-        return Ok(());
+    if !kept_jobs.is_empty() {
+        succeeded(context, &format!("not recreated: {}", kept_jobs.join(", ")));
     }
-    if args.remove_orphans {
-        down::prune(context, &stack, &applied.changes, &project.inactive).await?;
-    }
-    if text && writes {
+    if text && writes && args.goal() == Goal::Healthy {
         stack.locations(context).await.iter().try_for_each(|line| print(line))?;
     }
     Ok(())
@@ -144,18 +144,6 @@ async fn forget_pulls(context: &Context, stack: &Stack, jobs: &[String], applied
     }
 }
 
-/// Carries out `--renew-anon-volumes`. It deletes data, so it must follow everything that can refuse the stack.
-/// `project` includes the dependencies that `--no-deps` leaves out, so that their volumes are recognized.
-async fn renew_anonymous_volumes(context: &Context, project: &Project, args: &UpArgs) -> Result<(), Failure> {
-    if !args.renew_anon_volumes {
-        return Ok(());
-    }
-    let named = project.services.iter().filter(|service| args.names(service));
-    let jobs: Vec<String> = named.map(|service| service.spec.name.to_string()).collect();
-    let discarded = Box::pin(rm::discard_anonymous_volumes(context, project, &jobs, args.dry_run)).await;
-    discarded.map_err(|failure| failure.first_hint("repeat the command; until then, services may be stopped"))
-}
-
 /// Writes the stack, unless the plan shows that it already matches.
 async fn apply(
     context: &Context,
@@ -164,18 +152,24 @@ async fn apply(
     plan: PlanStackResponse,
     as_planned: bool,
 ) -> Result<ApplyStackResponse, Failure> {
-    if !plan::has_writes(&plan) {
+    if !plan::has_writes(&plan) && !plan.needs_apply {
         let revision = plan.meta.as_ref().map_or(0, |meta| meta.applied_revision);
-        return Ok(ApplyStackResponse { meta: plan.meta, changes: plan.changes, revision });
+        return Ok(ApplyStackResponse {
+            meta: plan.meta,
+            changes: plan.changes,
+            revision,
+            ..Default::default()
+        });
     }
     let etag = |change: &StackChange| change.job.as_ref().map_or("0", |job| &job.etag).to_owned();
     let jobs = plan.changes.iter().filter(|change| as_planned && change.kind == "job");
     let etags = jobs.map(|change| (change.name.clone(), etag(change))).collect();
+    let spec = quorate_stack::with_sources(spec, project);
     let request = ApplyStackRequest { spec: Some(spec), request_id: context.request_id(1)?, etags };
     let applied = context.client.apply_stack(request).await.map_err(|error| plan::refused(project, error))?;
     context.observe(applied.meta.as_ref());
     let mut shown: Vec<&String> = plan.changes.iter().flat_map(|change| &change.warnings).collect();
-    for warning in applied.changes.iter().flat_map(|change| &change.warnings) {
+    for warning in applied.changes.iter().flat_map(|change| &change.warnings).chain(&applied.warnings) {
         if !shown.contains(&warning) {
             warn(&context.global, warning);
             shown.push(warning);
@@ -184,66 +178,62 @@ async fn apply(
     Ok(applied)
 }
 
-/// The first version whose tasks count as this command's, by job.
-fn versions(applied: &ApplyStackResponse) -> BTreeMap<String, u32> {
-    let versions = applied.changes.iter().filter(|change| change.kind == "job").filter_map(|change| {
-        let version = match change.action() {
-            StackAction::Create | StackAction::Update => deployed_version(change.job.as_ref())?,
-            // It may never have started, and any of its tasks shows that it has.
-            StackAction::Unchanged => 0,
-            _ => return None,
-        };
-        Some((change.name.clone(), version))
-    });
-    versions.collect()
-}
-
-/// Waits until the containers of every job that has changed have started.
-async fn await_start(context: &Context, stack: &Stack, applied: &ApplyStackResponse) -> Result<(), Failure> {
-    let has_started = started::wait(context, stack, &versions(applied), &BTreeSet::new()).await?;
-    let outcome = if has_started { "has started" } else { "was accepted" };
-    succeeded(context, &format!("stack {stack} {outcome}; quorate compose ps shows its progress"));
-    Ok(())
-}
-
-/// Waits for every job that has changed or is not healthy.
-async fn settle(
-    context: &Context,
-    project: &Project,
-    stack: &Stack,
-    applied: &ApplyStackResponse,
-    began: Mono,
-) -> Result<(), Failure> {
-    let mut members = Vec::new();
+/// What a write leaves to wait for.
+fn awaited(applied: &ApplyStackResponse, goal: Goal) -> Follow {
+    let mut follow = Follow {
+        operation: applied.operation.clone(),
+        revision: applied.revision,
+        goal,
+        ..Follow::default()
+    };
     for change in applied.changes.iter().filter(|change| change.kind == "job") {
-        let converged = change.job.as_ref().is_some_and(|job| job.converged);
-        match (change.action(), plan::service_of(project, &change.name)) {
-            (StackAction::Remove, _) => members.push(Member::purged(stack.key(&change.name))),
-            (StackAction::Unchanged, _) if converged => {}
-            (_, None) => {}
-            (_, Some(Service { spec, may_exit, .. })) => {
-                let version = deployed_version(change.job.as_ref());
-                members.push(Member { version, ..started::member(stack, spec, *may_exit) });
+        let name = change.name.clone();
+        match change.action() {
+            StackAction::Create | StackAction::Update => {
+                // A job that was written as stopped has no deployment yet.
+                let job = change.job.as_ref().filter(|job| job.status() != JobStatus::Stopped);
+                follow.versions.extend(deployed_version(job).map(|version| (name.clone(), version)));
+                follow.jobs.push(name);
             }
+            StackAction::Unchanged => follow.jobs.push(name),
+            StackAction::Remove => follow.removed.push(name),
+            StackAction::Orphan | StackAction::Unspecified => {}
         }
     }
-    let jobs = group::wait(context, &members, applied.revision).await?;
-    if members.len() > 1 {
-        // A service that was up early may have crashed while the others started.
-        let now = stack.jobs(context, &[]).await?;
-        let converged = |all: &[Job], name: &str| all.iter().any(|job| job.name == name && job.converged);
-        members.retain(|one| converged(&jobs, &one.key.name) && !converged(&now, &one.key.name));
-        group::wait(context, &members, applied.revision).await?;
+    follow
+}
+
+/// Waits for a stack that was applied, and says how it is.
+pub(super) async fn conclude(
+    context: &Context,
+    stack: &Stack,
+    applied: &ApplyStackResponse,
+    goal: Goal,
+    began: Mono,
+) -> Result<(), Failure> {
+    let outcome = follow::run(context, stack, awaited(applied, goal)).await?;
+    if let Some(operation) = &outcome.operation {
+        if !context.json() && !context.names_only() {
+            operation.removed.iter().try_for_each(|object| print(&down::removed_line(object)))?;
+        }
+        if goal == Goal::Operation {
+            follow::check_operation(operation)?;
+        }
     }
     let took = context.clock.monotonic().since(began).as_secs_f64();
-    succeeded(context, &format!("stack {stack} is up after {took:.1}s"));
-    let deployments = jobs.iter().filter_map(|job| job.deployment.as_ref());
-    for held in deployments.filter(|one| one.status() == DeploymentStatus::AwaitingPromotion) {
-        say(&format!(
-            "{} is awaiting promotion\n  {}",
-            held.job,
-            render::deployment::next_steps(held).join("\n  ")
-        ));
-    }
+    let state = match (goal, outcome.health) {
+        (Goal::Operation, _) => "was created; quorate compose start starts it".to_owned(),
+        (Goal::Started, _) if !outcome.is_complete => {
+            "was accepted; quorate compose ps shows its progress".to_owned()
+        }
+        // The cause is another service, or clears by itself, or is not awaited. It was shown as a warning.
+        (_, StackHealth::Down) => {
+            "was deployed, but a part of it is down; quorate compose ps shows which".to_owned()
+        }
+        (Goal::Started, _) => "has started; quorate compose ps shows its progress".to_owned(),
+        (_, StackHealth::Degraded) => format!("is up after {took:.1}s, but degraded"),
+        _ => format!("is up after {took:.1}s"),
+    };
+    succeeded(context, &format!("stack {stack} {state}"));
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use quorate_base::Timestamp;
 use quorate_wire::api::{Job, Task, TaskHealth, TaskState};
-use quorate_wire::common::{TaskPort, moment};
+use quorate_wire::common::{Suspension, TaskPort, moment};
 use serde::Serialize;
 
 use super::{service_name, stack_name};
@@ -19,7 +19,7 @@ const SHORT_COMMAND: usize = 20;
 /// Docker's way to say "every address".
 const ANY_ADDRESS: &str = "0.0.0.0";
 
-/// The main container of a task.
+/// The container of one replica of a service.
 #[derive(Clone, Debug)]
 pub(crate) struct Container {
     pub(crate) stack: String,
@@ -28,6 +28,8 @@ pub(crate) struct Container {
     pub(crate) image: String,
     /// Empty if it is the image's, or not known.
     command: String,
+    /// Its name in the job of the service whose network it shares. Empty for a main container.
+    pub(crate) guest: String,
     pub(crate) task: Task,
 }
 
@@ -42,8 +44,8 @@ pub(crate) enum State {
     Dead,
     // Not Docker's: the node or its engine does not respond.
     Unknown,
-    // A task is never in these.
     Paused,
+    // A task is never in this one.
     Removing,
 }
 
@@ -96,20 +98,61 @@ pub(crate) fn current(mut tasks: Vec<Task>) -> Vec<Task> {
     tasks
 }
 
+/// The task as it would be with only this container. An empty name means the main one.
+pub(crate) fn narrow(mut task: Task, container: &str) -> Task {
+    let Some(own) = task.containers.iter().find(|one| one.name == container).cloned() else {
+        if task.suspension() == Suspension::Stopped && !task::is_ended(&task) {
+            task.set_state(TaskState::Shutdown);
+        }
+        return task;
+    };
+    let state = match own.state.as_str() {
+        _ if task::is_ended(&task) => task.state(),
+        "running" | "paused" | "restarting" => TaskState::Running,
+        "stopped" | "shutdown" => TaskState::Shutdown,
+        "complete" => TaskState::Complete,
+        "failed" => TaskState::Failed,
+        "rejected" => TaskState::Rejected,
+        _ => task.state().min(TaskState::Starting),
+    };
+    let suspension = if own.state == "paused" { Suspension::Paused } else { Suspension::Unspecified };
+    Task {
+        state: state.into(),
+        suspension: suspension.into(),
+        running_since: task.running_since.or(task.state_time).filter(|_| own.state != "restarting"),
+        ready: own.ready,
+        restarts: own.restarts,
+        exit_code: own.exit_code,
+        reason: own.reason,
+        // These describe the main container.
+        health: TaskHealth::Unspecified.into(),
+        events: Vec::new(),
+        ports: Vec::new(),
+        ..task
+    }
+}
+
 impl Container {
-    /// The job has only its latest spec, which says nothing about an outdated task.
+    /// The main container of a task.
     pub(crate) fn new(job: &Job, task: Task) -> Self {
+        Self::of_service(job, service_name(job), "", task)
+    }
+
+    /// The job has only its latest spec, which says nothing about an outdated task.
+    pub(crate) fn of_service(job: &Job, service: &str, guest: &str, task: Task) -> Self {
         let is_outdated =
             task.job_version != job.version && job.counts.is_some_and(|counts| counts.outdated > 0);
-        let spec = job::main_container(job).filter(|_| !is_outdated);
+        let of_guest = job.spec.as_ref().and_then(|spec| spec.containers.get(guest));
+        let spec = of_guest.or_else(|| job::main_container(job)).filter(|_| !is_outdated);
         let words = spec.into_iter().flat_map(|spec| spec.command.iter().chain(&spec.args));
         let quoted = |word: &String| if word.contains(' ') { format!("'{word}'") } else { word.clone() };
         Self {
             stack: stack_name(job).to_owned(),
-            service: service_name(job).to_owned(),
+            service: service.to_owned(),
             image: spec.map(|spec| spec.image.clone()).unwrap_or_default(),
             command: words.map(quoted).collect::<Vec<_>>().join(" "),
-            task,
+            guest: guest.to_owned(),
+            task: narrow(task, guest),
         }
     }
 
@@ -120,12 +163,17 @@ impl Container {
 
     /// `PROJECT-SERVICE-INDEX`
     pub(crate) fn name(&self) -> String {
-        format!("{}-{}", self.task.job, self.index())
+        if self.guest.is_empty() {
+            format!("{}-{}", self.task.job, self.index())
+        } else {
+            format!("{}-{}-{}", self.stack, self.service, self.index())
+        }
     }
 
     pub(crate) fn state(&self) -> State {
         match self.task.state() {
             _ if task::is_unknown(&self.task) => State::Unknown,
+            TaskState::Running if self.task.suspension() == Suspension::Paused => State::Paused,
             _ if task::is_restarting(&self.task) => State::Restarting,
             TaskState::Running => State::Running,
             TaskState::Rejected | TaskState::Orphaned => State::Dead,
@@ -146,8 +194,10 @@ impl Container {
         let created = task.create_time.as_ref().map_or(now, moment);
         let is_over = matches!(self.state(), State::Exited | State::Dead | State::Restarting);
         let command = if is_whole { self.command.clone() } else { shortened(&self.command, SHORT_COMMAND) };
+        // A task reports the ID of its main container only.
+        let id = if self.guest.is_empty() { task.instance.as_str() } else { "" };
         Summary {
-            id: task.instance.chars().take(if is_whole { usize::MAX } else { SHORT_ID }).collect(),
+            id: id.chars().take(if is_whole { usize::MAX } else { SHORT_ID }).collect(),
             name: self.name(),
             names: self.name(),
             image: self.image.clone(),
@@ -185,7 +235,8 @@ impl Container {
             State::Exited => format!("Exited{code} {} ago", since(task.state_time.as_ref())),
             State::Created => "Created".to_owned(),
             State::Dead => "Dead".to_owned(),
-            State::Unknown | State::Paused | State::Removing => "Unknown".to_owned(),
+            State::Paused => format!("Up {} (Paused)", since(task.running_since.as_ref())),
+            State::Unknown | State::Removing => "Unknown".to_owned(),
         }
     }
 }

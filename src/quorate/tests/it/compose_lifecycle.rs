@@ -20,6 +20,7 @@ fn service(home: &Home, command: &str, keys: &str) -> String {
 fn project() -> Home {
     let home = Home::new();
     home.write("program.sh", PROGRAM);
+    home.write("events", "");
     let db = service(&home, "program.sh, db", "restart: always");
     let app = service(&home, "program.sh, app", "depends_on: [db]");
     let debug = service(&home, "program.sh, debug", "profiles: [debug]");
@@ -34,6 +35,12 @@ fn take_events(home: &Home) -> String {
     events
 }
 
+/// Takes the events once this many programs have started. A process runs a moment before it has set its trap.
+fn expect_starts(home: &Home, count: usize) -> String {
+    eventually("the programs have started", || home.read("events").matches("starts").count() >= count);
+    take_events(home)
+}
+
 #[test]
 fn services_stop_in_order_and_start_with_their_replicas() {
     let home = project();
@@ -42,20 +49,19 @@ fn services_stop_in_order_and_start_with_their_replicas() {
     home.fails(6, &dev.line("compose start"), "has no deployed services");
     ok("up");
     ok("scale app=2");
-    take_events(&home);
+    expect_starts(&home, 3);
     assert!(ok("--dry-run stop").contains("would stop app, db"));
     assert!(ok("rm -f").contains("nothing to remove"));
     assert_eq!(take_events(&home), "");
 
-    // A plain number is no time limit, which the command would exceed.
-    ok("stop --timeout 9");
+    ok("stop --timeout 90");
     assert_eq!(take_events(&home), "app stops, app stops, db stops");
     assert!(ok("stop debug db").contains("nothing to stop"));
     home.fails(6, &dev.line("compose stop nobody"), "has no service \"nobody\"");
     home.fails(6, &dev.line("compose start debug"), "is not deployed");
 
     assert_eq!(ok("start --wait app -q"), "db\napp\n");
-    assert_eq!(take_events(&home).matches("app starts").count(), 2);
+    assert_eq!(expect_starts(&home, 3).matches("app starts").count(), 2);
     ok("kill db");
     assert_eq!(take_events(&home), "");
     home.exits(137, &dev.line("compose wait db"));
@@ -74,7 +80,7 @@ fn a_replica_that_has_exited_starts_again_without_the_others() {
         |slot: u32| home.json(&dev.line(&format!("task inspect shop-app[{slot}] -o json")))["task"].take();
     home.ok(&dev.line("compose up --wait --scale app=2"));
     let spared = task(0)["id"].take();
-    for command in ["start", "start --wait", "up --no-recreate", "restart"] {
+    for command in ["start", "start --wait", "up --no-recreate", "up --scale app=2", "restart"] {
         home.ok(&dev.line("task signal shop-app[1] KILL"));
         eventually("the replica has exited", || task(1)["state"] == "TASK_STATE_FAILED");
         home.ok(&dev.line(&format!("compose {command}")));
@@ -98,7 +104,7 @@ fn neither_start_nor_scale_spreads_an_update_that_awaited_promotion() {
         home.ok(&dev.line("compose stop"));
         take_events(&home);
         home.ok(&dev.line(&format!("compose {command}")));
-        assert_eq!(take_events(&home), "old starts, old starts", "{command}");
+        assert_eq!(expect_starts(&home, 2), "old starts, old starts", "{command}");
     }
 }
 
@@ -148,10 +154,90 @@ fn a_detached_run_fails_if_its_job_is_stopped_while_it_waits() {
 }
 
 #[test]
+fn created_services_wait_for_start_and_no_deps_waits_for_no_dependency() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(&format!("compose {args}")));
+    ok("create");
+    assert_eq!(ok("ps -a --format '{{.Service}}'"), "");
+    ok("up --no-deps app");
+    assert_eq!(ok("ps --format '{{.Service}}'"), "app\n");
+    // It leaves a running service alone.
+    ok("up --no-start");
+    assert_eq!(ok("start -q"), "db\n");
+}
+
+#[test]
+fn a_paused_service_is_resumed_by_unpause_and_by_up() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(&format!("compose {args}")));
+    let state = || ok("ps -a --format '{{.Task}} {{.State}}' app");
+    ok("up");
+    let running = state();
+    for resume in ["unpause", "up"] {
+        assert_eq!(ok("pause app -q"), "app\n");
+        assert_eq!(state(), running.replace("running", "paused"));
+        ok(resume);
+        assert_eq!(state(), running, "{resume}");
+    }
+}
+
+#[test]
+fn a_stop_gives_a_longer_grace_period_and_outlives_its_client() {
+    let home = project();
+    let shutdown = "touch stopping; while [ -e busy ]; do sleep 0.1; done; echo $1 stops";
+    home.write("program.sh", &PROGRAM.replace("echo $1 stops", shutdown));
+    home.write("busy", "");
+    let file = home.read("compose.yaml").replace("depends_on:", "stop_grace_period: 1ms, depends_on:");
+    home.write("compose.yaml", &file);
+    let dev = Dev::start(&home, home.command(DEV));
+    home.ok(&dev.line("compose up"));
+    expect_starts(&home, 2);
+    let mut client = home.command(&dev.line("compose stop -t 600")).spawn().unwrap();
+    eventually("app is stopping", || home.path("stopping").exists());
+    client.kill().unwrap();
+    client.wait().unwrap();
+    std::fs::remove_file(home.path("busy")).unwrap();
+    eventually("db has stopped", || home.read("events").contains("db stops"));
+    assert_eq!(take_events(&home), "app stops, db stops");
+}
+
+#[test]
+fn a_restart_fails_if_the_service_does_not_come_back() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    home.ok(&dev.line("compose up db"));
+    home.ok(&dev.line("compose restart db"));
+    home.write("program.sh", "exit 1");
+    home.fails(4, &dev.line("compose restart db"), "did not restart");
+}
+
+#[test]
+fn a_detached_up_returns_once_surplus_replicas_and_orphans_are_gone() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(&format!("compose {args}")));
+    ok("up --scale app=2");
+    expect_starts(&home, 3);
+    ok("up -d");
+    assert_eq!(take_events(&home), "app stops");
+
+    let db = service(&home, "program.sh, db", "restart: always");
+    home.write("compose.yaml", &format!("name: shop\nservices: {{db: {db}}}"));
+    assert!(ok("up -d").contains("shop-app"));
+    home.write(".env", "COMPOSE_IGNORE_ORPHANS=1");
+    assert!(!ok("up -d").contains("shop-app"));
+    home.fails(2, &dev.line("compose up -d --remove-orphans"), "contradicts");
+    home.write(".env", "COMPOSE_REMOVE_ORPHANS=true");
+    ok("up -d");
+    assert_eq!(take_events(&home), "app stops");
+}
+
+#[test]
 fn a_flag_without_a_meaning_says_so() {
     let home = project();
     home.fails(0, "quorate compose --compatibility config -q", "--compatibility has no meaning here");
-    home.fails(2, "quorate compose up --no-start", "--no-start has no meaning here");
     home.fails(2, "quorate compose config --no-interpolate", "--no-interpolate is not supported");
 }
 

@@ -56,6 +56,23 @@ fn a_stack_is_created_updated_and_removed_as_one_unit() {
 }
 
 #[test]
+fn a_service_in_the_network_of_another_stays_when_only_that_one_is_selected() {
+    let home = project();
+    let guest = "{image: 'app:1', network_mode: 'service:vpn', profiles: [extra], secrets: [key]}";
+    let services = format!("services: {{vpn: {{image: 'vpn:1'}}, app: {guest}}}");
+    home.write("compose.yaml", &format!("name: shop\n{services}\nsecrets: {{key: {{file: key.txt}}}}"));
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(&format!("compose {args}")));
+    ok("up -d vpn");
+    home.fails(6, &dev.line("compose top app"), "has no service");
+    ok("up -d app");
+    for args in ["up -d vpn", "up -d --remove-orphans", "up -d --no-deps app"] {
+        assert!(ok(args).contains("no changes"), "{args}");
+    }
+    ok("top app");
+}
+
+#[test]
 fn an_external_volume_and_one_named_like_a_directory_keep_their_data() {
     let home = Home::new();
     let services = "services: {db: {image: 'db:1', volumes: ['backup-20241231:/backup', 'shared:/shared']}}";

@@ -8,17 +8,20 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::compose::deployed::Stack;
 use crate::commands::compose::selection;
+use crate::render::stack::container::narrow;
 use crate::render::task;
 
 /// One service, as it was last observed.
 pub(crate) struct Watched {
     pub(crate) job: Job,
+    /// Empty for the job's main container.
+    pub(crate) container: String,
     pub(crate) exits: Exits,
 }
 
 impl Watched {
     pub(crate) const fn new(job: Job, since: Since) -> Self {
-        Self { job, exits: Exits::new(since) }
+        Self { job, container: String::new(), exits: Exits::new(since) }
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -29,12 +32,14 @@ impl Watched {
 /// Reads the services again.
 pub(crate) async fn refresh(context: &Context, stack: &Stack, all: &mut [Watched]) -> Result<(), Failure> {
     // The jobs are read first, so that one that has finished is never paired with older tasks.
-    let jobs = selection::services(context, stack).await?;
+    let jobs = selection::jobs(context, stack).await?;
     for watched in all {
         let name = &watched.job.name;
         match jobs.iter().find(|job| job.name == *name) {
             Some(job) => {
-                watched.exits.observe(job, &stack.tasks(context, name, true).await?);
+                let tasks = stack.tasks(context, name, true).await?.into_iter();
+                let tasks: Vec<_> = tasks.map(|task| narrow(task, &watched.container)).collect();
+                watched.exits.observe(job, &tasks);
                 watched.job = job.clone();
             }
             None if watched.is_complete() && watched.exits.seen().next().is_some() => {}

@@ -39,7 +39,13 @@ pub(super) async fn run(context: &Context, args: WaitArgs) -> Result<(), Failure
     let selection = Selection::of(context, &args.change.project, &args.services).await?;
     selection.require_deployed()?;
     let Selection { stack, chosen, .. } = selection;
-    let mut all: Vec<Watched> = chosen.into_iter().map(|job| Watched::new(job, Since::LastStart)).collect();
+    let mut all: Vec<Watched> = chosen
+        .into_iter()
+        .map(|service| Watched {
+            container: service.container,
+            ..Watched::new(service.job, Since::LastStart)
+        })
+        .collect();
     until(context, context.global.timeout, "the containers to exit", async || {
         exits::refresh(context, &stack, &mut all).await?;
         Ok(all.iter().all(Watched::is_complete).then_some(()))

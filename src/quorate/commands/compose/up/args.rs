@@ -1,13 +1,15 @@
 //! The flags of `compose up`.
 
 use clap::{Args, ValueEnum};
-use quorate_compose::{Project, Service};
+use quorate_compose::{Data, Project, Service};
+use quorate_model::stack::guests;
 use quorate_model::{ImagePull, JobKind, RestartCondition};
 
 use super::attached::AttachArgs;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
+use crate::commands::compose::follow::Goal;
 use crate::commands::compose::lifecycle::scale::scale_arg;
 use crate::commands::compose::project::ProjectArgs;
 use crate::commands::compose::shutdown::ShutdownArgs;
@@ -26,7 +28,7 @@ Examples:
   # Run the tests against the stack, stop it, and exit with their code
   quorate compose up --exit-code-from tests";
 
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct UpArgs {
     /// Deploy only these services and their dependencies
@@ -40,6 +42,12 @@ pub(crate) struct UpArgs {
     /// Wait until the services are healthy, even with --detach (the default)
     #[arg(long)]
     pub(crate) wait: bool,
+    /// Store new and changed services as stopped, and start nothing
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) no_start: bool,
+    /// Then follow the logs, and update the services when their files change
+    #[arg(short, long, conflicts_with_all = ["detach", "wait", "no_start", "no_build", "dry_run"])]
+    pub(crate) watch: bool,
     /// Time limit for the command, in seconds
     #[arg(long, value_name = "SECONDS")]
     pub(crate) wait_timeout: Option<u32>,
@@ -64,7 +72,7 @@ pub(crate) struct UpArgs {
     /// Recreate the services, and delete their anonymous volumes first
     #[arg(short = 'V', long, conflicts_with = "plan_first")]
     pub(crate) renew_anon_volumes: bool,
-    /// Leave the dependencies of the named services as they are
+    /// Neither change nor wait for the dependencies of the named services
     #[arg(long)]
     pub(crate) no_deps: bool,
     /// Build images, using the engine's cache (the default)
@@ -91,9 +99,9 @@ pub(crate) struct UpArgs {
     pub(crate) shutdown: ShutdownArgs,
     #[command(flatten)]
     pub(crate) inert: InertArgs,
-    /// The deployed jobs that `--no-recreate` leaves out of the request.
+    /// Whether the plan leaves out the orphans that stay.
     #[arg(skip)]
-    pub(crate) kept: Vec<String>,
+    pub(crate) ignores_orphans: bool,
     /// Whether deployed dependencies are left as they are, so that their tags need no lookup.
     #[arg(skip)]
     pub(crate) is_for_run: bool,
@@ -102,22 +110,18 @@ pub(crate) struct UpArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Pull {
     Always,
-    #[value(alias = "policy")]
+    #[value(alias = "policy", alias = "build")]
     Missing,
     Never,
 }
 
 // Docker Compose's flags that only say that they have no meaning.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct InertArgs {
-    #[arg(long, help = no_meaning::HELP)]
-    no_start: bool,
-    #[arg(short, long, help = no_meaning::UNSUPPORTED_HELP)]
-    watch: bool,
     #[arg(long, help = no_meaning::HELP, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     menu: Option<bool>,
     #[arg(long, help = no_meaning::HELP)]
-    quiet_pull: bool,
+    pub(crate) quiet_pull: bool,
     #[arg(long, help = no_meaning::HELP)]
     quiet_build: bool,
 }
@@ -125,9 +129,7 @@ pub(crate) struct InertArgs {
 impl UpArgs {
     /// Says which of the given flags have no meaning.
     pub(super) fn check_meaning(&self, global: &Global) -> Result<(), Failure> {
-        let InertArgs { no_start, watch, menu, quiet_pull, quiet_build } = self.inert;
-        no_meaning::refuse(no_start, "--no-start", "a job starts once it exists; --dry-run only validates")?;
-        no_meaning::unsupported(watch, "--watch", "run up again after a change")?;
+        let InertArgs { menu, quiet_pull, quiet_build } = self.inert;
         let repeats_deletion = self.renew_anon_volumes && global.request_id.is_some();
         let why = "it identifies one write, and a repeated --renew-anon-volumes would delete data again";
         no_meaning::refuse(repeats_deletion, "--request-id", why)?;
@@ -144,8 +146,37 @@ impl UpArgs {
         Ok(())
     }
 
+    /// Applies the variables that stand for flags. They may come from `.env`.
+    pub(super) fn read_variables(&mut self, project: &Project) -> Result<(), Failure> {
+        let is_set = |name| {
+            let value = project.variable(name).unwrap_or_default().trim().to_ascii_lowercase();
+            matches!(value.as_str(), "1" | "t" | "true" | "y")
+        };
+        self.remove_orphans |= is_set("COMPOSE_REMOVE_ORPHANS");
+        self.ignores_orphans = is_set("COMPOSE_IGNORE_ORPHANS");
+        if self.remove_orphans && self.ignores_orphans {
+            let message = "COMPOSE_IGNORE_ORPHANS contradicts --remove-orphans and COMPOSE_REMOVE_ORPHANS: use only one";
+            return Err(Failure::new(exit::USAGE, message));
+        }
+        Ok(())
+    }
+
+    /// A given flag that cannot work below cluster version 4.
+    pub(crate) fn needs_upgrade(&self) -> Option<&'static str> {
+        let flags = [
+            (self.no_start, "creating services without starting them"),
+            (self.no_recreate, "--no-recreate"),
+            (self.renew_anon_volumes, "--renew-anon-volumes"),
+            (self.attach.is_attached(), "stopping the stack when a container exits"),
+        ];
+        flags.into_iter().find_map(|(is_given, what)| is_given.then_some(what))
+    }
+
+    /// Whether the command is about this service, or about one that runs in its job.
     pub(crate) fn names(&self, service: &Service) -> bool {
-        self.services.is_empty() || self.services.contains(&service.name)
+        let is_own =
+            |name: &String| *name == service.name || guests(&service.spec).any(|(guest, _)| guest == name);
+        self.services.is_empty() || self.services.iter().any(is_own)
     }
 
     /// Whether the service gets new tasks even if it has not changed.
@@ -159,8 +190,19 @@ impl UpArgs {
         is_requested || self.attach.decides_exit_code(&service.name)
     }
 
-    pub(crate) const fn waits_until_healthy(&self) -> bool {
-        !self.detach || self.wait
+    /// The last count that `--scale` gives the service.
+    pub(crate) fn replicas_of(&self, service: &Service) -> Option<u32> {
+        self.scale.iter().rfind(|(name, _)| *name == service.name).map(|(_, count)| *count)
+    }
+
+    pub(crate) const fn goal(&self) -> Goal {
+        if self.no_start {
+            Goal::Operation
+        } else if self.detach && !self.wait {
+            Goal::Started
+        } else {
+            Goal::Healthy
+        }
     }
 
     pub(crate) const fn image_source(&self) -> build::Source {
@@ -192,9 +234,6 @@ impl UpArgs {
         for service in project.services.iter_mut().filter(|one| self.attach.decides_exit_code(&one.name)) {
             service.spec.restart.condition = RestartCondition::Never;
         }
-        if !self.kept.is_empty() {
-            leave_out(project, |service| self.kept.iter().any(|job| job == service.spec.name.as_str()));
-        }
         if self.pull == Some(Pull::Never) {
             let containers =
                 project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut());
@@ -204,9 +243,18 @@ impl UpArgs {
     }
 }
 
-/// Takes services out of the project without making them orphans.
-fn leave_out(project: &mut Project, is_left_out: impl Fn(&Service) -> bool) {
-    let others = project.services.extract_if(.., |service| is_left_out(service));
-    project.inactive.extend(others.map(|service| service.spec.name));
+/// Takes services out of the project without making them orphans, and returns them.
+pub(crate) fn leave_out(project: &mut Project, is_left_out: impl Fn(&Service) -> bool) -> Vec<Service> {
+    let others: Vec<Service> = project.services.extract_if(.., |service| is_left_out(service)).collect();
+    project.inactive.extend(others.iter().map(|service| service.spec.name.clone()));
     project.builds.retain(|build| !project.inactive.contains(&build.job));
+    // Rotating their secrets and configs would change them after all.
+    project.data.retain(|data| refers_to(&project.services, data) || !refers_to(&others, data));
+    others
+}
+
+fn refers_to(services: &[Service], data: &Data) -> bool {
+    let mut containers = services.iter().flat_map(|service| service.spec.containers.values());
+    containers
+        .any(|container| container.references().any(|one| one.kind == data.kind && one.source == data.name))
 }

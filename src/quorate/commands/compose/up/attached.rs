@@ -1,13 +1,13 @@
 //! `compose up --abort-on-container-exit` and its relatives: shows the logs until a container exits, then stops the stack.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use clap::{Args, Command, FromArgMatches as _};
+use clap::Args;
 use quorate_compose::Project;
+use quorate_model::stack::guests;
 use quorate_wire::api::Job;
-use quorate_wire::api::lifecycle::{Exit, Since, is_one_shot, stop_waves};
+use quorate_wire::api::lifecycle::{Exit, Since, is_one_shot};
 
 use super::UpArgs;
 use crate::cli::context::Context;
@@ -16,20 +16,20 @@ use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::say;
 use crate::cli::wait::interruptible;
-use crate::commands::compose::deployed::Stack;
+use crate::commands::compose::deployed::{Stack, services_of};
+use crate::commands::compose::follow::{self, Follow};
 use crate::commands::compose::lifecycle::exits::{self, Watched};
-use crate::commands::compose::lifecycle::stop;
-use crate::commands::compose::logs::LogsArgs;
+use crate::commands::compose::lifecycle::operation::{Action, Request};
 use crate::commands::compose::progress::until;
-use crate::commands::compose::{logs, no_meaning, plan, selection, started};
+use crate::commands::compose::{logs, no_meaning, plan, selection};
 use crate::render::stack::service_name;
 use crate::render::task;
 
 /// How long the last lines of the logs may take to arrive after the stack has stopped.
 const LOG_PATIENCE: Duration = Duration::from_secs(3);
-const DETACHED_FLAGS: [&str; 3] = ["detach", "wait", "no_recreate"];
+const DETACHED_FLAGS: [&str; 5] = ["detach", "wait", "no_recreate", "no_start", "watch"];
 
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct AttachArgs {
     /// Show the logs until a container exits, then stop the services and exit with its code
     #[arg(long, conflicts_with_all = DETACHED_FLAGS)]
@@ -106,17 +106,17 @@ fn depends_on(job: &Job, other: &Job) -> bool {
     options.is_some_and(|options| options.depends_on.iter().any(|one| one.job == other.name))
 }
 
-/// Follows a stack that has just been applied. `versions` are as for [`started::wait`].
+/// Follows a stack that has just been applied.
 pub(super) async fn run(
     context: &Context,
     project: &Project,
     args: &UpArgs,
-    versions: &BTreeMap<String, u32>,
+    start: Follow,
     applied_for: Duration,
 ) -> Result<(), Failure> {
     let stack = Stack::of(project);
     let mut logs = Box::pin(show_logs(context, project, args, applied_for));
-    let mut work = Box::pin(supervise(context, project, &stack, args, versions));
+    let mut work = Box::pin(supervise(context, project, &stack, args, start));
     tokio::select! {
         outcome = &mut work => {
             let _late = tokio::time::timeout(LOG_PATIENCE, logs).await;
@@ -131,14 +131,22 @@ async fn supervise(
     project: &Project,
     stack: &Stack,
     args: &UpArgs,
-    versions: &BTreeMap<String, u32>,
+    mut start: Follow,
 ) -> Result<(), Failure> {
-    let deployed = selection::services(context, stack).await?;
-    let mut jobs = deployed.clone();
+    if args.renew_anon_volumes {
+        // The services are stopped until their volumes are renewed, and those exits do not count.
+        let renewal = Follow { operation: start.operation.take(), is_quiet: true, ..Follow::default() };
+        follow::run(context, stack, renewal).await?.operation.iter().try_for_each(follow::check_operation)?;
+    }
+    let mut jobs = selection::jobs(context, stack).await?;
     jobs.retain(|job| plan::service_of(project, &job.name).is_some());
-    let watch = |job: &Job| match versions.get(&job.name) {
-        Some(version @ 1..) => Watched::new(job.clone(), Since::Version(*version)),
-        _ => Watched::new(job.clone(), Since::Now),
+    let is_renewed = |job: &Job| {
+        args.renew_anon_volumes && plan::service_of(project, &job.name).is_some_and(|one| args.names(one))
+    };
+    let watch = |job: &Job| match start.versions.get(&job.name) {
+        Some(version) => Watched::new(job.clone(), Since::Version(*version)),
+        None if is_renewed(job) => Watched::new(job.clone(), Since::Version(job.version)),
+        None => Watched::new(job.clone(), Since::Now),
     };
     let mut all: Vec<Watched> = jobs.iter().map(watch).collect();
     let first_exit = until(context, context.global.timeout, "a container to exit", async || {
@@ -147,7 +155,7 @@ async fn supervise(
         Ok((trigger.is_some() || all.iter().all(Watched::is_complete)).then_some(trigger))
     });
     let cannot_start = async {
-        Box::pin(started::wait(context, stack, versions, &BTreeSet::new())).await?;
+        follow::run(context, stack, Follow { is_quiet: true, ..start }).await?;
         std::future::pending::<Result<Infallible, Failure>>().await
     };
     let ended = interruptible(async {
@@ -162,9 +170,13 @@ async fn supervise(
     }
 
     // As under Docker Compose, Ctrl-C stops the services too. A second one ends the wait for that.
-    args.shutdown.warn_if_too_long(&context.global, &jobs);
-    let waves = stop_waves(&deployed, &jobs);
-    interruptible(Box::pin(stop::in_order(context, stack, &waves, args.shutdown))).await?;
+    let services = services_of(&jobs).into_iter().map(|service| service.name).collect();
+    let stop =
+        Request { stack, services, action: Action::Stop { grace: args.shutdown.grace }, dry_run: false };
+    // `--request-id` belongs to the deployment.
+    let mut stopping = context.in_namespace(context.namespace.clone());
+    stopping.global.request_id = None;
+    interruptible(Box::pin(stop.carry_out(&stopping))).await?;
     let trigger = ended?;
     let Some(service) = &args.attach.exit_code_from else { return exits::conclude(context, &trigger) };
     exits::refresh(context, stack, &mut all).await?;
@@ -182,27 +194,22 @@ async fn supervise(
 /// The exit code does not depend on the logs, so a failure to read them is only reported.
 async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: Duration) {
     let AttachArgs { shown, hidden, attach_dependencies, timestamps, no_log_prefix, .. } = &args.attach;
-    let services = project.services.iter().filter(|service| match shown.as_slice() {
-        _ if hidden.contains(&service.name) => false,
-        [] => *attach_dependencies || args.names(service),
-        shown => shown.contains(&service.name),
+    let all = project.services.iter().flat_map(|service| {
+        guests(&service.spec).map(|(guest, _)| guest.to_owned()).chain([service.name.clone()])
     });
-    let names: Vec<&str> = services.map(|service| service.name.as_str()).collect();
+    let is_shown = |name: &String| match shown.as_slice() {
+        _ if hidden.contains(name) => false,
+        [] => *attach_dependencies || args.services.is_empty() || args.services.contains(name),
+        shown => shown.contains(name),
+    };
+    let names: Vec<String> = all.filter(is_shown).collect();
     if names.is_empty() {
         return;
     }
     // Lines of an earlier run are left out.
-    let since = format!("--since={}s", since.as_secs() + 1);
-    let mut words = vec!["logs", "--follow", &since, "--project-name", project.name.as_str()];
-    words.extend(timestamps.then_some("--timestamps"));
-    words.extend(no_log_prefix.then_some("--no-log-prefix"));
-    words.push("--");
-    words.extend(names);
-    let matches = LogsArgs::augment_args(Command::new("logs")).try_get_matches_from(words);
-    let followed = match matches.and_then(|matches| LogsArgs::from_arg_matches(&matches)) {
-        Ok(args) => logs::run(context, args).await,
-        Err(error) => Err(Failure::new(exit::ERROR, error.to_string())),
-    };
+    let since = Duration::from_secs(since.as_secs() + 1);
+    let followed =
+        logs::follow(context, &Stack::of(project), &names, since, *timestamps, *no_log_prefix).await;
     if let Some(failure) = followed.err().filter(|failure| !failure.quiet && !failure.broken_pipe) {
         say(&format!("cannot show the logs: {}", failure.message()));
     }

@@ -104,6 +104,17 @@ macro_rules! calls {
             }
         }
     };
+    (@request Write RollbackStackRequest) => {
+        impl ApiRequest for api::RollbackStackRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn asks_registry(&self) -> bool {
+                true
+            }
+        }
+    };
     (@request Write ApplyStackRequest) => {
         impl ApiRequest for api::ApplyStackRequest {
             fn request_id(&self) -> Option<&str> {
@@ -196,10 +207,40 @@ calls! {
     Ask get_replication(GetReplicationRequest) -> GetReplicationResponse, RaftServiceClient;
     /// Previews the effect of applying a stack.
     Read plan_stack(PlanStackRequest) -> PlanStackResponse, StackServiceClient;
+    /// Returns a stack's health, conditions and services.
+    Read get_stack(GetStackRequest) -> GetStackResponse, StackServiceClient;
+    /// Lists one page of stacks with their health.
+    Read list_stacks(ListStacksRequest) -> ListStacksResponse, StackServiceClient;
     /// Says what to delete, and in which order, to remove or prune a stack.
     Read plan_stack_removal(PlanStackRemovalRequest) -> PlanStackRemovalResponse, StackServiceClient;
     /// Validates a stack and writes the objects that differ. An empty `request_id` is filled in.
     Write apply_stack(ApplyStackRequest) -> ApplyStackResponse, StackServiceClient;
+    /// Lists the revisions of a stack, newest first.
+    Read list_stack_revisions(ListStackRevisionsRequest) -> ListStackRevisionsResponse, StackServiceClient;
+    /// Returns one revision of a stack.
+    Read get_stack_revision(GetStackRevisionRequest) -> GetStackRevisionResponse, StackServiceClient;
+    /// Restores an earlier revision of a stack. An empty `request_id` is filled in.
+    Write rollback_stack(RollbackStackRequest) -> RollbackStackResponse, StackServiceClient;
+    /// Stops services of a stack. An empty `request_id` is filled in.
+    Write stop_stack(StopStackRequest) -> StopStackResponse, StackServiceClient;
+    /// Starts services of a stack. An empty `request_id` is filled in.
+    Write start_stack(StartStackRequest) -> StartStackResponse, StackServiceClient;
+    /// Restarts services of a stack, one replica at a time. An empty `request_id` is filled in.
+    Write restart_stack(RestartStackRequest) -> RestartStackResponse, StackServiceClient;
+    /// Kills or signals services of a stack. An empty `request_id` is filled in.
+    Write kill_stack(KillStackRequest) -> KillStackResponse, StackServiceClient;
+    /// Sets the replica counts of services of a stack. An empty `request_id` is filled in.
+    Write scale_stack(ScaleStackRequest) -> ScaleStackResponse, StackServiceClient;
+    /// Freezes services of a stack. An empty `request_id` is filled in.
+    Write pause_stack(PauseStackRequest) -> PauseStackResponse, StackServiceClient;
+    /// Resumes paused services of a stack. An empty `request_id` is filled in.
+    Write unpause_stack(UnpauseStackRequest) -> UnpauseStackResponse, StackServiceClient;
+    /// Removes a stack, or some of its services. An empty `request_id` is filled in.
+    Write remove_stack(RemoveStackRequest) -> RemoveStackResponse, StackServiceClient;
+    /// Removes stopped services of a stack. An empty `request_id` is filled in.
+    Write remove_stack_services(RemoveStackServicesRequest) -> RemoveStackServicesResponse, StackServiceClient;
+    /// Returns an operation on a stack. Its `wait` lasts at most as long as one attempt, so repeat the call while it runs.
+    Read get_stack_operation(GetStackOperationRequest) -> GetStackOperationResponse, StackServiceClient;
     /// Returns one task.
     Read get_task(GetTaskRequest) -> GetTaskResponse, TaskServiceClient;
     /// Returns a page of tasks.
@@ -214,6 +255,8 @@ calls! {
     Ask list_processes(ListProcessesRequest) -> ListProcessesResponse, ContainerServiceClient;
     /// Describes the image of a task's container.
     Ask get_container_image(GetContainerImageRequest) -> GetContainerImageResponse, ContainerServiceClient;
+    /// Measures the resource usage of a running container.
+    Ask get_container_stats(GetContainerStatsRequest) -> GetContainerStatsResponse, ContainerServiceClient;
     /// Returns one node.
     Read get_node(GetNodeRequest) -> GetNodeResponse, NodeServiceClient;
     /// Returns a page of nodes.

@@ -8,11 +8,13 @@ mod ca;
 mod clock;
 mod consistency_check;
 mod controller;
+mod devices;
 mod images;
 mod members;
 mod notifications;
 mod one_offs;
 mod peer_health;
+mod stack_operations;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -163,6 +165,11 @@ impl Duties {
         controller::start(&self.core, term, liveness, group);
         volumes::start(&self.core, &self.dispatcher, term, group);
         images::start(&self.core, &self.dispatcher, term, group);
+        group.spawn(
+            TaskKind::critical("devices"),
+            devices::run(self.core.clone(), self.dispatcher.clone(), term),
+        );
+        stack_operations::start(&self.core, &self.dispatcher, term, group);
         notifications::start(&self.core, &self.dispatcher, term, group);
         self.dispatcher.start_term(term, group);
         self.leading.send_replace(Some(leading));

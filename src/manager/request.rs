@@ -6,9 +6,9 @@ pub(crate) mod lookup;
 pub(crate) mod output;
 pub(crate) mod slots;
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
-use quorate_base::id::RequestId;
+use quorate_base::{format_duration, id::RequestId};
 use quorate_model::{Invalid, Name};
 use quorate_state::{Command, Request};
 use quorate_wire::status::{ApiError, Reason};
@@ -23,6 +23,22 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Parses the name in the request's field `path`.
 pub(crate) fn name(path: &str, text: &str) -> Result<Name, ApiError> {
     Name::parse(path, text).map_err(invalid)
+}
+
+/// Validates a duration, given as seconds and nanoseconds.
+pub(crate) fn span(
+    path: &str,
+    sent: Option<(i64, i32)>,
+    range: &RangeInclusive<Duration>,
+) -> Result<Option<Duration>, ApiError> {
+    let Some((seconds, nanos)) = sent else { return Ok(None) };
+    let span =
+        u32::try_from(seconds).ok().zip(u32::try_from(nanos).ok()).map(|(s, n)| Duration::new(s.into(), n));
+    span.filter(|span| range.contains(span)).map(Some).ok_or_else(|| {
+        let min = format_duration(*range.start());
+        let max = format_duration(*range.end());
+        invalid(Invalid::new(path, format!("must be between {min} and {max}")))
+    })
 }
 
 /// The error for one invalid field of a request.

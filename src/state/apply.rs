@@ -52,6 +52,10 @@ pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
         }
     }
     let outcome = run(state, at.index, envelope, &mut events);
+    if let (crate::Actor::User(_), Ok(Receipt::Job { id, .. })) = (&envelope.actor, &outcome) {
+        let edit = &Edit::of(at.index, envelope);
+        crate::stack_intent::yield_to_edit(&mut Transaction { state, edit, events: &mut events }, *id);
+    }
     if envelope.audit.is_some() {
         let edit = &Edit::of(at.index, envelope);
         crate::access::audit(&mut Transaction { state, edit, events: &mut events }, envelope, &outcome);

@@ -31,7 +31,12 @@ impl Operation {
             Area::Network(operation) => crate::network::since(operation),
             Area::Acme(operation) => crate::acme::since(operation),
             Area::Notification(_) => ClusterVersion::V3,
-            Area::Clock(_) | Area::Image(_) => ClusterVersion::V4,
+            Area::Clock(_)
+            | Area::Intent(_)
+            | Area::Device(_)
+            | Area::Control(_)
+            | Area::Image(_)
+            | Area::Stack(_) => ClusterVersion::V4,
             _ => ClusterVersion::V2,
         }
     }
@@ -104,4 +109,8 @@ areas! {
     notification: Notification(NotificationOperation),
     clock: Clock(ClockOperation),
     image: Image(ImageOperation),
+    stack: Stack(StackOperation),
+    stack_intent: Intent(IntentOperation),
+    device_paths: Device(DeviceOperation),
+    control: Control(ControlOperation),
 }

@@ -108,8 +108,11 @@ pub(crate) fn schedule(rng: &mut Rng, tag: u64) -> Result<JobSpec, Invalid> {
 fn dependencies(rng: &mut Rng) -> Vec<Dependency> {
     let mut wanted = vec![(MIGRATION, "completed"), (DATABASE, "healthy")];
     wanted.retain(|_| rng.chance(0.4));
-    let dependency =
-        |(job, condition): (&str, &str)| Dependency { job: job.to_owned(), condition: condition.to_owned() };
+    let dependency = |(job, condition): (&str, &str)| Dependency {
+        job: job.to_owned(),
+        condition: condition.to_owned(),
+        ..Dependency::default()
+    };
     wanted.into_iter().map(dependency).collect()
 }
 

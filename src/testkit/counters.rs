@@ -104,12 +104,19 @@ sometimes! {
     PassedFailingMove: "a move began while the replacement of another was failing",
     SingleInstancePassed: "a single instance moved while another replica had no room",
     SuccessorGaveWay: "a drain replaced a stuck successor with the version that ran",
+    // Only seeds of the stack workload reach these.
+    OperationSuperseded: "a later request superseded an operation",
+    OperationInherited: "an operation succeeded under a later leader",
+    StackRemoved: "a stack was removed",
+    StackRestarted: "the replicas of a stack were restarted in place",
 }
 
 impl Sometimes {
     /// The workload that must reach it.
     fn workload(self) -> Workload {
-        if self >= Self::PassedMoveWithoutRoom {
+        if self >= Self::OperationSuperseded {
+            Workload::Stacks
+        } else if self >= Self::PassedMoveWithoutRoom {
             Workload::Drains
         } else if self >= Self::AllCutOff {
             Workload::Combined

@@ -104,9 +104,11 @@ pub fn release(rng: &mut Rng, spec: JobSpec) -> JobSpec {
         0 | 1 => options.on_node_loss = Some(NodeLossOptions { single_instance: true, ..loss }),
         2 => options.on_node_loss = Some(NodeLossOptions { replace_after: "3s".to_owned(), ..loss }),
         3 => options.on_node_loss = Some(NodeLossOptions { on_return: "stop-newer".to_owned(), ..loss }),
-        4 => options
-            .depends_on
-            .push(Dependency { job: SERVICES[2].to_owned(), condition: "healthy".to_owned() }),
+        4 => options.depends_on.push(Dependency {
+            job: SERVICES[2].to_owned(),
+            condition: "healthy".to_owned(),
+            ..Dependency::default()
+        }),
         5 => {
             spec.volumes =
                 [(Name::first(), Volume::Named { source: "data".to_owned(), options: Default::default() })]

@@ -16,6 +16,7 @@ mod held_up;
 mod indexes;
 mod justified_down;
 mod known_nodes;
+mod last_request;
 mod leadership;
 mod lost_nodes;
 mod monotone_states;
@@ -124,7 +125,7 @@ impl Invariant {
 }
 
 /// All of them.
-pub const ALL: [Invariant; 35] = [
+pub const ALL: [Invariant; 36] = [
     availability::INVARIANT,
     acknowledged_jobs::INVARIANT,
     back_off::INVARIANT,
@@ -160,6 +161,7 @@ pub const ALL: [Invariant; 35] = [
     ordered_releases::INVARIANT,
     progress::INVARIANT,
     held_up::INVARIANT,
+    last_request::INVARIANT,
 ];
 
 /// The name of a violated invariant and a description.

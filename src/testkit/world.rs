@@ -19,8 +19,10 @@ mod orders;
 mod outages;
 mod queue;
 mod runtime;
+mod stacks;
 mod tenants;
 mod users;
+mod wishes;
 mod workload;
 
 use quorate_base::{rand::Rng, time::Timestamp};
@@ -42,6 +44,7 @@ pub use orders::{Order, Orders, Reach, release_of};
 use outages::Pause;
 use queue::{Event, Queue};
 use users::Users;
+pub use wishes::{Wishes, intent_action};
 pub use workload::Workload;
 
 /// Wall time at the start of every run.
@@ -220,6 +223,10 @@ impl World {
                 let first_outage = self.rng.between(combined::WARM_UP_MS, SAFETY_MS * 2 / 3);
                 self.at(first_outage, Event::Outage);
             }
+            Workload::Stacks => {
+                self.profile.upgrade_ms = 0;
+                self.at(2_000, Event::StackUser);
+            }
             Workload::Drains => {
                 self.profile = self.profile.calmer();
                 self.assign_racks();
@@ -294,6 +301,7 @@ impl World {
             Event::Tenant => self.tenant_acts(),
             Event::Combined => self.combined_acts(),
             Event::Drainer => self.drainer_acts(),
+            Event::StackUser => self.stack_user_acts(),
             Event::Outage => self.outage(),
             Event::Wake => self.wake(),
             Event::Audit => self.audit(),

@@ -130,10 +130,35 @@ rules! { |c, r|
         No ExportJob(ExportJobRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
     }
     StackService {
+        // The handlers hide the details that need further permissions.
+        No GetStack(GetStackRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
+        No ListStacks(ListStacksRequest) => c.listing(&r.namespace, "").needs(ReadJob);
         // The handler checks each object against the rule of its own method.
         No PlanStack(PlanStackRequest) => stack(c, r.spec.unwrap_or_default());
         Once ApplyStack(ApplyStackRequest) => stack(c, r.spec.unwrap_or_default());
+        Once RollbackStack(RollbackStackRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).needs(ReadJob)
+            .detail(flag(&format!("to revision {}", r.number), r.number != 0)).dry_run(r.validate_only);
+        No ListStackRevisions(ListStackRevisionsRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
+        Around GetStackRevision(GetStackRevisionRequest) => stack_revision(c, &r);
         No PlanStackRemoval(PlanStackRemovalRequest) => stack_removal(c, &r);
+        // The handler checks each step against the rule of the call that it stands for.
+        Once StopStack(StopStackRequest) => c.object(&r.namespace, &r.name).needs(DeleteJob).needs(ReadJob)
+            .detail(r.services.join(" ")).dry_run(r.validate_only);
+        Once StartStack(StartStackRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).needs(ReadJob)
+            .detail(r.services.join(" ")).dry_run(r.validate_only);
+        Once RestartStack(RestartStackRequest) => c.object(&r.namespace, &r.name).needs(WriteTask).needs(ReadJob)
+            .detail(r.services.join(" ")).dry_run(r.validate_only);
+        Once KillStack(KillStackRequest) => c.object(&r.namespace, &r.name).needs(WriteTask).needs(ReadJob)
+            .detail(format!("{} {}", r.signal, r.services.join(" ")).trim()).dry_run(r.validate_only);
+        Once ScaleStack(ScaleStackRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).needs(ReadJob)
+            .detail(serde_json::to_string(&r.replicas).unwrap_or_default()).dry_run(r.validate_only);
+        Once PauseStack(PauseStackRequest) => c.object(&r.namespace, &r.name).needs(WriteTask).needs(ReadJob)
+            .detail(r.services.join(" ")).dry_run(r.validate_only);
+        Once UnpauseStack(UnpauseStackRequest) => c.object(&r.namespace, &r.name).needs(WriteTask).needs(ReadJob)
+            .detail(r.services.join(" ")).dry_run(r.validate_only);
+        Once RemoveStack(RemoveStackRequest) => remove_stack(c, r);
+        Once RemoveStackServices(RemoveStackServicesRequest) => remove_stack_services(c, &r);
+        No GetStackOperation(GetStackOperationRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
     }
     DeploymentService {
         No GetDeployment(GetDeploymentRequest) => c.object(&r.namespace, &r.job).needs(ReadDeployment);
@@ -159,6 +184,7 @@ rules! { |c, r|
         // Command lines can contain secrets, which a command in the task could read too.
         No ListProcesses(ListProcessesRequest) => c.task(&r.task, ExecTask);
         No GetContainerImage(GetContainerImageRequest) => c.task(&r.task, ReadTask);
+        No GetContainerStats(GetContainerStatsRequest) => c.task(&r.task, ReadTask);
     }
     SchedulingService {
         No ExplainTask(ExplainTaskRequest) => c.task(&r.task, ReadTask).needs(ReadNode);
@@ -346,6 +372,14 @@ fn stack(check: &mut Check<'_>, spec: pb::StackSpec) {
     check.object(&spec.namespace, &spec.name).needs(WriteJob).needs(ReadJob);
 }
 
+/// Source files are as confidential as secrets, which only a caller who can give them to a job can see.
+fn stack_revision(check: &mut Check<'_>, request: &pb::GetStackRevisionRequest) {
+    check.object(&request.namespace, &request.name).needs(ReadJob).dry_run(!request.include_sources);
+    if request.include_sources {
+        check.needs(UseSecret).needs(UseConfig).needs(WriteJob).detail("source files");
+    }
+}
+
 /// The plan shows what listings would, so it needs their permissions and no others.
 fn stack_removal(check: &mut Check<'_>, request: &pb::PlanStackRemovalRequest) {
     let scope = Scope::of(request);
@@ -359,6 +393,27 @@ fn stack_removal(check: &mut Check<'_>, request: &pb::PlanStackRemovalRequest) {
     if scope.has_volumes() {
         check.needs(ReadVolume);
     }
+}
+
+/// It reports what its plan would show.
+fn remove_stack(check: &mut Check<'_>, request: pb::RemoveStackRequest) {
+    let pb::RemoveStackRequest { namespace, name, services, volumes, directories, validate_only, .. } =
+        request;
+    let detail = [flag("volumes ", volumes), flag("directories ", directories), &services.join(" ")].concat();
+    stack_removal(
+        check,
+        &pb::PlanStackRemovalRequest { namespace, stack: name, services, ..Default::default() },
+    );
+    check.needs(DeleteJob).detail(detail.trim()).dry_run(validate_only);
+}
+
+fn remove_stack_services(check: &mut Check<'_>, request: &pb::RemoveStackServicesRequest) {
+    check.object(&request.namespace, &request.name).needs(DeleteJob).needs(ReadJob);
+    if request.volumes {
+        check.needs(ReadVolume);
+    }
+    let detail = [flag("with volumes ", request.volumes), &request.services.join(" ")].concat();
+    check.detail(detail.trim()).dry_run(request.validate_only);
 }
 
 fn plan(check: &mut Check<'_>, spec: Option<&pb::JobSpec>) {
@@ -379,6 +434,7 @@ fn exec(check: &mut Check<'_>, request: &pb::ExecRequest) {
     let modes = [(", tty", start.tty), (", detached", start.detach), (", privileged", start.privileged)];
     let modes = modes.map(|(text, is_set)| flag(text, is_set)).concat();
     let detail = format!("{program} (arguments: {arguments}{user}{}{modes})", start.user);
+    let detail = if start.main_process { "attached to the main process".to_owned() } else { detail };
     check.task(&start.task, ExecTask).detail(detail);
     if start.privileged {
         check.needs(UseHostPrivileged);

@@ -1,7 +1,7 @@
 //! `VolumeService`
 
 mod backups;
-mod deletions;
+pub(super) mod deletions;
 mod describe;
 mod policies;
 mod transfers;

@@ -137,7 +137,7 @@ pub(crate) fn with_spec(
     edit.stamp(state, job)
 }
 
-pub(super) fn scale(
+pub(crate) fn scale(
     state: &mut State,
     edit: &Edit,
     (namespace, name): (&Name, &Name),

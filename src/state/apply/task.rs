@@ -346,7 +346,7 @@ pub(super) fn remove(state: &mut State, at: Revision, tasks: &[TaskId], events: 
 }
 
 /// Requests in-place restarts. Unassigned and stopping tasks are refused individually.
-pub(super) fn restart(state: &mut State, edit: &Edit, tasks: &[TaskId], events: &mut Vec<Event>) -> Receipt {
+pub(crate) fn restart(state: &mut State, edit: &Edit, tasks: &[TaskId], events: &mut Vec<Event>) -> Receipt {
     let at = edit.at;
     let stamp = edit.of_tasks(state);
     let mut changed = 0;
@@ -358,7 +358,8 @@ pub(super) fn restart(state: &mut State, edit: &Edit, tasks: &[TaskId], events: 
         };
         let restarts_asked = old.restarts_asked.saturating_add(1);
         let edit = Some(stamp.clone());
-        let task = state.put_task(Task { restarts_asked, changed: at, edit, ..(*old).clone() });
+        let tracking = crate::control::resumed(state, &old);
+        let task = state.put_task(Task { restarts_asked, changed: at, edit, tracking, ..(*old).clone() });
         events.push(event(at, Change::Updated, Object::Task(task)));
         changed += 1;
     }

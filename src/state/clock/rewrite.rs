@@ -46,6 +46,7 @@ pub(super) fn shift_all(state: &mut State, shift: &Shift) {
     shift_images(state, shift);
     edit_all(state, |secret: &mut pb::SecretRecord| secret.created_ms = shift.past(secret.created_ms));
     edit_all(state, |secret: &mut pb::SecretVersion| secret.created_ms = shift.past(secret.created_ms));
+    edit_all(state, |stack: &mut pb::StackRevision| stack.created_ms = shift.past(stack.created_ms));
     edit_all(state, |network: &mut pb::NetworkRecord| network.created_ms = shift.past(network.created_ms));
 }
 
@@ -131,6 +132,12 @@ fn shifted_node(node: &Node, shift: &Shift) -> Node {
 }
 
 fn shift_progress(state: &mut State, shift: &Shift) {
+    edit_all(state, |intent: &mut pb::StackIntent| {
+        let runs = intent.steps.iter_mut().filter_map(|step| Some(&mut step.baseline.as_mut()?.up_ms));
+        for time in runs.chain([&mut intent.created_ms, &mut intent.ended_ms]) {
+            *time = shift.past(*time);
+        }
+    });
     edit_all(state, |deployment: &mut pb::Deployment| {
         for time in [
             &mut deployment.started_ms,

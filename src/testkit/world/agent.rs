@@ -56,6 +56,7 @@ pub struct TaskEntry {
     pub status: TaskStatus,
     /// Number of the newest acknowledged report.
     pub acked: u64,
+    pub(super) restarts_asked: u32,
     pub(super) batch: bool,
     pub(super) defect: Option<Defect>,
 }

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_model::{Name, NodeId, NodeStatus, Settings, Term};
-use quorate_orchestrator::{Outcome, Passes};
+use quorate_base::time::Timestamp;
+use quorate_model::{Name, NodeId, NodeStatus, Revision, Settings, Term};
+use quorate_orchestrator::{Outcome, Passes, stack};
 use quorate_state::{Applied, Command, Receipt, State};
 
 use super::{
@@ -38,6 +39,8 @@ pub struct Leader {
     pub term: Term,
     /// When it was elected, or last woke from a pause.
     pub(super) since: u64,
+    /// The revision at its election.
+    pub(super) elected_at: Revision,
     /// Its last view before it was partitioned. `None` for the real leader.
     pub(super) stale: Option<State>,
     /// The number of commands in flight.
@@ -55,10 +58,11 @@ pub struct Leader {
 }
 
 impl Leader {
-    fn new(term: Term, since: u64) -> Self {
+    fn new(term: Term, since: u64, elected_at: Revision) -> Self {
         Self {
             term,
             since,
+            elected_at,
             stale: None,
             busy: 0,
             pass_due: None,
@@ -107,7 +111,7 @@ impl World {
         if self.entries == 0 {
             self.choose_settings(term);
         }
-        self.leaders.push(Leader::new(term, self.now));
+        self.leaders.push(Leader::new(term, self.now, self.state.applied().index));
         self.ask_pass(term, 1);
         self.at(LEASE_CHECK_MS, Event::Lease { term });
     }
@@ -194,7 +198,12 @@ impl World {
         let Some(leader) = self.leader_of(term) else { return };
         leader.passes.suspect(&suspected);
         leader.suspects = !suspected.is_empty();
-        let Outcome { commands, wake_at, .. } = leader.passes.pass(&view, clock, &overdue);
+        let Outcome { mut commands, wake_at, .. } = leader.passes.pass(&view, clock, &overdue);
+        let leading_since = Timestamp::from_millis(clock.as_millis() - now.saturating_sub(leader.since));
+        commands.extend(stack::reconcile(&view, clock, leading_since));
+        if view.running_intents().next().is_some() {
+            self.ask_pass(term, stack::POLL.as_millis() as u64);
+        }
         self.counters.record_if(!suspected.is_empty(), Sometimes::NodesSuspected);
         self.counters.record_if(stale && !commands.is_empty(), Sometimes::CutOffLeaderPlanned);
         if let Some(leader) = self.leader_of(term) {

@@ -249,5 +249,16 @@ fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Assignment> {
     let batch = spec.kind.is_batch();
     let observed = record.status.state;
     let seq = record.status.seq;
-    Some(Assignment { task, job: record.job, slot: record.slot, desired, observed, seq, batch, defect })
+    let restarts_asked = record.restarts_asked;
+    Some(Assignment {
+        task,
+        job: record.job,
+        slot: record.slot,
+        desired,
+        observed,
+        seq,
+        restarts_asked,
+        batch,
+        defect,
+    })
 }

@@ -19,6 +19,8 @@ use crate::invariants::Wait;
 /// The world's own records.
 #[derive(Debug, Default)]
 pub struct Journal {
+    /// What users have last asked of each job.
+    pub wishes: super::Wishes,
     /// The ID and minimum version of each acknowledged job with no purge requested.
     pub acknowledged: BTreeMap<Name, (JobId, JobVersion)>,
     /// How often each request took effect.
@@ -106,7 +108,11 @@ impl Journal {
             self.acknowledged.remove(name);
             self.purge_sent(name, now);
         }
-        let by_user = envelope.request.is_some();
+        if envelope.request.is_some() {
+            self.wishes.record(&envelope.command, applied);
+        }
+        // The leader takes the steps of an intent in its author's name.
+        let by_user = envelope.request.is_some() || super::intent_action(&envelope.command).is_some();
         for event in &applied.events {
             if by_user && matches!(event.object, Object::Node(_) | Object::Settings(_)) {
                 self.last_maintenance = Some(now);

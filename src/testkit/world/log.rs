@@ -68,6 +68,7 @@ impl World {
         self.observe(&before, envelope, &applied);
         match self.workload {
             Workload::Basic => {}
+            Workload::Stacks => self.observe_stacks(&before),
             Workload::Drains => self.observe_drains(&before),
             Workload::Tenants => self.observe_tenants(&before, envelope, &applied),
             Workload::Combined => self.observe_combined(&before, envelope, &applied),

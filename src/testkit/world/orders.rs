@@ -102,7 +102,9 @@ fn next(old: Option<&Order>, before: &State, after: &State, job: &Job, command: 
 /// Whether a user names a release with this command, or lets one go on. Restarting a job retries a release that has failed.
 fn is_order(command: &Command, had_failed: bool) -> bool {
     let Command::Operation(operation) = command else { return matches!(command, Command::ApplyJob { .. }) };
-    let Area::Rollout(rollout) = operation.area() else { return false };
+    let Area::Rollout(rollout) = operation.area() else {
+        return had_failed && matches!(operation.area(), Area::Intent(_));
+    };
     match rollout.kind {
         Some(Kind::Control(_) | Kind::Revert(_)) => true,
         Some(Kind::Restart(_)) => had_failed,

@@ -42,6 +42,7 @@ pub(super) struct Assignment {
     pub(super) observed: TaskState,
     /// Number of the newest report that the managers know.
     pub(super) seq: u64,
+    pub(super) restarts_asked: u32,
     pub(super) batch: bool,
     pub(super) defect: Option<Defect>,
 }
@@ -143,6 +144,8 @@ pub(super) enum Event {
     Combined,
     /// An operator of the drain workload acts.
     Drainer,
+    /// A user of the stack workload acts.
+    StackUser,
     /// A blip or a pause begins.
     Outage,
     /// A pause ends.
@@ -185,6 +188,7 @@ impl Event {
             Self::Wake => 14,
             Self::Audit => 15,
             Self::Drainer => 16,
+            Self::StackUser => 17,
         }
     }
 

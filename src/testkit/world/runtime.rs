@@ -27,13 +27,14 @@ impl World {
                     self.schedule(index, order.task, 10, 800);
                 }
             }
-            return;
+            return self.restart_on_request(index, &order);
         }
         let status = TaskStatus { seq: order.seq, ..TaskStatus::by_manager(TaskState::Assigned, now) };
         let assigned = TaskEntry {
             desired: order.desired,
             status,
             acked: order.seq,
+            restarts_asked: order.restarts_asked,
             batch: order.batch,
             defect: order.defect,
         };
@@ -52,6 +53,17 @@ impl World {
         self.schedule(index, order.task, 5, 200);
     }
 
+    /// Restarts a container in place if a user has asked for that since the last assignment.
+    fn restart_on_request(&mut self, index: usize, order: &Assignment) {
+        let agent = &mut self.agents[index];
+        let Some(assigned) = agent.assigned.get_mut(&order.task) else { return };
+        let is_new = order.restarts_asked > assigned.restarts_asked;
+        assigned.restarts_asked = assigned.restarts_asked.max(order.restarts_asked);
+        if is_new && assigned.status.state == TaskState::Running && assigned.desired <= TaskState::Running {
+            self.await_restart(index, order.task);
+        }
+    }
+
     /// Applies an assignment that the managers consider terminal: stops its container and starts nothing.
     fn apply_terminal(&mut self, index: usize, order: Assignment) {
         let now = self.agent_clock(index);
@@ -62,6 +74,7 @@ impl World {
                 desired: order.desired,
                 status,
                 acked: order.seq,
+                restarts_asked: order.restarts_asked,
                 batch: order.batch,
                 defect: order.defect,
             }

@@ -11,6 +11,8 @@ pub enum Workload {
     Combined,
     /// Several nodes are emptied at once, and only some replicas can move.
     Drains,
+    /// Operations on one stack overtake each other.
+    Stacks,
 }
 
 impl Workload {
@@ -22,6 +24,7 @@ impl Workload {
             Self::Tenants => 1_000_000_000_000_000,
             Self::Combined => 2_000_000_000_000_000,
             Self::Drains => 3_000_000_000_000_000,
+            Self::Stacks => 4_000_000_000_000_000,
         }
     }
 
@@ -33,7 +36,7 @@ impl Workload {
     /// The workload of a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
-        let later = [Self::Drains, Self::Combined, Self::Tenants];
+        let later = [Self::Stacks, Self::Drains, Self::Combined, Self::Tenants];
         later.into_iter().find(|workload| seed >= workload.first_seed()).unwrap_or(Self::Basic)
     }
 }

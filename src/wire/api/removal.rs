@@ -163,7 +163,7 @@ fn names_of(job: &Job) -> impl Iterator<Item = &String> {
     service_of(job).into_iter().chain([&job.name])
 }
 
-pub(super) fn waves(jobs: &[Job]) -> Vec<RemovalWave> {
+fn waves(jobs: &[Job]) -> Vec<RemovalWave> {
     let by_name: BTreeMap<&str, &Job> = jobs.iter().map(|job| (job.name.as_str(), job)).collect();
     let dependencies = |name: &str| {
         let options = by_name.get(name).copied().and_then(|job| job.spec.as_ref()?.job_options.as_ref());

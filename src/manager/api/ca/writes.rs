@@ -2,7 +2,6 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use quorate_base::time::format_duration;
 use quorate_model::Invalid;
 use quorate_pki::{Authority, DEFAULT_LIFETIME, JoinToken, LIFETIMES, PublicKey, Role, Subject};
 use quorate_state::{
@@ -27,7 +26,7 @@ use crate::{
             views,
         },
     },
-    request::{invalid, name, request_hash_of},
+    request::{invalid, name, request_hash_of, span},
 };
 
 const DEFAULT_GRACE: Duration = Duration::from_secs(60);
@@ -182,19 +181,4 @@ fn id(text: &str) -> Result<String, ApiError> {
     valid
         .then(|| text.to_ascii_lowercase())
         .ok_or_else(|| invalid(Invalid::new("id", "expected a hexadecimal ID")))
-}
-
-/// Checks a duration given as seconds and nanoseconds.
-fn span(
-    path: &str,
-    sent: Option<(i64, i32)>,
-    range: &RangeInclusive<Duration>,
-) -> Result<Option<Duration>, ApiError> {
-    let Some((seconds, nanos)) = sent else { return Ok(None) };
-    let span = u64::try_from(seconds).ok().zip(u32::try_from(nanos).ok()).map(|(s, n)| Duration::new(s, n));
-    span.filter(|span| range.contains(span)).map(Some).ok_or_else(|| {
-        let min = format_duration(*range.start());
-        let max = format_duration(*range.end());
-        invalid(Invalid::new(path, format!("must be between {min} and {max}")))
-    })
 }

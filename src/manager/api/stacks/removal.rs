@@ -1,4 +1,4 @@
-//! `PlanStackRemoval`. Like a listing, it reads one view on any manager.
+//! What removing or pruning a stack deletes. `PlanStackRemoval` reads that from one view on any manager, like a listing.
 
 use quorate_model::{Invalid, Name, secret::DataKind};
 use quorate_state::State;
@@ -25,18 +25,47 @@ pub(super) async fn plan(
 ) -> Result<pb::PlanStackRemovalResponse, ApiError> {
     let namespace = namespace(&request.namespace)?;
     let stack = name("stack", &request.stack)?;
-    check_flags(&request).map_err(invalid)?;
     let view = core.view(request.read.as_ref()).await?;
-    let decide = || removal::plan(&request, inventory(&view, &namespace, &stack, Scope::of(&request)));
-    let planned = scans::LISTINGS.run(scans::is_large(&view), decide).await;
-    let plan = planned.map_err(|UnknownService(mut service)| {
-        pb::shorten(&mut service, SHOWN_BYTES);
-        ApiError::new(Reason::JobNotFound, format!("stack {namespace}/{stack} has no service {service:?}"))
-    })?;
+    let plan =
+        scans::LISTINGS.run(scans::is_large(&view), || decide(&view, &namespace, &stack, &request)).await?;
     let plan = removal::fit(plan, pb::MAX_ITEMS_BYTES).ok_or_else(|| {
         invalid(Invalid::new("stack", "it has too many objects for one plan: list them by stack instead"))
     })?;
     Ok(pb::PlanStackRemovalResponse { meta: Some(core.meta(&view)), ..plan })
+}
+
+/// The whole plan, without `meta`.
+pub(super) fn decide(
+    view: &State,
+    namespace: &Name,
+    stack: &Name,
+    request: &pb::PlanStackRemovalRequest,
+) -> Result<pb::PlanStackRemovalResponse, ApiError> {
+    check_flags(request).map_err(invalid)?;
+    let planned = removal::plan(request, inventory(view, namespace, stack, Scope::of(request)));
+    planned.map_err(|UnknownService(service)| unknown_service(namespace, stack, service))
+}
+
+pub(super) fn unknown_service(namespace: &Name, stack: &Name, mut service: String) -> ApiError {
+    pb::shorten(&mut service, SHOWN_BYTES);
+    ApiError::new(Reason::JobNotFound, format!("stack {namespace}/{stack} has no service {service:?}"))
+}
+
+/// What pruning may delete once the stack has settled. The state machine keeps whatever is still in use then.
+pub(super) fn candidates_for_pruning(
+    view: &State,
+    namespace: &Name,
+    stack: &Name,
+    pruning: pb::StackPruning,
+) -> pb::PlanStackRemovalResponse {
+    let mut inventory = inventory(view, namespace, stack, Scope::Unused);
+    if quorate_orchestrator::stack::is_settling(view, namespace, stack.as_str()) {
+        // Their present users may be about to go.
+        inventory.secrets.iter_mut().chain(&mut inventory.configs).for_each(|object| object.versions.clear());
+        inventory.networks.iter_mut().for_each(|network| network.jobs.clear());
+    }
+    let request = pb::PlanStackRemovalRequest { prune: Some(pruning), ..Default::default() };
+    removal::plan(&request, inventory).unwrap_or_default()
 }
 
 /// Refuses the fields that the plan would ignore.
@@ -56,8 +85,8 @@ fn check_flags(request: &pb::PlanStackRemovalRequest) -> Result<(), Invalid> {
 fn inventory(view: &State, namespace: &Name, stack: &Name, scope: Scope) -> Inventory {
     let mut inventory = Inventory::default();
     if scope.has_jobs() {
-        for job in view.jobs_by_name(Some(namespace), None) {
-            if let Some(spec) = job.spec().filter(|spec| spec.job_options.stack == stack.as_str()) {
+        for job in view.stack_jobs(namespace, stack.as_str()) {
+            if let Some(spec) = job.spec() {
                 let spec = Some(pb::JobSpec::from(&**spec));
                 inventory.jobs.push(pb::Job { name: job.name.to_string(), spec, ..pb::Job::default() });
             }

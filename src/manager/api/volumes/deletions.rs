@@ -8,7 +8,7 @@ use quorate_wire::{agent::NodeVolume, api::VolumeDeletion};
 const MAX_LISTED: usize = 1_000;
 
 /// Those of `namespace` that are `wanted`, by name. Volumes that had the same name share an entry.
-pub(super) fn list(
+pub(in crate::api) fn list(
     view: &State,
     namespace: &str,
     wanted: impl Fn(&NodeVolume) -> bool,

@@ -2,9 +2,11 @@
 
 mod basic;
 mod copies;
+mod intents;
 mod resources;
 mod rollout;
 mod security;
+mod stacks;
 
 use std::sync::Arc;
 
@@ -46,6 +48,7 @@ pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
 impl<'a> Generator<'a> {
     fn command(&mut self) -> Command {
         match self.rng.below(60) {
+            0 if self.rng.chance(0.3) => self.stack().into(),
             0..=6 => self.job_command(),
             7..=18 => self.task_command(),
             19..=22 => self.cluster_command(),
@@ -60,9 +63,12 @@ impl<'a> Generator<'a> {
             45..=46 => self.batch().into(),
             47..=48 => self.preemption(),
             49..=56 => self.volume_copy().into(),
+            58 if self.flag() => self.intent().into(),
             57..=58 => self.notification().into(),
             _ if self.rng.chance(0.2) => self.clock().into(),
             _ if self.rng.chance(0.15) => self.image().into(),
+            _ if self.rng.chance(0.05) => self.device().into(),
+            _ if self.rng.chance(0.2) => self.task_control().into(),
             _ => self.quota().into(),
         }
     }
@@ -74,6 +80,21 @@ impl<'a> Generator<'a> {
         let from_ms = self.state.now().as_millis();
         let to_ms = from_ms.saturating_sub(self.one_of(&[20_000, 3_600_000, 80 * 3_600_000]));
         pb::clock_operation::Action::Rewind(pb::ClockRewind { from_ms, to_ms })
+    }
+
+    fn device(&mut self) -> pb::DeviceOperation {
+        let nodes = Vec::from_iter(self.flag().then_some(1));
+        pb::DeviceOperation { paths: vec![pb::DevicePath { path: "/dev/ttyUSB0".to_owned(), nodes }] }
+    }
+
+    fn task_control(&mut self) -> pb::ControlOperation {
+        use pb::ControlAction::{Pause, Restart, Resume, Stop};
+        pb::ControlOperation {
+            tasks: self.state.tasks().take(3).map(|task| task.id.0).collect(),
+            action: self.one_of(&[Stop, Restart, Pause, Resume]).into(),
+            signal: self.text(&["", "", "SIGKILL", "SIGNONE"]),
+            ..Default::default()
+        }
     }
 
     fn image(&mut self) -> pb::ImageOperation {

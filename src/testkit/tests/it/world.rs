@@ -59,6 +59,11 @@ fn seeds_with_stuck_drains_keep_every_invariant() {
 }
 
 #[test]
+fn seeds_with_operations_on_a_stack_keep_every_invariant() {
+    shard(0, Workload::Stacks);
+}
+
+#[test]
 fn rare_histories_keep_every_invariant() {
     let histories = [
         (37_768_346_715_931, "a global job is updated before its first task is known to run"),
@@ -119,7 +124,8 @@ fn rare_histories_keep_every_invariant() {
 
 #[test]
 fn a_seed_gives_the_same_history_each_time() {
-    let workloads = [Workload::Basic, Workload::Tenants, Workload::Combined, Workload::Drains];
+    let workloads =
+        [Workload::Basic, Workload::Tenants, Workload::Combined, Workload::Drains, Workload::Stacks];
     for seed in workloads.into_iter().flat_map(|workload| (workload.first_seed()..).take(4)) {
         let first = world::run(seed).unwrap();
         let second = world::run(seed).unwrap();

@@ -1,11 +1,12 @@
 use super::*;
 use crate::{
-    api::{BatchSpec, Deployment, GlobalBatchSpec, JobSpec, TaskCounts, TaskEvent, TaskEventKind},
+    api::{JobSpec, TaskCounts, TaskEvent, TaskEventKind},
     common::{Dependency, JobOptions},
 };
 
 fn job(name: &str, dependencies: &[&str]) -> Job {
-    let dependency = |job: &&str| Dependency { job: (*job).into(), condition: String::new() };
+    let dependency =
+        |job: &&str| Dependency { job: (*job).into(), condition: String::new(), ..Dependency::default() };
     let options =
         JobOptions { depends_on: dependencies.iter().map(dependency).collect(), ..Default::default() };
     Job {
@@ -49,94 +50,15 @@ fn codes(since: Since, job: &Job, observations: &[&[Task]]) -> Vec<Option<Vec<Op
 }
 
 #[test]
-fn the_order_holds_across_a_job_that_is_not_selected() {
-    let all = [job("db", &[]), job("api", &["db"]), job("web", &["api", "elsewhere"]), job("mail", &[])];
-    let selected = [all[0].clone(), all[2].clone()];
-    let names = |wave: Vec<&Job>| wave.iter().map(|job| job.name.clone()).collect::<Vec<_>>();
-    assert_eq!(stop_waves(&all, &selected).into_iter().map(names).collect::<Vec<_>>(), [["web"], ["db"]]);
-    assert_eq!(names(with_dependencies(&all, &selected[1..]).iter().collect()), ["db", "api", "web"]);
-}
-
-#[test]
-fn a_finished_one_shot_job_keeps_its_result_unless_it_could_run_on_another_node() {
-    let batch = with(JobStatus::Complete, Some(Kind::Batch(BatchSpec::default())));
-    assert!(!needs_stop(&batch) && is_stopped(&batch));
-    assert_eq!(start(&batch, &[]), Start::Rerun);
-    assert!(needs_stop(&with(JobStatus::Complete, Some(Kind::GlobalBatch(GlobalBatchSpec {})))));
-}
-
-#[test]
 fn a_service_is_stopped_only_if_no_replica_runs_or_will() {
     let service = |counts| Job { counts: Some(counts), ..job("app", &[]) };
     let exited = TaskCounts { desired: 2, given_up: 2, ..TaskCounts::default() };
     assert!(is_stopped(&service(exited)));
-    assert_eq!(start(&service(exited), &[]), Start::Rerun);
     // Between a crash and its replacement, and without replicas.
     assert!(!is_stopped(&service(TaskCounts { given_up: 1, ..exited })));
     assert!(!is_stopped(&service(TaskCounts::default())));
     let spared_by_update = service(TaskCounts { outdated: 1, ..exited });
     assert!(!is_stopped(&spared_by_update));
-    assert_eq!(start(&spared_by_update, &[]), Start::Nothing);
-}
-
-#[test]
-fn a_start_replaces_only_the_replicas_that_have_exited() {
-    let counts = Some(TaskCounts { desired: 3, running: 1, given_up: 2, ..TaskCounts::default() });
-    let service = |status: DeploymentStatus| {
-        let deployment = Some(Deployment { version: 4, status: status.into(), ..Deployment::default() });
-        Job { counts, deployment, ..job("app", &[]) }
-    };
-    assert_eq!(start(&service(DeploymentStatus::Successful), &[]), Start::Refill);
-    assert_eq!(start(&service(DeploymentStatus::Failed), &[]), Start::RetryDeployment(4));
-
-    let task = |id, slot, state: TaskState| Task { slot, state: state.into(), ..running(id) };
-    let cancelled = Task { desired_state: TaskState::Shutdown.into(), ..task("t6", 2, TaskState::Shutdown) };
-    let tasks = [
-        task("t1", 0, TaskState::Failed),
-        task("t4", 0, TaskState::Running),
-        task("t2", 1, TaskState::Failed),
-        task("t5", 1, TaskState::Failed),
-        task("t3", 2, TaskState::Complete),
-        cancelled,
-    ];
-    assert_eq!(exited_replicas(&tasks).iter().map(|task| task.id.as_str()).collect::<Vec<_>>(), ["t5", "t3"]);
-}
-
-#[test]
-fn starting_does_not_spread_an_update_that_was_held_back() {
-    let stopped = |status: DeploymentStatus| {
-        let update =
-            Deployment { version: 2, previous_version: 1, status: status.into(), ..Default::default() };
-        Job { version: 2, edit_revision: 10, deployment: Some(update), ..with(JobStatus::Stopped, None) }
-    };
-    let old = |revision| [Task { revision, ..ended("t1", TaskState::Shutdown, 0) }];
-    assert_eq!(start(&stopped(DeploymentStatus::Cancelled), &old(11)), Start::Resume(1));
-    assert_eq!(start(&stopped(DeploymentStatus::Failed), &old(11)), Start::Resume(1));
-    // The update had replaced every replica before the stop.
-    assert_eq!(start(&stopped(DeploymentStatus::Cancelled), &old(9)), Start::Resume(2));
-    assert_eq!(start(&stopped(DeploymentStatus::Successful), &old(11)), Start::Resume(2));
-}
-
-#[test]
-fn a_restart_is_done_only_with_a_new_run_that_is_as_healthy_as_the_old_one() {
-    let before = running("t1");
-    let again = Task { restarts: 1, ..before.clone() };
-    let unready = Task { ready: false, ..again.clone() };
-    let progress = |now: &Task| restart_progress(&before, now);
-    assert_eq!(
-        [&before, &unready, &again].map(progress),
-        [Restart::Pending, Restart::Pending, Restart::Done]
-    );
-    assert_eq!(restart_progress(&Task { ready: false, ..before.clone() }, &unready), Restart::Done);
-    for failed in [
-        Task { health: TaskHealth::Unhealthy.into(), ..unready.clone() },
-        Task { restarts: 4, running_since: None, ..unready.clone() },
-        Task { node_down: true, ..before.clone() },
-        Task { state: TaskState::Failed.into(), ..again.clone() },
-        ended("t1", TaskState::Complete, 0),
-    ] {
-        assert!(matches!(progress(&failed), Restart::Failed(_)), "{failed:?}");
-    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ fn good(method: &str, field: &str) -> Option<Value> {
         "id" => json!("0123456789abcdef"),
         "spec" if method.ends_with("Stack") => json!({"name": "web"}),
         "stack" if method == "PlanStackRemoval" => json!("web"),
+        "replicas" if method == "ScaleStack" => json!({"web": 1}),
         "value" => json!("eA=="),
         "version" | "from_version" | "to_version" => json!(1),
         "action" if method == "ControlDeployment" => json!("DEPLOYMENT_ACTION_PAUSE"),
@@ -87,8 +88,14 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
             [malformed, all(&["gone"], NotFound)].concat()
         }
         ("PlanStackRemoval", "stack") => required,
-        ("PlanStackRemoval", "services") => vec![(json!(["gone"]), NotFound), (json!([long]), NotFound)],
-        ("ExplainTask" | "ListProcesses" | "GetContainerImage", "task") => {
+        // An operation on a stack that does not exist has nothing to do.
+        ("StopStack" | "RestartStack" | "KillStack" | "PauseStack" | "UnpauseStack", "name")
+        | ("RemoveStack" | "RemoveStackServices", "name") => required,
+        ("KillStack", "signal") => malformed,
+        ("ScaleStack", "replicas") => vec![(json!({}), InvalidArgument), (json!({"gone": 1}), NotFound)],
+        (_, "wait") => all(&["-1s"], InvalidArgument),
+        (_, "services") => vec![(json!(["gone"]), NotFound), (json!([long]), NotFound)],
+        ("ExplainTask" | "ListProcesses" | "GetContainerImage" | "GetContainerStats", "task") => {
             [required, all(&["t999", "gone[0]"], NotFound)].concat()
         }
         ("PlanOutage", "nodes" | "zones") => vec![(json!([]), InvalidArgument), (json!(["gone"]), NotFound)],
@@ -99,8 +106,6 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         (_, "namespace" | "selector" | "page_token" | "etag" | "node" | "manager") => malformed,
         (_, "verb" | "resource" | "path" | "csr") => required,
         (_, "unlock_key") => malformed,
-        // Each write of a stack has an ID of its own, derived from this one.
-        ("ApplyStack", "request_id") => malformed,
         (_, "request_id") => [malformed, all(&["used"], InvalidArgument)].concat(),
         (_, "read") => vec![(json!({"consistency": "CONSISTENCY_BOUNDED"}), InvalidArgument)],
         (_, "ttl" | "deadline" | "grace") => all(&["-1s"], InvalidArgument),

@@ -128,6 +128,8 @@ pub(crate) fn seen(state: TaskState, seq: u64) -> TaskStatus {
     TaskStatus {
         health: None,
         unknown: false,
+        suspension: Default::default(),
+        control_done: 0,
         containers: Default::default(),
         state,
         seq,
@@ -275,9 +277,26 @@ fn version_3() -> Vec<Command> {
     ]
 }
 
+/// The removal of a stack that has only a volume left.
+fn intent() -> Command {
+    use quorate_state::pb::{IntentAction, IntentRecord, IntentStep, StackIntent, intent_operation::Action};
+    let intent = StackIntent {
+        namespace: "default".into(),
+        stack: "old".into(),
+        kind: quorate_state::stack_intent::IntentKind::Down.into(),
+        steps: vec![IntentStep {
+            action: IntentAction::DeleteVolume.into(),
+            name: "old_data".into(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    Action::Record(IntentRecord { intent: Some(intent), ..Default::default() }).into()
+}
+
 /// The commands of version 4, which follow `earlier` others.
 fn version_4(earlier: usize) -> Vec<Command> {
-    use quorate_state::pb::{ClockRewind, ClockTick, clock_operation::Action};
+    use quorate_state::pb::{ClockRewind, ClockTick, DeviceOperation, DevicePath, clock_operation::Action};
     let version = ClusterVersion::V4;
     let capabilities = ["spec/2".to_owned()].into();
     let facts = Arc::new(NodeFacts { capabilities, task_memory_limit: 6 << 30, ..facts("a") });
@@ -288,11 +307,36 @@ fn version_4(earlier: usize) -> Vec<Command> {
         Command::RaiseVersion { version },
         Command::RegisterNode { name: name("n1"), agent: "agent-1".into(), facts },
         images().into(),
+        intent(),
+        stack().into(),
+        quorate_state::pb::ControlOperation {
+            tasks: (1..8).collect(),
+            action: quorate_state::pb::ControlAction::Stop.into(),
+            signal: "SIGINT".into(),
+            grace_ms: Some(30_000),
+            containers: vec!["app".into()],
+        }
+        .into(),
+        DeviceOperation { paths: vec![DevicePath { path: "/dev/ttyUSB0".into(), nodes: vec![1] }] }.into(),
         Action::Tick(ClockTick {}).into(),
     ];
     let from_ms = time_of(earlier + commands.len()).as_millis();
     commands.push(Action::Rewind(ClockRewind { from_ms, to_ms: from_ms - 3_600_000 }).into());
     commands
+}
+
+fn stack() -> quorate_state::pb::stack_operation::Action {
+    use quorate_state::pb::{SealedSources, StackApply, stack_operation::Action};
+    let mut spec = plain_batch("blog-setup");
+    spec.job_options.stack = "blog".into();
+    let job = Command::ApplyJob { spec: Arc::new(spec), expect: Some(Revision(0)) };
+    Action::Apply(StackApply {
+        namespace: "default".into(),
+        stack: "blog".into(),
+        writes: quorate_state::stack::write_of(&job, None).into_iter().collect(),
+        sources: Some(SealedSources { key_id: "k1".into(), data: vec![1, 2, 3].into() }),
+        ..Default::default()
+    })
 }
 
 fn images() -> quorate_state::pb::ImageOperation {

@@ -1,0 +1,61 @@
+//! Judges the steps that delete a secret, config, network or volume.
+
+use quorate_model::{Job, JobStatus, Name};
+use quorate_state::{
+    State,
+    pb::{DeploymentStatus, IntentAction, IntentPhase, IntentStep, IntentUpdate, NodeStorage},
+    stack_intent::IntentKind,
+    volume::is_ready,
+};
+use quorate_wire::api::{ServiceVerdict, StackServiceStatus};
+
+use super::survey::{Next, Survey, has_begun};
+
+/// Whether jobs or versions of the stack are on their way out, so that what they use may yet become unused.
+#[must_use]
+pub fn is_settling(view: &State, namespace: &Name, stack: &str) -> bool {
+    let is_updating = |job: &Job| {
+        view.deployment(job).is_some_and(|one| one.status() == DeploymentStatus::Running && !one.initial)
+    };
+    view.stack_jobs(namespace, stack).any(|job| job.status == JobStatus::Purging || is_updating(job))
+}
+
+pub(super) fn next(survey: &mut Survey<'_>, step: &IntentStep) -> Next {
+    let Survey { view, intent, .. } = *survey;
+    let is_volume = step.action() == IntentAction::DeleteVolume;
+    if has_begun(step) {
+        return if is_volume { await_erasure(survey, step) } else { Next::done() };
+    }
+    let is_pruning = intent.kind() == IntentKind::Up && !is_volume;
+    if is_pruning
+        && intent.namespace.parse().is_ok_and(|namespace| is_settling(view, &namespace, &intent.stack))
+    {
+        // The caller of `up` must learn of a stuck update. What that still uses is kept.
+        let mut verdicts = survey.statuses(intent.recorded_revision).iter().map(StackServiceStatus::verdict);
+        if verdicts.any(|verdict| matches!(verdict, ServiceVerdict::Stalled | ServiceVerdict::Failed)) {
+            return Next::begin(Vec::new());
+        }
+        return Next::Wait(format!("the updates to end before {} is pruned", step.name));
+    }
+    Next::begin(Vec::new())
+}
+
+fn await_erasure(Survey { view, intent, .. }: &Survey<'_>, step: &IntentStep) -> Next {
+    let name = &step.name;
+    let has_data = |storage: &&NodeStorage| {
+        storage.deleting.iter().any(|one| one.namespace == intent.namespace && one.name == *name)
+    };
+    let holders = view.list::<NodeStorage>("").filter(has_data).map(|storage| storage.node.as_str());
+    let (erasing, away): (Vec<&str>, Vec<&str>) = holders.partition(|node| is_ready(view, node));
+    // The services of a renewed volume are stopped meanwhile, and must not wait for the old data.
+    if !erasing.is_empty() && intent.kind() != IntentKind::Up {
+        let volume = format!("volume {}/{name}", intent.namespace);
+        return Next::Wait(format!(
+            "data to be erased: {volume} is deleted, but its data is still on {}",
+            erasing.join(", ")
+        ));
+    }
+    let warnings =
+        away.iter().map(|node| format!("node {node} keeps the data of volume {name} until it returns"));
+    Next::to(IntentPhase::Done, IntentUpdate { warnings: warnings.collect(), ..Default::default() })
+}

@@ -13,6 +13,7 @@ mod hooks;
 mod images;
 mod link;
 mod logs;
+mod main_process;
 mod mirror;
 mod port;
 mod pull;
@@ -201,7 +202,12 @@ impl Relays {
                 permit = None;
             };
             match order {
-                Order::Exec(order) => self.exec(order, &outbound, &mut inbound, superseded).await,
+                Order::Exec(order) => {
+                    self.exec(exec::Process::Command, order, &outbound, &mut inbound, superseded).await
+                }
+                Order::MainProcess(order) => {
+                    self.exec(exec::Process::Main, order, &outbound, &mut inbound, superseded).await
+                }
                 Order::Attach(order) => tokio::select! {
                     served = Box::pin(self.attach(order, &outbound, &mut inbound)) => served,
                     () = superseded => Err(Ended::Superseded),
@@ -324,6 +330,11 @@ impl Relays {
                 let image = runtime.container_image(&work.unit).await?;
                 Ok(outbound.send(relay_request::Body::ContainerImage(image)).await?)
             }
+            Order::ContainerStats(order) => {
+                let (work, runtime) = self.task(order.task_id, &order.container)?;
+                let stats = runtime.container_stats(&work.unit).await?;
+                Ok(outbound.send(relay_request::Body::ContainerStats(stats)).await?)
+            }
             Order::Locate(order) => {
                 let found = match &self.core.volumes {
                     Some(volumes) => volumes.locate(order.locations).await.map_err(|fault| failed(&fault))?,
@@ -344,6 +355,7 @@ impl Relays {
             Order::ReleaseImage(image) => Box::pin(self.release_image(&image, outbound)).await,
             // Handled by the caller, because they also read the inbound stream.
             Order::Exec(_)
+            | Order::MainProcess(_)
             | Order::Attach(_)
             | Order::Port(_)
             | Order::Transfer(_)
@@ -366,7 +378,7 @@ impl Relays {
     }
 
     async fn signal(&self, order: &SignalOrder) -> Result<(), ApiError> {
-        let found = self.task(order.task_id, "");
+        let found = self.task(order.task_id, &order.container);
         let signal = signal(&order.signal)?;
         let dedup = Arc::clone(&self.dedup);
         let worker = Arc::clone(&self.worker);

@@ -7,13 +7,16 @@ mod data;
 mod deploy;
 mod devices;
 mod document;
+mod hooks;
 mod job;
 mod local;
+mod machine;
 mod mounts;
 mod neighbors;
 mod networks;
 mod ports;
 mod protection;
+mod proxies;
 mod swarm;
 mod traefik;
 
@@ -28,7 +31,7 @@ use crate::keys::{self, Shape, Support};
 use crate::load::Model;
 use crate::report::Report;
 use crate::tree::{Node, Value};
-use crate::{Cluster, Form, Options, Project, job_name, names};
+use crate::{Cluster, Edition, Form, Options, Project, job_name, names};
 
 /// The paths that every node has, on a network file system.
 const SHARED_PATHS: &str = "sharedPaths";
@@ -50,6 +53,8 @@ struct Context<'a> {
     /// The project's own paths that a service writes.
     written_paths: BTreeSet<PathBuf>,
     neighbors: neighbors::Neighbors<'a>,
+    machine: machine::Machine<'a>,
+    proxies: proxies::Proxies<'a>,
 }
 
 /// How services use each other and their resources. It covers unselected services too.
@@ -148,10 +153,16 @@ pub(crate) fn project(
         published: BTreeMap::new(),
         written_paths: BTreeSet::new(),
         neighbors: BTreeMap::new(),
+        machine: machine::Machine::default(),
+        proxies: proxies::Proxies::default(),
     };
     if cx.is_current() {
         cx.written_paths = local::written(&cx);
         cx.neighbors = neighbors::of_project(&cx);
+    }
+    if cx.is_latest() {
+        cx.machine = machine::of_project(&mut cx);
+        cx.proxies = proxies::of_project(&mut cx);
     }
     networks::declare(&mut cx);
     data::declare(&mut cx);
@@ -177,6 +188,22 @@ impl<'a> Context<'a> {
     /// Whether the jobs may differ from those that release 0.2.0 made.
     fn is_current(&self) -> bool {
         self.cluster.form != Form::Released
+    }
+
+    /// Whether the jobs may differ from those of [`Edition::Previous`].
+    fn is_latest(&self) -> bool {
+        self.is_current() && self.cluster.edition == Edition::Latest
+    }
+
+    /// The services that run after `up`, or would after one that names none. What one service gets because of another must
+    /// not depend on which of them a command selects.
+    fn active_services(&self) -> Vec<(&'a str, &'a Node)> {
+        let is_active = |(name, service): &(&'a str, &'a Node)| {
+            service.get("profiles").is_none()
+                || self.model.is_selected(name)
+                || self.cluster.jobs.contains(self.job_of(name).as_str())
+        };
+        self.model.root.at("services").entries().filter(is_active).collect()
     }
 
     /// One of the settings in the top-level `x-quorate` that are no job fields.

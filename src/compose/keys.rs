@@ -56,6 +56,8 @@ pub(crate) struct Key {
 pub(crate) const TABLE: &str = include_str!("keys.txt");
 /// The prefix of a service's keys.
 pub(crate) const SERVICE: &str = "services.*.";
+/// The prefix of the keys of a `pre_start` hook. It may also have any key of a service.
+pub(crate) const PRE_START: &str = "services.*.pre_start[].";
 
 pub(crate) static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
     let mut keys = Vec::new();

@@ -173,10 +173,13 @@ impl OneOff {
         container.digest = container.digest.take().or_else(|| same_image?.digest.clone());
         let options = &mut container.options;
         options.tty = self.tty;
-        options.engine.get_or_insert_default().stdin_open = self.stdin;
+        let engine = options.engine.get_or_insert_default();
+        engine.stdin_open = self.stdin;
+        engine.container_name.clear();
         // Checks and hooks are written for the service's own program.
         options.health = Some(Box::new(HealthOptions { ignore_image: true, ..HealthOptions::default() }));
         options.stop = None;
+        options.post_start.clear();
         options.container_labels.insert("com.docker.compose.oneoff".to_owned(), "True".to_owned());
     }
 }

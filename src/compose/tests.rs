@@ -1,6 +1,7 @@
 //! Tests of whole projects. `chaos/drill.sh compose-samples` also compares `projects/` with Docker Compose.
 
 mod cases;
+mod hooks;
 mod limits;
 mod table;
 

@@ -6,11 +6,12 @@
 mod admission;
 mod attach;
 pub(crate) mod copies;
+pub(crate) mod devices;
 mod exec;
 mod follow;
 mod forward;
 mod inspect;
-mod locate;
+pub(crate) mod locate;
 mod logs;
 mod merge;
 mod pin;
@@ -153,7 +154,12 @@ impl Relays {
             );
             ApiError::new(Reason::CommitTimeout, text).with("node", &placed.name)
         };
-        let order = Order::Signal(SignalOrder { task_id: placed.task.id.0, signal, request_id });
+        let order = Order::Signal(SignalOrder {
+            task_id: placed.task.id.0,
+            signal,
+            request_id,
+            container: String::new(),
+        });
         let asked = async {
             let mut link = match self.dispatcher.open_relay(placed.node, &placed.name, order).await {
                 Err(error) if again => return Err(unknown(&error.message)),

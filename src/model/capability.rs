@@ -10,6 +10,12 @@ pub const VOLUME_FILES: &str = "volume-files";
 /// The agent prepares for tasks, keeps spare images and copies them to other nodes.
 pub const PREPARATION: &str = "preparation";
 
+/// The agent carries out a task's [`crate::control::Control`].
+pub const CONTROL: &str = "control";
+
+/// Not of an agent, but of a cluster: its tasks are on an overlay, whose addresses the engines do not know.
+pub const OVERLAY: &str = "overlay";
+
 /// The capability of a node that runs the programs of another architecture, as engines spell it.
 #[must_use]
 pub fn emulation(architecture: &str) -> String {

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     ContainerSpec, InvalidList, JobSpec, Name, Port,
+    group::Role,
     options::{Hook, HttpProbe, Probe, format},
     task::cut,
 };
@@ -12,6 +13,8 @@ use crate::{
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest timeout of a probe or hook.
 const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The most hooks in one list.
+const MAX_HOOKS: usize = 16;
 /// The longest path or header of an HTTP probe, in bytes.
 const MAX_HTTP_BYTES: usize = 8192;
 /// Covers clock drift and the time that a runtime takes to deliver signals.
@@ -99,10 +102,15 @@ impl ContainerSpec {
         all.filter_map(|(name, probe)| Some((name, probe.as_ref()?)))
     }
 
-    /// The hook that runs before the stop signal.
+    /// The first hook that runs before the stop signal.
     #[must_use]
     pub fn pre_stop(&self) -> Option<&Hook> {
         self.options.stop.as_ref()?.pre_stop.as_ref()
+    }
+
+    /// All hooks that run before the stop signal, in order.
+    pub fn stop_hooks(&self) -> impl Iterator<Item = &Hook> {
+        self.options.stop.iter().flat_map(|stop| stop.pre_stop.iter().chain(&stop.hooks))
     }
 }
 
@@ -111,7 +119,31 @@ pub(crate) fn check(spec: &JobSpec, path: &str, container: &ContainerSpec, out: 
         check_probe(spec, &format!("{path}.health.{name}"), probe, out);
     }
     if let Some(hook) = container.pre_stop() {
-        check_action(&format!("{path}.stop.preStop"), &hook.exec, hook_timeout(hook), out);
+        check_hook(&format!("{path}.stop.preStop"), hook, out);
+    }
+    let options = &container.options;
+    let further = options.stop.as_ref().map(|stop| stop.hooks.as_slice()).unwrap_or_default();
+    for (field, hooks) in [("postStart", options.post_start.as_slice()), ("stop.hooks", further)] {
+        if hooks.len() > MAX_HOOKS {
+            out.push(
+                format!("{path}.{field}"),
+                format!("too many hooks: {}, at most {MAX_HOOKS}", hooks.len()),
+            );
+            continue;
+        }
+        for (index, hook) in hooks.iter().enumerate() {
+            check_hook(&format!("{path}.{field}[{index}]"), hook, out);
+        }
+    }
+    if !options.post_start.is_empty() && matches!(container.role(), Role::Prestart | Role::Poststop) {
+        out.push(format!("{path}.postStart"), "applies only to main and sidecar containers: remove it");
+    }
+}
+
+fn check_hook(path: &str, hook: &Hook, out: &mut InvalidList) {
+    check_action(path, &hook.exec, hook_timeout(hook), out);
+    if let Some(name) = hook.env.keys().find(|name| name.contains('=')) {
+        out.push(format!("{path}.env"), format!("invalid variable name {:?}: remove the =", cut(name, 100)));
     }
 }
 

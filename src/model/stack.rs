@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::Name;
+use crate::group::Role;
+use crate::{JobSpec, Name};
 
 /// The label that names the stack of a network, secret, config or volume.
 pub const STACK_LABEL: &str = "quorate.stack";
@@ -25,4 +26,15 @@ pub fn directory_key<'a>(stack: &str, volume: &'a str) -> Option<&'a str> {
 #[must_use]
 pub fn is_labelled(labels: &BTreeMap<String, String>, stack: &Name) -> bool {
     labels.get(STACK_LABEL).is_some_and(|owner| owner == stack.as_str())
+}
+
+/// The container label that names a container's Compose service.
+pub const CONTAINER_SERVICE_LABEL: &str = "com.docker.compose.service";
+
+/// The services that share the network of this job's service, each with the name of the sidecar that runs it.
+pub fn guests(spec: &JobSpec) -> impl Iterator<Item = (&str, &Name)> {
+    let sidecars = spec.containers.iter().filter(|(_, container)| container.role() == Role::Sidecar);
+    sidecars.filter_map(|(name, container)| {
+        Some((container.options.container_labels.get(CONTAINER_SERVICE_LABEL)?.as_str(), name))
+    })
 }

@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use quorate_base::time::Timestamp;
 
+use crate::control::Suspension;
 use crate::group::ContainerStatuses;
 use crate::{ClusterVersion, Explanation, JobId, JobVersion, NodeId, Revision, Slot, TaskId, Tracking};
 
@@ -316,6 +317,10 @@ pub struct TaskStatus {
     pub unknown: bool,
     /// The containers in start order, if there are several.
     pub containers: ContainerStatuses,
+    /// How the main container is suspended.
+    pub suspension: Suspension,
+    /// The generation of the task's control that the agent has carried out.
+    pub control_done: u32,
 }
 
 impl TaskStatus {
@@ -335,13 +340,17 @@ impl TaskStatus {
             health: None,
             unknown: false,
             containers: ContainerStatuses::default(),
+            suspension: Suspension::Unspecified,
+            control_done: 0,
         }
     }
 
     /// The cluster version needed to store this status.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.health.is_some() || self.unknown || !self.containers.is_empty() {
+        if self.suspension != Suspension::Unspecified || self.control_done > 0 {
+            ClusterVersion::V4
+        } else if self.health.is_some() || self.unknown || !self.containers.is_empty() {
             ClusterVersion::V2
         } else {
             ClusterVersion::V1
@@ -350,7 +359,11 @@ impl TaskStatus {
 
     /// This status without what a cluster of `version` cannot store.
     #[must_use]
-    pub fn limited_to(self, version: ClusterVersion) -> Self {
+    pub fn limited_to(mut self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V4 {
+            self.suspension = Suspension::Unspecified;
+            self.control_done = 0;
+        }
         if version < ClusterVersion::V2 {
             Self { health: None, unknown: false, containers: ContainerStatuses::default(), ..self }
         } else {
@@ -364,10 +377,12 @@ impl TaskStatus {
         self.is_up() && !self.unknown
     }
 
-    /// Whether it is known to be running and passes its checks, if it has any.
+    /// Whether it is known to be running, is not suspended, and passes its checks, if it has any.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.is_running() && self.health.as_ref().is_none_or(|health| health.state == HealthState::Healthy)
+        self.is_running()
+            && !self.is_suspended()
+            && self.health.as_ref().is_none_or(|health| health.state == HealthState::Healthy)
     }
 
     /// Whether it is running now. Observed states never regress, so a task awaiting an in-place restart stays

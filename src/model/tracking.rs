@@ -4,7 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::Timestamp;
 
-use crate::{NodeId, Revision, device::AssignedDevice, preemption::Preemptor, update::MIN_HEALTHY};
+use crate::{
+    NodeId, Revision, control::Control, device::AssignedDevice, preemption::Preemptor, update::MIN_HEALTHY,
+};
 
 /// The role of a task in its slot. A slot has at most one live task per role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -78,6 +80,8 @@ pub struct PlacementHints {
     pub has_preempted: bool,
     /// The recent crashes of a service's slot.
     pub crash_streak: Option<CrashStreak>,
+    /// What users have asked of its containers.
+    pub control: Control,
 }
 
 /// The managers' records of one task. Times are replicated time, never the agent's clock.

@@ -28,8 +28,10 @@ mod layer;
 mod logs;
 mod lookup;
 mod mount_options;
+mod names;
 mod oom;
 mod options;
+mod pause;
 mod platform;
 mod pull;
 pub(crate) mod reference;
@@ -57,7 +59,7 @@ use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, KillContainerOptionsBuilder,
-    ListContainersOptionsBuilder, RenameContainerOptionsBuilder, WaitContainerOptionsBuilder,
+    ListContainersOptionsBuilder, WaitContainerOptionsBuilder,
 };
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -65,7 +67,7 @@ use nix::sys::signal::Signal;
 use quorate_base::{Clock, Timestamp};
 use quorate_model::{ClusterVersion, ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::agent::{HeldImage, ResolveOrder};
-use quorate_wire::common::{ContainerImage, ProcessList};
+use quorate_wire::common::{ContainerImage, ContainerStats, ProcessList};
 use quorate_wire::status::ApiError;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -108,6 +110,7 @@ pub struct DockerRuntime {
     access: access::Access,
     references: reference::Parser,
     ooms: oom::Ooms,
+    names: names::Names,
     pulled: collect::PulledImages,
     copies: seed_record::Records,
     watchers: events::Watchers,
@@ -135,6 +138,7 @@ impl DockerRuntime {
             configurations: copy::Configurations::default(),
             access: access::Access::default(),
             ooms: oom::Ooms::default(),
+            names: names::Names::default(),
             pulled: collect::PulledImages::default(),
             copies: seed_record::Records::default(),
             watchers: events::Watchers::default(),
@@ -213,14 +217,15 @@ impl DockerRuntime {
 
     async fn inspect_container(&self, unit: &Unit) -> Result<Option<ContainerInspectResponse>, Fault> {
         let engine = self.engine().await?;
-        let name = unit.to_string();
-        let mut inspected = engine.inspect_container(&name, None).await;
-        if inspected.as_ref().is_err_and(|error| is_status(error, 404)) && restore_name(&engine, unit).await?
+        let mut inspected = engine.inspect_container(&self.names.of(unit), None).await;
+        if inspected.as_ref().is_err_and(|error| is_status(error, 404))
+            && self.names.recover(&engine, unit).await?
         {
-            inspected = engine.inspect_container(&name, None).await;
+            inspected = engine.inspect_container(&self.names.of(unit), None).await;
         }
         match inspected {
             Ok(container) => {
+                self.names.learn(container.id.as_deref(), names::labels_of(&container));
                 self.watchers.identify(unit, container.id.as_deref().unwrap_or_default());
                 Ok(Some(container))
             }
@@ -278,6 +283,10 @@ impl DockerRuntime {
 
     async fn create_container(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
+        // The engine would not refuse a second container once the first has its chosen name.
+        if work.spec.engine_name().is_some() && self.inspect_container(&work.unit).await?.is_some() {
+            return self.observe(&work.unit).await;
+        }
         mount_options::check_engine(&work.spec, &engine.client_version())?;
         Box::pin(seed::forget_removed_volumes(&engine, &self.copies, work)).await;
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string());
@@ -360,7 +369,7 @@ impl DockerRuntime {
             self.connect_networks(&engine, work, &container).await?;
         }
         self.prepare_run(&engine, work, &container).await?;
-        match engine.start_container(&work.unit.to_string(), None).await {
+        match engine.start_container(&self.names.of(&work.unit), None).await {
             Ok(()) => self.observe(&work.unit).await,
             Err(error) if is_status(&error, 404) => discard.await,
             Err(error) => Err(Operation::Start.fault(&error)),
@@ -375,8 +384,10 @@ impl DockerRuntime {
         container: &ContainerInspectResponse,
     ) -> Result<(), Fault> {
         self.ooms.forget(container.id.as_deref().unwrap_or_default());
-        Box::pin(seed_owner::adopt_volumes(engine, work)).await?;
-        Box::pin(seed::copy(engine, &self.copies, work)).await
+        Box::pin(self.names.claim(engine, work)).await?;
+        let name = self.names.of(&work.unit);
+        Box::pin(seed_owner::adopt_volumes(engine, &name, work)).await?;
+        Box::pin(seed::copy(engine, &self.copies, name, work)).await
     }
 
     /// Waits for the container to exit. The OOM check is skipped if the agent `killed` it.
@@ -385,7 +396,7 @@ impl DockerRuntime {
             let engine = self.engine().await?;
             let options = WaitContainerOptionsBuilder::new().condition("not-running").build();
             // bollard reports a non-zero exit code as an error, so rely on inspecting the container instead.
-            let response = engine.wait_container(&unit.to_string(), Some(options)).next().await;
+            let response = engine.wait_container(&self.names.of(unit), Some(options)).next().await;
             match if killed { self.observe(unit).await? } else { self.observe_exit(unit).await? } {
                 Observed::Running { .. } => {
                     tracing::debug!(%unit, ?response, "the engine's wait call returned while the container is running");
@@ -406,11 +417,15 @@ impl DockerRuntime {
         let signal = if signal.is_empty() { created.signal } else { signal };
         for (signal, timeout) in [(signal.as_str(), grace), ("SIGKILL", KILL_DEADLINE)] {
             let options = KillContainerOptionsBuilder::new().signal(signal).build();
-            match engine.kill_container(&unit.to_string(), Some(options)).await {
+            match engine.kill_container(&self.names.of(unit), Some(options)).await {
                 Ok(()) => {}
                 // Already stopped or removed.
                 Err(error) if is_status(&error, 409) || is_status(&error, 404) => {}
                 Err(error) => return Err(Operation::Stop.fault(&error)),
+            }
+            if pause::is_paused(&container) {
+                // The engine resumes it by itself only for its own stop signal and SIGKILL, and this then fails.
+                let _resumed = self.change_pause(unit, false).await;
             }
             tokio::select! {
                 ended = self.wait_for_end(unit, signal == "SIGKILL") => return ended,
@@ -421,11 +436,12 @@ impl DockerRuntime {
     }
 
     async fn delete(&self, unit: &Unit) -> Result<(), Fault> {
-        match self.remove_container(&self.engine().await?, &unit.to_string()).await {
+        match self.remove_container(&self.engine().await?, &self.names.of(unit)).await {
             Err(error) if !is_status(&error, 404) => return Err(Operation::Remove.fault(&error)),
             _ => {}
         }
         self.gates.forget_container(unit).await;
+        self.names.forget(unit);
         Ok(())
     }
 
@@ -435,6 +451,14 @@ impl DockerRuntime {
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let listed =
             engine.list_containers(Some(options)).await.map_err(|error| Operation::List.fault(&error))?;
+        // An agent lists its containers when it starts, before it addresses any of them.
+        let named = listed
+            .iter()
+            .filter_map(|one| one.labels.as_ref())
+            .filter(|labels| labels.contains_key(names::LABEL));
+        for unit in named.filter_map(create::read_labels).collect::<Vec<_>>() {
+            self.inspect_container(&unit).await?;
+        }
         let labels = listed.iter().filter_map(|container| container.labels.as_ref());
         let mut all: Vec<Unit> = labels
             .filter_map(|labels| create::read_labels(labels).or_else(|| holder::read_labels(labels)))
@@ -443,33 +467,6 @@ impl DockerRuntime {
         all.dedup();
         Ok(all)
     }
-}
-
-/// Finds a renamed container by its labels and gives it its name back. Returns false if there is none.
-async fn restore_name(engine: &Docker, unit: &Unit) -> Result<bool, Fault> {
-    let labels: Vec<String> =
-        create::labels(unit).iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let options =
-        ListContainersOptionsBuilder::new().all(true).filters(&HashMap::from([("label", labels)])).build();
-    let listed =
-        engine.list_containers(Some(options)).await.map_err(|error| Operation::List.fault(&error))?;
-    for container in listed {
-        let (Some(id), Some(image)) = (container.id, container.image_id) else { continue };
-        // `docker commit` copies the labels to an image, whose containers are not the agent's.
-        let inherited = engine.inspect_image(&image).await.ok().and_then(|image| image.config?.labels);
-        if inherited.is_some_and(|labels| create::read_labels(&labels).as_ref() == Some(unit)) {
-            continue;
-        }
-        let options = RenameContainerOptionsBuilder::new().name(&unit.to_string()).build();
-        match engine.rename_container(&id, options).await {
-            Ok(()) => tracing::warn!(%unit, "the container was renamed; restored its name"),
-            // A concurrent call restored the name, or the container is gone.
-            Err(error) if is_status(&error, 400) || is_status(&error, 404) => {}
-            Err(error) => return Err(Operation::Inspect.fault(&error)),
-        }
-        return Ok(true);
-    }
-    Ok(false)
 }
 
 /// Seconds since the epoch, the only form of a time that the engine's queries accept.
@@ -533,7 +530,7 @@ impl Runtime for DockerRuntime {
             // The search for a renamed container takes time in proportion to all of the engine's containers.
             let engine = self.engine().await?;
             let is_absent = engine
-                .inspect_container(&unit.to_string(), None)
+                .inspect_container(&self.names.of(unit), None)
                 .await
                 .is_err_and(|error| is_status(&error, 404));
             if is_absent { Ok(Observed::Absent) } else { self.inspect(unit).await }
@@ -550,6 +547,10 @@ impl Runtime for DockerRuntime {
         policy: Option<&'a StopPolicy>,
     ) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(self.end(unit, policy))
+    }
+
+    fn set_paused<'a>(&'a self, unit: &'a Unit, paused: bool) -> BoxFuture<'a, Result<Observed, Fault>> {
+        Box::pin(self.change_pause(unit, paused))
     }
 
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
@@ -629,7 +630,7 @@ impl Runtime for DockerRuntime {
     fn usage<'a>(&'a self, units: &'a [Unit]) -> BoxFuture<'a, BTreeMap<TaskId, Counters>> {
         Box::pin(async move {
             match self.engine().await {
-                Ok(engine) => stats::all(&engine, units).await,
+                Ok(engine) => stats::all(&engine, &self.names, units).await,
                 Err(_) => BTreeMap::new(),
             }
         })
@@ -662,6 +663,10 @@ impl Runtime for DockerRuntime {
 
     fn processes<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<ProcessList, ApiError>> {
         Box::pin(self.list_processes(unit))
+    }
+
+    fn container_stats<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<ContainerStats, ApiError>> {
+        Box::pin(self.measure(unit))
     }
 
     fn container_image<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<ContainerImage, ApiError>> {

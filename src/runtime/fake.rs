@@ -31,7 +31,7 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::fault::Fault;
 use crate::interface::Runtime;
-use crate::observed::{Cause, Counters, Exit, Observed};
+use crate::observed::{Cause, Counters, Details, Exit, Observed};
 use crate::streams::{Exec, LogItem, LogRead};
 use crate::unit::{Owner, Unit};
 use crate::work::Work;
@@ -56,6 +56,8 @@ struct Fake {
     signals: Vec<Signal>,
     /// Overrides the result of probes until the next start.
     healthy: Option<bool>,
+    /// Whether the current run is paused, which fails its probes.
+    paused: bool,
     /// Wakes waiters on any change.
     changed: Arc<Notify>,
 }
@@ -91,6 +93,12 @@ impl FakeStore {
         if let Some(fake) = lock(&self.0.containers).get_mut(unit) {
             fake.healthy = Some(healthy);
         }
+    }
+
+    /// Whether a container is paused.
+    #[must_use]
+    pub fn is_paused(&self, unit: &Unit) -> bool {
+        lock(&self.0.containers).get(unit).is_some_and(|fake| fake.paused)
     }
 
     /// How often each container was started, by its unit.
@@ -134,7 +142,7 @@ impl Fake {
         let output = Vec::new();
         let signals = Vec::new();
         let changed = Arc::default();
-        Self { env, starts: 0, state: State::Created, output, signals, healthy: None, changed }
+        Self { env, starts: 0, state: State::Created, output, signals, healthy: None, paused: false, changed }
     }
 
     fn env(&self, key: &str) -> Option<&str> {
@@ -165,6 +173,7 @@ impl Fake {
         };
         self.starts += 1;
         self.healthy = None;
+        self.paused = false;
         self.write(clock.now(), false, &format!("started {}", self.starts));
         let ends = span.map(|span| clock.monotonic().saturating_add(span));
         self.state = State::Running { ends, since: clock.now() };
@@ -226,6 +235,7 @@ impl FakeRuntime {
     async fn stop_gracefully(&self, unit: &Unit, policy: Option<&StopPolicy>) -> Observed {
         let default = StopPolicy::default();
         let policy = policy.unwrap_or(&default);
+        let first = policy.signal.parse().unwrap_or(Signal::SIGTERM);
         let mut ignores = false;
         let signal = |fake: &mut Fake, signal: i32| {
             if let State::Running { .. } = fake.state {
@@ -234,9 +244,10 @@ impl FakeRuntime {
             }
         };
         let seen = self.store.with(&self.clock, unit, |fake| {
-            ignores = fake.env("FAKE_IGNORE_STOP").is_some();
+            fake.paused = false;
+            ignores = fake.env("FAKE_IGNORE_STOP").is_some() && first != Signal::SIGKILL;
             if !ignores {
-                signal(fake, 15);
+                signal(fake, first as i32);
             }
         });
         if !ignores {
@@ -308,9 +319,18 @@ impl Runtime for FakeRuntime {
         Box::pin(async move { Ok(self.stop_gracefully(unit, policy).await) })
     }
 
+    fn set_paused<'a>(&'a self, unit: &'a Unit, paused: bool) -> BoxFuture<'a, Result<Observed, Fault>> {
+        Box::pin(async move { Ok(self.store.with(&self.clock, unit, |fake| fake.paused = paused)) })
+    }
+
+    fn details<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {
+        Box::pin(async move { Ok(Details::on_node(self.store.is_paused(&work.unit))) })
+    }
+
     fn simulated_probe(&self, unit: &Unit) -> Option<Result<(), String>> {
-        let healthy =
-            lock(&self.store.0.containers).get(unit).is_some_and(|fake| fake.is_healthy(&self.clock));
+        let healthy = lock(&self.store.0.containers)
+            .get(unit)
+            .is_some_and(|fake| !fake.paused && fake.is_healthy(&self.clock));
         Some(if healthy { Ok(()) } else { Err("simulated failure".to_owned()) })
     }
 

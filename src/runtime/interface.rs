@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use nix::sys::signal::Signal;
 use prost::bytes::Bytes;
 use quorate_model::{ClusterVersion, ContainerSpec, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::agent::{HeldImage, ResolveOrder};
-use quorate_wire::common::{ContainerImage, ProcessList};
+use quorate_wire::common::{ContainerImage, ContainerStats, ProcessList};
 use quorate_wire::status::{ApiError, Reason};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -30,7 +29,7 @@ pub type Chunks = BoxStream<'static, Result<Bytes, Fault>>;
 
 /// Runs containers. All operations are idempotent.
 ///
-/// `pull` and `wait` are cancel safe. The others are cancelled only while [`Runtime::probe`] fails.
+/// `pull`, `wait` and `stop` are cancel safe. The others are cancelled only while [`Runtime::probe`] fails.
 pub trait Runtime: Send + Sync + fmt::Debug {
     /// Which runtime it is.
     fn kind(&self) -> RuntimeKind;
@@ -82,6 +81,9 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         policy: Option<&'a StopPolicy>,
     ) -> BoxFuture<'a, Result<Observed, Fault>>;
 
+    /// Pauses or resumes the container if it is running, and returns its state. [`Runtime::stop`] also resumes it.
+    fn set_paused<'a>(&'a self, unit: &'a Unit, paused: bool) -> BoxFuture<'a, Result<Observed, Fault>>;
+
     /// Removes the container and its private data.
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>>;
 
@@ -107,10 +109,8 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         Box::pin(async { Ok(()) })
     }
 
-    /// Describes a running container. By default it shares the node's network.
-    fn details<'a>(&'a self, _work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {
-        Box::pin(async { Ok(Details { address: Some(Ipv4Addr::LOCALHOST.into()), ..Details::default() }) })
-    }
+    /// Describes a running container.
+    fn details<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>>;
 
     /// Subscribes to changes that [`Runtime::wait`] does not report, such as an operator pausing the container.
     fn changes(&self, _unit: &Unit) -> Option<watch::Receiver<()>> {
@@ -202,6 +202,13 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     /// Lists the processes of a running container.
     fn processes<'a>(&'a self, _unit: &'a Unit) -> BoxFuture<'a, Result<ProcessList, ApiError>> {
         Box::pin(async { Err(streams::unsupported("only Docker containers can list their processes")) })
+    }
+
+    /// Measures the resource usage of a running container.
+    fn container_stats<'a>(&'a self, _unit: &'a Unit) -> BoxFuture<'a, Result<ContainerStats, ApiError>> {
+        Box::pin(async {
+            Err(streams::unsupported("only Docker containers have stats: use quorate top tasks"))
+        })
     }
 
     /// Describes the image that a container was created from.

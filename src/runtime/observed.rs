@@ -1,6 +1,6 @@
 //! What a runtime reports about a container.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,6 +105,15 @@ pub struct Details {
     pub lost_holder: bool,
     /// The image's `SHELL`. Empty if it has none.
     pub shell: Vec<String>,
+    /// Whether it is paused.
+    pub paused: bool,
+}
+
+impl Details {
+    /// Those of a container that shares the node's network and has no image.
+    pub(crate) fn on_node(paused: bool) -> Self {
+        Self { address: Some(Ipv4Addr::LOCALHOST.into()), paused, ..Self::default() }
+    }
 }
 
 /// An image's `HEALTHCHECK`, which the engine runs.

@@ -8,6 +8,7 @@ mod dir;
 mod exec;
 mod logs;
 mod output;
+mod pause;
 mod terminal;
 pub mod user;
 
@@ -32,7 +33,7 @@ use tokio::sync::mpsc;
 use crate::config::{LogLimits, ShimCommand};
 use crate::fault::Fault;
 use crate::interface::Runtime;
-use crate::observed::{Cause, Counters, Exit, Observed, by_signal};
+use crate::observed::{Cause, Counters, Details, Exit, Observed, by_signal};
 use crate::proc::group_usage;
 use crate::shim::cgroup::{Cgroup, Limits};
 use crate::shim::reaper::{KILL_ATTEMPTS, KILL_INTERVAL};
@@ -214,13 +215,10 @@ impl ProcessRuntime {
         };
         let signal = Signal::from_str(&name).unwrap_or(Signal::SIGTERM);
         for (signal, timeout) in [(signal, grace), (Signal::SIGKILL, KILL_DEADLINE)] {
-            process.signal_group(signal).map_err(|errno| {
-                Fault::transient(format!(
-                    "cannot send {signal} to process group {}: {}",
-                    process.pid,
-                    errno.desc()
-                ))
-            })?;
+            signal_group(&process, signal)?;
+            if process.is_stopped() {
+                signal_group(&process, Signal::SIGCONT)?;
+            }
             tokio::select! {
                 ended = self.wait_for_end(unit) => return ended,
                 () = self.clock.sleep(timeout) => {}
@@ -228,6 +226,12 @@ impl ProcessRuntime {
         }
         Err(Fault::transient(format!("process group {} is still running after SIGKILL", process.pid)))
     }
+}
+
+fn signal_group(process: &Process, signal: Signal) -> Result<(), Fault> {
+    process.signal_group(signal).map_err(|errno| {
+        Fault::transient(format!("cannot send {signal} to process group {}: {}", process.pid, errno.desc()))
+    })
 }
 
 /// Derives the state of a process from its directory.
@@ -332,6 +336,14 @@ impl Runtime for ProcessRuntime {
         policy: Option<&'a StopPolicy>,
     ) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(self.end(unit, policy))
+    }
+
+    fn set_paused<'a>(&'a self, unit: &'a Unit, paused: bool) -> BoxFuture<'a, Result<Observed, Fault>> {
+        Box::pin(self.change_pause(unit, paused))
+    }
+
+    fn details<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {
+        Box::pin(async move { Ok(Details::on_node(self.is_paused(&work.unit))) })
     }
 
     fn usage<'a>(&'a self, units: &'a [Unit]) -> BoxFuture<'a, BTreeMap<TaskId, Counters>> {

@@ -177,6 +177,11 @@ impl Process {
         stat(self.pid).is_ok_and(is_it) && !self.is_of_another_boot()
     }
 
+    /// Whether a signal has stopped it.
+    pub(crate) fn is_stopped(&self) -> bool {
+        stat(self.pid).is_ok_and(|found| found == ('T', self.start_time))
+    }
+
     /// Whether it was started before the last reboot.
     pub(crate) fn is_of_another_boot(&self) -> bool {
         boot().is_ok_and(|boot| boot != self.boot)

@@ -26,6 +26,8 @@ impl From<&Report> for pb::TaskStatus {
             }),
             unknown: status.unknown,
             containers: status.containers.to_vec(),
+            suspension: status.suspension.into(),
+            control_done: status.control_done,
         }
     }
 }

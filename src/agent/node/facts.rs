@@ -36,6 +36,7 @@ pub(crate) fn gather(
 fn capabilities() -> BTreeSet<String> {
     let mut all = capability::supported();
     all.insert(capability::PREPARATION.to_owned());
+    all.insert(capability::CONTROL.to_owned());
     all.extend(
         quorate_runtime::emulators::installed().iter().flatten().map(|one| capability::emulation(one)),
     );

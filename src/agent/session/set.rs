@@ -155,7 +155,7 @@ impl Set {
         let desired = u16::try_from(number).ok().and_then(TaskState::from_number);
         let desired = desired
             .ok_or_else(|| format!("task {id} has unknown desired state {number}: upgrade this agent"))?;
-        let wanted = Wanted { desired, restarts_asked: assignment.restarts_asked };
+        let wanted = Wanted { desired, restarts_asked: assignment.restarts_asked, control: 0 };
         if let Some(old) = self.members.insert(id, wanted) {
             self.hash = self.hash.wrapping_sub(member_hash(id, old));
         }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     fn wanted(desired: TaskState) -> Wanted {
-        Wanted { desired, restarts_asked: 0 }
+        Wanted { desired, restarts_asked: 0, control: 0 }
     }
 
     fn message(applies_to: u64, tasks: &[u64], removals: &[u64], after: &[u64]) -> AssignmentSet {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_base::{Backoff, Clock, Rng, durable};
+use quorate_model::control::ContainerControl;
 use quorate_model::{Epoch, Name, TaskId};
 use quorate_wire::agent::{AssignedTask, Fence, StatePosition};
 use tokio::sync::watch;
@@ -42,6 +43,11 @@ impl TaskEntry {
     /// The record of one container.
     pub(crate) fn record_of(&self, container: &Name) -> &Record {
         self.members.records.get(container).unwrap_or(&self.record)
+    }
+
+    /// What users have asked of one container.
+    pub(crate) fn control_of(&self, container: &Name) -> ContainerControl {
+        self.assigned.control.of(container.as_str()).cloned().unwrap_or_default()
     }
 
     pub(crate) fn record_mut(&mut self, container: &Name) -> &mut Record {

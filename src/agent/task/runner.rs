@@ -1,10 +1,13 @@
 //! Drives one container: gets the next action from `step`, records and reports the status, then performs the action.
 
 mod client;
+mod control;
 mod group;
+mod hooks;
 mod mounts;
 mod operations;
 mod sandbox;
+mod stopping;
 mod watching;
 
 use std::sync::Arc;
@@ -36,6 +39,8 @@ pub(crate) struct Intent {
     pub(crate) desired: TaskState,
     pub(crate) removed: bool,
     pub(crate) restarts_asked: u32,
+    /// The generation of the control in the ledger. It only wakes the runners.
+    pub(crate) control: u32,
     /// Set if another agent runs this node's tasks. A run that began at or after this time is a duplicate.
     pub(crate) disowned: Option<Timestamp>,
     /// See [`View::halt`].
@@ -77,8 +82,8 @@ pub(crate) struct Runner {
     run_age: Option<Box<watching::RunAge>>,
     /// Since when the runtime has been unavailable to this task.
     unavailable: Option<Mono>,
-    /// Whether the preStop hook has run for the current run.
-    hook_done: bool,
+    /// How many stop hooks need not run again for the current run.
+    stop_hooks_done: usize,
     /// Whether the console has been connected since the container was created.
     has_console: bool,
     role: Role,
@@ -98,11 +103,13 @@ impl Runner {
         runtime: Arc<dyn Runtime>,
         intent: watch::Receiver<Intent>,
     ) -> Self {
-        let pull = workload.spec.containers.get(&unit.container).is_some_and(|spec| spec.image.is_some());
-        let role = workload.spec.containers.get(&unit.container).map_or(Role::Main, |spec| spec.role());
+        let spec = workload.spec.containers.get(&unit.container);
+        let pull = spec.is_some_and(|spec| spec.image.is_some());
+        let role = spec.map_or(Role::Main, |spec| spec.role());
         let restart = restart_policy(role, workload.spec.restart);
         let holds = Self::owns_holder(&workload);
-        let goal = Goal { desired: TaskState::Ready, removed: false, restart, pull, restarts_asked: 0 };
+        let post_start_hooks = spec.map_or(0, |spec| spec.options.post_start.len());
+        let goal = Goal { post_start_hooks, ..Goal::new(TaskState::Ready, restart, pull) };
         let backoff = FAULT_BACKOFF.delays(core.fork("trouble"));
         let id = unit.task;
         let fresh = core
@@ -131,7 +138,7 @@ impl Runner {
             checks: None,
             run_age: None,
             unavailable: None,
-            hook_done: false,
+            stop_hooks_done: 0,
             has_console: false,
             role,
             group: None,
@@ -144,7 +151,7 @@ impl Runner {
         // Fails once the worker has dropped its sender.
         while self.intent.has_changed().is_ok() {
             Box::pin(self.refresh_health()).await;
-            let Intent { desired, removed, restarts_asked, disowned, halt, unconfirmed } =
+            let Intent { desired, removed, restarts_asked, disowned, halt, unconfirmed, control: _ } =
                 *self.intent.borrow_and_update();
             if let Some(since) = disowned {
                 return Box::pin(self.give_up(since)).await;
@@ -193,6 +200,7 @@ impl Runner {
         let core = &self.core;
         let advance = |contents: &mut Contents| {
             let Some(entry) = contents.tasks.get_mut(&self.id) else { return (None, false) };
+            self.goal.control = entry.control_of(&self.unit.container);
             let own = entry.record_mut(&self.unit.container);
             let Step { mut record, action } = step(&self.goal, own, &self.view, now);
             let news = needs_report(&own.status, &record.status);
@@ -212,6 +220,7 @@ impl Runner {
             // After a crash the agent must not repeat a restart, or take the exit of a stopped batch for its result.
             let exit_is_no_result = record.is_interrupted() || !self.goal.restart.covers(false);
             let durable = record.restarts_done != own.restarts_done
+                || record.restart_generation != own.restart_generation
                 || (changed && action == Action::Stop && exit_is_no_result);
             let old = std::mem::replace(own, record);
             if let Some(new) = entry.members.records.get(&self.unit.container) {
@@ -227,7 +236,13 @@ impl Runner {
         if state.is_terminal() && action == Action::Rest {
             core.secrets.release(&self.unit);
         }
-        self.hook_done &= matches!(self.view.seen, None | Some(Observed::Running { .. }));
+        if !matches!(self.view.seen, None | Some(Observed::Running { .. })) {
+            self.stop_hooks_done = 0;
+        }
+        // A hook's result counts only after the inspection that shows whether its container still runs.
+        if self.view.seen.is_some() {
+            self.view.hook = None;
+        }
         if let Some((state, reason)) = settled
             && let Some(start) = self.start.take()
         {

@@ -4,15 +4,18 @@
 //! reports the returned [`Record`] and performs the [`Action`]. All node-local lifecycle rules are here: state
 //! transitions, in-place restarts, and rejection versus failure.
 
+mod control;
 pub(crate) mod group;
 mod halt;
 mod health;
 mod history;
+mod post_start;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::{Backoff, Timestamp, format_duration};
+use quorate_model::control::{ContainerControl, Suspension};
 use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, health::LEASE_LAPSED};
 pub use quorate_runtime::{Cause, Exit, Fault, FaultClass, Observed};
 
@@ -49,6 +52,19 @@ pub struct Goal {
     pub pull: bool,
     /// How often a user asked for a restart in place; only grows.
     pub restarts_asked: u32,
+    /// What users have asked of this container.
+    pub control: ContainerControl,
+    /// How many hooks run after each start.
+    pub post_start_hooks: usize,
+}
+
+impl Goal {
+    /// The goal of a container without hooks, of which nothing else was asked.
+    #[must_use]
+    pub fn new(desired: TaskState, restart: RestartPolicy, pull: bool) -> Self {
+        let control = ContainerControl::default();
+        Self { desired, removed: false, restart, pull, restarts_asked: 0, control, post_start_hooks: 0 }
+    }
 }
 
 /// The persisted state of a task.
@@ -62,6 +78,10 @@ pub struct Record {
     pub recent: Vec<Timestamp>,
     /// Completed user-requested restarts, persisted so that each happens once.
     pub restarts_done: u32,
+    /// The same for restarts of this container alone: the generation of the last one.
+    pub restart_generation: u32,
+    /// How many postStart hooks have succeeded in the current run.
+    pub post_start_done: u32,
     /// Recent exit times, oldest first. They delimit the runs in the log.
     pub ends: Vec<Timestamp>,
     /// Why the agent is stopping the current run: empty if it was asked to, or else the failure or a machine shutdown.
@@ -79,6 +99,8 @@ impl Record {
             retry_at: None,
             recent: Vec::new(),
             restarts_done: 0,
+            restart_generation: 0,
+            post_start_done: 0,
             ends: Vec::new(),
             stop_cause: None,
         }
@@ -114,6 +136,10 @@ pub struct View {
     pub throttled_pulls: u32,
     /// The health of a running container. `None` if nothing checks it.
     pub health: Option<Verdict>,
+    /// Whether a running container is paused.
+    pub paused: bool,
+    /// The result of the postStart hook that has just run.
+    pub hook: Option<Result<(), String>>,
     /// How a running container differs from its spec.
     pub drift: Option<&'static str>,
     /// Whether the runtime has stopped responding.
@@ -148,6 +174,12 @@ pub enum Action {
     Create,
     /// Start the container.
     Start,
+    /// Run the postStart hook with this index.
+    PostStart(usize),
+    /// Pause the container.
+    Pause,
+    /// Resume the paused container.
+    Unpause,
     /// Wait until the container exits or the desired state changes.
     AwaitExit,
     /// Wait this long, or until the desired state changes.
@@ -187,6 +219,8 @@ pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
     let latest_retry = now.saturating_add(goal.restart.max_delay);
     transition.record.retry_at = transition.record.retry_at.map(|at| at.min(latest_retry));
     transition.record.recent.iter_mut().for_each(|at| *at = (*at).min(now));
+    // Generations go back when the cluster is restored from a backup.
+    transition.record.restart_generation = record.restart_generation.min(goal.control.restart_generation);
     if let Some(kind) = view.done {
         transition.event(kind, None, "");
     }
@@ -195,6 +229,7 @@ pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
         None => transition.decide(view),
     };
     transition.reset_health_if_down();
+    transition.confirm_control(view);
     if needs_report(&record.status, &transition.record.status) {
         transition.record.status.at = now;
     }
@@ -240,6 +275,7 @@ impl Transition<'_> {
     /// Whether a user-requested restart is pending.
     fn is_restart_due(&self) -> bool {
         self.goal.restarts_asked > self.record.restarts_done
+            || self.goal.control.restart_generation > self.record.restart_generation
     }
 
     /// Whether the container must not run any more.
@@ -264,6 +300,9 @@ impl Transition<'_> {
         if view.started {
             self.begin_run();
         }
+        if let Some(action) = self.follow_stop(seen) {
+            return action;
+        }
         if self.is_restart_due() { self.restart(seen, view) } else { self.advance(seen, view) }
     }
 
@@ -274,7 +313,7 @@ impl Transition<'_> {
         }
         // An interrupted run keeps its stop cause until the next start, so a fault after it belongs to that start.
         let is_stopping_run = self.record.stop_cause.is_some() && !self.record.is_interrupted();
-        if self.is_winding_down() || self.is_restart_due() || is_stopping_run {
+        if self.is_winding_down() || self.is_restart_due() || is_stopping_run || self.may_be_pausing() {
             return self.cannot_end(fault);
         }
         self.cannot_advance(fault, view.throttled_pulls)
@@ -319,7 +358,10 @@ impl Transition<'_> {
             self.event(TaskEventKind::Stopping, None, "restart requested");
             return Action::Stop;
         }
+        // The managers take every counted restart beyond `restarts_asked` for a crash.
+        let is_counted = self.goal.restarts_asked > self.record.restarts_done;
         self.record.restarts_done = self.goal.restarts_asked;
+        self.record.restart_generation = self.goal.control.restart_generation;
         self.record.stop_cause = None;
         if !self.may_have_run() {
             // It is about to start anyway; the next attempt comes at once.
@@ -334,7 +376,7 @@ impl Transition<'_> {
         }
         let status = &mut self.record.status;
         status.running_since = None;
-        status.restarts = status.restarts.saturating_add(1);
+        status.restarts = status.restarts.saturating_add(is_counted.into());
         self.reason("restart requested");
         self.event(TaskEventKind::Restarting, None, "as requested");
         self.record.retry_at = Some(self.now);
@@ -441,11 +483,25 @@ impl Transition<'_> {
             self.record.stop_cause = None;
             self.record.status.instance = Arc::clone(instance);
             self.record.status.running_since = Some(since.unwrap_or(self.now));
+            self.record.post_start_done = 0;
+        } else {
+            self.record_hook(view);
         }
-        self.set_health(view.health.as_ref());
+        let must_stop = self.lease_lapsed || self.record.stop_cause.is_some();
+        if !must_stop && let Some(action) = self.follow_pause(view) {
+            return action;
+        }
+        let hook = self.next_hook();
+        if hook.is_none() {
+            self.set_health(view.health.as_ref());
+        }
         let Some(cause) = self.cause_to_stop(view) else {
+            // A pause waits for the hooks, which would time out in it. The reason stays: it may be why pausing fails.
+            if hook.is_none() && self.wants(Suspension::Paused) {
+                return Action::Pause;
+            }
             self.reason(view.drift.unwrap_or_default());
-            return Action::AwaitExit;
+            return hook.unwrap_or(Action::AwaitExit);
         };
         self.reason(&cause);
         self.event(TaskEventKind::Stopping, None, &cause);
@@ -478,7 +534,10 @@ impl Transition<'_> {
     /// Starts a container that exists, unless something holds it back.
     fn start(&mut self, view: &View) -> Action {
         self.raise(TaskState::Ready);
-        if self.goal.desired < TaskState::Running || view.halt.is_some() {
+        if self.wants(Suspension::Stopped) {
+            return self.stay_stopped();
+        }
+        if self.goal.desired < TaskState::Running || view.halt.is_some() || self.goal.control.ends_task {
             return Action::Rest;
         }
         let never_restarts = !self.goal.restart.covers(true);

@@ -241,6 +241,7 @@ impl Worker {
         if let Some(entry) = contents.tasks.get_mut(&new.id) {
             entry.assigned.desired = entry.assigned.desired.max(new.desired);
             entry.assigned.restarts_asked = entry.assigned.restarts_asked.max(new.restarts_asked);
+            entry.assigned.control = new.control;
             self.reconcile(entry, new.observed, new.observed_seq, complete);
             return true;
         }
@@ -287,8 +288,11 @@ impl Worker {
         } else {
             self.core.reporter.report(entry.assigned.id, status.clone());
         }
-        if let Some(workload) = &entry.assigned.workload {
+        if let Some(workload) = entry.assigned.workload.clone() {
             entry.members = Members::new(&workload.spec.containers, &entry.record);
+            for name in workload.spec.containers.keys() {
+                entry.record_mut(name).restart_generation = entry.control_of(name).restart_generation;
+            }
             self.may_need_lease.fetch_or(workload.spec.single_instance, Relaxed);
         }
         contents.tasks.insert(entry.assigned.id, entry);
@@ -450,6 +454,7 @@ fn intent_of(entry: &TaskEntry) -> Intent {
         desired: assigned.desired,
         removed: false,
         restarts_asked: assigned.restarts_asked,
+        control: assigned.control.generation(),
         disowned: None,
         halt: None,
         unconfirmed: false,

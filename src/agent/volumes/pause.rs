@@ -37,6 +37,11 @@ impl Pauses {
         lock(&self.ends).get(&task).is_some_and(|end| end.is_none_or(|end| end >= start))
     }
 
+    /// Waits for the current pause to end. No other begins while the guard lives.
+    pub(crate) async fn exclude(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        Arc::clone(&self.turn).lock_owned().await
+    }
+
     fn record(&self, writers: &[Writer], end: Option<Mono>, clock: &Clock) {
         let mut ends = lock(&self.ends);
         ends.retain(|_, end| end.is_none_or(|end| clock.monotonic().since(end) < REMEMBERED));
@@ -65,7 +70,7 @@ impl Volumes {
         state: &Shared<T>,
         work: fn(&mut T, Check<'_>) -> Result<(), ApiError>,
     ) -> Result<Mono, ApiError> {
-        let only_pause = Arc::clone(&self.pauses.turn).lock_owned().await;
+        let only_pause = self.pauses.exclude().await;
         // Without the turn of its volume, no container starts.
         let mut turns = Vec::new();
         for name in volumes {

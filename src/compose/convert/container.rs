@@ -4,6 +4,7 @@ use std::path::Path;
 
 use quorate_model::Name;
 use quorate_model::container::STOP_SIGNALS;
+use quorate_model::stack::CONTAINER_SERVICE_LABEL;
 
 use super::{Context, Draft, builds, copy, deploy, literal, swarm};
 use crate::Build;
@@ -46,12 +47,7 @@ pub(super) fn image<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, container: 
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     let service = draft.service;
-    let entrypoint = service.at("entrypoint");
-    if entrypoint.is_list() && entrypoint.items().iter().all(Node::is_empty) {
-        draft.job.set("engine.noEntrypoint", entrypoint.with(true));
-    } else {
-        copy(service, &mut draft.job, &[("entrypoint", "command")]);
-    }
+    entrypoint(service, &mut draft.job);
     for (name, value) in service.at("environment").entries().filter(|(_, value)| !value.is_null()) {
         let value = swarm::template(cx, draft, value);
         *draft.job.slot("env").slot(name) = value;
@@ -78,6 +74,16 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     super::devices::reservations(cx, draft);
     health(cx, draft);
     stop(cx, draft);
+}
+
+/// Converts the `entrypoint` of a service or hook.
+pub(super) fn entrypoint(owner: &Node, container: &mut Node) {
+    let entrypoint = owner.at("entrypoint");
+    if entrypoint.is_list() && entrypoint.items().iter().all(Node::is_empty) {
+        container.set("engine.noEntrypoint", entrypoint.with(true));
+    } else {
+        copy(owner, container, &[("entrypoint", "command")]);
+    }
 }
 
 fn resolver(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
@@ -115,8 +121,7 @@ fn as_under_compose(cx: &Context<'_>, Draft { name, service, job }: &mut Draft<'
         job.put("engine.imageShell", true);
     }
     // Docker Compose itself acts only on containers that have more of its labels.
-    let labels =
-        [("com.docker.compose.project", cx.model.name.as_str()), ("com.docker.compose.service", *name)];
+    let labels = [("com.docker.compose.project", cx.model.name.as_str()), (CONTAINER_SERVICE_LABEL, *name)];
     for (key, value) in labels.into_iter().filter(|_| !deploy::is_for_swarm(cx, service)) {
         *job.slot("containerLabels").slot(key) = service.with(value);
     }
@@ -244,12 +249,5 @@ fn stop(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
                 format!("the image's signal is sent; use one of {}", STOP_SIGNALS.join(", ")),
             );
         }
-    }
-    if let Some((first, others)) = service.at("pre_stop").items().split_first() {
-        copy(first, job, &[("command", "stop.preStop.exec")]);
-        job.put("stop.preStop.timeout", "5m");
-        others.iter().for_each(|hook| {
-            cx.report.unsupported(hook, "only the first hook runs; combine them with sh -c")
-        });
     }
 }

@@ -7,8 +7,8 @@ use quorate_jobfile::{LoadOptions, is_container_field, load_sources};
 use quorate_model::{Name, RestartCondition};
 
 use super::{
-    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SHARED_PATHS, container, copy, data, deploy, mounts,
-    neighbors, networks, ports, protection, traefik,
+    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SHARED_PATHS, container, copy, data, deploy, hooks,
+    machine, mounts, neighbors, networks, ports, protection, proxies, traefik,
 };
 use crate::keys::{KEYS, Support};
 use crate::load::merge;
@@ -44,6 +44,8 @@ pub(super) fn all(cx: &mut Context<'_>) {
         let mut draft = start(cx, name, names::slug(MAIN));
         deploy::apply(cx, &mut draft);
         neighbors::apply(cx, &mut draft);
+        machine::join_group(cx, &mut draft);
+        proxies::mark_exempt(cx, &mut draft);
         networks::join(cx, &mut draft);
         ports::apply(cx, &mut draft);
         traefik::apply(cx, &mut draft);
@@ -83,8 +85,11 @@ fn start<'a>(cx: &mut Context<'a>, name: &'a str, container_name: Name) -> Draft
     }
     container::image(cx, &mut draft, container_name);
     container::apply(cx, &mut draft);
+    hooks::commands(cx, &mut draft);
     data::refer(cx, &mut draft);
     mounts::apply(cx, &mut draft);
+    machine::name_container(cx, &mut draft);
+    proxies::relay_labels(cx, &mut draft);
     draft
 }
 
@@ -102,6 +107,11 @@ fn add_sidecar<'a>(cx: &mut Context<'a>, host: &mut Draft<'a>, name: &'a str) {
     deploy::dependencies(cx, host, service);
     job.remove("service");
     job.put("hook", "sidecar");
+    for (key, container) in hooks::pre_start(cx, name, &job) {
+        // At the same order, a prestart container comes before a sidecar.
+        job.set("order", container.at("order").clone());
+        *host.job.slot("containers").slot(&key) = container;
+    }
     if let Some(volumes) = job.remove("volumes") {
         merge::deep(host.job.slot("volumes"), volumes);
     }
@@ -121,6 +131,8 @@ pub(super) fn extend(cx: &mut Context<'_>, target: &mut Node, owner: &Node) {
     } else if cx.report.afford(fields, fields.weight()) {
         merge::deep(target, fields.clone());
         drop_nulls(target);
+        // A setting of the conversion, and no job field.
+        target.remove(machine::ONE_MACHINE);
     }
 }
 
@@ -135,7 +147,7 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
     }
     *job.slot("labels").slot(SERVICE_LABEL) = service.with(name);
     if cx.is_current() {
-        *job.slot("labels").slot(FORM_LABEL) = service.with("2");
+        *job.slot("labels").slot(FORM_LABEL) = service.with(cx.cluster.edition.label());
     }
     extend(cx, &mut job, &model.root);
     job.retain(&|key, _| ![SHARED_PATHS, HTTPS_ROUTES, MIDDLEWARES].contains(&key));
@@ -155,6 +167,12 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
     }
     if job.get("image").is_none() && job.get("runtime").is_none() {
         return cx.report.error(service, "the service needs an image or a build");
+    }
+    for (key, mut container) in hooks::pre_start(cx, name, &job) {
+        if let Some(extension) = job.slot("containers").remove(&key) {
+            merge::deep(&mut container, extension);
+        }
+        *job.slot("containers").slot(&key) = container;
     }
     if let Some(mut containers) = job.remove("containers") {
         let mut main = job.clone();

@@ -38,6 +38,7 @@ impl Canonical<'_> {
                 _ if self.report.is_full() => return,
                 Some(_) if child.is_null() || child.tag == Tag::Reset => Ok(()),
                 Some(key) => self.value(child, key),
+                None if prefix == keys::PRE_START && keys::find(keys::SERVICE, name).is_some() => Ok(()),
                 None => Err(unknown(prefix, name)),
             };
             if let Err(message) = result {
@@ -55,6 +56,7 @@ impl Canonical<'_> {
         }
         match key.shape {
             Shape::Any => {}
+            Shape::Group if key.in_service() == "develop" => self.watched_paths(node),
             Shape::Group => self.group(node, &key.prefix()),
             Shape::Named => self.named(node, key)?,
             Shape::Records => self.records(node, key),
@@ -72,6 +74,10 @@ impl Canonical<'_> {
             }
             Shape::Command | Shape::Texts | Shape::Paths => {
                 let mut items = one_or_many(node);
+                if key.in_service() == "dns" {
+                    // As in Compose, a variable that is not set names no server.
+                    items.retain(|item| !item.is_empty());
+                }
                 for item in &mut items {
                     let shape = if key.shape == Shape::Paths { Shape::Path } else { Shape::Text };
                     self.scalar(item, shape).unwrap_or_else(|message| self.report.error(item, message));
@@ -171,6 +177,14 @@ impl Canonical<'_> {
         }
     }
 
+    /// Resolves what depends on the file's directory. [`checked_develop`] does the rest, and reports the mistakes.
+    fn watched_paths(&self, develop: &mut Node) {
+        for rule in develop.each_mut("watch") {
+            rule.retain(&|name, value| name != "path" || !value.is_empty());
+            let _reported_later = rule.entry_mut("path").map(|path| self.scalar(path, Shape::Path));
+        }
+    }
+
     fn mount_paths(&mut self, mount: &mut Node) {
         if mount.at("type").text() == "bind" && mount.get("source").is_some() {
             let source = mount.slot("source");
@@ -180,6 +194,18 @@ impl Canonical<'_> {
             target.value = join(Path::new(""), target.text()).display().to_string().into();
         }
     }
+}
+
+/// A service's `develop` in its canonical form.
+pub(crate) fn checked_develop(service: &Node, directory: &Path, report: &mut Report) -> Node {
+    let mut develop = service.at("develop").clone();
+    for rule in develop.each_mut("watch") {
+        if let Some(older_spelling) = rule.remove("x-initialSync") {
+            rule.put_default("initial_sync", older_spelling.value);
+        }
+    }
+    Canonical { directory, home: None, report }.group(&mut develop, "services.*.develop.");
+    develop
 }
 
 fn one_or_many(node: &Node) -> Vec<Node> {
@@ -200,9 +226,9 @@ fn hosts(node: &mut Node) -> Result<(), String> {
         }
     }
     for item in if node.is_map() { Vec::new() } else { one_or_many(node) } {
-        let (host, address) =
+        let (host, addresses) =
             item.text().split_once(['=', ':']).ok_or("expected entries such as db=192.0.2.10")?;
-        entries.push(entry(&item, host, address));
+        entries.extend(addresses.split(',').map(|address| entry(&item, host, address)));
     }
     node.value = Value::List(entries);
     Ok(())

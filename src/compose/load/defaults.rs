@@ -16,15 +16,23 @@ pub(super) fn of_project(
     environment: &Environment,
     report: &mut Report,
 ) {
-    let mut lookup =
-        |at: &Node, name: &str| environment.get(name).filter(|value| report.afford(at, value.len())).cloned();
+    let mut lookup = |at: &Node, name: &str, is_secret: bool| {
+        let value = environment.get(name).filter(|value| report.afford(at, value.len()))?;
+        if !is_secret {
+            report.sources.add_variable(name, value);
+        }
+        Some(value.clone())
+    };
     let mut inherit = |pairs: Option<&mut Node>| {
         for (name, node) in pairs.into_iter().flat_map(Node::entries_mut).filter(|(_, node)| node.is_null()) {
-            node.value = lookup(node, name).map(Into::into).unwrap_or_default();
+            node.value = lookup(node, name, false).map(Into::into).unwrap_or_default();
         }
     };
     for service in project.each_mut("services") {
         inherit(service.entry_mut("environment"));
+        for hooks in ["pre_start", "post_start", "pre_stop"] {
+            service.each_mut(hooks).into_iter().for_each(|hook| inherit(hook.entry_mut("environment")));
+        }
         if let Some(build) = service.entry_mut("build").filter(|build| build.is_map()) {
             build.put_default("context", directory.display().to_string());
             inherit(build.entry_mut("args"));
@@ -33,7 +41,7 @@ pub(super) fn of_project(
     }
     for kind in ["secrets", "configs"] {
         for data in project.each_mut(kind) {
-            if let Some(value) = lookup(data, data.at("environment").text()) {
+            if let Some(value) = lookup(data, data.at("environment").text(), kind == "secrets") {
                 data.put_default("content", value);
             }
         }
@@ -111,6 +119,7 @@ pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &
                 environment.get(name).cloned().or_else(|| service.at(target).entry(name)?.scalar().ok())
             };
             if let Some(source) = files.source(path, item, report) {
+                report.sources.add_file(&source);
                 dotenv::parse(&source, format.text() == "raw", &outer, &mut values, report);
             }
         }

@@ -235,7 +235,9 @@ pub(super) fn check_container(view: &State, task: &Task, name: &str) -> Result<(
 fn never_restarted(task: &Task, container: &str) -> bool {
     let mut all = task.status.containers.iter();
     let own = all.find(|one| if container.is_empty() { one.hook.is_empty() } else { one.name == container });
-    own.map_or(task.status.restarts, |one| one.restarts) == 0 && task.restarts_asked == 0
+    // Restarts through the task's control are not counted.
+    let is_controlled = task.control().generation() > 0;
+    own.map_or(task.status.restarts, |one| one.restarts) == 0 && task.restarts_asked == 0 && !is_controlled
 }
 
 fn predecessor(view: &State, task: &Task) -> Result<Arc<Task>, ApiError> {

@@ -144,6 +144,8 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             }),
             unknown: value.unknown,
             containers: value.containers.into(),
+            suspension: value.suspension.try_into().unwrap_or_default(),
+            control_done: value.control_done,
         })
     }
 }

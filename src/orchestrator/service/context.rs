@@ -38,7 +38,8 @@ pub(super) struct Context<'a> {
     pub(super) min_healthy: Duration,
     /// The dependencies that hold back the newest version.
     pub(super) unmet_dependencies: Vec<String>,
-    /// Deadlines count no earlier time: the deployment was not running, or there may have been no leader.
+    /// Deadlines count no earlier time: the deployment was not running, a user had paused a new task, or there
+    /// may have been no leader.
     pub(super) deadlines_from: Timestamp,
     /// When the tasks' statuses can be trusted, unless a node is suspected.
     confirmed_at: Timestamp,
@@ -55,6 +56,7 @@ impl<'a> Context<'a> {
         let is_initial = deployment.is_some_and(|deployment| deployment.initial);
         let default_min_healthy = if is_initial { FIRST_MIN_HEALTHY } else { MIN_HEALTHY };
         let resumed_at = Timestamp::from_millis(deployment.map_or(0, |deployment| deployment.resumed_ms));
+        let suspended_until = deployment.and_then(|_| suspended_until(view, job, now)).unwrap_or_default();
         let has_suspects = !tick.suspected.is_empty()
             && view.tasks_of(job.id).any(|task| task.is_live() && tick.suspects(task));
         Self {
@@ -71,7 +73,7 @@ impl<'a> Context<'a> {
             rebalance: view.running_rebalance(job.id),
             min_healthy: update.min_healthy.unwrap_or(default_min_healthy),
             unmet_dependencies: view.unmet_dependencies(job),
-            deadlines_from: tick.takeover.at.max(resumed_at),
+            deadlines_from: tick.takeover.at.max(resumed_at).max(suspended_until),
             confirmed_at: confirmed_at(view, job, tick.takeover, now),
             has_suspects,
             wake_at: Cell::new(None),
@@ -86,6 +88,15 @@ impl<'a> Context<'a> {
     pub(super) fn is_global(&self) -> bool {
         self.spec.kind.is_global()
     }
+}
+
+/// Until when a user may have kept a task of the newest version from becoming healthy.
+fn suspended_until(view: &State, job: &Job, now: Timestamp) -> Option<Timestamp> {
+    let controlled =
+        view.tasks_of(job.id).filter(|task| task.control().generation() > 0 && job.is_current(task.version));
+    let until = controlled
+        .filter_map(|task| if task.status.is_suspended() { Some(now) } else { Some(task.edit.as_ref()?.at) });
+    until.max()
 }
 
 /// Agents have a stretched lease to report to a new leader what it has missed about the tasks that were already up.

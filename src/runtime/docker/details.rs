@@ -47,6 +47,7 @@ impl DockerRuntime {
                 .or_else(|| address(connected))
                 .filter(|_| self.is_local()),
             shell: container.config.as_ref().and_then(|config| config.shell.clone()).unwrap_or_default(),
+            paused: super::pause::is_paused(&container),
             impaired: impairment(&container, connected),
             lost_holder: main.is_some()
                 && holder::run_of(&container)
@@ -65,7 +66,7 @@ impl DockerRuntime {
             let never = RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: None };
             let update =
                 ContainerUpdateBody { restart_policy: Some(never), ..ContainerUpdateBody::default() };
-            let result = self.engine().await?.update_container(&work.unit.to_string(), update).await;
+            let result = self.engine().await?.update_container(&self.names.of(&work.unit), update).await;
             tracing::warn!(unit = %work.unit, ?result, "removing the engine's restart policy from the container");
         }
         Ok(())

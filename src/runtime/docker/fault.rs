@@ -43,6 +43,8 @@ pub(super) enum Operation<'a> {
     Start,
     /// Signalling a container.
     Stop,
+    /// Pausing or resuming a container.
+    Pause,
     /// Removing a container.
     Remove,
     /// Importing the holder's image.
@@ -120,6 +122,7 @@ impl Operation<'_> {
             Self::Create(_) => "cannot create the container".to_owned(),
             Self::Start => "cannot start".to_owned(),
             Self::Stop => "cannot stop the container".to_owned(),
+            Self::Pause => "cannot pause or resume the container".to_owned(),
             Self::Remove => "cannot remove the container".to_owned(),
             Self::Holder => "cannot import the image that holds task networks".to_owned(),
             Self::Network(name) => format!("cannot join network {name}"),

@@ -51,6 +51,7 @@ pub(super) fn apply_container(
         health,
         // The runner runs hooks and delivers secrets, configs and registry credentials.
         stop: _,
+        post_start: _,
         secrets: _,
         configs: _,
         image_pull: _,

@@ -6,8 +6,9 @@
 use quorate_model::{
     ContainerSpec, JobSpec, RuntimeKind, Volume,
     options::{
-        BackupOptions, ContainerOptions, EngineOptions, ImagePullOptions, JobOptions, LogOptions,
-        MountOptions, NetworkOptions, Route, RouteTls, SecurityOptions, TaskOptions, VolumeOptions,
+        BackupOptions, ContainerOptions, EngineOptions, Hook, ImagePullOptions, JobOptions, LogOptions,
+        MountOptions, NetworkOptions, Route, RouteTls, SecurityOptions, StopOptions, TaskOptions,
+        VolumeOptions,
     },
     protection::is_directory,
 };
@@ -287,10 +288,17 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
         groups: _,
         tty: _,
         expand_variables: _,
-        // Probes and hooks reach only the task itself.
+        // Probes reach only the task itself.
         health: _,
-        stop: _,
+        stop,
+        post_start,
     } = options;
+    let is_privileged =
+        |Hook { privileged, exec: _, timeout: _, user: _, workdir: _, env: _ }: &Hook| *privileged;
+    let stops_privileged = stop
+        .iter()
+        .flat_map(|StopOptions { pre_stop, hooks }| pre_stop.iter().chain(hooks))
+        .any(is_privileged);
     let log_driver =
         logs.as_ref().is_some_and(|LogOptions { driver, options: _, max_size: _, max_files: _ }| {
             !LOCAL_LOG_DRIVERS.contains(&driver.as_str())
@@ -300,6 +308,8 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
     security.iter().flat_map(of_security).chain(engine).chain(mount_options.iter().flat_map(of_mount)).chain(
         [
             (!devices.is_empty(), Permission::UseHostDevice, "devices"),
+            (post_start.iter().any(is_privileged), Permission::UseHostPrivileged, "postStart"),
+            (stops_privileged, Permission::UseHostPrivileged, "stop"),
             (pid == "host", Permission::UseHostNamespace, "pid"),
             (ipc == "host", Permission::UseHostNamespace, "ipc"),
             (log_driver, Permission::UseHostDriver, "logs.driver"),
@@ -331,7 +341,7 @@ fn of_mount(options: &MountOptions) -> [Field; 2] {
     ]
 }
 
-fn of_engine(engine: &EngineOptions) -> [Field; 10] {
+fn of_engine(engine: &EngineOptions) -> [Field; 11] {
     let EngineOptions {
         oci_runtime,
         oom_score_adjust,
@@ -343,6 +353,7 @@ fn of_engine(engine: &EngineOptions) -> [Field; 10] {
         device_rules,
         device_requests,
         storage_options,
+        container_name,
         stdin_open: _,
         no_entrypoint: _,
         domain_name: _,
@@ -366,6 +377,8 @@ fn of_engine(engine: &EngineOptions) -> [Field; 10] {
         (!cgroup_parent.is_empty(), Permission::UseHostNamespace, "engine.cgroupParent"),
         (!uts.is_empty(), Permission::UseHostNamespace, "engine.uts"),
         (!userns.is_empty(), Permission::UseHostNamespace, "engine.userns"),
+        // The engine's names are common to all namespaces, so they take the same permission as its socket.
+        (!container_name.is_empty(), Permission::UseHostMount, "engine.containerName"),
         (!device_rules.is_empty(), Permission::UseHostDevice, "engine.deviceRules"),
         (!device_requests.is_empty(), Permission::UseHostDevice, "engine.deviceRequests"),
     ]

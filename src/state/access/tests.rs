@@ -129,6 +129,10 @@ fn security(spec: &mut JobSpec) -> &mut SecurityOptions {
     options(spec).security.get_or_insert_default()
 }
 
+fn privileged_hook() -> quorate_model::options::Hook {
+    quorate_model::options::Hook { exec: words("true"), privileged: true, ..Default::default() }
+}
+
 fn named(spec: &mut JobSpec, source: &str, device: Option<&str>) {
     let driver_options = device.map(|path| ("device".to_owned(), path.to_owned())).into_iter().collect();
     let options = VolumeOptions { driver_options, ..VolumeOptions::default() };
@@ -140,7 +144,7 @@ fn each_sensitive_field_needs_its_own_permission() {
     let mut lab = Lab::newest();
     lab.job(edited(|s| named(s, "default_host", Some("/")))).unwrap();
     let base = Grants::of(&custom("*", "job volume", "default").rules);
-    let table: [(Edit, Option<Permission>); 19] = [
+    let table: [(Edit, Option<Permission>); 22] = [
         (|s| s.containers.values_mut().for_each(|c| c.runtime = RuntimeKind::Process), Some(UseHostProcess)),
         (|s| s.volumes = [(s.name.clone(), Volume::Bind { source: "/".into() })].into(), Some(UseHostMount)),
         (|s| named(s, "default_data", Some("/")), Some(UseHostDriver)),
@@ -149,6 +153,12 @@ fn each_sensitive_field_needs_its_own_permission() {
         (|s| named(s, "data", None), Some(UseVolume)),
         (|s| named(s, "default_data", None), None),
         (|s| security(s).privileged = true, Some(UseHostPrivileged)),
+        (|s| options(s).post_start.push(privileged_hook()), Some(UseHostPrivileged)),
+        (
+            |s| options(s).stop.get_or_insert_default().pre_stop = Some(privileged_hook()),
+            Some(UseHostPrivileged),
+        ),
+        (|s| options(s).stop.get_or_insert_default().hooks.push(privileged_hook()), Some(UseHostPrivileged)),
         (|s| security(s).options = words("systempaths=unconfined"), Some(UseHostPrivileged)),
         (|s| security(s).options = words("no-new-privileges=true"), None),
         (|s| security(s).cap_add = words("SYS_ADMIN"), Some(UseHostCapability)),

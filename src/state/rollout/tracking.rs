@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_model::{
     CrashStreak, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState, TaskStatus,
-    Tracking,
+    Tracking, control::Control,
 };
 
 use super::SlotHeads;
@@ -104,6 +104,8 @@ pub(crate) fn inherit(
     // A move is another attempt too, even if it begins before the failure of its predecessor is known.
     let is_retry = attempt > 0 || role == SlotRole::Surge || is_interrupted_retry(previous);
     let follows_failure = same_release && is_retry && !previous.status.is_ready();
+    let runs_alike = primary.version == version || job.is_some_and(|job| job.is_current(primary.version));
+    let keeps_control = runs_alike && primary.desired < TaskState::Remove;
     let hints = PlacementHints {
         volume_node: primary.node.filter(|_| mounted).or(primary.tracking.volume_node()),
         claim: primary.node.or(primary.tracking.claim()).filter(|_| claims),
@@ -113,6 +115,7 @@ pub(crate) fn inherit(
             .tracking
             .crash_streak()
             .filter(|_| same_release && previous.desired < TaskState::Remove),
+        control: if keeps_control { crate::control::inherited(state, primary) } else { Control::default() },
         ..PlacementHints::default()
     };
     Tracking {

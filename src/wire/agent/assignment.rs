@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    InvalidList, JobSpec, JobVersion, Name, Slot, Task, TaskId, TaskState, TraceContext, proto::by_text,
+    InvalidList, JobSpec, JobVersion, Name, Slot, Task, TaskId, TaskState, TraceContext, control::Control,
+    proto::by_text,
 };
 use quorate_state::State;
 use xxhash_rust::xxh3::xxh3_64;
@@ -34,6 +35,8 @@ pub struct AssignedTask {
     pub observed_seq: u64,
     /// How often a user asked for a restart in place.
     pub restarts_asked: u32,
+    /// What users have asked of its containers.
+    pub control: Control,
     /// Trace that the edit which made the task belongs to.
     pub trace: Option<TraceContext>,
 }
@@ -61,6 +64,7 @@ pub fn bare_assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
         observed_state: task.status.state.number().into(),
         observed_seq: task.status.seq,
         restarts_asked: task.restarts_asked,
+        control: task.control().to_message(),
         traceparent: job.trace_of(task).map(|trace| trace.to_string()).unwrap_or_default(),
         ..pb::Assignment::default()
     })
@@ -133,6 +137,7 @@ impl TryFrom<pb::Assignment> for AssignedTask {
             observed,
             observed_seq: value.observed_seq,
             restarts_asked: value.restarts_asked,
+            control: value.control.into(),
             trace: TraceContext::parse(&value.traceparent),
         })
     }
@@ -153,13 +158,19 @@ pub struct Wanted {
     pub desired: TaskState,
     /// How often a user asked for a restart in place.
     pub restarts_asked: u32,
+    /// The generation of the task's control. Older agents do not know it, so hashes and held sets leave it out.
+    pub control: u32,
 }
 
 impl Wanted {
     /// Extracts it from a task.
     #[must_use]
     pub fn of(task: &Task) -> Self {
-        Self { desired: task.desired, restarts_asked: task.restarts_asked }
+        Self {
+            desired: task.desired,
+            restarts_asked: task.restarts_asked,
+            control: task.control().generation(),
+        }
     }
 
     /// Encodes it as a member of an agent's set.
@@ -176,7 +187,7 @@ impl Wanted {
     #[must_use]
     pub fn from_held(held: &pb::HeldTask) -> Option<(TaskId, Self)> {
         let desired = TaskState::from_number(u16::try_from(held.desired_state).ok()?)?;
-        Some((TaskId(held.task_id), Self { desired, restarts_asked: held.restarts_asked }))
+        Some((TaskId(held.task_id), Self { desired, restarts_asked: held.restarts_asked, control: 0 }))
     }
 }
 

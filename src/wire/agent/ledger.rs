@@ -16,6 +16,7 @@ impl From<&AssignedTask> for pb::Assignment {
             observed_state: value.observed.number().into(),
             observed_seq: value.observed_seq,
             restarts_asked: value.restarts_asked,
+            control: value.control.to_message(),
             traceparent: value.trace.map(|trace| trace.to_string()).unwrap_or_default(),
             ..Self::default()
         }
@@ -75,6 +76,7 @@ mod tests {
             observed: TaskState::Assigned,
             observed_seq: 9,
             restarts_asked: 2,
+            control: Some(quorate_model::control::TaskControl { generation: 3, ..Default::default() }).into(),
             trace: TraceContext::parse("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"),
         };
         assert_eq!(AssignedTask::try_from(pb::Assignment::from(&task)), Ok(task));

@@ -17,7 +17,7 @@ use crate::{
 pub const HIDDEN: &str = "<hidden: needs write job>";
 
 /// A mapping with confidential values, and its path below the container or volume.
-type Mapping<'a> = (&'static str, &'a mut BTreeMap<String, String>);
+type Mapping<'a> = (&'a str, &'a mut BTreeMap<String, String>);
 
 const CONTAINER_LABELS: &str = "options.containerLabels";
 const ENV: &str = "env";
@@ -27,6 +27,9 @@ const PROBE_HEADERS: [&str; 3] = [
     "options.health.liveness.http.headers",
     "options.health.startup.http.headers",
 ];
+const POST_START: &str = "options.postStart";
+const PRE_STOP: &str = "options.stop.preStop";
+const STOP_HOOKS: &str = "options.stop.hooks";
 const DRIVER_OPTIONS: &str = "named.options.driverOptions";
 
 /// Replaces the confidential values of a job with [`HIDDEN`].
@@ -99,6 +102,17 @@ fn visit_container(container: &mut ContainerSpec, mut each: impl FnMut(Mapping<'
     if let Some(logs) = &mut options.logs {
         each((LOG_OPTIONS, &mut logs.options));
     }
+    for (index, hook) in options.post_start.iter_mut().enumerate() {
+        each((format!("{POST_START}[{index}].{ENV}").as_str(), &mut hook.env));
+    }
+    if let Some(stop) = &mut options.stop {
+        if let Some(hook) = &mut stop.pre_stop {
+            each((format!("{PRE_STOP}.{ENV}").as_str(), &mut hook.env));
+        }
+        for (index, hook) in stop.hooks.iter_mut().enumerate() {
+            each((format!("{STOP_HOOKS}[{index}].{ENV}").as_str(), &mut hook.env));
+        }
+    }
     let Some(health) = options.health.as_deref_mut() else { return };
     let probes = [&mut health.readiness, &mut health.liveness, &mut health.startup];
     for (path, probe) in PROBE_HEADERS.into_iter().zip(probes) {
@@ -120,6 +134,9 @@ fn is_confidential(path: &str) -> bool {
     if let Some(key) = rest.strip_prefix(CONTAINER_LABELS).and_then(|key| key.strip_prefix('.')) {
         return is_confidential_label(key);
     }
+    if [POST_START, PRE_STOP, STOP_HOOKS].iter().any(|hooks| rest.starts_with(hooks)) {
+        return rest.contains(".env.");
+    }
     let is_in = |mapping: &str| rest.strip_prefix(mapping).is_some_and(|key| key.starts_with('.'));
     if path.starts_with("volumes.") {
         return is_in(DRIVER_OPTIONS);
@@ -135,10 +152,13 @@ mod tests {
     use super::*;
     use crate::api::{accept_spec, spec_diff};
 
-    /// A spec with `hunter2` in each of the six mappings.
+    /// A spec with `hunter2` in each of the mappings.
     fn spec() -> pb::JobSpec {
         let probe = json!({"http": {"port": "80", "path": "/", "headers": {"Authorization": "hunter2"}}});
+        let hook = json!({"exec": ["public"], "env": {"TOKEN": "hunter2"}});
         let options = json!({
+            "postStart": [hook],
+            "stop": {"preStop": hook, "hooks": [hook]},
             "logs": {"driver": "splunk", "options": {"splunk-token": "hunter2"}},
             "health": {"readiness": probe, "liveness": probe, "startup": probe},
         });
@@ -193,7 +213,7 @@ mod tests {
     fn a_hidden_value_cannot_be_written_back() {
         let error = accept_spec(Some(hidden())).unwrap_err();
         let paths: Vec<&str> = error.violations.0.iter().map(|one| one.path.as_str()).collect();
-        assert_eq!(paths.len(), 6, "{paths:?}");
+        assert_eq!(paths.len(), 9, "{paths:?}");
         assert!(paths.contains(&"containers.app.env.DB.PASSWORD"), "{paths:?}");
         assert!(paths.iter().all(|path| is_confidential(path)), "{paths:?}");
     }

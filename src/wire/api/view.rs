@@ -167,6 +167,7 @@ pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
             .collect(),
         containers: task.status.containers.to_vec(),
         could_not_start: false,
+        suspension: if task.status.is_suspended() { task.status.suspension.into() } else { 0 },
     };
     shown.could_not_start = could_not_start(&shown);
     shown

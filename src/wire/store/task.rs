@@ -32,6 +32,8 @@ impl From<&TaskStatus> for pb::TaskStatus {
             health: value.health.as_deref().map(Into::into),
             unknown: value.unknown,
             containers: value.containers.to_vec(),
+            suspension: value.suspension.into(),
+            control_done: value.control_done,
         }
     }
 }
@@ -53,6 +55,8 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             health: value.health.map(|health| health.try_into().map(Arc::new)).transpose()?,
             unknown: value.unknown,
             containers: value.containers.into(),
+            suspension: value.suspension.try_into().unwrap_or_default(),
+            control_done: value.control_done,
         })
     }
 }
@@ -203,6 +207,7 @@ impl From<&Tracking> for pb::Tracking {
                 claim: hints.claim.map(|node| node.0),
                 failed_on: hints.failed_on.iter().map(|node| node.0).collect(),
                 devices: hints.devices.clone(),
+                control: hints.control.to_message(),
                 nominated: hints.nominated.map(|node| node.0),
                 preempted_by: hints.preempted_by.as_deref().map(|by| pb::Preemptor {
                     task: by.task.0,
@@ -229,6 +234,7 @@ impl TryFrom<pb::Tracking> for Tracking {
             claim: hints.claim.map(NodeId),
             failed_on: hints.failed_on.into_iter().map(NodeId).collect(),
             devices: hints.devices,
+            control: hints.control.into(),
             nominated: hints.nominated.map(NodeId),
             preempted_by: hints.preempted_by.map(|by| {
                 let priority = u8::try_from(by.priority).unwrap_or(u8::MAX);

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use quorate_base::format_duration;
+use quorate_model::health::hook_timeout;
+use quorate_model::options::Hook;
 use quorate_runtime::streams::{Exec, ExecInput, ExecOutput};
 use quorate_runtime::within;
 use quorate_wire::agent::ExecOrder;
@@ -17,10 +19,20 @@ const CLEANUP: Duration = Duration::from_secs(3);
 
 /// Runs `command` in the container, and kills it after `timeout`.
 pub(crate) async fn run(target: &Target, command: &[String], timeout: Duration) -> Attempt {
+    execute(target, ExecOrder { command: command.to_vec(), ..ExecOrder::default() }, timeout).await
+}
+
+/// Runs a hook with its own settings and time limit.
+pub(crate) async fn run_hook(target: &Target, hook: &Hook) -> Attempt {
+    let Hook { exec, user, privileged, workdir, env, timeout: _ } = hook.clone();
+    let order = ExecOrder { command: exec, user, privileged, workdir, env, ..ExecOrder::default() };
+    execute(target, order, hook_timeout(hook)).await
+}
+
+async fn execute(target: &Target, order: ExecOrder, timeout: Duration) -> Attempt {
     let Target { runtime, work, clock, .. } = target;
     let (signals, input) = mpsc::channel(1);
     let (output, mut chunks) = mpsc::channel(4);
-    let order = ExecOrder { command: command.to_vec(), ..ExecOrder::default() };
     let exec = runtime.exec(Exec { unit: &work.unit, spec: &work.spec, order, input, output });
     let collect = async {
         let mut text: Vec<u8> = Vec::new();

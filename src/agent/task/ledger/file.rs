@@ -71,12 +71,16 @@ struct Task {
     ends: Vec<u64>,
     #[prost(string, optional, tag = "8")]
     stop_cause: Option<String>,
-    /// The record of each container, if there are several. These use fields 3 to 8.
+    /// The record of each container, if there are several. These use fields 3 to 8, 11 and 12.
     #[prost(btree_map = "string, message", tag = "9")]
     members: BTreeMap<String, Task>,
     /// Milliseconds since 1970.
     #[prost(uint64, optional, tag = "10")]
     holder_since: Option<u64>,
+    #[prost(uint32, tag = "11")]
+    restart_generation: u32,
+    #[prost(uint32, tag = "12")]
+    post_start_done: u32,
 }
 
 /// Encodes the whole file.
@@ -145,6 +149,8 @@ fn encode_record(id: TaskId, record: &Record) -> Task {
         retry_at: record.retry_at.map(Timestamp::as_millis),
         recent: record.recent.iter().map(|at| at.as_millis()).collect(),
         restarts_done: record.restarts_done,
+        restart_generation: record.restart_generation,
+        post_start_done: record.post_start_done,
         stop_cause: record.stop_cause.clone(),
         ends: record.ends.iter().map(|at| at.as_millis()).collect(),
         ..Task::default()
@@ -235,6 +241,8 @@ fn decode_record(task: Task) -> Result<(TaskId, Record), String> {
         retry_at: task.retry_at.map(Timestamp::from_millis),
         recent: task.recent.into_iter().map(Timestamp::from_millis).collect(),
         restarts_done: task.restarts_done,
+        restart_generation: task.restart_generation,
+        post_start_done: task.post_start_done,
         stop_cause: task.stop_cause,
         ends: task.ends.into_iter().map(Timestamp::from_millis).collect(),
     };

@@ -34,6 +34,7 @@ fn contents() -> Contents {
         observed: TaskState::Assigned,
         observed_seq: 0,
         restarts_asked: 0,
+        control: Default::default(),
         trace: None,
     };
     let mut record = Record::accepted(Timestamp::from_millis(5));

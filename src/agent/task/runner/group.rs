@@ -78,6 +78,7 @@ impl GroupRunner {
                 desired: TaskState::Ready,
                 removed: false,
                 restarts_asked: 0,
+                control: 0,
                 disowned: None,
                 halt: None,
                 unconfirmed: false,
@@ -156,13 +157,20 @@ impl GroupRunner {
     /// entry changed.
     fn update(&self, entry: &mut TaskEntry, now: Situation<'_>, intents: &Intents) -> Option<(bool, bool)> {
         let Intent { desired, removed, restarts_asked, .. } = now.intent;
-        let group = Group::new(&self.workload.spec.containers, &entry.members, desired, restarts_asked)?;
+        let containers = &self.workload.spec.containers;
+        let control = &entry.assigned.control;
+        let has_revived =
+            !now.release_tried && entry.members.revive(containers, control, self.core.clock.now());
+        let group = Group::new(containers, &entry.members, desired, restarts_asked)?;
         let status = &mut entry.record.status;
         let given_up =
             now.given_up && group.is_ending() && (group.has_ended() || !self.workload.spec.single_instance);
         // The task ends after its holder is removed, so that its replacement finds the host ports free.
-        let new =
+        let mut new =
             if now.release_tried || given_up { group.final_status(status) } else { group.status(status) };
+        if entry.members.have_followed(control) && !group.is_ending() {
+            new.control_done = control.generation();
+        }
         let changed = now.inspected && !status.state.is_terminal() && needs_report(status, &new);
         if changed {
             *status = TaskStatus { seq: self.core.next_seq(status.seq), at: self.core.clock.now(), ..new };
@@ -186,7 +194,7 @@ impl GroupRunner {
                 halt = halt.min(Some(Halt::Withdraw));
             }
         }
-        Some((group.has_ended(), changed))
+        Some((group.has_ended(), changed || has_revived))
     }
 }
 

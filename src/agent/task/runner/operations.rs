@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_base::Timestamp;
-use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState, TaskStatus, health};
+use quorate_model::{RuntimeKind, TaskEventKind, TaskId, TaskState, TaskStatus};
 use quorate_runtime::{Fault, FaultClass, Observed, Work, within};
 use quorate_telemetry::metrics;
 
 use super::mounts::Mounted;
 use super::sandbox::Connection;
 use super::{Core, Runner};
-use crate::task::health::{Target, command};
+use crate::task::health::Target;
 use crate::task::start::Operation;
 use crate::task::step::Action;
 
@@ -29,15 +28,10 @@ impl Runner {
             Action::Pull => self.pull().await,
             Action::Create => Box::pin(self.create_container()).await,
             Action::Start => Box::pin(self.start_container()).await,
-            Action::Stop => {
-                self.checks = None;
-                self.withdraw().await;
-                self.pre_stop().await;
-                let work = self.work();
-                let seen =
-                    self.call("waiting for it to exit", runtime.stop(&unit, Some(&work.spec.stop))).await;
-                self.record_result("stop", seen);
-            }
+            Action::PostStart(index) => Box::pin(self.post_start(index)).await,
+            Action::Pause => self.set_paused(true).await,
+            Action::Unpause => self.set_paused(false).await,
+            Action::Stop => Box::pin(self.stop_container()).await,
             Action::Remove => {
                 let removed = self.call("", runtime.remove(&unit)).await;
                 if self.work().sandbox.shares_engine_objects() {
@@ -173,32 +167,6 @@ impl Runner {
         };
         self.cannot_proceed(fault);
         None
-    }
-
-    /// Runs the preStop hook. The stop goes ahead whatever its result, and at once if a needed lease lapses.
-    async fn pre_stop(&mut self) {
-        let target = self.target(None);
-        let Some(hook) = target.work.spec.pre_stop() else { return };
-        if std::mem::replace(&mut self.hook_done, true) {
-            return;
-        }
-        let run = command::run(&target, &hook.exec, health::hook_timeout(hook)).map(Ok).boxed();
-        let run = self.call("running the preStop hook", run);
-        let result = tokio::select! {
-            biased;
-            () = self.core.lease.changed_from(self.workload.spec.single_instance.then_some(false)) => return,
-            result = run => result,
-        };
-        match result {
-            Ok(Some(Ok(()))) => {}
-            Ok(Some(Err(output))) => {
-                let detail = Some(format!("preStop hook failed: {output}").into());
-                let event =
-                    TaskEvent { kind: TaskEventKind::Fault, at: self.core.clock.now(), code: None, detail };
-                self.core.amend(self.id, |status| status.with_event(event));
-            }
-            Ok(None) | Err(_) => self.hook_done = false,
-        }
     }
 
     /// Leaves the task to another agent. A run that began before `since` is that agent's and must keep running.

@@ -136,15 +136,11 @@ impl Runner {
         false
     }
 
-    /// Waits until the task has left every balancer, but not past a needed lease.
+    /// Waits until the task has left every balancer.
     pub(super) async fn withdraw(&mut self) {
         // A shutdown has waited for all tasks together before it stops them.
         if self.role == Role::Main && self.view.halt != Some(Halt::Stop) {
-            tokio::select! {
-                biased;
-                () = self.core.lease.changed_from(self.workload.spec.single_instance.then_some(false)) => {}
-                () = self.core.network.withdrawn(self.id, WITHDRAWAL) => {}
-            }
+            self.core.network.withdrawn(self.id, WITHDRAWAL).await;
         }
     }
 

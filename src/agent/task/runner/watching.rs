@@ -8,6 +8,7 @@ use futures::FutureExt as _;
 use quorate_base::time::Mono;
 use quorate_base::{Timestamp, format_duration};
 use quorate_model::HealthState;
+use quorate_model::control::Suspension;
 use quorate_model::group::Role;
 use quorate_runtime::{Fault, Observed};
 
@@ -38,6 +39,7 @@ impl Runner {
     pub(super) async fn refresh_health(&mut self) {
         self.view.health = None;
         self.view.drift = None;
+        self.view.paused = false;
         let Some(run) = self.view.seen.clone() else { return };
         let checks = self.checks.take();
         let Observed::Running { instance, since } = &run else { return };
@@ -53,6 +55,7 @@ impl Runner {
             Ok(details) => details,
             Err(fault) => return self.record_result("inspect", Err(Fault::unavailable(fault.message))),
         };
+        self.view.paused = details.paused;
         target.address = details.address;
         let current =
             checks.filter(|checks| checks.run == run && checks.monitor.address() == details.address);
@@ -99,6 +102,9 @@ impl Runner {
     pub(super) async fn wait(&mut self, action: Action) {
         let core = Arc::clone(&self.core);
         let kind = self.runtime.kind();
+        if self.view.paused && self.goal.control.suspension() == Suspension::Paused {
+            self.checks = None;
+        }
         if action != Action::BackOff {
             self.unavailable = None;
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_base::Timestamp;
+use quorate_model::control::{Control, Suspension, state_name};
 use quorate_model::group::{ContainerStatus, Containers, Role, start_order};
 use quorate_model::{
     ContainerSpec, HealthState, Name, RestartCondition, RestartPolicy, TaskEventKind, TaskHealth, TaskState,
@@ -53,12 +54,39 @@ impl Members {
         for (name, record) in &mut self.records {
             let is_prestart = containers.get(name).is_some_and(|spec| spec.role() == Role::Prestart);
             if is_prestart && record.status.state == TaskState::Complete {
-                record.status.state = TaskState::Ready;
-                record.status.running_since = None;
-                record.retry_at = Some(now);
+                run_again(record, now);
             }
         }
     }
+
+    /// Lets each sidecar that has completed run again if a user has restarted it. Returns whether there was one.
+    pub(crate) fn revive(&mut self, containers: &Containers, control: &Control, now: Timestamp) -> bool {
+        let mut has_revived = false;
+        for (name, record) in &mut self.records {
+            let is_sidecar = containers.get(name).is_some_and(|spec| spec.role() == Role::Sidecar);
+            let asked = control.of(name.as_str()).map_or(0, |own| own.restart_generation);
+            if is_sidecar && record.status.state == TaskState::Complete && asked > record.restart_generation {
+                record.restart_generation = asked;
+                run_again(record, now);
+                has_revived = true;
+            }
+        }
+        has_revived
+    }
+
+    /// Whether every container has carried out `control`, or has completed.
+    pub(crate) fn have_followed(&self, control: &Control) -> bool {
+        self.records.iter().all(|(name, record)| {
+            let asked = control.of(name.as_str()).map_or(0, |own| own.generation);
+            record.status.control_done == asked || record.status.state == TaskState::Complete
+        })
+    }
+}
+
+fn run_again(record: &mut Record, now: Timestamp) {
+    record.status.state = TaskState::Ready;
+    record.status.running_since = None;
+    record.retry_at = Some(now);
 }
 
 /// The job's restart policy as it applies to a container with this role.
@@ -123,7 +151,8 @@ impl Member<'_> {
         let has_started_up = status.is_running() && (has_verdict || !has_startup_probe);
         let is_about_to_stop = stop_cause.is_some() || *restarts_done < restarts_asked;
         let is_serving_sidecar = self.role == Role::Sidecar && has_started_up && !is_about_to_stop;
-        self.state == TaskState::Complete || is_serving_sidecar
+        let is_suspended_sidecar = self.role == Role::Sidecar && self.record.is_suspending();
+        self.state == TaskState::Complete || is_serving_sidecar || is_suspended_sidecar
     }
 
     /// Attributes a message to this container, unless it is the main one.
@@ -137,7 +166,9 @@ impl Member<'_> {
     fn status(&self) -> ContainerStatus {
         let status = &self.record.status;
         let state = match self.state {
-            state if state.is_terminal() || status.is_up() => state.as_str(),
+            state if state.is_terminal() => state.as_str(),
+            _ if let Some(name) = state_name(status.suspension) => name,
+            state if status.is_up() => state.as_str(),
             _ if status.restarts > 0 => "restarting",
             _ => "waiting",
         };
@@ -267,6 +298,7 @@ impl<'a> Group<'a> {
             restarts: statuses().map(|status| status.restarts).fold(0, u32::saturating_add),
             instance: Arc::clone(&main.instance),
             health: self.health(),
+            suspension: if main.is_suspended() { main.suspension } else { Suspension::Unspecified },
             unknown: statuses().any(|status| status.unknown),
             containers: self.all.iter().map(Member::status).collect::<Vec<_>>().into(),
             ..old.clone()
@@ -289,11 +321,11 @@ impl<'a> Group<'a> {
             .with_reason(&reasons.join("; "))
     }
 
-    /// The worst health among the main container and the sidecars that have checks.
+    /// The worst health among the main container and the sidecars that have checks and are not suspended.
     fn health(&self) -> Option<Arc<TaskHealth>> {
         let counts = |one: &&Member<'_>| match one.role {
             Role::Main => true,
-            Role::Sidecar => self.main.state == TaskState::Running,
+            Role::Sidecar => self.main.state == TaskState::Running && !one.record.is_suspending(),
             Role::Prestart | Role::Poststop => false,
         };
         let checked = || {

@@ -106,8 +106,7 @@ mod tests {
     impl Task {
         fn running(condition: RestartCondition) -> Self {
             let restart = RestartPolicy { condition, ..RestartPolicy::default() };
-            let goal =
-                Goal { desired: TaskState::Running, removed: false, restart, pull: false, restarts_asked: 0 };
+            let goal = Goal::new(TaskState::Running, restart, false);
             let mut task = Self { goal, record: Record::accepted(NOW) };
             task.step(&view(running(), None));
             assert!(task.record.status.is_ready());

@@ -8,7 +8,7 @@ use quorate_model::task::MAX_REASON;
 const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 
 fn goal(desired: TaskState) -> Goal {
-    Goal { desired, removed: false, restart: RestartPolicy::default(), pull: true, restarts_asked: 0 }
+    Goal::new(desired, RestartPolicy::default(), true)
 }
 
 fn record(state: TaskState) -> Record {
@@ -549,7 +549,7 @@ proptest! {
         moves in prop::collection::vec((0_usize..5, any_view(), 0_u64..90_000, any::<bool>()), 1..80),
     ) {
         let desired = [TaskState::Ready, TaskState::Running, TaskState::Complete, TaskState::Shutdown, TaskState::Remove];
-        let mut goal = Goal { desired: TaskState::Ready, removed: false, restart: policy, pull: true, restarts_asked: 0 };
+        let mut goal = Goal::new(TaskState::Ready, policy, true);
         let mut record = Record::accepted(NOW);
         for (want, view, millis, removed) in moves {
             goal.desired = goal.desired.max(desired[want.min(2)]).max(if millis < 900 { desired[want] } else { TaskState::Ready });

@@ -40,7 +40,7 @@ impl Worker {
     /// The longest that [`Self::stop_all`] takes. The containers of one task stop one after another.
     pub(crate) fn stop_limit(&self) -> Duration {
         let of_container = |spec: &ContainerSpec| {
-            spec.stop.grace.saturating_add(spec.pre_stop().map_or(Duration::ZERO, health::hook_timeout))
+            spec.stop_hooks().map(health::hook_timeout).fold(spec.stop.grace, Duration::saturating_add)
         };
         let contents = self.core.ledger.read();
         let live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());

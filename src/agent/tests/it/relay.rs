@@ -149,7 +149,12 @@ async fn a_followed_log_goes_on_over_a_restart_and_ends_with_its_task() {
     relay.line("started 2").await;
     // Evict the previous run's exit from the event history.
     for _ in 0..12 {
-        let signal = SignalOrder { task_id: 1, signal: "SIGUSR1".to_owned(), request_id: String::new() };
+        let signal = SignalOrder {
+            task_id: 1,
+            signal: "SIGUSR1".to_owned(),
+            request_id: String::new(),
+            container: String::new(),
+        };
         fixture.relay(Order::Signal(signal)).await.next().await;
     }
     let run = fixture.logs(LogOrder { previous: true, ..of(1) }).await.lines().await;
@@ -242,7 +247,12 @@ async fn a_new_leader_closes_old_relays_and_frees_their_permits() {
 async fn a_signal_is_sent_once_and_recorded() {
     let mut fixture = Fixture::fake().await;
     let order = |signal: &str| {
-        Order::Signal(SignalOrder { task_id: 1, signal: signal.to_owned(), request_id: "q1".to_owned() })
+        Order::Signal(SignalOrder {
+            task_id: 1,
+            signal: signal.to_owned(),
+            request_id: "q1".to_owned(),
+            container: String::new(),
+        })
     };
     assert_eq!(fixture.relay(order("SIGNONE")).await.fault().await.reason, "ARGUMENT_INVALID");
     for _ in 0..2 {
@@ -265,7 +275,12 @@ async fn a_signal_is_sent_once_and_recorded() {
     fixture.conn.status(1, |status| status.state == u32::from(TaskState::Shutdown.number())).await;
     let again = fixture.relay(order("SIGHUP")).await.next().await;
     assert!(matches!(again, Some(relay_request::Body::Done(_))), "{again:?}");
-    let other = SignalOrder { task_id: 1, signal: "SIGHUP".to_owned(), request_id: "q2".to_owned() };
+    let other = SignalOrder {
+        task_id: 1,
+        signal: "SIGHUP".to_owned(),
+        request_id: "q2".to_owned(),
+        container: String::new(),
+    };
     assert_eq!(fixture.relay(Order::Signal(other)).await.fault().await.reason, "TASK_NOT_RUNNING");
 }
 
@@ -355,7 +370,12 @@ async fn exec_inherits_the_task_context_and_ends_on_disconnect() {
     let pid = left.pid().await;
     drop(left);
     until("the command's end", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(())).await;
-    let signal = SignalOrder { task_id: 1, signal: "SIGUSR1".to_owned(), request_id: String::new() };
+    let signal = SignalOrder {
+        task_id: 1,
+        signal: "SIGUSR1".to_owned(),
+        request_id: String::new(),
+        container: String::new(),
+    };
     let done = fixture.relay(Order::Signal(signal)).await.next().await;
     assert!(matches!(done, Some(relay_request::Body::Done(_))), "{done:?}");
     log.line("usr1").await;

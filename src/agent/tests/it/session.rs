@@ -2,6 +2,7 @@
 
 mod admin;
 mod assignments;
+mod control;
 mod fencing;
 mod group;
 mod health;

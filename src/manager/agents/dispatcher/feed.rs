@@ -91,6 +91,9 @@ impl Feed {
     pub(super) fn assume_current(&mut self, view: &State) {
         self.reset(set::wanted(view, self.node));
         self.may_resume = true;
+        // The hash does not show whether the agent has received these.
+        self.backlog
+            .extend(view.tasks_on(self.node).filter(|task| task.is_control_pending()).map(|task| task.id));
     }
 
     /// The hash of the set after the last message.

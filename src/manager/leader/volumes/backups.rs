@@ -246,7 +246,9 @@ fn order(
     let hooks_of = |task: &&Task| {
         let own = view.job(task.job)?.spec()?.job_options.backup.as_deref()?;
         let has_hooks = !own.before.is_empty() || !own.after.is_empty();
-        (has_hooks && task.is_live() && task.status.is_running()).then(|| BackupHooks {
+        // A paused container can run no command, and writes nothing.
+        let runs = task.status.is_running() && !task.status.is_suspended();
+        (has_hooks && task.is_live() && runs).then(|| BackupHooks {
             task_id: task.id.0,
             before: own.before.clone(),
             after: own.after.clone(),

@@ -45,6 +45,7 @@ impl Cluster {
     pub(crate) fn join(&mut self) {
         let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
         facts.capabilities = quorate_model::capability::supported();
+        facts.capabilities.insert(quorate_model::capability::CONTROL.to_owned());
         let facts = facts.limited_to(self.lab.state.settings().version);
         self.nodes.push(self.lab.node_with(self.nodes.len() as u32, facts).unwrap());
     }

@@ -163,6 +163,24 @@ fn a_lapse_between_two_reports_restarts_min_healthy() {
 }
 
 #[test]
+fn a_paused_task_misses_no_deadline_of_its_update() {
+    use quorate_model::control::Suspension;
+    use quorate_state::pb::{ControlAction, ControlOperation};
+    let mut s = Scenario::new(1, service(1));
+    s.run(apply(with_image(service(1), "app:2")), 3);
+    let task = s.ready().remove(0);
+    for (action, suspension, seconds, expected) in [
+        (ControlAction::Pause, Suspension::Paused, 700, "running"),
+        (ControlAction::Unpause, Suspension::Unspecified, 11, "successful"),
+    ] {
+        s.run(ControlOperation { tasks: vec![task.id.0], action: action.into(), ..Default::default() }, 0);
+        s.cluster.tell(task.id, TaskStatus { suspension, ..task.status.clone() });
+        s.wait(seconds);
+        assert_eq!(s.status(2), expected);
+    }
+}
+
+#[test]
 fn time_without_a_leader_proves_nothing_and_misses_no_deadline() {
     let mut s = Scenario::new(2, service(2));
     s.run(apply(with_image(service(2), "app:2")), 1);

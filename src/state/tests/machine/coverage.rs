@@ -87,6 +87,9 @@ fn the_generator_gets_every_command_accepted() {
     let mut operations = all_operations();
     assert!(operations.len() >= 69, "only {} operation cases were found", operations.len());
     operations.retain(|operation| case_of(operation).is_none_or(|case| !accepted.cases.contains(&case)));
+    // This area is one message, whose other fields are no cases.
+    operations
+        .retain(|operation| !matches!(operation.area(), Area::Control(control) if control.tasks.is_empty()));
     assert_eq!(operations, [], "add these operations to the generator");
     assert_eq!(Vec::from_iter(accepted.kinds), CommandKind::ALL);
     let actions: Vec<SlotAction> = (1..64).filter_map(|value| SlotAction::try_from(value).ok()).collect();

@@ -4,6 +4,7 @@
 
 mod clock;
 mod cluster;
+mod control;
 mod coverage;
 mod generator;
 mod jobs;

@@ -27,7 +27,7 @@ proptest! {
     fn a_set_hash_follows_every_change_and_no_order(
         set in btree_map(any::<u64>(), (prop::sample::select(TaskState::ALL.to_vec()), 0..3_u32), 1..20)
     ) {
-        let wanted = |(desired, restarts_asked)| Wanted { desired, restarts_asked };
+        let wanted = |(desired, restarts_asked)| Wanted { desired, restarts_asked, control: 0 };
         let pairs: Vec<(TaskId, Wanted)> = set.into_iter().map(|(id, pair)| (TaskId(id), wanted(pair))).collect();
         let hash = set_hash(pairs.iter().copied());
         prop_assert_eq!(set_hash(pairs.iter().rev().copied()), hash);
@@ -47,7 +47,7 @@ proptest! {
 #[test]
 fn a_set_hash_is_the_same_in_every_release() {
     assert_eq!(set_hash([]), 0);
-    let wanted = Wanted { desired: TaskState::Running, restarts_asked: 0 };
+    let wanted = Wanted { desired: TaskState::Running, restarts_asked: 0, control: 0 };
     assert_eq!(member_hash(TaskId(1), wanted), 7_022_360_039_413_152_445);
 }
 

@@ -61,3 +61,28 @@ async fn the_status_follows_every_docker_command() {
     docker(&["start", &name]);
     shows(&name, "{{.State.Status}}", "exited").await;
 }
+
+#[tokio::test]
+async fn a_pause_is_the_engines_and_hooks_have_their_own_settings() {
+    use serde_json::json;
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new();
+    let _agent = start(&manager, dir.path()).await;
+    let mut conn = welcomed(&manager, &cluster).await;
+    let check = "until [ -e /trapped ]; do sleep 0.05; done; [ $(id -u)$PWD$A = 7/dev1 ]";
+    let hook = json!({"exec": ["sh", "-c", check], "timeout": "5m", "user": "7", "workdir": "/dev", "env": {"A": "1"}});
+    let program = container("trap 'exit 7' USR1; : >/trapped; sleep 600 & wait");
+    let mut task =
+        crate::support::manager::with_options(assignment(1, program), json!({"postStart": [hook]}));
+    conn.complete(vec![task.clone()]).await;
+    let pause = json!({"suspension": "SUSPENSION_PAUSED"});
+    for (request, expected) in [(pause.clone(), "paused"), (json!({}), "running"), (pause, "paused")] {
+        let status = conn.control(&mut task, "main", request).await;
+        assert_eq!(docker(&["inspect", "--format", "{{.State.Status}}", &status.instance]), expected);
+        assert_eq!((status.restarts, status.health), (0, None));
+    }
+    let stop = json!({"endsTask": true, "signal": "SIGUSR1", "graceMs": 600_000});
+    conn.request(&mut desired(task, TaskState::Shutdown), "main", stop).await;
+    assert_eq!(conn.reaches(1, TaskState::Shutdown).await.exit_code, Some(7));
+}

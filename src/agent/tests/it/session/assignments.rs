@@ -53,7 +53,8 @@ async fn heartbeats_carry_the_set_hash_and_a_resync_restarts_nothing() {
     let (_agent, store) = in_memory(&manager).await;
     let mut conn = manager.accept_as_leader(1).await;
     let hash = |tasks: &[u64]| {
-        let wanted = quorate_wire::agent::Wanted { desired: TaskState::Running, restarts_asked: 0 };
+        let wanted =
+            quorate_wire::agent::Wanted { desired: TaskState::Running, restarts_asked: 0, control: 0 };
         quorate_wire::agent::set_hash(tasks.iter().map(|id| (quorate_model::TaskId(*id), wanted)))
     };
     conn.complete(vec![fake_task(1, &[])]).await;

@@ -55,6 +55,32 @@ async fn a_lease_counts_from_its_request_and_only_a_grant_extends_it() {
 }
 
 #[tokio::test]
+async fn a_requested_grace_period_does_not_outlast_the_lease() {
+    let manager = Manager::start().await;
+    let store = FakeStore::new();
+    let clock = Clock::manual(Timestamp::EPOCH);
+    let config = config(Storage::Memory, &store, &[&manager.address]);
+    let _agent = Agent::start(config, clock.clone(), group()).await.unwrap();
+    let mut conn = manager.accept_as_leader(1).await;
+    let mut task = fake_task(1, &[("FAKE_IGNORE_STOP", "1")]);
+    let spec = task.spec.as_mut().unwrap();
+    spec.single_instance = true;
+    let grace = Some(quorate_wire::common::duration(Duration::ZERO));
+    spec.containers.get_mut("main").unwrap().stop =
+        Some(quorate_wire::common::StopPolicy { signal: "SIGTERM".to_owned(), grace });
+    conn.complete(vec![task.clone()]).await;
+    let request = conn.heartbeat(|beat| beat.lease_request != 0).await.lease_request;
+    clock.advance(Duration::from_secs(50));
+    grant(&conn, request).await;
+    conn.reaches(1, TaskState::Running).await;
+    conn.request(&mut task, "main", serde_json::json!({"restartGeneration": 1, "graceMs": 3_600_000})).await;
+    conn.status(1, |status| status.reason == "restart requested").await;
+    assert!(runs(&store, 1).await);
+    clock.advance(Duration::from_secs(310));
+    assert_eq!(conn.reaches(1, TaskState::Failed).await.exit_code, Some(137));
+}
+
+#[tokio::test]
 async fn a_restarted_agent_enforces_the_lease_without_a_manager() {
     let manager = Manager::start().await;
     let dir = tempfile::tempdir().unwrap();

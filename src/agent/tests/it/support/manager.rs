@@ -287,7 +287,7 @@ impl Conn {
     fn set(&mut self, applies_to: u64, assignments: Vec<Assignment>, removals: Vec<u64>) -> AssignmentSet {
         for assignment in &assignments {
             let desired = TaskState::from_number(assignment.desired_state as u16).unwrap();
-            let wanted = Wanted { desired, restarts_asked: assignment.restarts_asked };
+            let wanted = Wanted { desired, restarts_asked: assignment.restarts_asked, control: 0 };
             self.members.insert(TaskId(assignment.task_id), wanted);
         }
         for id in &removals {
@@ -313,7 +313,7 @@ impl Conn {
 
     /// Sends the hash of these tasks for the agent to check.
     pub(crate) async fn check(&mut self, tasks: &[u64]) {
-        let wanted = Wanted { desired: TaskState::Running, restarts_asked: 0 };
+        let wanted = Wanted { desired: TaskState::Running, restarts_asked: 0, control: 0 };
         self.members = tasks.iter().map(|id| (TaskId(*id), wanted)).collect();
         self.number += 1;
         let fence = Some(self.fence);
@@ -495,4 +495,36 @@ pub(crate) fn add_container(
 ) {
     let container = with_options(other, options).spec.unwrap().containers.remove("main").unwrap();
     task.spec.as_mut().unwrap().containers.insert(name.to_owned(), container);
+}
+
+impl Conn {
+    /// Sends the next request for one container of `task`, given in its JSON form, and returns its generation.
+    pub(crate) async fn request(
+        &mut self,
+        task: &mut Assignment,
+        container: &str,
+        request: serde_json::Value,
+    ) -> u32 {
+        let control = task.control.get_or_insert_default();
+        let generation = control.generation + 1;
+        control.generation = generation;
+        let request = quorate_model::control::ContainerControl {
+            generation,
+            ..serde_json::from_value(request).unwrap()
+        };
+        control.containers.insert(container.to_owned(), request);
+        self.increment(vec![task.clone()], Vec::new()).await;
+        generation
+    }
+
+    /// Like [`Self::request`], and returns the status that confirms it.
+    pub(crate) async fn control(
+        &mut self,
+        task: &mut Assignment,
+        container: &str,
+        request: serde_json::Value,
+    ) -> TaskStatus {
+        let generation = self.request(task, container, request).await;
+        self.status(task.task_id, |status| status.control_done == generation).await
+    }
 }

@@ -1,6 +1,11 @@
 # Sets every honoured key to a value that has an effect. It is converted, and never run.
 x-quorate: {priority: 60}
 services:
+  hooked:
+    image: hooked
+    pre_start: [{command: migrate, image: tool, entrypoint: env, user: root, privileged: true, working_dir: /a, environment: [A=1]}]
+    post_start: [{command: join, user: root, privileged: true, working_dir: /a, environment: [A=1]}]
+    pre_stop: [{command: leave, user: root, privileged: true, working_dir: /a, environment: [A=1]}]
   container:
     image: app:1
     blkio_config: {weight: 300}

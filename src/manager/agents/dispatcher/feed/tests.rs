@@ -168,3 +168,25 @@ fn a_set_is_not_resumed_when_its_differences_would_not_say_everything() {
     bed.lab.done(Command::OrphanTasks { tasks }).unwrap();
     assert!(checked(&bed).resume(&bed.lab.state, &current).is_none());
 }
+
+#[test]
+fn a_request_for_a_container_reaches_the_agent_also_after_a_leader_change() {
+    use quorate_state::pb::{ControlAction, ControlOperation};
+    let mut lab = lab::Lab::newest();
+    let mut facts = lab::facts(Resources { cpu_millis: 8_000, memory_bytes: 8 << 30 });
+    facts.capabilities.insert(quorate_model::capability::CONTROL.to_owned());
+    let mut bed = Bed { node: lab.node_with(1, facts).unwrap(), lab };
+    let tasks = vec![bed.run("shop", "web", 2, 1)[0].0];
+    let mut old = bed.feed(true, true);
+    let hash = old.complete(&bed.lab.state).set_hash;
+    bed.lab
+        .done(ControlOperation { tasks, action: ControlAction::Pause.into(), ..Default::default() }.into())
+        .unwrap();
+    let mut new = bed.feed(true, true);
+    new.assume_current(&bed.lab.state);
+    for sent in [increment(&mut old, &bed.lab.state), new.increment(&bed.lab.state, BTreeSet::new())] {
+        let sent = sent.unwrap();
+        assert_eq!((sent.assignments.len(), sent.set_hash), (1, hash));
+        assert_eq!(sent.assignments[0].control.as_ref().unwrap().generation, 1);
+    }
+}

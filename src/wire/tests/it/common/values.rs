@@ -271,6 +271,8 @@ fn task_status(states: &[TaskState]) -> impl Strategy<Value = TaskStatus> + use<
                 events: events.into(),
                 health: checks.0,
                 unknown: checks.1,
+                suspension: i32::from(checks.1).try_into().unwrap(),
+                control_done: if checks.1 { restarts } else { 0 },
                 containers: vec![Default::default(); usize::from(checks.1)].into(),
             }
         },
@@ -304,6 +306,9 @@ fn tracking() -> impl Strategy<Value = Tracking> {
                         ..Default::default()
                     })
                     .collect(),
+                control: claim
+                    .map(|id| quorate_model::control::TaskControl { generation: id.0, ..Default::default() })
+                    .into(),
                 nominated: failed_on.first().copied(),
                 has_preempted: volume_node.is_some(),
                 crash_streak: failed_on.last().map(|id| quorate_model::CrashStreak {

@@ -15,11 +15,38 @@ pub enum Form {
     Released,
 }
 
+/// Whether the jobs of the current form have what cluster version 4 has added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Edition {
+    /// They do.
+    #[default]
+    Latest,
+    /// They are exactly those that the release with cluster version 3 made.
+    Previous,
+}
+
+impl Edition {
+    /// The value of [`crate::FORM_LABEL`].
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Latest => "3",
+            Self::Previous => "2",
+        }
+    }
+}
+
 /// A cluster, and what it has of the stack. The default is a new cluster of this release.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// The form of jobs that it can run.
     pub form: Form,
+    /// The edition of that form.
+    pub edition: Edition,
+    /// Whether tasks are on an overlay, whose addresses the engines do not know. `None` if no cluster was asked.
+    pub has_overlay: Option<bool>,
+    /// The names of the stack's jobs.
+    pub jobs: BTreeSet<String>,
     /// The names of the stack's volumes.
     pub volumes: BTreeSet<String>,
     /// The project's paths that these volumes hold, as far as [`crate::SOURCE_LABEL`] tells.

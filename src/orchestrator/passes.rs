@@ -169,6 +169,7 @@ impl Passes {
         if nodes {
             jobs.append(&mut self.global);
         }
+        jobs.extend(group_members(view, &jobs));
         if !self.dependents.is_empty() {
             let changed = jobs.iter().filter_map(|id| view.job(*id).or_else(|| last.view.job(*id)));
             let keys: Vec<_> = changed.map(|job| (job.namespace.clone(), job.name.to_string())).collect();
@@ -249,7 +250,7 @@ impl Passes {
 
     fn subscribe(&mut self, job: &Job) {
         let Some(spec) = job.spec() else { return };
-        if spec.kind.is_global() || spec.auto_rebalance().is_some() {
+        if spec.kind.is_global() || spec.auto_rebalance().is_some() || spec.placement_group().is_some() {
             self.global.insert(job.id);
         }
         for rule in spec.required_rules().filter(|rule| rule.job != job.name) {
@@ -287,6 +288,18 @@ impl Passes {
     }
 }
 
+/// The jobs that may have to follow one of `changed`, because its stack has placement groups.
+fn group_members(view: &State, changed: &BTreeSet<JobId>) -> Vec<JobId> {
+    let specs = changed.iter().filter_map(|id| view.job(*id)?.spec());
+    let grouped = specs.filter(|spec| spec.placement_group().is_some());
+    let stacks: BTreeSet<_> = grouped.map(|spec| (&spec.namespace, &spec.job_options.stack)).collect();
+    stacks
+        .into_iter()
+        .flat_map(|(namespace, stack)| view.stack_jobs(namespace, stack))
+        .map(|job| job.id)
+        .collect()
+}
+
 fn placements(command: &Command) -> usize {
     if let Command::AssignTasks { placements } = command { placements.len() } else { 0 }
 }
@@ -303,9 +316,11 @@ mod tests {
         let mut lab = Lab::newest();
         let mut passes = Passes::default();
         let mut spec = lab::spec("monitor", JobKind::Global).unwrap();
-        spec.job_options
-            .depends_on
-            .push(Dependency { job: "db".to_owned(), condition: "healthy".to_owned() });
+        spec.job_options.depends_on.push(Dependency {
+            job: "db".to_owned(),
+            condition: "healthy".to_owned(),
+            ..Dependency::default()
+        });
         let namespace = spec.namespace.clone();
         let name = spec.name.clone();
         lab.job(spec).unwrap();

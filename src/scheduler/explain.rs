@@ -49,6 +49,7 @@ struct Tally {
     network: BTreeMap<String, u32>,
     /// The number of nodes for each obstacle to a cluster volume.
     volumes: BTreeMap<String, u32>,
+    machines: BTreeMap<String, u32>,
 }
 
 /// Counts each node for the first filter that it fails.
@@ -70,6 +71,9 @@ pub(crate) fn reasons(
         judge(ledger, need, rules, at, &mut tally);
     }
     let mut reasons = tally.reasons(need);
+    for (why, nodes) in &tally.machines {
+        reasons.push(Reason { filter: Filter::Constraint, nodes: *nodes, detail: why.clone() });
+    }
     if let (Scope::Only { node, global }, 1..) = (need.class.scope, tally.elsewhere) {
         let name = ledger.view.node(node).map_or("a removed node", |n| n.name.as_str());
         let detail = if global {
@@ -117,6 +121,8 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, at: u32, tally: &m
         tally.outdated.push(node.name.to_string());
     } else if let Some(why) = ledger.network_obstacle(&need.class, node) {
         *tally.network.entry(why).or_default() += 1;
+    } else if let Some(why) = need.machine_obstacles.get(&at) {
+        *tally.machines.entry(why.clone()).or_default() += 1;
     } else if let Some(why) = need.volume_obstacles.get(&at) {
         *tally.volumes.entry(why.clone()).or_default() += 1;
     } else {

@@ -16,7 +16,7 @@ use quorate_state::{
     pb::ImageCopy,
 };
 
-use crate::{ledger::Ledger, rules, volumes};
+use crate::{ledger::Ledger, machine, rules, volumes};
 
 /// The worst [`Affinity::rank`], that of a node which most others cannot reach.
 pub(crate) const CUT_OFF_RANK: u32 = 15;
@@ -201,6 +201,8 @@ pub(crate) struct Need {
     pub(crate) strategy: Strategy,
     /// The positions that cluster volumes rule out, each with the reason.
     pub(crate) volume_obstacles: BTreeMap<u32, String>,
+    /// The same for device files and the placement group.
+    pub(crate) machine_obstacles: BTreeMap<u32, String>,
 }
 
 impl Need {
@@ -228,7 +230,13 @@ impl Need {
             rules: rules::required(view, group),
             strategy: spec.placement.strategy.unwrap_or(view.settings().strategy),
             volume_obstacles: volumes::obstacles(ledger, group),
+            machine_obstacles: machine::obstacles(ledger, group),
         }
+    }
+
+    /// Whether a position is ruled out, whatever else runs there.
+    pub(crate) fn has_obstacle(&self, at: u32) -> bool {
+        self.volume_obstacles.contains_key(&at) || self.machine_obstacles.contains_key(&at)
     }
 
     /// Whether placing another job's task can make a node fit.

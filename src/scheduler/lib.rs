@@ -16,6 +16,7 @@ mod devices;
 mod explain;
 mod group;
 mod ledger;
+mod machine;
 mod place;
 mod preempt;
 mod queue;

@@ -130,6 +130,6 @@ fn fits(ledger: &Ledger<'_>, need: &Need, scores: &Scores, at: u32) -> bool {
         && ledger.free_slots[index] > 0
         && (need.devices.is_empty()
             || ledger.devices.shortage(at, ledger.nodes[index], &need.devices).is_none())
-        && !need.volume_obstacles.contains_key(&at)
+        && !need.has_obstacle(at)
         && need.limit.is_none_or(|limit| scores.holding[index] < limit.per_node)
 }

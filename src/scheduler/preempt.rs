@@ -168,8 +168,8 @@ impl Planner<'_> {
 
     fn room(&mut self, task: &Task, need: &Need, at: u32) -> Option<Room> {
         // No victim helps on a node that the task's volumes or constraints exclude.
-        let is_excluded = need.volume_obstacles.contains_key(&at)
-            || self.ledger.candidates(&need.class).binary_search(&at).is_err();
+        let is_excluded =
+            need.has_obstacle(at) || self.ledger.candidates(&need.class).binary_search(&at).is_err();
         if is_excluded {
             return None;
         }

@@ -151,5 +151,14 @@ pub(crate) fn preferences(ledger: &mut Ledger<'_>, group: &Group<'_>) -> Vec<Pre
         let condition = "has volumes of the stack".to_owned();
         all.push(Preference { name: "affinity", condition, weight: 1, applies });
     }
+    if let Some(applies) = crate::machine::last_used(ledger, group) {
+        // It outweighs the stack's other volumes.
+        all.push(Preference {
+            name: "affinity",
+            condition: "ran this replica last".to_owned(),
+            weight: 2,
+            applies,
+        });
+    }
     all
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::{JobSpec, Node, Slot};
 use quorate_state::{
     State,
+    device_paths::DeviceNeeds,
     pb::VolumeRecord,
     volume::{Demand, has_demand},
 };
@@ -22,13 +23,15 @@ pub(crate) fn obstacles(ledger: &Ledger<'_>, group: &Group<'_>) -> BTreeMap<u32,
     let state = &ledger.volumes.0;
     let demand = Demand::of(state, group.spec, slot);
     let mut sharers = sharers(state, group.spec, &demand);
+    let can_run = |spec: &JobSpec, node: &Node| {
+        spec.placement.violated_by(node).is_none() && DeviceNeeds::of(state, spec).missing_on(node).is_none()
+    };
     let objection = |sharers: &[&JobSpec], node: &Node| {
-        let other = sharers.iter().find(|other| other.placement.violated_by(node).is_some())?;
+        let other = sharers.iter().find(|other| !can_run(other, node))?;
         Some(format!("job {} shares a volume with this one and cannot run there", other.name))
     };
     // If the jobs can agree on no node, at least this one runs.
-    let suits =
-        |node: &Node| group.spec.placement.violated_by(node).is_none() && objection(&sharers, node).is_none();
+    let suits = |node: &Node| can_run(group.spec, node) && objection(&sharers, node).is_none();
     if !ledger.nodes.iter().any(|node| suits(node)) {
         sharers.clear();
     }

@@ -1,12 +1,12 @@
-//! Chooses the form of a project's jobs, and leaves those that release 0.2.0 deployed as they are until their services
+//! Chooses the form of a project's jobs, and leaves those that an earlier release deployed as they are until their services
 //! change.
 //!
 //! This release makes other jobs from the same file. Applying those would replace every task for no change of the user's.
 
 use std::collections::BTreeSet;
 
-use quorate_compose::{Diagnostic, FORM_LABEL, Form, Level, Project, Service};
-use quorate_model::capability::{VOLUME_FILES, spec_capability};
+use quorate_compose::{Cluster, Diagnostic, Edition, FORM_LABEL, Form, Level, Project, Service};
+use quorate_model::capability::{OVERLAY, VOLUME_FILES, spec_capability};
 use quorate_model::options::Route;
 use quorate_model::{ClusterVersion, JobSpec};
 use quorate_wire::api::{StackAction, StackChange, StackSpec};
@@ -19,27 +19,50 @@ pub fn is_released(spec: &JobSpec) -> bool {
     !spec.labels.contains_key(FORM_LABEL)
 }
 
-/// The form for a cluster with these capabilities, and a warning unless it is the current one.
+/// Whether the job is of [`Edition::Previous`].
+#[must_use]
+pub fn is_previous(spec: &JobSpec) -> bool {
+    has_edition(spec, Edition::Previous)
+}
+
+fn has_edition(spec: &JobSpec, edition: Edition) -> bool {
+    spec.labels.get(FORM_LABEL).is_some_and(|label| label == edition.label())
+}
+
+/// How to convert for a cluster with these capabilities, and a warning if it gets less than this release can do.
 #[must_use]
 pub fn choose_form(
     project: &Project,
     capabilities: &[String],
     deployed: &[JobSpec],
-) -> (Form, Option<&'static str>) {
+) -> (Cluster, Option<&'static str>) {
     // A stack keeps its form when a less capable node joins.
     let is_current =
         capabilities.contains(&spec_capability(ClusterVersion::V3.0)) || !deployed.iter().all(is_released);
     let takes_files = capabilities.iter().any(|capability| capability == VOLUME_FILES)
         || deployed.iter().any(|spec| spec.project_files().next().is_some());
-    if !is_current {
+    let is_latest = capabilities.contains(&spec_capability(ClusterVersion::V4.0))
+        || deployed.iter().any(|spec| has_edition(spec, Edition::Latest));
+    let (form, warning) = if !is_current {
         let why = "the stack behaves as under release 0.2.0 until every manager and node is upgraded";
         (Form::Released, Some(why))
     } else if !project.uploads.is_empty() && !takes_files {
         let why = "an agent does not run as root, so mounted files are copied as configs: without links, times or deletions";
         (Form::FilesAsConfigs, Some(why))
     } else {
-        (Form::Current, None)
-    }
+        let would_differ =
+            project.services.iter().any(|service| service.spec.required_version() > ClusterVersion::V3);
+        let why = "the stack behaves as under the previous release until every manager and node is upgraded";
+        (Form::Current, (!is_latest && would_differ).then_some(why))
+    };
+    let cluster = Cluster {
+        form,
+        edition: if is_latest { Edition::Latest } else { Edition::Previous },
+        has_overlay: Some(capabilities.iter().any(|capability| capability == OVERLAY)),
+        jobs: deployed.iter().map(|spec| spec.name.to_string()).collect(),
+        ..Cluster::default()
+    };
+    (cluster, warning)
 }
 
 /// Replaces the jobs of `project` by those of `released` that would keep their tasks. `released` has the candidates.
@@ -70,7 +93,10 @@ where
     };
     let kept = only(released, &kept);
     for service in &mut project.services {
-        if let Some(old) = service_of(&kept, service.spec.name.as_str()) {
+        let Some(old) = service_of(&kept, service.spec.name.as_str()) else { continue };
+        if is_previous(&old.spec) {
+            project.diagnostics.extend(keep_previous(service, old));
+        } else {
             let routes = std::mem::take(&mut service.spec.job_options.routes);
             service.clone_from(old);
             project.diagnostics.extend(add_routes(service, routes));
@@ -84,6 +110,19 @@ where
     Ok(())
 }
 
+/// Leaves a job in the previous edition. Returns a warning if it lacks something for that.
+fn keep_previous(service: &mut Service, old: &Service) -> Option<Diagnostic> {
+    let mut latest = service.spec.clone();
+    latest.labels.insert(FORM_LABEL.to_owned(), Edition::Previous.label().to_owned());
+    let differs = latest != old.spec;
+    // What only managers act on costs no task, unless it moves one.
+    if differs && latest.runs_like(&old.spec) && latest.placement_group() == old.spec.placement_group() {
+        return None;
+    }
+    service.clone_from(old);
+    differs.then(|| withheld(service, "what this release adds, such as hooks and sharing a node,"))
+}
+
 /// Gives a job in the old form the routes that only this release converts. Returns a warning if its tasks lack the ports.
 fn add_routes(service: &mut Service, routes: Vec<Route>) -> Option<Diagnostic> {
     let mut routed = service.spec.clone();
@@ -92,12 +131,15 @@ fn add_routes(service: &mut Service, routes: Vec<Route>) -> Option<Diagnostic> {
         service.spec = routed;
         return None;
     }
+    Some(withheld(service, "its new routes"))
+}
+
+fn withheld(service: &Service, what: &str) -> Diagnostic {
     let name = &service.name;
-    let message = format!(
-        "{name} keeps its tasks, so it gets its new routes only with compose up --force-recreate {name}"
-    );
+    let message =
+        format!("{name} keeps its tasks, so it gets {what} only with compose up --force-recreate {name}");
     let problem = service.problem("name", &message);
-    Some(Diagnostic { level: Level::Warning, key: format!("services.{name}"), problem })
+    Diagnostic { level: Level::Warning, key: format!("services.{name}"), problem }
 }
 
 /// The project with only these jobs, and the secrets and configs that they use.
@@ -137,7 +179,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use quorate_compose::{Cluster, Options, load_isolated};
+    use quorate_compose::{Options, load_isolated};
 
     use super::*;
 
@@ -153,6 +195,37 @@ mod tests {
         let in_form =
             |form| project.for_cluster(&Cluster { form, ..Cluster::default() }).unwrap().services.remove(0);
         (in_form(Form::Released), in_form(Form::Current).spec.job_options.routes)
+    }
+
+    fn load(services: &str) -> Project {
+        load_isolated("compose.yaml", &format!("name: shop\nservices: {{{services}}}"), &Options::default())
+            .unwrap()
+    }
+
+    #[test]
+    fn a_job_of_the_previous_edition_stays_and_warns_only_of_what_it_lacks() {
+        let tool = "tool: {image: a, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}";
+        for (other, warns) in [(tool, true), ("web: {image: a}", false)] {
+            let mut project = load(&format!("db: {{image: a}}, {other}"));
+            let old =
+                project.for_cluster(&Cluster { edition: Edition::Previous, ..Cluster::default() }).unwrap();
+            let service = &mut project.services[0];
+            assert_eq!(keep_previous(service, &old.services[0]).is_some(), warns);
+            assert_eq!(service.spec, old.services[0].spec);
+            assert!(is_previous(&service.spec) && service.spec.placement_group().is_none());
+        }
+    }
+
+    #[test]
+    fn the_latest_edition_needs_an_upgraded_cluster_and_outlasts_an_older_node() {
+        let project = load("db: {image: a}");
+        let edition = |version, deployed: &[JobSpec]| {
+            let capabilities: Vec<String> = (2..=version).map(spec_capability).collect();
+            choose_form(&project, &capabilities, deployed).0.edition
+        };
+        assert_eq!(edition(3, &[]), Edition::Previous);
+        assert_eq!(edition(4, &[]), Edition::Latest);
+        assert_eq!(edition(3, std::slice::from_ref(&project.services[0].spec)), Edition::Latest);
     }
 
     #[test]

@@ -4,6 +4,6 @@ mod form;
 mod request;
 mod review;
 
-pub use form::{choose_form, is_released, keep_released};
-pub use request::{locate_violations, oversized_data, service_of, stack_spec};
+pub use form::{choose_form, is_previous, is_released, keep_released};
+pub use request::{locate_violations, oversized_data, service_of, stack_spec, with_sources};
 pub use review::{dropped_volumes, host_port_clashes, missing_volume, one_shots_due, unencrypted_network};

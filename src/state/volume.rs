@@ -26,7 +26,7 @@ pub use quorate_proto::common::{
     BackupStatus, CopyRole, VolumePolicy, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase,
 };
 
-pub(crate) use self::placement::{bind, fits, home};
+pub(crate) use self::placement::{bind, fits, home, slot_home};
 pub use self::{
     placement::{Demand, Trial, has_demand},
     reports::{changes, orders},

@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Context, Draft, SHARED_PATHS, as_configs, copy, deploy, job, literal, local, protection, swarm};
+use quorate_model::machine::is_engine_socket;
+
+use super::{
+    Context, Draft, SHARED_PATHS, as_configs, copy, deploy, job, literal, local, machine, protection, swarm,
+};
 use crate::load::scalar;
 use crate::tree::Node;
 use crate::{Form, Volume, names};
@@ -107,12 +111,8 @@ pub(super) fn bind(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, cr
     if source.contains("{{") {
         cx.report.unsupported(mount, "templates in the path are not expanded; use a named volume");
     }
-    if source.ends_with("/docker.sock") {
-        cx.report.warn(
-            mount,
-            "the Docker socket shows only this node's containers and has no Swarm API: a program that lists Swarm's \
-             services, tasks or nodes will not work",
-        );
+    if is_engine_socket(source) {
+        machine::report_socket(cx, draft.name, mount);
     } else if create {
         options.put("createSource", true);
     }

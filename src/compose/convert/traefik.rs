@@ -7,10 +7,12 @@ mod definitions;
 mod headers;
 mod labels;
 mod middlewares;
+mod relay;
 mod routers;
 mod rule;
+mod setup;
 
-pub(super) use self::definitions::Definitions;
+pub(super) use self::{definitions::Definitions, relay::Relay, setup::Setup};
 use self::{
     labels::{Remark, remark},
     routers::Router,
@@ -36,6 +38,9 @@ struct Scope<'a> {
 }
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
+    if cx.proxies.is_reported(draft.name) {
+        return;
+    }
     if cx.is_current() && cx.uses.proxy.is_none() {
         for port in cx.uses.traefik.authentication_ports(draft.name, draft.service) {
             declare_port(draft, draft.service, port);

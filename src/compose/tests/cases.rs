@@ -25,6 +25,8 @@ fn check(file: &str) {
                 Some(("$", option)) if let Some(name) = option.strip_prefix("volume ") => {
                     cluster.volumes.insert(name.into());
                 }
+                Some(("$", "previous")) => cluster.edition = crate::Edition::Previous,
+                Some(("$", mode @ ("overlay" | "bridge"))) => cluster.has_overlay = Some(mode == "overlay"),
                 Some(("--", path)) => current = path,
                 Some(("$", option)) if let Some(path) = option.strip_prefix("source ") => {
                     cluster.volume_sources.insert(path.into());
@@ -77,4 +79,9 @@ fn files_travel_and_data_is_kept() {
 #[test]
 fn traefik_labels_become_routes_only_if_nothing_is_lost() {
     check("routes.txt");
+}
+
+#[test]
+fn services_that_assume_one_machine_get_it() {
+    check("machine.txt");
 }

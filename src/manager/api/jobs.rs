@@ -145,11 +145,13 @@ impl JobApi {
         if expect == Some(view.job_named(&ns, &job_name).map_or(Revision(0), |job| job.edited)) {
             as_planned(&images, &spec, &lookups)?;
         }
+        let devices = spec.device_paths().map(str::to_owned).collect();
         // The merge is only valid for the revision that was read.
         let command = Command::ApplyJob { spec: Arc::new(spec), expect: expect.or(edited) };
         if request.validate_only {
             return self.checked(command, (&ns, &job_name));
         }
+        self.relays.record_devices(devices).await?;
         self.core
             .record_images(ImageOperation { put_platforms: lookups.platforms.clone(), ..Default::default() })
             .await?;
@@ -256,13 +258,29 @@ impl JobApi {
                 && (selector.is_empty() || job.spec().is_some_and(|spec| selector.matches(&spec.labels)))
                 && (stack.is_empty() || job.spec().is_some_and(|spec| spec.job_options.stack == stack))
         };
-        let rest = |after| view.jobs_by_name(ns.as_ref(), after).filter(wanted);
+        let rest = |after| candidates(&view, ns.as_ref(), stack, after).filter(wanted);
         let is_large = scans::are_large(&view, rest(after.clone()).take(page.size).map(|job| job.id));
         let show = |job: &Arc<Job>| Some(confidential::job(pb::job(&view, job)));
         let cut = || pages.cut(&view, rest(after), page, |job| job.key(), show);
         let (jobs, next_page_token) = scans::LISTINGS.run(is_large, cut).await;
         Ok(pb::ListJobsResponse { meta: Some(self.core.meta(&view)), jobs, next_page_token })
     }
+}
+
+/// The jobs that a listing has to look at, by name. Those of one stack come from its index.
+fn candidates<'a>(
+    view: &'a State,
+    namespace: Option<&'a Name>,
+    stack: &str,
+    after: Option<(Name, Name)>,
+) -> Box<dyn Iterator<Item = &'a Arc<Job>> + 'a> {
+    let Some(own) = namespace.filter(|_| !stack.is_empty()) else {
+        return Box::new(view.jobs_by_name(namespace, after));
+    };
+    Box::new(
+        view.stack_jobs(own, stack)
+            .filter(move |job| after.as_ref().is_none_or(|(_, last)| job.name > *last)),
+    )
 }
 
 /// The idempotency key of one apply attempt. It covers what the caller sent, so a newly resolved digest does not change

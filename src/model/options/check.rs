@@ -36,6 +36,7 @@ impl JobSpec {
             crate::batch::check(self, out);
             super::engine::check(self, out);
             crate::affinity::check(self, out);
+            crate::machine::check(self, out);
             crate::network::check(self, out);
             crate::protection::check(self, out);
             for (name, container) in &self.containers {

@@ -3,15 +3,20 @@
 use std::collections::BTreeMap;
 
 use quorate_model::{Node, NodeId, Task};
-use quorate_state::Neighbors;
+use quorate_state::{Neighbors, placement_group::PlacementGroup};
 
 use super::{Context, replica::Replica};
 use crate::slot::SlotTasks;
 
 pub(super) fn survey<'a>(context: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> Vec<Replica<'a>> {
     let has_neighbor_rules = context.spec.required_rules().next().is_some();
-    let mut placement =
-        PlacementCheck { copies: BTreeMap::new(), neighbors: has_neighbor_rules.then(Neighbors::default) };
+    let group_node =
+        PlacementGroup::of(context.view, context.spec).and_then(|group| group.destination(context.job.id));
+    let mut placement = PlacementCheck {
+        copies: BTreeMap::new(),
+        neighbors: has_neighbor_rules.then(Neighbors::default),
+        group_node,
+    };
     let describe = |slot: &'a SlotTasks<'a>| {
         let heads = slot.heads();
         let primary = heads.primary;
@@ -42,6 +47,8 @@ struct PlacementCheck {
     copies: BTreeMap<NodeId, u32>,
     /// `None` unless the job has `distinct` constraints or required rules about other jobs.
     neighbors: Option<Neighbors>,
+    /// The node of the job's placement group, if the job can join it.
+    group_node: Option<NodeId>,
 }
 
 impl PlacementCheck {
@@ -58,6 +65,7 @@ impl PlacementCheck {
         self.count_exceeds_limit(context, node)
             || context.spec.placement.violated_by(node).is_some()
             || self.breaks_neighbor_rule(context, task, node)
+            || (self.group_node.is_some_and(|home| home != node.id) && !context.view.is_bound_to_node(task))
     }
 
     /// Counts a task on `node`, and returns whether it is beyond `placement.maxPerNode`.

@@ -30,7 +30,7 @@ const MAX_EXIT_POLLS: u32 = 8;
 impl DockerRuntime {
     pub(super) async fn attach_main(&self, attach: Attach<'_>) -> Result<(), Fault> {
         let engine = self.engine().await?;
-        let name = attach.work.unit.to_string();
+        let name = self.names.of(&attach.work.unit);
         let mut streaming = std::pin::pin!(self.stream_main(&engine, attach));
         tokio::select! {
             // First, so that it reaches the engine before the output does, and is noticed before a clean end.
@@ -44,7 +44,7 @@ impl DockerRuntime {
 
     async fn stream_main(&self, engine: &Docker, attach: Attach<'_>) -> Result<(), Fault> {
         let Attach { work, input, output } = attach;
-        let name = work.unit.to_string();
+        let name = self.names.of(&work.unit);
         let has_input = work.spec.options.engine.as_ref().is_some_and(|engine| engine.stdin_open);
         let options =
             AttachContainerOptionsBuilder::new().stream(true).stdin(has_input).stdout(true).stderr(true);

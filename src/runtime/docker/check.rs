@@ -6,7 +6,7 @@ use bollard::models::{ImageInspect, MountType};
 use quorate_model::platform::Platform;
 
 use super::image::has_platform;
-use super::{DockerRuntime, create, mount_options};
+use super::{DockerRuntime, create, mount_options, names};
 use crate::emulators;
 use crate::fault::Fault;
 use crate::work::Work;
@@ -21,6 +21,9 @@ impl DockerRuntime {
         let host = create::body(&nameless, self.config.logs)?.host_config.unwrap_or_default();
         let (_, image) = Box::pin(self.image_for(&engine, work)).await?;
         self.check_platform(work, &image)?;
+        if let Some(name) = work.spec.engine_name() {
+            names::owner_of(&engine, work, name).await?;
+        }
         // The files of another machine cannot be seen from here.
         if !self.is_local() {
             return Ok(());

@@ -45,7 +45,7 @@ impl DockerRuntime {
     /// Removes a container that has ended, if it holds an image that this agent brought and no longer needs.
     pub(super) async fn remove_for_space(&self, unit: &Unit, needed: &[ContainerSpec]) {
         let Ok(engine) = self.engine().await else { return };
-        let Ok(container) = engine.inspect_container(&unit.to_string(), None).await else { return };
+        let Ok(container) = engine.inspect_container(&self.names.of(unit), None).await else { return };
         let needed = names(needed);
         let is_unneeded = {
             let images = self.pulled.images.lock().await;

@@ -22,7 +22,7 @@ impl DockerRuntime {
     /// The engine runs the node's `ps`, so the image needs none.
     pub(super) async fn list_processes(&self, unit: &Unit) -> Result<ProcessList, ApiError> {
         let engine = self.engine().await.map_err(|fault| failed(&fault))?;
-        match engine.top_processes(&unit.to_string(), None).await {
+        match engine.top_processes(&self.names.of(unit), None).await {
             Ok(table) => Ok(process_list(table)),
             Err(error) if is_status(&error, 404) || is_status(&error, 409) => Err(not_running(unit)),
             Err(error) => Err(failed(&Operation::Inspect.fault(&error))),

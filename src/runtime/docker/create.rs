@@ -47,6 +47,9 @@ pub(super) fn body(work: &Work, logs: LogLimits) -> Result<ContainerCreateBody, 
         ..ContainerCreateBody::default()
     };
     options::apply_container(&mut body, spec.options.clone(), logs)?;
+    if let Some(name) = spec.engine_name() {
+        body.labels.get_or_insert_default().insert(super::names::LABEL.to_owned(), name.to_owned());
+    }
     options::apply_task(&mut body, work.options.clone(), &work.ports);
     Ok(body)
 }

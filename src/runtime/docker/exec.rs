@@ -59,7 +59,7 @@ impl DockerRuntime {
     pub(super) async fn signal_main(&self, unit: &Unit, signal: Signal) -> Result<(), ApiError> {
         let engine = self.engine().await.map_err(|fault| failed(&fault))?;
         let options = KillContainerOptionsBuilder::new().signal(signal.as_str()).build();
-        match engine.kill_container(&unit.to_string(), Some(options)).await {
+        match engine.kill_container(&self.names.of(unit), Some(options)).await {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) || is_status(&error, 409) => Err(not_running(unit)),
             Err(error) => Err(failed(&Operation::Stop.fault(&error))),
@@ -81,14 +81,23 @@ impl DockerRuntime {
         let user = order.user.clone();
         let has_input = order.stdin;
         let detach = order.detach;
-        let created = engine.create_exec(&unit.to_string(), options(order, &marker)).await;
+        let created = engine.create_exec(&self.names.of(unit), options(order, &marker)).await;
         if let Some(why) = created.as_ref().err().and_then(unknown_account) {
             return NotStarted::Command(format!("cannot run {program}: {why}"), NOT_EXECUTABLE)
                 .report(&output)
                 .await;
         }
         let id = created.map_err(|error| refused(unit, &program, &error))?.id;
-        let command = Command { engine: &engine, clock: &self.clock, unit, id: &id, marker, user, init };
+        let command = Command {
+            engine: &engine,
+            clock: &self.clock,
+            unit,
+            container: self.names.of(unit),
+            id: &id,
+            marker,
+            user,
+            init,
+        };
         let how = StartExecOptions { detach, ..StartExecOptions::default() };
         let started =
             engine.start_exec(&id, Some(how)).await.map_err(|error| refused(unit, &program, &error))?;
@@ -197,6 +206,8 @@ struct Command<'a> {
     engine: &'a Docker,
     clock: &'a Clock,
     unit: &'a Unit,
+    /// What identifies the unit in the engine.
+    container: String,
     id: &'a str,
     /// The marker in its environment, which its descendants inherit.
     marker: String,
@@ -283,7 +294,7 @@ impl Command<'_> {
             user: some(self.user.clone()),
             ..CreateExecOptions::default()
         };
-        let id = self.engine.create_exec(&self.unit.to_string(), options).await?.id;
+        let id = self.engine.create_exec(&self.container, options).await?.id;
         if let StartExecResults::Attached { mut output, .. } = self.engine.start_exec(&id, None).await? {
             // The stream closes when the script exits.
             within(self.clock, GRACE, async { while output.next().await.is_some() {} }).await;

@@ -321,7 +321,7 @@ impl DockerRuntime {
             let engine = self.engine().await?;
             self.prepare_run(&engine, work, container).await?;
             self.gates.mark_unopened(work).await;
-            match engine.start_container(&unit.to_string(), None).await {
+            match engine.start_container(&self.names.of(unit), None).await {
                 Ok(()) => {}
                 Err(error) if is_unused && request::is_about_gate(&error) => {
                     self.gates.suspend();

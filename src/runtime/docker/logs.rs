@@ -234,7 +234,7 @@ impl DockerRuntime {
             let now = (self.clock.now().as_millis() / 1_000 + 1).saturating_mul(SECOND);
             stream::iter(tty::split(output, started..now)).map(Ok)
         };
-        let output = engine.logs(&unit.to_string(), Some(options));
+        let output = engine.logs(&self.names.of(unit), Some(options));
         Ok(output.map_err(move |error| read_error(unit, &driver, &error)).map_ok(split).try_flatten())
     }
 
@@ -243,7 +243,7 @@ impl DockerRuntime {
         let Ok(engine) = self.engine().await else { return false };
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).tail("1").build();
         let newest = async {
-            let mut entries = engine.logs(&unit.to_string(), Some(options));
+            let mut entries = engine.logs(&self.names.of(unit), Some(options));
             let mut newest = None;
             while let Some(Ok(entry)) = entries.next().await {
                 newest = parse_entry(entry).map(|(time, ..)| time).max(newest);

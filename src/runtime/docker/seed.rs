@@ -41,13 +41,13 @@ fn copy_targets(spec: &ContainerSpec) -> impl Iterator<Item = String> + '_ {
 }
 
 /// Copies the files that are new, or that the container has neither changed nor deleted.
-pub(super) async fn copy(engine: &Docker, records: &Records, work: &Work) -> Result<(), Fault> {
+pub(super) async fn copy(engine: &Docker, records: &Records, name: String, work: &Work) -> Result<(), Fault> {
     let copies: Vec<_> =
         work.secrets.mounts.iter().filter(|(_, target)| is_copied(&work.spec, target)).collect();
     if copies.is_empty() {
         return Ok(());
     }
-    let mut container = Container { engine, name: work.unit.to_string(), directories: BTreeSet::new() };
+    let mut container = Container { engine, name, directories: BTreeSet::new() };
     let mut updated: BTreeMap<String, Record> = BTreeMap::new();
     for (source, target) in copies {
         let target = Path::new(target);

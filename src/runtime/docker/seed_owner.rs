@@ -17,8 +17,7 @@ use crate::work::Work;
 const HEADER_BYTES: usize = 4096;
 
 /// Acts only before the first file is copied, and only with `noCopy`: otherwise the image decides the owner.
-pub(super) async fn adopt_volumes(engine: &Docker, work: &Work) -> Result<(), Fault> {
-    let container = work.unit.to_string();
+pub(super) async fn adopt_volumes(engine: &Docker, container: &str, work: &Work) -> Result<(), Fault> {
     'mounts: for mount in work.spec.mounts.iter().filter(|mount| !mount.read_only) {
         let no_copy =
             work.spec.options.mount_options.iter().any(|one| one.target == mount.target && one.no_copy);
@@ -30,13 +29,13 @@ pub(super) async fn adopt_volumes(engine: &Docker, work: &Work) -> Result<(), Fa
         files.retain(|(_, target)| Path::new(target).starts_with(directory) && is_copied(&work.spec, target));
         files.sort_by_key(|(_, target)| target.matches('/').count());
         for (_, target) in &files {
-            if modified(engine, &container, Path::new(target)).await?.is_some() {
+            if modified(engine, container, Path::new(target)).await?.is_some() {
                 continue 'mounts;
             }
         }
         // The engine refuses this below a read-only root. The files are still usable then.
         if let Some((source, _)) = files.first()
-            && let Err(error) = adopt(engine, &container, directory, source).await
+            && let Err(error) = adopt(engine, container, directory, source).await
         {
             tracing::warn!(%container, directory = %mount.target, %error, "cannot set the owner of a volume");
         }

@@ -32,6 +32,7 @@ pub(super) fn apply(body: &mut ContainerCreateBody, options: EngineOptions) {
         unset_env,
         // For the health checks, which the runner runs.
         image_shell: _,
+        container_name: _,
     } = options;
     let bytes = |amount: u64| if_set(i64::try_from(amount).unwrap_or(i64::MAX));
     body.open_stdin = if_set(stdin_open);

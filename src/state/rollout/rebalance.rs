@@ -80,7 +80,7 @@ impl State {
         if self.tasks_of(job.id).any(|task| self.has_undeclared_data(task)) {
             return Some("its tasks have data on their nodes");
         }
-        if self.has_followers(job) {
+        if self.has_followers(job) || job.spec().is_some_and(|spec| spec.placement_group().is_some()) {
             return Some("another job must run beside it");
         }
         if self.deployment(job).is_some_and(|deployment| deployment.is_open()) {

@@ -284,12 +284,16 @@ pub(crate) fn bind(state: &mut State, task: &Task, node: NodeId, events: &mut Ve
 
 /// The node that holds the task's data, or else the data that it follows.
 pub(crate) fn home(state: &State, task: &Task) -> Option<NodeId> {
-    let spec = state.spec_of(task)?;
+    slot_home(state, state.spec_of(task)?, state.job(task.job)?.spec()?, task.slot)
+}
+
+/// The same for a task of `spec` that need not exist. The job's `newest` spec decides whether it keeps image volumes.
+pub(crate) fn slot_home(state: &State, spec: &JobSpec, newest: &JobSpec, slot: Slot) -> Option<NodeId> {
     let namespace = spec.namespace.as_str();
     let requested =
-        spec.volume_requests().filter_map(|request| state.volume(namespace, &request.name(spec, task.slot)));
+        spec.volume_requests().filter_map(|request| state.volume(namespace, &request.name(spec, slot)));
     // Image volumes come first, because `Demand` refuses another node only for the requested ones.
-    let mut own = image_volumes::of_task(state, task).chain(requested);
+    let mut own = image_volumes::of_slot(state, newest, slot).into_iter().chain(requested);
     let own = own.find_map(|record| super::node(state, record.home()?));
     Some(own.or_else(|| locations::neighbor_node(state, spec))?.id)
 }

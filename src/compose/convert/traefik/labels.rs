@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::machine::proxy::is_true;
 use serde_json::Value as Json;
 
 use crate::{
@@ -54,7 +55,7 @@ pub(super) fn list(node: &Node) -> Vec<&str> {
 }
 
 pub(super) fn flag(node: &Node) -> bool {
-    ["true", "t", "1"].iter().any(|word| node.text().trim().eq_ignore_ascii_case(word))
+    is_true(node.text())
 }
 
 /// Zero if it is unset.

@@ -1,7 +1,7 @@
 //! `PlanComposeFile`: the steps of `quorate compose up --dry-run`, for a file that needs nothing from a machine.
 
 use prost::Message as _;
-use quorate_compose::{Cluster, Form, Level, Options, Project};
+use quorate_compose::{Cluster, Edition, Form, Level, Options, Project};
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::{InvalidList, JobSpec, Name};
 use quorate_state::{State, pb::VolumeRecord};
@@ -78,8 +78,8 @@ impl JobFileApi {
         authorize_step(&view, "StackService/PlanStack", asked.encode_to_vec(), "")?;
         let deployed = deployed(&view, &loaded);
         let capabilities = self.plan_project(&loaded, empty).await?.capabilities;
-        let (form, form_warning) = quorate_stack::choose_form(&loaded, &capabilities, &deployed);
-        let project = self.in_form(loaded, form, &deployed).await?;
+        let (cluster, form_warning) = quorate_stack::choose_form(&loaded, &capabilities, &deployed);
+        let project = self.in_form(loaded, cluster, &deployed).await?;
         refuse(unmet_needs(&view, &project))?;
 
         let mut spec = pb::StackSpec { remove_orphans, ..quorate_stack::stack_spec(&project) };
@@ -90,8 +90,11 @@ impl JobFileApi {
         }
         refuse(quorate_stack::host_port_clashes(&project, &plan))?;
 
-        let mut response =
-            pb::PlanComposeFileResponse { spec: Some(spec), changes: plan.changes, ..Default::default() };
+        let mut response = pb::PlanComposeFileResponse {
+            spec: Some(quorate_stack::with_sources(spec, &project)),
+            changes: plan.changes,
+            ..Default::default()
+        };
         let general = quorate_stack::dropped_volumes(&project, &deployed);
         for message in form_warning.map(str::to_owned).into_iter().chain(general) {
             response.warnings.push(pb::JobFileProblem {
@@ -109,27 +112,31 @@ impl JobFileApi {
         Ok(response)
     }
 
-    /// The project in this form, apart from the jobs of release 0.2.0 that it does not change.
-    async fn in_form(&self, loaded: Project, form: Form, deployed: &[JobSpec]) -> Result<Project, Failure> {
-        let released: Vec<Name> = deployed
-            .iter()
-            .filter(|spec| quorate_stack::is_released(spec))
-            .map(|spec| spec.name.clone())
-            .collect();
-        if form == Form::Current && released.is_empty() {
-            return Ok(loaded);
-        }
-        let source = loaded.clone();
-        let old =
-            self.parse(move || source.for_cluster(&Cluster { form: Form::Released, ..Cluster::default() }));
-        let old = old.await?;
-        if form == Form::Released {
-            return Ok(old?);
-        }
-        let mut project = loaded;
-        // A file that the old form cannot express has changed since it was deployed.
-        if let Ok(mut old) = old {
-            old.services.retain(|service| released.contains(&service.spec.name));
+    /// The project for this cluster, apart from the jobs of earlier releases that it does not change.
+    async fn in_form(
+        &self,
+        loaded: Project,
+        cluster: Cluster,
+        deployed: &[JobSpec],
+    ) -> Result<Project, Failure> {
+        let convert = |cluster: Cluster| {
+            let source = loaded.clone();
+            self.parse(move || source.for_cluster(&cluster))
+        };
+        let jobs = |is_of_it: fn(&JobSpec) -> bool| -> Vec<Name> {
+            deployed.iter().filter(|spec| is_of_it(spec)).map(|spec| spec.name.clone()).collect()
+        };
+        let mut project = convert(cluster.clone()).await??;
+        for (earlier, candidates) in [
+            (Cluster { form: Form::Released, ..cluster.clone() }, jobs(quorate_stack::is_released)),
+            (Cluster { edition: Edition::Previous, ..cluster.clone() }, jobs(quorate_stack::is_previous)),
+        ] {
+            if earlier == cluster || candidates.is_empty() {
+                continue;
+            }
+            // A file that the old form cannot express has changed since it was deployed.
+            let Ok(mut old) = convert(earlier).await? else { continue };
+            old.services.retain(|service| candidates.contains(&service.spec.name));
             quorate_stack::keep_released(&mut project, &old, |spec| self.changes_unless_refused(spec))
                 .await?;
         }
@@ -183,11 +190,8 @@ fn load(request: &pb::PlanComposeFileRequest, namespace: Option<Name>) -> Result
 }
 
 fn deployed(view: &State, project: &Project) -> Vec<JobSpec> {
-    let specs = view.jobs_by_name(Some(&project.namespace), None).filter_map(|job| job.spec());
-    specs
-        .filter(|spec| spec.job_options.stack == project.name.as_str())
-        .map(|spec| (**spec).clone())
-        .collect()
+    let specs = view.stack_jobs(&project.namespace, project.name.as_str()).filter_map(|job| job.spec());
+    specs.map(|spec| (**spec).clone()).collect()
 }
 
 /// The checks that the stack request does not cover.

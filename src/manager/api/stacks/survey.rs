@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{
-    ClusterVersion, Invalid, JobKind, JobSpec, Name, Node, NodeStatus, RuntimeKind, Slot,
-    explain::abbreviate, quantity::memory,
+    ClusterVersion, Invalid, JobKind, JobSpec, Name, NodeStatus, Slot, explain::abbreviate, quantity::memory,
 };
 use quorate_state::{
     State,
@@ -13,13 +12,12 @@ use quorate_state::{
 };
 use quorate_wire::agent::LocatedData;
 
+pub(super) use crate::relay::locate::nodes;
+use crate::relay::locate::runs_containers;
+
 /// What the nodes have responded. `None` stands for a node that did not.
 #[derive(Default)]
 pub(super) struct Survey(pub(super) BTreeMap<Name, Option<LocatedData>>);
-
-fn runs_containers(node: &&Node) -> bool {
-    node.facts.runtimes.contains_key(&RuntimeKind::Docker)
-}
 
 /// The capabilities that the cluster version allows and all nodes with Docker have, apart from those that are down.
 pub(super) fn common_capabilities(view: &State) -> Vec<String> {
@@ -36,13 +34,13 @@ pub(super) fn common_capabilities(view: &State) -> Vec<String> {
     {
         all.retain(|capability| node.facts.capabilities.contains(capability));
     }
+    if view.settings().version < ClusterVersion::V4 {
+        all.remove(&quorate_model::capability::spec_capability(ClusterVersion::V4.0));
+    }
+    if view.network_settings().is_overlay() {
+        all.insert(quorate_model::capability::OVERLAY.to_owned());
+    }
     all.into_iter().collect()
-}
-
-/// The nodes that can be asked. One that is down is included, so that its silence is reported.
-pub(super) fn nodes(view: &State) -> Vec<&Node> {
-    let nodes = view.nodes().map(|node| &**node).filter(runs_containers);
-    nodes.filter(|node| view.has_safeguards() && node.facts.supports(ClusterVersion::V3)).collect()
 }
 
 /// The paths and engine volumes that a job mounts and follows.

@@ -1,4 +1,4 @@
-//! Asks the cluster which jobs of release 0.2.0 can stay as they are.
+//! Asks the cluster which jobs of an earlier release can stay as they are.
 
 use quorate_client::ClientError;
 use quorate_compose::Project;

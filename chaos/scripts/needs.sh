@@ -84,16 +84,21 @@ need_conda() {
 
 # Docker Compose, as the reference for Compose files. Debian 12 has only version 1.
 need_compose() {
-    local program
-    PATH=$TOOLS/compose/bin:$PATH
-    for program in /usr/{libexec,lib}/docker/cli-plugins/docker-compose; do
-        [[ ! -x $program ]] || PATH=${program%/*}:$PATH
+    # Its behaviour and its help are recorded, so every machine must use the same version.
+    local version=5.5.1 program
+    local prefix=$TOOLS/compose-$version
+    PATH=$prefix/bin:$PATH
+    [[ ! -x $prefix/bin/docker-compose ]] || return 0
+    for program in /usr/{libexec,lib}/docker/cli-plugins/docker-compose "$(command -v docker-compose)"; do
+        if [[ $("$program" version --short 2>/dev/null) == "$version" ]]; then
+            PATH=${program%/*}:$PATH
+            return 0
+        fi
     done
-    have docker-compose && [[ $(docker-compose version --short) != 1.* ]] && return 0
-    have micromamba || fail "Docker Compose 2 or later is missing: install it, or install micromamba so that it can be fetched"
-    say "installing docker-compose (conda-forge) …"
-    micromamba create --quiet --yes --no-deps --prefix "$TOOLS/compose" --channel conda-forge docker-compose >&2 ||
-        fail "docker-compose could not be installed"
+    have micromamba || fail "Docker Compose $version is missing: install it, or install micromamba so that it can be fetched"
+    say "installing docker-compose $version (conda-forge) …"
+    micromamba create --quiet --yes --no-deps --prefix "$prefix" --channel conda-forge "docker-compose==$version" >&2 ||
+        fail "docker-compose $version could not be installed"
 }
 
 # The test bed starts its own engines, and copies the test image from the machine's. The caller runs stop_engine on exit.

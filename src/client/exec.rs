@@ -19,6 +19,8 @@ pub struct Exec {
     say: mpsc::Sender<ExecRequest>,
     receive: Streaming<ExecResponse>,
     endpoint: String,
+    /// What a lost connection means.
+    if_lost: &'static str,
 }
 
 impl Client {
@@ -30,6 +32,9 @@ impl Client {
     pub async fn exec(&self, start: ExecStart) -> Result<Exec, ClientError> {
         if start.detach || start.privileged {
             self.require_version(ClusterVersion::V3, "a detached or privileged command").await?;
+        }
+        if start.main_process {
+            self.require_version(ClusterVersion::V4, "attaching to a container").await?;
         }
         let call = |channel| {
             let (say, said) = mpsc::channel(INPUT_CAPACITY);
@@ -44,7 +49,9 @@ impl Client {
         };
         let ((say, receive), endpoint) =
             self.open_once("the command may or may not have been started", call).await?;
-        Ok(Exec { say, receive, endpoint })
+        let if_lost =
+            if start.main_process { "the container keeps running" } else { "the command was terminated" };
+        Ok(Exec { say, receive, endpoint, if_lost })
     }
 }
 
@@ -62,9 +69,7 @@ impl Exec {
     pub async fn next(&mut self) -> Result<Option<exec_response::Body>, ClientError> {
         match self.receive.message().await {
             Ok(message) => Ok(message.and_then(|message| message.body)),
-            Err(status) => {
-                Err(failed(Failure::of(status), self.endpoint.clone(), "the command was terminated"))
-            }
+            Err(status) => Err(failed(Failure::of(status), self.endpoint.clone(), self.if_lost)),
         }
     }
 }

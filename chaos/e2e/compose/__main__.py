@@ -21,7 +21,9 @@ from e2e.compose import (  # noqa: F401 (they register their scenarios)
     container_settings,
     daily,
     data,
+    development,
     files,
+    hooks,
     inspection,
     life_cycle,
     names,
@@ -30,6 +32,7 @@ from e2e.compose import (  # noqa: F401 (they register their scenarios)
 )
 from e2e.compose.backends import PYTHON, Backend, Cluster, docker_compose, quorate_dev
 from e2e.compose.differences import PAGE, Differs, Result, check_marks, compare, listed_ids, show
+from e2e.compose.interface import LISTING, check_listing
 from e2e.compose.project import SCENARIOS, Project, Scenario
 from e2e.harness.checks import Failure
 from e2e.harness.paths import ROOT
@@ -158,7 +161,7 @@ def check_recording(run: Run, reference: dict[str, Project]) -> list[str]:
 def count_faults(run: Run, backends: Sequence[str]) -> int:
     """Runs the reference and then the other backends, and prints each fault."""
     listed = listed_ids()
-    faults = 0
+    faults = report("compose", LISTING.name, check_listing())
     with docker_compose(run.id) as backend:
         reference = run.on(backend)
     marks: list[Differs] = []

@@ -74,6 +74,25 @@ def selective_up(p: Project) -> None:
 
 
 @scenario()
+def dependency_options(p: Project) -> None:
+    """up follows restart: true and required: false, and with --no-deps it waits for no dependency."""
+    cache = service(healthcheck=healthcheck("false", retries=1))
+    follows = {"db": {"condition": "service_started", "restart": True}}
+    app = service(f"echo >>/log/starts; {IDLE}", volumes=["log:/log"], depends_on=follows)
+    p.define({"db": service(), "app": app}, volumes={"log": {}})
+    p.up("--no-deps", "app")
+    p.observe("db runs after --no-deps", p.try_sh("db", "true").succeeded)
+    p.up()
+    p.sh("app", ": >/log/starts")
+    p.update("db")
+    p.observe_soon("app's starts after an update of db", lambda: count_lines(p, "app", "/log/starts"), 1)
+    optional = service(depends_on={"cache": {"condition": "service_healthy", "required": False}})
+    p.services |= {"cache": cache, "optional": optional}
+    p.observe("up -d succeeds with an unhealthy optional dependency", p.try_compose("up", "--detach").succeeded)
+    p.observe("its dependent runs", p.try_sh("optional", "true").succeeded)
+
+
+@scenario()
 def one_shot(p: Project) -> None:
     """A migration runs before the service that awaits it, and again with that service's update."""
     migrate = container("test ! -e /log/refuse && echo >>/log/runs", volumes=["log:/log"])

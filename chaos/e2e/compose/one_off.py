@@ -232,3 +232,18 @@ def run_beside_up(p: Project) -> None:
     with running(p, "run", "--rm", "--service-ports", "web", "sh", "-c", f"{serve}; cat") as process:
         p.observe_soon("--service-ports", lambda: set(p.fetch_published(port)) == {"one-off"}, True)
         finish(process)
+
+
+@scenario()
+def unset_variables(p: Project) -> None:
+    """A name without a value takes that of .env or else of the file, and an unset variable names no server."""
+    p.write(".env", "DOT=dotenv\n")
+    p.write("vars", "LISTED=env_file\n")
+    keys = {"environment": {"MODE": "file", "DOT": "file"}, "env_file": "vars", "dns": "${UNSET}"}
+    p.define({"app": service("exec sleep 1d", extra_hosts=["twice=192.0.2.2,192.0.2.3"], **keys)})
+    p.up()
+    flags = [f"--env={name}" for name in ("MODE", "DOT", "LISTED", "UNSET")]
+    script = "echo ${MODE-unset} $DOT ${LISTED-unset} ${UNSET-unset}"
+    p.observe("run", output(p, "run", "--rm", *flags, "app", "sh", "-c", script))
+    p.observe("exec", output(p, "exec", "--env=DOT", "app", "sh", "-c", script))
+    p.observe("a host with two addresses", sorted(p.sh("app", "grep twice /etc/hosts").split()))

@@ -89,6 +89,35 @@ def shutdown_timeout(p: Project) -> None:
 
 
 @scenario()
+def longer_timeout(p: Project) -> None:
+    """-t also gives a program more time than its grace period."""
+    script = "trap 'sleep 3; rm /ready; echo saved >>/log/events; exit' TERM; touch /ready; sleep 1d & wait"
+    p.define({"app": service(script, volumes=["log:/log"]), "reader": reader()}, volumes={"log": {}})
+    for command in ("restart", "stop", "down"):
+        p.up()
+        p.wait_for("app", "test -e /ready")
+        p.compose(command, "-t", "60", "app")
+        p.observe(command, take_events(p))
+
+
+@scenario()
+def shared_network(p: Project) -> None:
+    """A service in the network of another one is addressed by its own name."""
+    guest = logged("guest", network_mode="service:host")
+    del guest["x-quorate"]
+    p.define({"host": logged("host"), "guest": guest, "reader": reader()}, volumes={"log": {}})
+    p.up()
+    take_events(p)
+    p.write("file", "copied")
+    p.compose("cp", "file", "guest:/file")
+    p.observe("cp", [p.try_compose("exec", "-T", name, "cat", "/file").stdout for name in ("host", "guest")])
+    steps = (("up -d host", 0), ("restart guest", 2), ("kill -s HUP guest", 1), ("stop guest", 1), ("start guest", 1))
+    for command, count in steps:
+        p.compose(*command.split())
+        p.observe(command, await_events(p, count))
+
+
+@scenario()
 def restart(p: Project) -> None:
     """restart keeps the containers, includes dependents with restart: true, and starts a stopped service."""
     follower = logged("follower", depends_on={"db": HEALTHY | {"restart": True}})
@@ -288,3 +317,18 @@ def build_and_pull(p: Project) -> None:
     p.services["db"]["image"] = f"{registry}/missing:1"
     p.observe("a pull of a missing image", p.try_compose("pull").status)
     p.observe("with --ignore-pull-failures", p.try_compose("pull", "--ignore-pull-failures").status)
+
+
+@scenario()
+def push(p: Project) -> None:
+    """push publishes the images that were built, with those of dependencies only on request."""
+    registry = start_registry(p)
+    p.write("image/Dockerfile", f"FROM {BUSYBOX}\nLABEL project={p.name}\n")
+    p.define({name: {"image": f"{registry}/{name}:{p.name}", "build": "image"} for name in ("app", "db", "unbuilt")})
+    p.services["app"]["depends_on"] = ["db"]
+    for name in ("db", "app"):
+        p.compose("build", name)
+    catalog = ("curl", "--silent", "--noproxy", "*", f"http://{registry}/v2/_catalog")
+    for flags in ("app", "--include-deps app", "unbuilt", "--ignore-push-failures"):
+        status = p.try_compose("push", *flags.split()).status
+        p.observe(f"push {flags}", [status, json.loads(p.backend.hosts[0].run(*catalog).stdout)])

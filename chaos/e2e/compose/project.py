@@ -3,13 +3,16 @@
 import json
 import re
 import shutil
-from collections.abc import Callable
-from contextlib import ExitStack
+import signal
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from e2e.compose.backends import BUSYBOX, WAIT, WAIT_TIMEOUT, Backend, free_port, until
+from e2e.compose.backends import BUSYBOX, ENVIRONMENT, WAIT, WAIT_TIMEOUT, Backend, free_port, until
 from e2e.compose.differences import Differs, Result
 from e2e.harness.checks import Failure
 from e2e.harness.commands import Outcome
@@ -20,6 +23,8 @@ IDLE = "exec sleep 1d"
 HTTPD = "exec httpd -f -p 0.0.0.0:80 -h /www"
 # How long a change of health or membership may take to reach all containers.
 PROPAGATION_TIMEOUT = 20
+# How many of the last characters of a background command a failure shows.
+SHOWN_OUTPUT = 2000
 # Prints a line for each entry below the working directory: its path, a tab and a description.
 DESCRIBE_TREE = """find . -mindepth 1 | while IFS= read -r path; do
     if [ -L "$path" ]; then entry="link to $(readlink "$path")"
@@ -54,6 +59,41 @@ def healthcheck(script: str, retries: int = 60) -> dict[str, object]:
 def get(host: str, path: str = "") -> str:
     """The command for an HTTP request. The `-T` option of Debian's busybox wget crashes."""
     return f"timeout 3 wget -qO- http://{host}/{path}"
+
+
+@dataclass(frozen=True)
+class Background:
+    """A Compose command that is still running."""
+
+    process: subprocess.Popen[bytes]
+    log: Path
+
+    @property
+    def output(self) -> str:
+        return self.log.read_text(errors="replace")
+
+    def await_output(self, pattern: str) -> None:
+        WAIT.comes_true(lambda: self.process.poll() is not None or re.search(pattern, self.output), WAIT_TIMEOUT)
+        if not re.search(pattern, self.output):
+            raise Failure(f"the output lacks {pattern!r}")
+
+    def send(self, line: str) -> None:
+        assert self.process.stdin
+        self.process.stdin.write(f"{line}\n".encode())
+
+    def await_exit(self) -> int:
+        until("the command to exit", lambda: self.process.poll() is not None)
+        return self.process.returncode
+
+    def interrupt(self) -> None:
+        self.process.send_signal(signal.SIGINT)
+
+    def interrupt_until_exit(self) -> None:
+        def has_exited() -> bool:
+            self.interrupt()
+            return self.process.poll() is not None
+
+        until("Ctrl-C to end the command", has_exited)
 
 
 class Project:
@@ -125,10 +165,33 @@ class Project:
         self.services = services
         self.top_level = top_level
 
-    def try_compose(self, *words: str) -> Outcome:
+    def save(self) -> None:
         self.write("compose.yaml", json.dumps({"services": self.services, **self.top_level}, indent=2))
         if self not in self.deployed:
             self.deployed.append(self)
+
+    @contextmanager
+    def background(self, *words: str, terminal: int | None = None) -> Iterator[Background]:
+        """Runs a command until the block ends. Its input is a pipe, or that terminal."""
+        self.save()
+        command = self.backend.command(self.name, *words)
+        stdin = subprocess.PIPE if terminal is None else terminal
+        with (
+            tempfile.NamedTemporaryFile() as log,
+            subprocess.Popen(command, bufsize=0, stdin=stdin, stdout=log, stderr=log, env=ENVIRONMENT) as process,
+        ):
+            running = Background(process, Path(log.name))
+            try:
+                yield running
+            except Failure as failure:
+                # The traceback names the line of the scenario, so it must stay.
+                failure.args = (f"{failure}\n{words[0]} printed:\n{running.output[-SHOWN_OUTPUT:]}",)
+                raise
+            finally:
+                process.kill()
+
+    def try_compose(self, *words: str) -> Outcome:
+        self.save()
         return self.backend.compose(self.name, *words)
 
     def compose(self, *words: str) -> Outcome:

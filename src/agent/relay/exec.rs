@@ -6,15 +6,25 @@ use quorate_wire::agent::{ExecOrder, RelayResponse, RelayStarted, relay_request,
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
-use super::{Ended, Outbound, Relays, signal};
+use super::{Ended, Outbound, Relays, main_process, signal};
 
 /// Queue capacity in each direction.
 const QUEUE: usize = 4;
+
+/// What a relay is connected to.
+#[derive(Clone, Copy)]
+pub(super) enum Process {
+    /// The order's command.
+    Command,
+    /// The main process of the container, which outlives the relay.
+    Main,
+}
 
 impl Relays {
     /// Runs a command. If the manager disconnects or is superseded, terminates the command and waits for it.
     pub(super) async fn exec(
         &self,
+        process: Process,
         order: ExecOrder,
         outbound: &Outbound,
         inbound: &mut Streaming<RelayResponse>,
@@ -44,8 +54,14 @@ impl Relays {
             drop(hang_up);
             std::future::pending::<()>().await;
         };
+        let running = async {
+            match process {
+                Process::Command => runtime.exec(exec).await.map(Some),
+                Process::Main => Box::pin(main_process::attach(&*runtime, &work, exec)).await,
+            }
+        };
         let code = tokio::select! {
-            (code, ()) = async { tokio::join!(runtime.exec(exec), sending) } => code,
+            (code, ()) = async { tokio::join!(running, sending) } => code,
             () = listening => return Err(Ended::Gone),
         };
         match end {
@@ -56,7 +72,7 @@ impl Relays {
                 }
                 Err(end)
             }
-            None => Ok(outbound.send(relay_request::Body::ExitCode(code?)).await?),
+            None => Ok(outbound.send(relay_request::Body::ExitCode(code?.ok_or(Ended::Gone)?)).await?),
         }
     }
 }

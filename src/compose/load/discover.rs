@@ -75,8 +75,10 @@ pub(crate) fn input(
             None => sources.extend(Source::read_all("-", Some(Format::Yaml))?.into_iter().map(Arc::new)),
         }
     }
-    sources.extend(options.overlay.clone().map(Arc::new));
-    let documents: Vec<Node> = sources.iter().flat_map(|source| yaml::parse(source, report)).collect();
+    let mut documents: Vec<Node> = sources.iter().flat_map(|source| yaml::parse(source, report)).collect();
+    if let Some(source) = &options.overlay {
+        documents.extend(overlay(source, &variables, report));
+    }
     let set = options
         .project_name
         .as_ref()
@@ -101,6 +103,17 @@ pub(crate) fn input(
     }
     variables.insert(PROJECT_NAME.to_owned(), name.clone());
     Ok(Input { name, directory, environment: variables, documents })
+}
+
+/// In a file, a name without a value unsets the variable. As a flag, it leaves the file's value alone.
+fn overlay(source: &Source, variables: &Environment, report: &mut Report) -> Vec<Node> {
+    let mut documents = yaml::parse(&Arc::new(source.clone()), report);
+    let services = documents.iter_mut().flat_map(|document| document.each_mut("services"));
+    for list in services.filter_map(|service| service.entry_mut("environment")).filter(|node| node.is_list())
+    {
+        list.retain(&|_, item| item.text().contains('=') || variables.contains_key(item.text()));
+    }
+    documents
 }
 
 fn written_name(documents: &[Node], variables: &Environment, report: &mut Report) -> Option<String> {

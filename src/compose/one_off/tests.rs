@@ -63,7 +63,7 @@ fn flags_override_the_file_and_are_not_interpolated() {
     let command = vec!["sh".to_owned(), "echo \"$HOME\" ${x:?}\n, }".to_owned()];
     let overrides = Overrides {
         command: command.clone(),
-        environment: words("B=$flag"),
+        environment: words("A B=$flag"),
         ports: words("9090:90"),
         ..Overrides::default()
     };

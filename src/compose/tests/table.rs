@@ -40,6 +40,8 @@ fn every_honoured_key_changes_the_result() {
     let whole = convert(&model);
     assert!(!whole.starts_with("error"), "{whole}");
     let honoured = KEYS.iter().filter(|key| matches!(key.support, Support::Field | Support::Yes));
+    // These change no job, and `watch.rs` covers them.
+    let honoured = honoured.filter(|key| !key.in_service().starts_with("develop."));
     let ignored =
         honoured.filter(|key| !LOADED.iter().any(|path| key.path.starts_with(path))).filter(|key| {
             let mut without = model.clone();

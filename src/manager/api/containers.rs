@@ -24,6 +24,8 @@ impl LeaderRequest for pb::ListProcessesRequest {}
 
 impl LeaderRequest for pb::GetContainerImageRequest {}
 
+impl LeaderRequest for pb::GetContainerStatsRequest {}
+
 #[quorate_service_macro::service]
 impl ContainerService for ContainerApi {
     async fn list_processes(
@@ -33,6 +35,16 @@ impl ContainerService for ContainerApi {
         let local = |body| self.relays.list_processes(body);
         let forward =
             async |channel, request| ContainerServiceClient::new(channel).list_processes(request).await;
+        self.router.write(request, local, forward).await
+    }
+
+    async fn get_container_stats(
+        &self,
+        request: Request<pb::GetContainerStatsRequest>,
+    ) -> Result<Response<pb::GetContainerStatsResponse>, Status> {
+        let local = |body| self.relays.container_stats(body);
+        let forward =
+            async |channel, request| ContainerServiceClient::new(channel).get_container_stats(request).await;
         self.router.write(request, local, forward).await
     }
 

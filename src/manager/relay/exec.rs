@@ -77,7 +77,8 @@ impl Relays {
         let call = access::current();
         let started =
             pb::ExecStarted { meta, task: placed.task.id.to_string(), node: placed.name.to_string() };
-        let order = Order::Exec(order(placed.task.id.0, start));
+        let kind = if start.main_process { Order::MainProcess } else { Order::Exec };
+        let order = kind(order(placed.task.id.0, start));
         let link = self.dispatcher.open_relay(placed.node, &placed.name, order).await?;
         let (output, responses) = Output::or_else(STALL_TIMEOUT, || may_have_run("leadership was lost"));
         leading.group.spawn(TaskKind::best_effort("exec"), async move {
@@ -191,6 +192,9 @@ fn wrong(path: &str, why: &str) -> ApiError {
 }
 
 fn check(start: &pb::ExecStart) -> Result<(), ApiError> {
+    if start.main_process {
+        return check_main_process(start);
+    }
     if start.command.first().is_none_or(String::is_empty) {
         return Err(wrong("start.command", "required: the program and its arguments"));
     }
@@ -212,9 +216,39 @@ fn check(start: &pb::ExecStart) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// The main process has started already, so nothing about its start can be chosen.
+fn check_main_process(start: &pb::ExecStart) -> Result<(), ApiError> {
+    let fields = [
+        ("start.command", !start.command.is_empty()),
+        ("start.env", !start.env.is_empty()),
+        ("start.user", !start.user.is_empty()),
+        ("start.workdir", !start.workdir.is_empty()),
+        ("start.detach", start.detach),
+        ("start.privileged", start.privileged),
+    ];
+    match fields.into_iter().find(|(_, is_set)| *is_set) {
+        Some((path, _)) => Err(wrong(path, "must not be set together with main_process")),
+        None => Ok(()),
+    }
+}
+
 /// Refuses the options that the task's runtime or agent would ignore.
 fn check_support(view: &State, placed: &Placed, start: &pb::ExecStart) -> Result<(), ApiError> {
     let is_process = view.spec_of(&placed.task).is_some_and(|spec| spec.has_runtime(RuntimeKind::Process));
+    if start.main_process && is_process {
+        return Err(wrong(
+            "start.main_process",
+            "the process runtime does not support it: read the logs instead",
+        ));
+    }
+    // The engine closes the input of such a container when any client leaves.
+    let one_off = view.spec_of(&placed.task).and_then(|spec| spec.task_options.one_off.as_ref());
+    if start.main_process && one_off.is_some_and(|one_off| one_off.attach) {
+        return Err(wrong(
+            "start.main_process",
+            "the streams of this task belong to the client that started it",
+        ));
+    }
     for (path, is_set) in [("start.detach", start.detach), ("start.privileged", start.privileged)] {
         if is_set && is_process {
             return Err(wrong(path, "the process runtime does not support it"));

@@ -1,4 +1,4 @@
-//! Asks a task's agent for the processes or the image of a container.
+//! Asks a task's agent for the processes, the image or the resource usage of a container.
 
 use quorate_wire::{
     agent::{InspectOrder, relay_order::Order, relay_request::Body},
@@ -47,6 +47,27 @@ impl Relays {
         match self.inspect(&placed, Order::ContainerImage(order)).await? {
             Some(Body::ContainerImage(image)) => {
                 Ok(pb::GetContainerImageResponse { meta, image: Some(image) })
+            }
+            _ => Err(no_response(&placed)),
+        }
+    }
+
+    /// Serves `GetContainerStats` on the leader.
+    pub(crate) async fn container_stats(
+        &self,
+        request: pb::GetContainerStatsRequest,
+    ) -> Result<pb::GetContainerStatsResponse, ApiError> {
+        self.on_duty().await?;
+        let (placed, meta) = {
+            let view = self.core.view(None).await?;
+            let placed = running(&view, &request.task)?;
+            check_container(&view, &placed.task, &request.container)?;
+            (placed, Some(self.core.meta(&view)))
+        };
+        let order = InspectOrder { task_id: placed.task.id.0, container: request.container };
+        match self.inspect(&placed, Order::ContainerStats(order)).await? {
+            Some(Body::ContainerStats(stats)) => {
+                Ok(pb::GetContainerStatsResponse { meta, stats: Some(stats) })
             }
             _ => Err(no_response(&placed)),
         }

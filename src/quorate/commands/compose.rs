@@ -14,6 +14,7 @@ mod exec;
 mod files;
 mod follow;
 mod general;
+mod history;
 mod images;
 mod lifecycle;
 mod list;
@@ -31,6 +32,7 @@ pub(super) mod project;
 mod pull;
 mod pulled;
 mod released;
+mod rollback;
 mod run;
 mod selection;
 mod shutdown;
@@ -70,6 +72,10 @@ enum ComposeCommand {
     Down(down::DownArgs),
     #[command(flatten)]
     Lifecycle(lifecycle::LifecycleCommand),
+    /// List the revisions of a stack
+    History(history::HistoryArgs),
+    /// Restore an earlier revision of a stack, but not its data
+    Rollback(rollback::RollbackArgs),
     /// List the services of a stack
     Ps(list::PsArgs),
     /// Show the logs of a stack
@@ -122,6 +128,14 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
         ComposeCommand::Create(args) => up::dispatch(global, outer, dry_run, args.into()),
         ComposeCommand::Down(args) => down::dispatch(global, outer, dry_run, args),
         ComposeCommand::Lifecycle(command) => lifecycle::dispatch(global, outer, dry_run, command),
+        ComposeCommand::History(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, history::run)
+        }
+        ComposeCommand::Rollback(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, rollback::run)
+        }
         ComposeCommand::Cp(mut args) => {
             args.change.inherit(outer, dry_run);
             with_client(global, args, cp::run)

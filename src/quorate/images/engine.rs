@@ -35,6 +35,14 @@ pub(crate) async fn build_has_load_flag() -> bool {
     help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--load"))
 }
 
+/// Removes an image that has no name any more. The engine keeps one that a container uses.
+pub(crate) async fn remove_if_dangling(id: &str) {
+    let dangling = docker(&["image", "ls", "--quiet", "--no-trunc", "--filter=dangling=true"]).await;
+    if dangling.is_ok_and(|listed| String::from_utf8_lossy(&listed.stdout).lines().any(|line| line == id)) {
+        let _in_use = docker(&["image", "rm", "--", id]).await;
+    }
+}
+
 impl LocalImage {
     /// Looks up a tag or an ID. The inner error is the engine's message.
     pub(crate) async fn inspect(name: &str) -> io::Result<Result<Self, String>> {

@@ -3,7 +3,7 @@
 use quorate_wire::{
     agent::{relay_order::Order, relay_request::Body},
     api::{self, container_service_client::ContainerServiceClient},
-    common::{ContainerImage, ContainerProcess, ProcessList},
+    common::{ContainerImage, ContainerProcess, ContainerStats, ProcessList},
     status::Reason,
 };
 
@@ -37,6 +37,15 @@ async fn a_follower_relays_the_agents_response_and_silence_is_an_error() {
         tokio::join!(client.list_processes(request("")), async { drop(stage.relay().await) });
     assert_eq!(reason(response), Reason::AgentUnreachable, "an empty list would be a lie");
     assert_eq!(reason(client.list_processes(request("other")).await), Reason::ArgumentInvalid);
+
+    let stats = ContainerStats { pids: 3, ..Default::default() };
+    let measure = api::GetContainerStatsRequest { task: format!("t{task}"), container: String::new() };
+    let (response, _relay) = tokio::join!(client.get_container_stats(measure), async {
+        let relay = stage.relay().await;
+        relay.say(Body::ContainerStats(stats)).await;
+        relay
+    });
+    assert_eq!(response.unwrap().into_inner().stats, Some(stats));
 
     // A task that has ended has an image, but no processes.
     stage.report(task, COMPLETE, 2).await;

@@ -382,6 +382,8 @@ async fn commands_that_cannot_be_are_refused_by_name() {
     let long = "x".repeat(65 << 10);
     assert_eq!(ask(exec_request::Body::Start(start(&task, &[&long]))).await, Reason::ArgumentInvalid);
     assert_eq!(ask(exec_request::Body::Start(start("t77", &["a"]))).await, Reason::TaskNotFound);
+    let both = api::ExecStart { main_process: true, ..start(&task, &["a"]) };
+    assert_eq!(ask(exec_request::Body::Start(both)).await, Reason::ArgumentInvalid);
     let away = api::ExecStart { workdir: "relative".to_owned(), ..start(&task, &["a"]) };
     assert_eq!(ask(exec_request::Body::Start(away)).await, Reason::ArgumentInvalid);
     let ended = stage.tasks[0];

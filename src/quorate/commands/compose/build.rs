@@ -2,6 +2,7 @@
 
 mod arguments;
 pub(super) mod command;
+pub(super) mod publish;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -16,6 +16,7 @@ use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{document, print};
+use crate::commands::job::warn;
 
 const EXAMPLES: &str = "\
 Needs no cluster. It fails for a file that up would refuse; quorate compose convert prints the jobs instead.
@@ -105,8 +106,12 @@ impl UnsupportedArgs {
     fn check(&self, global: &Global) -> Result<(), Failure> {
         for (is_given, flag, why) in [
             (self.hash.is_some(), "--hash", "the cluster compares jobs, as up --dry-run shows"),
-            (self.models, "--models", "a stack has no models"),
-            (self.resolve_image_digests, "--resolve-image-digests", "up pins every tag to a digest"),
+            (self.models, "--models", "a stack has no models; run a model server as a service"),
+            (
+                self.resolve_image_digests,
+                "--resolve-image-digests",
+                "up pins every tag to a digest, which quorate job inspect shows",
+            ),
         ] {
             no_meaning::refuse(is_given, flag, why)?;
         }
@@ -116,7 +121,7 @@ impl UnsupportedArgs {
             (self.no_path_resolution, "--no-path-resolution"),
             (self.variables, "--variables"),
         ] {
-            no_meaning::unsupported(is_given, flag, "the project is only available fully resolved")?;
+            no_meaning::unsupported(is_given, flag, "use docker compose config, which reads the same files")?;
         }
         let why = "the project is always checked, and printed in the long syntax";
         no_meaning::ignore(global, self.no_consistency, "--no-consistency", why);
@@ -167,6 +172,9 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConfigArgs) -> Resu
     } else {
         let project = quorate_compose::load(&options)?;
         report(global, &project);
+        for problem in project.watch_rules().err().into_iter().flat_map(|problems| problems.0) {
+            warn(global, &format!("compose watch would refuse this: {problem}"));
+        }
         match args.list.of(&project) {
             Some(names) => names.into_iter().collect(),
             None => vec![render(global, args.format, project.resolved())?],

@@ -71,7 +71,7 @@ pub(super) async fn run(context: &Context, args: CpArgs) -> Result<(), Failure> 
     let why = "the containers of run are jobs of their own, which quorate cp reaches";
     no_meaning::ignore(&context.global, args.all, "--all", why);
     no_meaning::unsupported(args.follow_link, "--follow-link", "name the link's target")?;
-    let mut tasks = replicas(context, &args, service).await?;
+    let (mut tasks, container) = replicas(context, &args, service).await?;
     if !is_upload {
         tasks.truncate(1);
     }
@@ -79,8 +79,12 @@ pub(super) async fn run(context: &Context, args: CpArgs) -> Result<(), Failure> 
         return usage("standard input can be copied to one replica only: add --index");
     }
     for one in &tasks {
-        let location =
-            FileLocation { task: one.id.clone(), path: path.to_owned(), ..FileLocation::default() };
+        let location = FileLocation {
+            task: one.id.clone(),
+            container: container.clone(),
+            path: path.to_owned(),
+            ..FileLocation::default()
+        };
         let direction = format!("{} {}:{path}", if is_upload { "to" } else { "from" }, task::name(one));
         if args.change.dry_run {
             say(&format!("would copy {direction}"));
@@ -97,20 +101,22 @@ pub(super) async fn run(context: &Context, args: CpArgs) -> Result<(), Failure> 
     Ok(())
 }
 
-/// The tasks of the service's replicas, or of the one that `--index` names.
-async fn replicas(context: &Context, args: &CpArgs, service: &str) -> Result<Vec<Task>, Failure> {
+/// The tasks of the service's replicas, or of the one that `--index` names, and its container in them.
+async fn replicas(context: &Context, args: &CpArgs, service: &str) -> Result<(Vec<Task>, String), Failure> {
     let selection = Selection::of(context, &args.change.project, &[service.to_owned()]).await?;
     selection.require_deployed()?;
     let mut tasks = Vec::new();
-    for job in &selection.chosen {
-        tasks.extend(selection.stack.tasks(context, &job.name, false).await?);
+    let mut container = String::new();
+    for chosen in &selection.chosen {
+        container.clone_from(&chosen.container);
+        tasks.extend(selection.stack.tasks(context, &chosen.job.name, false).await?);
     }
     let mut replicas: Vec<Task> = live_replicas(&tasks).into_iter().cloned().collect();
     // Docker Compose takes 0 for no index.
     let index = args.index.filter(|index| *index > 0);
     replicas.retain(|task| index.is_none_or(|index| task.slot == index - 1));
     if !replicas.is_empty() {
-        return Ok(replicas);
+        return Ok((replicas, container));
     }
     let which = index.map(|index| format!(" {index}")).unwrap_or_default();
     let failure = Failure::new(exit::NOT_FOUND, format!("service {service:?} has no running replica{which}"));

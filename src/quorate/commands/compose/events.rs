@@ -9,7 +9,7 @@ use quorate_client::WatchEvent;
 use quorate_wire::api::change::Object;
 use quorate_wire::api::{Change, ChangeKind, Job, ObjectKind, Task, WatchRequest};
 
-use super::deployed::Stack;
+use super::deployed::{Service, Stack, services_of};
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
@@ -17,9 +17,9 @@ use crate::cli::print::print;
 use crate::cli::time::time_arg;
 use crate::cli::wait::interruptible;
 use crate::cli::watch::redraw::note;
-use crate::render::stack::container::Container;
+use crate::render::stack::container::{Container, narrow};
 use crate::render::stack::event::{self, Event};
-use crate::render::stack::{is_one_off, service_name, stack_name};
+use crate::render::stack::{is_one_off, stack_name};
 
 /// How long after `--until` the last events before it may take to arrive.
 const UNTIL_GRACE: Duration = Duration::from_secs(1);
@@ -116,8 +116,10 @@ fn show(context: &Context, args: &EventsArgs, event: &Event) -> Result<(), Failu
 struct Tracker<'a> {
     stack: &'a str,
     services: &'a [String],
-    jobs: BTreeMap<String, Job>,
-    containers: BTreeMap<String, Container>,
+    /// The selected services, by job.
+    jobs: BTreeMap<String, Vec<Service>>,
+    /// Their containers, by task.
+    containers: BTreeMap<String, Vec<Container>>,
 }
 
 impl<'a> Tracker<'a> {
@@ -126,7 +128,9 @@ impl<'a> Tracker<'a> {
     }
 
     fn unknown_services(&self) -> impl Iterator<Item = &String> {
-        self.services.iter().filter(|name| !self.jobs.values().any(|job| is_named(job, name)))
+        self.services
+            .iter()
+            .filter(|name| !self.jobs.values().flatten().any(|service| service.is_named(name, &[])))
     }
 
     /// Applies a snapshot. The containers that it lacks are gone.
@@ -138,7 +142,7 @@ impl<'a> Tracker<'a> {
             }
         }
         let mut events = self.apply(changes, now);
-        events.extend(gone.keys().filter_map(|task| self.remove(task, now)));
+        events.extend(gone.keys().flat_map(|task| self.remove(task, now)));
         events
     }
 
@@ -149,8 +153,10 @@ impl<'a> Tracker<'a> {
         for change in changes {
             let is_deleted = change.kind() == ChangeKind::Deleted;
             match change.object {
-                Some(Object::Job(job)) if !is_deleted && self.selects(&job) => {
-                    self.jobs.insert(job.name.clone(), job);
+                Some(Object::Job(job))
+                    if !is_deleted && stack_name(&job) == self.stack && !is_one_off(&job) =>
+                {
+                    self.jobs.insert(job.name.clone(), self.selected(job));
                 }
                 Some(Object::Job(job)) => deleted_jobs.push(job.name),
                 Some(Object::Task(task)) => tasks.push((task, is_deleted)),
@@ -160,7 +166,7 @@ impl<'a> Tracker<'a> {
         let mut events = Vec::new();
         for (task, is_deleted) in tasks {
             let id = task.id.clone();
-            events.extend(self.update(task));
+            events.extend(self.update(&task, time));
             if is_deleted {
                 events.extend(self.remove(&id, time));
             }
@@ -169,31 +175,38 @@ impl<'a> Tracker<'a> {
         events
     }
 
-    fn selects(&self, job: &Job) -> bool {
-        let is_wanted = self.services.is_empty() || self.services.iter().any(|name| is_named(job, name));
-        stack_name(job) == self.stack && is_wanted && !is_one_off(job)
+    fn selected(&self, job: Job) -> Vec<Service> {
+        let mut services = services_of(&[job]);
+        services.retain(|one| {
+            self.services.is_empty() || self.services.iter().any(|name| one.is_named(name, &[]))
+        });
+        services
     }
 
-    fn update(&mut self, task: Task) -> Vec<Event> {
-        if let Some(container) = self.containers.get_mut(&task.id) {
-            let before = std::mem::replace(&mut container.task, task);
-            return event::between(Some(&before), container);
+    fn update(&mut self, task: &Task, time: Timestamp) -> Vec<Event> {
+        let known = self.containers.remove(&task.id);
+        let is_known = known.is_some();
+        let services = self.jobs.get(&task.job).into_iter().flatten();
+        let created =
+            services.map(|one| Container::of_service(&one.job, &one.name, &one.container, task.clone()));
+        let mut containers = known.unwrap_or_else(|| created.collect());
+        let mut events = Vec::new();
+        for container in &mut containers {
+            let own = Task { events: task.events.clone(), ..narrow(task.clone(), &container.guest) };
+            let before = std::mem::replace(&mut container.task, own);
+            events.extend(event::between(is_known.then_some(&before), container, time));
         }
-        let Some(job) = self.jobs.get(&task.job) else { return Vec::new() };
-        let container = Container::new(job, task);
-        let events = event::between(None, &container);
-        self.containers.insert(container.task.id.clone(), container);
+        if !containers.is_empty() {
+            self.containers.insert(task.id.clone(), containers);
+        }
         events
     }
 
-    fn remove(&mut self, task: &str, time: Timestamp) -> Option<Event> {
-        let container = self.containers.remove(task).filter(|one| !one.task.instance.is_empty())?;
-        Some(Event::destroyed(&container, time))
+    fn remove(&mut self, task: &str, time: Timestamp) -> Vec<Event> {
+        let containers = self.containers.remove(task).unwrap_or_default();
+        let started = containers.iter().filter(|one| !one.task.instance.is_empty());
+        started.map(|container| Event::destroyed(container, time)).collect()
     }
-}
-
-fn is_named(job: &Job, name: &str) -> bool {
-    service_name(job) == name || job.name == name
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgAction, Args};
-use quorate_wire::api::{ExecStart, Job, Task, removal};
+use quorate_wire::api::{ExecStart, Task};
 
-use super::deployed::Stack;
+use super::deployed::{Service, Stack};
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::exit;
@@ -20,9 +20,6 @@ Examples:
   quorate compose exec web sh
   # Restore a dump
   quorate compose exec -T db psql -U postgres < dump.sql";
-
-/// The container label with the name of its service.
-const SERVICE_LABEL: &str = "com.docker.compose.service";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -94,58 +91,51 @@ impl ProcessArgs {
 
 pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure> {
     let ExecArgs { service, command, project, process, index, privileged } = args;
-    let stack = Stack::select(context, &project)?;
-    let not_running = |what: String| {
-        Failure::new(exit::ERROR, format!("service {service:?} {what}"))
-            .hint(format!("quorate compose -p {} ps    list the stack's services", stack.name))
-    };
-    let jobs = stack.jobs(context, &[]).await?;
-    let (job, container) = find_service(jobs, &service)
-        .ok_or_else(|| not_running(format!("is not running: stack {stack} does not have it")))?;
-    let tasks = target::tasks_of(context, &stack.key(&job.name)).await?;
-    let is_global = job
-        .spec
-        .and_then(|spec| quorate_model::JobSpec::try_from(spec).ok())
-        .is_some_and(|spec| spec.kind.is_global());
-    // Docker Compose takes 0 for no index.
-    let index = index.filter(|index| *index > 0);
-    let task = replica(&tasks, index, is_global).ok_or_else(|| {
-        not_running(
-            index.map_or("is not running".to_owned(), |index| format!("is not running replica {index}")),
-        )
-    })?;
-
+    let (Service { container, .. }, task) = running_replica(context, &project, &service, index).await?;
     let tty = process.has_tty() && !process.detach;
     let start = ExecStart {
-        task: task.id.clone(),
+        task: task.id,
         container,
         command,
         tty,
         size: tty.then(terminal::window),
         stdin: process.has_stdin() && !process.detach,
-        env: process.env.iter().filter_map(|text| variable(text)).collect(),
+        env: variables(&project, &process.env)?.into_iter().collect(),
         user: process.user.unwrap_or_default(),
         workdir: process.workdir.unwrap_or_default(),
         detach: process.detach,
         privileged,
+        main_process: false,
     };
     execute(context, start).await.map_err(terminal::fail_on_closed_pipe)
 }
 
-/// The job of a service, and its container unless that is the main one.
-fn find_service(jobs: Vec<Job>, service: &str) -> Option<(Job, String)> {
-    // A service that shares another one's network is a container of that one's job.
-    let as_sidecar = jobs.iter().find_map(|job| {
-        let (name, _) = job.spec.as_ref()?.containers.iter().find(|(name, container)| {
-            let Some(options) = container.options.as_ref().filter(|options| !options.hook.is_empty()) else {
-                return false;
-            };
-            options.container_labels.get(SERVICE_LABEL).unwrap_or(name) == service
-        })?;
-        Some((job.clone(), name.clone()))
-    });
-    let own = removal::select(jobs, &[service.to_owned()]).ok().and_then(|mut jobs| jobs.pop());
-    own.map(|job| (job, String::new())).or(as_sidecar)
+/// A service, and the task of its replica `index` or else of its first one that runs.
+pub(super) async fn running_replica(
+    context: &Context,
+    project: &ProjectArgs,
+    name: &str,
+    index: Option<u32>,
+) -> Result<(Service, Task), Failure> {
+    let stack = Stack::select(context, project)?;
+    let not_running = |detail: String| {
+        Failure::new(exit::ERROR, format!("service {name:?} is not running{detail}"))
+            .hint(format!("quorate compose -p {} ps    list the stack's services", stack.name))
+    };
+    let service = match stack.services(context, &[name.to_owned()]).await {
+        Err(failure) if failure.exit == exit::NOT_FOUND => None,
+        found => found?.pop(),
+    };
+    let service = service.ok_or_else(|| not_running(format!(": stack {stack} does not have it")))?;
+    let tasks = target::tasks_of(context, &stack.key(&service.job.name)).await?;
+    let spec = service.job.spec.clone().and_then(|spec| quorate_model::JobSpec::try_from(spec).ok());
+    let is_global = spec.is_some_and(|spec| spec.kind.is_global());
+    // Docker Compose takes 0 for no index.
+    let index = index.filter(|index| *index > 0);
+    match replica(&tasks, index, is_global) {
+        Some(task) => Ok((service, task.clone())),
+        None => Err(not_running(index.map(|index| format!(" replica {index}")).unwrap_or_default())),
+    }
 }
 
 /// The running task of a replica. The slots of a global service are those of its nodes, so they are counted instead.
@@ -156,10 +146,18 @@ fn replica(tasks: &[Task], index: Option<u32>, is_global: bool) -> Option<&Task>
     target::best(tasks.iter().filter(|task| task.slot == slot))
 }
 
-/// `NAME=VALUE`, or this process's variable `NAME` if it has one.
-fn variable(text: &str) -> Option<(String, String)> {
-    match text.split_once('=') {
+/// The values of `--env`. A name alone stands for the variable of this process or of `.env`, if there is one.
+fn variables(project: &ProjectArgs, flags: &[String]) -> Result<Vec<(String, String)>, Failure> {
+    let options = project.options(None)?;
+    let has_unknown_name =
+        flags.iter().any(|text| !text.contains('=') && !options.environment.contains_key(text));
+    // Standard input belongs to the command, and with -p there need not be a project.
+    let reads_project = has_unknown_name && !options.files.iter().any(|file| file == "-");
+    let of_project = reads_project.then(|| quorate_compose::variables(&options).ok()).flatten();
+    let known = of_project.unwrap_or(options.environment);
+    let variable = |text: &String| match text.split_once('=') {
         Some((name, value)) => Some((name.to_owned(), value.to_owned())),
-        None => Some((text.to_owned(), std::env::var(text).ok()?)),
-    }
+        None => Some((text.clone(), known.get(text)?.clone())),
+    };
+    Ok(flags.iter().filter_map(variable).collect())
 }

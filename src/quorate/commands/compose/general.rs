@@ -10,7 +10,8 @@ use crate::render::style::Color;
 #[derive(Debug, Args)]
 pub(super) struct GeneralArgs {
     /// Show what the command would do, and change nothing
-    #[arg(long)]
+    // As in Docker Compose, the commands that only read accept it too.
+    #[arg(long, global = true)]
     pub(super) dry_run: bool,
     /// Same as --color
     #[arg(long, value_enum, value_name = "WHEN")]

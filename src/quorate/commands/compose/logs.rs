@@ -1,15 +1,19 @@
 //! `compose logs`
 
-use clap::Args;
-use quorate_wire::api::{Job, ReadLogsRequest};
+mod session;
 
+use std::time::Duration;
+
+use clap::Args;
+use quorate_base::Timestamp;
+
+use self::session::{Selection, Session, Until};
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
-use crate::commands::task::logs::{Log, Prefix, RangeArgs, print_merged};
-use crate::render::stack::{is_one_off, service_name};
+use crate::commands::task::logs::{Range, RangeArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -28,7 +32,7 @@ pub(crate) struct LogsArgs {
     pub(super) services: Vec<String>,
     #[command(flatten)]
     pub(super) project: ProjectArgs,
-    /// Stream new output, including from tasks that start later
+    /// Stream new output, including from tasks and services that start later
     #[arg(short, long)]
     pub(super) follow: bool,
     #[command(flatten)]
@@ -56,42 +60,46 @@ pub(super) async fn run(context: &Context, args: LogsArgs) -> Result<(), Failure
     }
     let (context, range) = args.range.resolve(context).await?;
     let stack = Stack::select(&context, &args.project)?;
-    let mut jobs = stack.jobs(&context, &args.services).await?;
-    jobs.retain(|job| !is_one_off(job) || !args.services.is_empty());
-    if jobs.is_empty() {
-        return Err(Failure::new(exit::NOT_FOUND, format!("there is no stack {stack}"))
-            .hint("quorate compose ls    list the stacks"));
-    }
-    let sources: Vec<_> = jobs.iter().flat_map(|job| sources(job, &args)).collect();
-    let width = sources.iter().map(|(label, _)| label.len()).max().unwrap_or(0);
-    let logs = (0..).zip(sources).map(|(color, (label, request))| {
-        let job = (!args.no_log_prefix).then(|| format!("{label:>width$}"));
-        let prefix = Prefix { job, color: Some(color), timestamps: args.timestamps };
-        (label, Log::new(&context, request, range, prefix))
-    });
-    print_merged(logs.collect()).await
+    let selection = Selection {
+        services: &args.services,
+        range,
+        until: if args.follow { Until::AllEnded } else { Until::Now },
+        index: args.index,
+        include_ended: args.all,
+        timestamps: args.timestamps,
+        no_prefix: args.no_log_prefix,
+    };
+    Session::new(&context, &stack, selection).print().await
 }
 
-/// The label and the request for each container of a service.
-fn sources(job: &Job, args: &LogsArgs) -> Vec<(String, ReadLogsRequest)> {
-    let mut main =
-        ReadLogsRequest { follow: args.follow, include_ended: args.all, ..ReadLogsRequest::default() };
-    match args.index {
-        Some(index) => main.task = format!("{}/{}[{}]", job.namespace, job.name, index - 1),
-        None => {
-            main.namespace.clone_from(&job.namespace);
-            main.job.clone_from(&job.name);
-        }
-    }
-    let service = service_name(job);
-    let containers = job.spec.iter().flat_map(|spec| &spec.containers);
-    containers
-        .map(|(name, container)| {
-            if container.options.as_ref().is_none_or(|options| options.hook.is_empty()) {
-                (service.to_owned(), main.clone())
-            } else {
-                (format!("{service}/{name}"), ReadLogsRequest { container: name.clone(), ..main.clone() })
-            }
-        })
-        .collect()
+/// Prints what these services have written within the last `since`, and follows them until they have ended.
+pub(super) async fn follow(
+    context: &Context,
+    stack: &Stack,
+    services: &[String],
+    since: Duration,
+    timestamps: bool,
+    no_prefix: bool,
+) -> Result<(), Failure> {
+    let range = Range::default().rest(Some(context.now().saturating_sub(since)));
+    let selection =
+        Selection { services, range, until: Until::AllEnded, timestamps, no_prefix, ..Selection::default() };
+    Session::new(context, stack, selection).print().await
+}
+
+/// Prints the new lines of these services, or of all, also after they were stopped or replaced.
+pub(super) async fn follow_until_cancelled(
+    context: &Context,
+    stack: &Stack,
+    services: &[String],
+    since: Timestamp,
+) -> Result<(), Failure> {
+    let range = Range::default().rest(Some(since));
+    Session::new(
+        context,
+        stack,
+        Selection { services, range, until: Until::Cancelled, ..Selection::default() },
+    )
+    .print()
+    .await
 }

@@ -1,5 +1,6 @@
 //! `exec`
 
+pub(in crate::commands) mod detach;
 pub(in crate::commands) mod target;
 pub(in crate::commands) mod terminal;
 
@@ -12,6 +13,7 @@ use quorate_wire::api::{ExecStart, exec_request, exec_response};
 use tokio::signal::unix::{Signal, SignalKind};
 use tokio::sync::mpsc;
 
+use self::detach::DetachKeys;
 use self::terminal::{Raw, printer, read_stdin, signals, window};
 use crate::cli::complete;
 use crate::cli::context::Context;
@@ -95,15 +97,32 @@ pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure
 
 /// Connects a command to this process's streams, and ends with its exit code.
 pub(in crate::commands) async fn execute(context: &Context, start: ExecStart) -> Result<(), Failure> {
+    execute_until(context, start, Escape::default()).await
+}
+
+/// The ways to leave a process without ending it.
+#[derive(Default)]
+pub(in crate::commands) struct Escape {
+    pub(in crate::commands) keys: Option<DetachKeys>,
+    /// Whether Ctrl-C ends this client instead of reaching the process.
+    pub(in crate::commands) on_interrupt: bool,
+}
+
+/// Like [`execute`], but the user can leave earlier.
+pub(in crate::commands) async fn execute_until(
+    context: &Context,
+    start: ExecStart,
+    escape: Escape,
+) -> Result<(), Failure> {
     let ExecStart { stdin, tty, .. } = start;
     let exec = context.client.exec(start).await?;
     let _raw = if tty { Some(Raw::enter()?) } else { None };
-    terminal::exit_with(relay(exec, stdin, tty).await?)
+    terminal::exit_with(relay(exec, stdin, tty, escape).await?)
 }
 
 /// Forwards input and output and returns the exit code. The directions are independent; otherwise a command that
 /// writes a lot before reading would deadlock.
-async fn relay(mut exec: Exec, stdin: bool, tty: bool) -> Result<i32, Failure> {
+async fn relay(mut exec: Exec, stdin: bool, tty: bool, escape: Escape) -> Result<i32, Failure> {
     let typed = if stdin { Some(read_stdin()?) } else { None };
     let winch = signals(SignalKind::window_change())?;
     let interrupt = signals(SignalKind::interrupt())?;
@@ -111,8 +130,11 @@ async fn relay(mut exec: Exec, stdin: bool, tty: bool) -> Result<i32, Failure> {
     let control = exec.input();
     tokio::select! {
         code = forward_output(&mut exec) => code,
-        error = forward_input(&keys, typed) => Err(Failure::new(exit::ERROR, format!("cannot read standard input: {error}"))),
-        () = forward_signals(&control, winch, interrupt, tty) => Ok(i32::from(exit::INTERRUPTED)),
+        detached = forward_input(&keys, typed, escape.keys) => match detached {
+            Ok(()) => Ok(0),
+            Err(error) => Err(Failure::new(exit::ERROR, format!("cannot read standard input: {error}"))),
+        },
+        () = forward_signals(&control, winch, interrupt, tty, escape.on_interrupt) => Ok(i32::from(exit::INTERRUPTED)),
     }
 }
 
@@ -139,15 +161,23 @@ async fn forward_output(exec: &mut Exec) -> Result<i32, Failure> {
     code
 }
 
-/// Forwards standard input for as long as it is polled. Returns a read error, which must not pass for the end of
+/// Forwards standard input until the user detaches. Returns a read error, which must not pass for the end of
 /// the input.
-async fn forward_input(input: &Input, typed: Option<mpsc::Receiver<io::Result<Vec<u8>>>>) -> io::Error {
+async fn forward_input(
+    input: &Input,
+    typed: Option<mpsc::Receiver<io::Result<Vec<u8>>>>,
+    mut keys: Option<DetachKeys>,
+) -> io::Result<()> {
     if let Some(mut typed) = typed {
         while let Some(read) = typed.recv().await {
-            match read {
-                Ok(bytes) => input.say(exec_request::Body::Stdin(bytes.into())).await,
-                Err(error) => return error,
+            let (bytes, has_detached) = match &mut keys {
+                Some(keys) => keys.filter(&read?),
+                None => (read?, false),
             };
+            input.say(exec_request::Body::Stdin(bytes.into())).await;
+            if has_detached {
+                return Ok(());
+            }
         }
         input.say(exec_request::Body::StdinClosed(true)).await;
     }
@@ -155,12 +185,23 @@ async fn forward_input(input: &Input, typed: Option<mpsc::Receiver<io::Result<Ve
 }
 
 /// Forwards terminal resizes and Ctrl-C. Returns on a second Ctrl-C if the first cannot be delivered.
-async fn forward_signals(input: &Input, mut winch: Signal, mut interrupt: Signal, tty: bool) {
+async fn forward_signals(
+    input: &Input,
+    mut winch: Signal,
+    mut interrupt: Signal,
+    tty: bool,
+    leaves_on_interrupt: bool,
+) {
     loop {
         let message = tokio::select! {
             _ = winch.recv(), if tty => exec_request::Body::Resize(window()),
             // Without a terminal, the command would not receive the signal.
-            _ = interrupt.recv(), if !tty => exec_request::Body::Signal("SIGINT".to_owned()),
+            _ = interrupt.recv(), if !tty => {
+                if leaves_on_interrupt {
+                    return;
+                }
+                exec_request::Body::Signal("SIGINT".to_owned())
+            }
         };
         tokio::select! {
             _ = input.say(message) => {}

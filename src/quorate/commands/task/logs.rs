@@ -9,8 +9,8 @@ use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{LogStream, ReadLogsRequest};
 
 pub(crate) use self::printer::Prefix;
-pub(crate) use self::range::RangeArgs;
-pub(crate) use self::reader::{Log, print_merged};
+pub(crate) use self::range::{Range, RangeArgs};
+pub(crate) use self::reader::{Followed, Log, print_history};
 use crate::cli::complete;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;

@@ -161,6 +161,11 @@ impl Container {
         self.task.slot.saturating_add(1)
     }
 
+    /// The engine's ID. A task reports only that of its main container, and only once it has started.
+    pub(crate) fn id(&self) -> &str {
+        if self.guest.is_empty() { &self.task.instance } else { "" }
+    }
+
     /// `PROJECT-SERVICE-INDEX`
     pub(crate) fn name(&self) -> String {
         if self.guest.is_empty() {
@@ -194,10 +199,8 @@ impl Container {
         let created = task.create_time.as_ref().map_or(now, moment);
         let is_over = matches!(self.state(), State::Exited | State::Dead | State::Restarting);
         let command = if is_whole { self.command.clone() } else { shortened(&self.command, SHORT_COMMAND) };
-        // A task reports the ID of its main container only.
-        let id = if self.guest.is_empty() { task.instance.as_str() } else { "" };
         Summary {
-            id: id.chars().take(if is_whole { usize::MAX } else { SHORT_ID }).collect(),
+            id: self.id().chars().take(if is_whole { usize::MAX } else { SHORT_ID }).collect(),
             name: self.name(),
             names: self.name(),
             image: self.image.clone(),

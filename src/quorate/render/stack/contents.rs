@@ -1,9 +1,10 @@
-//! The processes and images of containers.
+//! The processes, images and resource usage of containers.
 
-use quorate_wire::common::{ContainerImage, ContainerProcess, moment};
+use quorate_wire::common::{ContainerImage, ContainerProcess, ContainerStats, moment};
 use serde::Serialize;
 
 use super::container::{Container, SHORT_ID, spoken};
+use super::format::Format;
 use crate::render::table::Align::Left;
 use crate::render::table::{Cell, Column, Keep, column};
 use crate::render::words::or_none;
@@ -99,6 +100,67 @@ pub(crate) const IMAGES: &[Column<ImageRow>] = &[
     }),
 ];
 
+/// A row of `compose stats`, with Docker's field names and notation.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StatsRow {
+    #[serde(rename = "ID")]
+    id: String,
+    container: String,
+    pub(crate) name: String,
+    node: String,
+    #[serde(rename = "CPUPerc")]
+    cpu_perc: String,
+    mem_usage: String,
+    mem_perc: String,
+    #[serde(rename = "NetIO")]
+    net_io: String,
+    #[serde(rename = "BlockIO")]
+    block_io: String,
+    #[serde(rename = "PIDs")]
+    pids: String,
+}
+
+impl StatsRow {
+    pub(crate) fn format(text: &str) -> Result<Format, String> {
+        let table = "{{.Name}}\t{{.Node}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.MemPerc}}\t{{.NetIO}}\t{{.BlockIO}}\t{{.PIDs}}";
+        Format::parse_for::<Self>(text, table)
+    }
+
+    /// `stats` is `None` if the container could not be measured.
+    pub(crate) fn new(container: &Container, stats: Option<ContainerStats>, has_whole_id: bool) -> Self {
+        let known = |text: Option<String>| text.unwrap_or_else(|| "--".to_owned());
+        let percent = |part: u64, whole: u64| format!("{:.2}%", part as f64 * 100.0 / whole.max(1) as f64);
+        let size = |bytes: u64| if bytes == 0 { "0B".to_owned() } else { decimal_size(bytes) };
+        let both_ways = |(inward, outward): (u64, u64)| format!("{} / {}", size(inward), size(outward));
+        let memory = |one: ContainerStats| {
+            format!("{} / {}", binary_size(one.memory_bytes), binary_size(one.memory_limit_bytes))
+        };
+        let id = container.id();
+        Self {
+            id: id.chars().take(if has_whole_id { usize::MAX } else { SHORT_ID }).collect(),
+            container: id.to_owned(),
+            name: container.name(),
+            node: container.task.node.clone(),
+            cpu_perc: known(stats.map(|one| percent(one.cpu_millis, 1000))),
+            mem_usage: known(stats.map(memory)),
+            mem_perc: known(stats.map(|one| percent(one.memory_bytes, one.memory_limit_bytes))),
+            net_io: known(
+                stats.and_then(|one| one.network_received_bytes.zip(one.network_sent_bytes)).map(both_ways),
+            ),
+            block_io: known(stats.map(|one| both_ways((one.block_read_bytes, one.block_written_bytes)))),
+            pids: known(stats.map(|one| one.pids.to_string())),
+        }
+    }
+}
+
+/// At most two decimals and a binary unit.
+fn binary_size(bytes: u64) -> String {
+    let units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+    let (size, unit) = units.into_iter().find(|(size, _)| bytes >= *size).unwrap_or((1, "B"));
+    format!("{}{unit}", (bytes as f64 * 100.0 / size as f64).round() / 100.0)
+}
+
 /// The tag is empty if the reference has only a digest.
 fn repository_and_tag(reference: &str) -> (&str, &str) {
     let (name, default_tag) = reference.split_once('@').map_or((reference, "latest"), |(name, _)| (name, ""));
@@ -118,6 +180,22 @@ fn decimal_size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn usage_that_is_not_known_is_not_shown_as_zero() {
+        let task = crate::render::task::tests::task(1, 0, quorate_wire::api::TaskState::Running);
+        let container = crate::render::stack::container::tests::container(task);
+        let stats = ContainerStats {
+            cpu_millis: 1505,
+            memory_bytes: 3 << 19,
+            memory_limit_bytes: 6 << 20,
+            ..Default::default()
+        };
+        let rows = [Some(stats), None].map(|stats| StatsRow::new(&container, stats, false));
+        let format =
+            StatsRow::format("{{.CPUPerc}},{{.MemUsage}},{{.MemPerc}},{{.NetIO}},{{.BlockIO}}").unwrap();
+        assert_eq!(format.render(&rows), ["150.50%,1.5MiB / 6MiB,25.00%,--,0B / 0B", "--,--,--,--,--"]);
+    }
 
     #[test]
     fn references_are_split_as_docker_does() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_base::Timestamp;
 use quorate_wire::api::{Task, TaskEvent, TaskEventKind, TaskState};
-use quorate_wire::common::moment;
+use quorate_wire::common::{Suspension, moment};
 use serde_json::{Value, json};
 
 use super::container::{Container, date_and_time};
@@ -35,7 +35,7 @@ impl Event {
         Self {
             time,
             action,
-            id: if task.instance.is_empty() { task.id.clone() } else { task.instance.clone() },
+            id: if container.id().is_empty() { task.id.clone() } else { container.id().to_owned() },
             service: container.service.clone(),
             attributes: attributes.into_iter().filter(|(_, value)| !value.is_empty()).collect(),
         }
@@ -71,12 +71,17 @@ impl Event {
 }
 
 /// What happened to a container since its task was `before`, oldest first.
-pub(crate) fn between(before: Option<&Task>, container: &Container) -> Vec<Event> {
+pub(crate) fn between(before: Option<&Task>, container: &Container, now: Timestamp) -> Vec<Event> {
     let task = &container.task;
     let is_new = |event: &&TaskEvent| before.is_none_or(|before| !before.events.contains(event));
-    let fresh = task.events.iter().filter(is_new).filter(|event| !is_about_hook(task, event));
+    let fresh = task.events.iter().filter(is_new).filter(|event| subject(task, event) == container.guest);
     let mut events: Vec<Event> = fresh.flat_map(|event| translate(container, event)).collect();
     let is_stopped = |task: &Task| task.state() == TaskState::Shutdown && !task.instance.is_empty();
+    let is_paused = |task: &Task| task.suspension() == Suspension::Paused;
+    // A task has no time for these, so they are reported only as they happen.
+    if before.is_some_and(|before| is_paused(before) != is_paused(task)) {
+        events.push(Event::new(container, now, if is_paused(task) { "pause" } else { "unpause" }));
+    }
     if is_stopped(task) && !before.is_some_and(is_stopped) {
         // It must follow the exit, whose time is by the node's clock.
         let last = task.events.last().and_then(|event| event.time.as_ref());
@@ -86,10 +91,11 @@ pub(crate) fn between(before: Option<&Task>, container: &Container) -> Vec<Event
     events
 }
 
-/// The events of a task's other containers name them at the start of their detail.
-fn is_about_hook(task: &Task, event: &TaskEvent) -> bool {
+/// The container that an event is about. Empty for the main one; the others are named at the start of the detail.
+fn subject<'a>(task: &'a Task, event: &TaskEvent) -> &'a str {
     let named = event.detail.strip_prefix("container ").and_then(|rest| rest.split(':').next());
-    task.containers.iter().any(|one| !one.hook.is_empty() && Some(one.name.as_str()) == named)
+    let other = task.containers.iter().find(|one| !one.hook.is_empty() && Some(one.name.as_str()) == named);
+    other.map_or("", |one| &one.name)
 }
 
 fn translate(container: &Container, event: &TaskEvent) -> Vec<Event> {
@@ -115,7 +121,7 @@ mod tests {
 
     use super::*;
     use crate::render::stack::container::tests::container;
-    use crate::render::task::tests::task;
+    use crate::render::task::tests::{NOW, task};
 
     fn event(kind: TaskEventKind, second: u64, code: Option<i32>, detail: &str) -> TaskEvent {
         let time = Some(timestamp(Timestamp::from_millis(second * 1000)));
@@ -146,13 +152,19 @@ mod tests {
         let running = with(TaskState::Running, &history[..4]);
         // The oldest event has left the history.
         let stopped = with(TaskState::Shutdown, &history[1..]);
-        assert_eq!(actions(&between(None, &running)), ["create", "start"]);
-        let end = between(Some(&running.task), &stopped);
+        assert_eq!(actions(&between(None, &running, NOW)), ["create", "start"]);
+        let end = between(Some(&running.task), &stopped, NOW);
         assert_eq!(actions(&end), ["die", "stop"]);
         assert_eq!(
             end[0].line(),
             "1970-01-01 00:00:05.000 container die c0 (exitCode=137, image=nginx:1.27, name=web-1, node=n01, task=t1)"
         );
-        assert_eq!(between(Some(&stopped.task), &stopped), []);
+        assert_eq!(between(Some(&stopped.task), &stopped, NOW), []);
+
+        let mut guest = running.clone();
+        guest.guest = "init".into();
+        assert_eq!(actions(&between(None, &guest, NOW)), ["die"]);
+        let paused = container(Task { suspension: Suspension::Paused.into(), ..running.task.clone() });
+        assert_eq!(actions(&between(Some(&running.task), &paused, NOW)), ["pause"]);
     }
 }

@@ -12,7 +12,7 @@ const DEFAULT_TABLE: &str =
 /// The space between columns.
 const GAP: usize = 3;
 
-/// How containers are printed.
+/// How rows are printed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Format {
     pieces: Vec<Piece>,
@@ -30,11 +30,17 @@ enum Piece {
 }
 
 impl Format {
-    /// Parses the value of `--format`.
+    /// Parses the value of `ps --format`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        Self::parse_for::<Summary>(text, DEFAULT_TABLE)
+    }
+
+    /// Parses the value of `--format` for rows of type `R`.
+    pub(crate) fn parse_for<R: Default + Serialize>(text: &str, default_table: &str) -> Result<Self, String> {
+        let fields = to_json(&R::default());
         let (template, is_table) = match text {
             "json" => ("{{json .}}", false),
-            "table" => (DEFAULT_TABLE, true),
+            "table" => (default_table, true),
             _ if !text.contains("{{") => {
                 return Err("expected table, json or a template such as {{.Name}}".into());
             }
@@ -45,7 +51,7 @@ impl Format {
         let mut rest = template.as_str();
         while let Some((before, after)) = rest.split_once("{{") {
             let (action, after) = after.split_once("}}").ok_or("a {{ is not closed")?;
-            pieces.extend([Piece::Text(before.to_owned()), piece(action)?]);
+            pieces.extend([Piece::Text(before.to_owned()), piece(action, &fields)?]);
             rest = after;
         }
         pieces.push(Piece::Text(rest.to_owned()));
@@ -53,7 +59,7 @@ impl Format {
     }
 
     /// One string for each row, after the headings of a table.
-    pub(crate) fn render(&self, rows: &[Summary]) -> Vec<String> {
+    pub(crate) fn render<R: Serialize>(&self, rows: &[R]) -> Vec<String> {
         let lines = rows.iter().map(|row| {
             let row = to_json(row);
             self.pieces.iter().map(|piece| piece.fill(&row)).collect::<String>()
@@ -70,14 +76,13 @@ fn to_json(row: &impl Serialize) -> Value {
     serde_json::to_value(row).unwrap_or_default()
 }
 
-fn piece(action: &str) -> Result<Piece, String> {
+fn piece(action: &str, fields: &Value) -> Result<Piece, String> {
     let unsupported = || {
         format!(
             "{{{{{action}}}}} is not supported: use {{{{.FIELD}}}} or {{{{json .FIELD}}}}, or -o template=…"
         )
     };
     let known = |name: &str| {
-        let fields = to_json(&Summary::default());
         if fields.get(name).is_some() {
             return Ok(name.to_owned());
         }
@@ -110,6 +115,11 @@ impl Piece {
                 "ID" => "CONTAINER ID".to_owned(),
                 "RunningFor" => "CREATED".to_owned(),
                 "CreatedAt" => "CREATED AT".to_owned(),
+                "CPUPerc" => "CPU %".to_owned(),
+                "MemUsage" => "MEM USAGE / LIMIT".to_owned(),
+                "MemPerc" => "MEM %".to_owned(),
+                "NetIO" => "NET I/O".to_owned(),
+                "BlockIO" => "BLOCK I/O".to_owned(),
                 name => name.to_uppercase(),
             },
         }
@@ -153,7 +163,7 @@ mod tests {
         );
         assert_eq!(render("table {{.Name}}\\t{{.Task}}"), ["NAME     TASK", "web-1    t1", "web-12   t2"]);
         assert_eq!(serde_json::from_str::<Value>(&render("json")[1]).unwrap()["Name"], "web-12");
-        let empty = Format::parse("table").unwrap().render(&[]);
+        let empty = Format::parse("table").unwrap().render::<Summary>(&[]);
         assert_eq!(empty, ["NAME   IMAGE   COMMAND   SERVICE   CREATED   STATUS   PORTS"]);
     }
 

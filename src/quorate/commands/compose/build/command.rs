@@ -1,16 +1,15 @@
 //! `compose build`
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_compose::{Build, Options};
+use quorate_model::quantity::parse_memory;
 use quorate_wire::api::Node;
-use tokio::process::Command;
 
-use super::{Builder, Source, cannot_run, failed, nodes};
+use super::{Builder, Source, nodes, publish};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
+use crate::cli::global::Global;
 use crate::cli::print::say;
 use crate::cli::wait::display::succeeded;
 use crate::commands::compose::general::ChangeArgs;
@@ -99,24 +98,28 @@ impl BuildArgs {
     }
 }
 
+/// In Docker Compose, `-m` is the memory limit. A size must not be taken for the address of a manager.
+pub(crate) fn check_short_flag(global: &Global) -> Result<(), Failure> {
+    let is_size = |text: &String| parse_memory("-m", &text.to_ascii_uppercase()).is_ok();
+    no_meaning::unsupported(
+        global.managers.iter().any(is_size),
+        "-m SIZE",
+        "-m names a manager, so use --memory",
+    )
+}
+
 pub(crate) async fn run(context: &Context, args: BuildArgs) -> Result<(), Failure> {
     no_meaning::unsupported(args.check, "--check", "run docker build --check")?;
     no_meaning::refuse(
         args.print,
         "--print",
-        "images are built with docker build, so there is no bake file",
+        "images are built with docker build, so there is no bake file; use docker buildx bake --print",
     )?;
     no_meaning::ignore(&context.global, args.parallel, "--parallel", "builds run one at a time");
     no_meaning::ignore(&context.global, args.force_rm, "--force-rm", "a build never leaves containers");
-    let options = args.change.project.options(context.namespace.clone())?;
-    let options = Options { services: args.services.clone(), allow_missing_files: true, ..options };
-    let project = quorate_compose::load(&options)?;
-    let is_wanted = |build: &&Build| {
-        args.with_dependencies || args.services.is_empty() || args.services.contains(&build.service)
-    };
-    let builds: Vec<&Build> = project.builds.iter().filter(is_wanted).collect();
+    let project = publish::load_builds(context, &args.change, &args.services, args.with_dependencies)?;
+    let builds = &project.builds;
     if builds.is_empty() {
-        warn(&context.global, "no service has a build");
         return Ok(());
     }
     if args.change.dry_run {
@@ -129,7 +132,9 @@ pub(crate) async fn run(context: &Context, args: BuildArgs) -> Result<(), Failur
         Box::pin(builder.provide(build, &super::architectures(&project, build, &nodes))).await?;
         succeeded(context, &format!("built {} as {}", build.service, build.image));
         if args.push {
-            push(context, build).await?;
+            for tag in publish::tags(context, build) {
+                publish::push(context, tag).await?;
+            }
         }
     }
     Ok(())
@@ -141,24 +146,4 @@ async fn reachable_nodes(context: &Context) -> Vec<Node> {
         warn(&context.global, "the cluster does not respond, so the images get this machine's architecture");
         Vec::new()
     })
-}
-
-async fn push(context: &Context, build: &Build) -> Result<(), Failure> {
-    if !super::may_be_published(build) {
-        let why =
-            format!("it names no repository; give service {} an image such as REGISTRY/NAME", build.service);
-        warn(&context.global, &format!("{} is not pushed, because {why}", build.image));
-        return Ok(());
-    }
-    for tag in [&build.image].into_iter().chain(&build.tags) {
-        let mut command = Command::new("docker");
-        command.args(["push", "--", tag]).stdin(Stdio::null()).kill_on_drop(true);
-        let output = command.output().await.map_err(|error| cannot_run(build, &error))?;
-        if !output.status.success() {
-            let why = String::from_utf8_lossy(&output.stderr);
-            return Err(failed(build, &format!("cannot push {tag}: {}", why.trim())));
-        }
-        succeeded(context, &format!("pushed {tag}"));
-    }
-    Ok(())
 }

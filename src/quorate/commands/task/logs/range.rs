@@ -39,6 +39,17 @@ pub(crate) struct Range {
     pub(super) tail: Option<u32>,
 }
 
+impl Range {
+    /// What is left for a log that is opened later: everything from `start` on.
+    pub(crate) fn rest(self, start: Option<Timestamp>) -> Self {
+        Self { since: self.since.max(start), until: self.until, tail: None }
+    }
+
+    pub(crate) const fn has_tail(self) -> bool {
+        self.tail.is_some()
+    }
+}
+
 /// A number of lines, or all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Tail(Option<u32>);

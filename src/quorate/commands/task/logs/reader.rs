@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use quorate_base::Timestamp;
 use quorate_client::{LogEvent, Logs};
 use quorate_wire::api::{LogLine, ReadLogsRequest};
@@ -38,6 +38,8 @@ pub(crate) struct Log<'a> {
     unread: u32,
     /// Whether `stream` ends with the history, after which the log is followed.
     will_follow: bool,
+    /// The time of the newest line that was received.
+    newest: Option<Timestamp>,
 }
 
 impl<'a> Log<'a> {
@@ -56,6 +58,7 @@ impl<'a> Log<'a> {
             has_output: false,
             unread: 0,
             will_follow: false,
+            newest: None,
         }
     }
 
@@ -89,6 +92,7 @@ impl<'a> Log<'a> {
             match event {
                 LogEvent::Lines(mut lines) => {
                     lines.retain(|line| self.until.is_none_or(|until| time(line) < until));
+                    self.newest = self.newest.max(lines.iter().map(time).max());
                     if !lines.is_empty() {
                         return Ok(Some(lines));
                     }
@@ -119,11 +123,21 @@ impl<'a> Log<'a> {
         self.stream.set_follow(false);
     }
 
-    /// Follows the log from the end of the history that was printed.
-    fn start_following(&mut self) {
+    /// Prints the new lines as they come, from the end of any history that was printed.
+    pub(crate) async fn follow(mut self) -> Followed {
         self.will_follow = false;
-        self.stream.set_follow(true);
+        self.stream.set_follow(self.request.follow);
+        let result = self.print().await;
+        let resume_at = self.newest.map(|newest| newest.saturating_add(Duration::from_millis(1)));
+        Followed { result, resume_at }
     }
+}
+
+/// How a followed log has ended.
+pub(crate) struct Followed {
+    pub(crate) result: Result<(), Failure>,
+    /// The time from which it can be read again without repeating a line.
+    pub(crate) resume_at: Option<Timestamp>,
 }
 
 fn time(line: &LogLine) -> Timestamp {
@@ -189,20 +203,10 @@ impl Part<'_> {
         let Some(line) = self.waiting.pop_front() else { return Ok(()) };
         self.log.printer.lines(&[line])
     }
-
-    async fn follow(&mut self) -> Result<(), Failure> {
-        self.log.start_following();
-        match self.log.print().await {
-            Err(failure) if failure.broken_pipe => return Err(failure),
-            Err(failure) => self.fail(&failure),
-            Ok(()) => {}
-        }
-        Ok(())
-    }
 }
 
-/// Prints the history of labeled logs by time, and then the new lines of the followed ones as they come.
-pub(crate) async fn print_merged(logs: Vec<(String, Log<'_>)>) -> Result<(), Failure> {
+/// Prints the history of labeled logs by time, and returns those that are to be followed.
+pub(crate) async fn print_history(logs: Vec<(String, Log<'_>)>) -> Result<Vec<(String, Log<'_>)>, Failure> {
     let is_alone = logs.len() == 1;
     let mut parts = Vec::new();
     for (label, mut log) in logs {
@@ -231,6 +235,8 @@ pub(crate) async fn print_merged(logs: Vec<(String, Log<'_>)>) -> Result<(), Fai
         part.print_oldest()?;
         part.fill(streams == 1).await;
     }
-    try_join_all(parts.iter_mut().filter(|part| part.log.request.follow).map(Part::follow)).await?;
-    parts.iter().find_map(|part| part.exit).map_or(Ok(()), |exit| Err(Failure::silent(exit)))
+    if let Some(exit) = parts.iter().find_map(|part| part.exit) {
+        return Err(Failure::silent(exit));
+    }
+    Ok(parts.into_iter().filter(|part| part.log.request.follow).map(|part| (part.label, part.log)).collect())
 }

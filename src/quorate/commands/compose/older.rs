@@ -38,6 +38,11 @@ pub(super) fn refusal(what: &str) -> Failure {
         .hint("until then, use the CLI of their release, or compose up, compose down and quorate job")
 }
 
+/// Turns the error of a call that `what` has made into a failure.
+pub(super) fn explain(what: &str) -> impl FnOnce(ClientError) -> Failure {
+    move |error| if is_too_old(&error) { refusal(what) } else { error.into() }
+}
+
 /// Applies the managers' rules to the listed jobs and tasks. There are no conditions.
 pub(super) async fn status(
     context: &Context,

@@ -210,3 +210,19 @@ mod docker {
         with_engine(&format!("docker rmi naming-app {image}"));
     }
 }
+
+#[test]
+fn every_command_shows_the_same_status() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(args));
+    // It returns once the services have stalled, because this cluster has no Docker runtime.
+    ok("compose up -d");
+    assert_eq!(ok("compose ls -o 'template={{name}} {{health}}'"), "shop down\n");
+    assert!(ok("compose ps -o json").contains("unplaceable"));
+    assert!(ok("status").contains("warning: stack default/shop is down"));
+    for command in ["status shop", "status --stack default/shop"] {
+        home.exits(4, &dev.line(command));
+    }
+    home.fails(6, &dev.line("status --stack blog"), "there is no stack default/blog");
+}

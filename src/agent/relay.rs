@@ -391,8 +391,13 @@ impl Relays {
                 let (work, runtime) = found?;
                 runtime.signal(&work.unit, signal).await?;
                 let number = Some(signal as i32);
-                let name = signal.as_str();
-                worker.record_event(work.unit.task, TaskEventKind::Signaled, number, name);
+                let is_main = work.spec.options.hook.is_empty();
+                let detail = if is_main {
+                    signal.to_string()
+                } else {
+                    format!("container {}: {signal}", work.unit.container)
+                };
+                worker.record_event(work.unit.task, TaskEventKind::Signaled, number, &detail);
                 Ok(())
             };
             let _gone = sender.send(dedup.run(&request, send).await);

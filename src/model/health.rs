@@ -31,6 +31,11 @@ pub fn instance_lease(node_lease: Duration) -> Duration {
 /// reworded.
 pub const LEASE_LAPSED: &str = "stopped because the agent's lease lapsed (onNodeLoss.singleInstance)";
 
+/// The health output of a container whose postStart hooks are running. Managers recognise it, so it cannot be reworded.
+pub const POST_START_RUNNING: &str = "waiting for postStart";
+/// The same for the start of the output after one of them has failed.
+pub const POST_START_FAILED: &str = "postStart hook ";
+
 /// How long after its node was marked down a working agent has stopped a single-instance task. A node is marked down
 /// no sooner than one node lease after its last heartbeat.
 #[must_use]

@@ -478,12 +478,12 @@ impl Transition<'_> {
             self.event(TaskEventKind::Started, None, "");
         }
         if is_new_run {
+            self.reset_hooks(view);
             self.raise(TaskState::Running);
             self.record.retry_at = None;
             self.record.stop_cause = None;
             self.record.status.instance = Arc::clone(instance);
             self.record.status.running_since = Some(since.unwrap_or(self.now));
-            self.record.post_start_done = 0;
         } else {
             self.record_hook(view);
         }

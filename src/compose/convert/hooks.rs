@@ -8,7 +8,7 @@ use crate::tree::Node;
 /// Compose sets no limit, but a hook that hangs must not hold up a stop or an update for ever.
 const TIMEOUT: &str = "5m";
 /// What a `pre_start` container takes over from its service's.
-const INHERITED: [&str; 12] = [
+const INHERITED: [&str; 13] = [
     "runtime",
     "image",
     "imagePull",
@@ -16,6 +16,7 @@ const INHERITED: [&str; 12] = [
     "engine.userns",
     "env",
     "user",
+    "groups",
     "workdir",
     "mounts",
     "mountOptions",
@@ -29,13 +30,21 @@ pub(super) fn commands(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
         return first_command_only(cx, draft);
     }
     let Draft { service, job, .. } = draft;
-    for hook in service.at("post_start").items() {
-        job.push("postStart", command(hook));
+    let mut convert = |key: &str| -> Vec<Node> {
+        let (complete, empty): (Vec<&Node>, Vec<&Node>) =
+            service.at(key).items().iter().partition(|hook| hook.get("command").is_some());
+        // Earlier releases accepted such a file.
+        empty
+            .into_iter()
+            .for_each(|hook| cx.report.unsupported(hook, "the hook has no command, so nothing runs"));
+        complete.into_iter().map(command).collect()
+    };
+    convert("post_start").into_iter().for_each(|hook| job.push("postStart", hook));
+    let mut stop_hooks = convert("pre_stop").into_iter();
+    if let Some(first) = stop_hooks.next() {
+        job.set("stop.preStop", first);
     }
-    if let Some((first, others)) = service.at("pre_stop").items().split_first() {
-        job.set("stop.preStop", command(first));
-        others.iter().for_each(|hook| job.push("stop.hooks", command(hook)));
-    }
+    stop_hooks.for_each(|hook| job.push("stop.hooks", hook));
 }
 
 /// What earlier releases made of the hooks.
@@ -120,8 +129,11 @@ fn container(hook: &Node, job: &Node) -> Node {
 
 /// As in Compose, a tmpfs mount belongs to the service's own container.
 fn remove_tmpfs(container: &mut Node, job: &Node) {
-    let is_tmpfs =
-        |mount: &&Node| job.at("volumes").at(mount.at("volume").text()).at("type").text() == "tmpfs";
+    let is_tmpfs = |mount: &&Node| {
+        job.at("volumes")
+            .entry(mount.at("volume").text())
+            .is_some_and(|volume| volume.at("type").text() == "tmpfs")
+    };
     let targets: Vec<&str> =
         job.at("mounts").items().iter().filter(is_tmpfs).map(|mount| mount.at("target").text()).collect();
     for field in ["mounts", "mountOptions"] {

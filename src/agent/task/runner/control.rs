@@ -11,9 +11,13 @@ use super::{Intent, Runner};
 impl Runner {
     pub(super) async fn set_paused(&mut self, paused: bool) {
         let core = Arc::clone(&self.core);
+        let fenced = self.fenced();
         // The end of a backup's pause would resume the container behind the engine's back.
         let _turn = match &core.volumes {
-            Some(volumes) => Some(volumes.pauses.exclude().await),
+            Some(volumes) => tokio::select! {
+                turn = volumes.pauses.exclude() => Some(turn),
+                () = fenced => return,
+            },
             None => None,
         };
         self.checks = None;

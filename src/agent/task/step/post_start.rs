@@ -1,17 +1,28 @@
 //! The hooks that run after each start of a container.
 
-use quorate_model::HealthState;
+use quorate_model::health::{POST_START_FAILED, POST_START_RUNNING};
+use quorate_model::{HealthState, TaskState};
 
 use super::{Action, Transition, Verdict, View};
 
 impl Transition<'_> {
+    /// Makes the hooks due for a run that is not recorded yet, unless only a lost ledger makes it look new.
+    pub(super) fn reset_hooks(&mut self, view: &View) {
+        let ran_before =
+            view.adopting && self.state() == TaskState::Running && self.record.status.instance.is_empty();
+        self.record.post_start_done = if ran_before { u32::MAX } else { 0 };
+    }
+
     /// Records the result of the last hook. A failure ends the run.
     pub(super) fn record_hook(&mut self, view: &View) {
         let number = self.record.post_start_done.saturating_add(1);
         match &view.hook {
-            Some(Ok(())) => self.record.post_start_done = number,
+            Some(Ok(())) => {
+                self.record.post_start_done = number;
+                self.show_starting("");
+            }
             Some(Err(output)) => {
-                self.record.stop_cause = Some(format!("postStart hook {number} failed: {output}"));
+                self.record.stop_cause = Some(format!("{POST_START_FAILED}{number} failed: {output}"));
             }
             None => {}
         }
@@ -23,7 +34,15 @@ impl Transition<'_> {
         if index >= self.goal.post_start_hooks {
             return None;
         }
-        self.set_health(Some(&Verdict::new(HealthState::Starting, None)));
+        // The failure of the last run stays visible until a hook succeeds.
+        let last_output = self.record.status.health.as_ref().map(|health| health.output.to_string());
+        let failure =
+            self.record.stop_cause.clone().or(last_output).filter(|text| text.starts_with(POST_START_FAILED));
+        self.show_starting(failure.as_deref().unwrap_or(POST_START_RUNNING));
         Some(Action::PostStart(index))
+    }
+
+    fn show_starting(&mut self, output: &str) {
+        self.set_health(Some(&Verdict::new(HealthState::Starting, Some(output.to_owned()))));
     }
 }

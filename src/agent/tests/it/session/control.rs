@@ -127,7 +127,8 @@ async fn a_failed_post_start_hook_fails_each_run() {
     let mut conn = manager.accept_as_leader(1).await;
     let hooks = json!({"postStart": [{"exec": ["exit", "0"]}, {"exec": ["exit", "3"]}]});
     conn.complete(vec![with_options(fake_task(1, &[]), hooks)]).await;
-    let reason = conn.reaches(1, TaskState::Failed).await.reason;
+    let TaskStatus { reason, health, .. } = conn.reaches(1, TaskState::Failed).await;
+    assert_eq!(health.unwrap().output, "postStart hook 2 failed: exit 3");
     assert!(reason.starts_with("postStart hook 2 failed: exit 3"), "{reason}");
     assert_eq!(store.starts()[&unit(1)], 4);
 }

@@ -27,7 +27,7 @@ pub use self::{
     planning::{Deletions, FollowUp, Request, Verb, plan, plan_follow_up},
     selection::{Refusal, without_guests},
     signal::{Delivery, SignalOutcome, deliveries},
-    start::needs_refill,
+    start::{needs_refill, needs_rerun, version_before_update},
 };
 
 /// How often a running intent needs a pass although nothing has changed.

@@ -84,6 +84,8 @@ pub struct FollowUp {
     pub start: bool,
     /// Whether they do not wait for other jobs.
     pub no_deps: bool,
+    /// Whether the stack had a running intent before its writes. It is then recorded even without steps.
+    pub may_supersede: bool,
     /// The jobs that are stopped until their volumes are deleted.
     pub renewed_jobs: Vec<Name>,
     /// Those volumes, and the objects to prune.
@@ -130,8 +132,7 @@ pub fn plan_follow_up(
 ) -> Option<IntentRecord> {
     let mut draft = Draft::new(view, namespace, stack);
     draft.follow_up(follow_up);
-    let may_supersede = view.running_intents_of(namespace.as_str(), stack.as_str()).next().is_some();
-    let is_needed = may_supersede || !draft.intent.steps.is_empty();
+    let is_needed = follow_up.may_supersede || !draft.intent.steps.is_empty();
     let claimed_jobs = follow_up.jobs.iter().map(Name::to_string).collect();
     is_needed.then_some(IntentRecord { intent: Some(draft.intent), seen: None, claimed_jobs })
 }

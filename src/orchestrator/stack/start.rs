@@ -27,6 +27,12 @@ pub fn needs_refill(view: &State, job: &Job) -> bool {
     is_refill(action(view, job))
 }
 
+/// Whether the job has run to its end or has no replica left, so that a start replaces all its tasks.
+#[must_use]
+pub fn needs_rerun(view: &State, job: &Job) -> bool {
+    action(view, job) == IntentAction::Rerun
+}
+
 pub(super) fn is_refill(action: IntentAction) -> bool {
     matches!(action, IntentAction::Refill | IntentAction::RetryDeployment)
 }
@@ -88,7 +94,8 @@ pub(super) fn replicas(job: &Job) -> Option<u32> {
 
 /// The stable version that was still serving when the job was stopped. Starting the newest one instead would give a
 /// paused or failed update to every replica at once.
-fn version_before_update(view: &State, job: &Job) -> Option<u32> {
+#[must_use]
+pub fn version_before_update(view: &State, job: &Job) -> Option<u32> {
     let update = view.deployment(job).filter(|one| one.from_version > 0 && one.rollback_of == 0)?;
     let is_unfinished = matches!(update.status(), DeploymentStatus::Cancelled | DeploymentStatus::Failed);
     let outlived_stop = |task: &Task| task.changed > job.edited || !task.status.state.is_terminal();

@@ -20,7 +20,7 @@ pub(super) struct Link {
     node: Option<NodeId>,
     registering: bool,
     /// Last set that was sent, with its number; `None` = the complete one is due.
-    sent: Option<(u64, BTreeMap<TaskId, TaskState>)>,
+    sent: Option<(u64, AssignmentSet)>,
     sent_at: u64,
     /// The latest delivery time, which keeps a connection's messages in order.
     last_at: u64,
@@ -201,7 +201,7 @@ impl World {
         let orders: Vec<Assignment> = set
             .iter()
             .filter(|(task, desired)| applies_to == 0 || old.get(task) != Some(desired))
-            .filter_map(|(task, desired)| order(view, *task, *desired))
+            .filter_map(|(task, desired)| order(view, *task, desired.0))
             .collect();
         let removals: Vec<TaskId> = old.keys().filter(|task| !set.contains_key(task)).copied().collect();
         if applies_to != 0 && orders.is_empty() && removals.is_empty() {
@@ -228,9 +228,12 @@ impl World {
     }
 }
 
+/// The desired state of each task, and how many restarts users have asked for.
+type AssignmentSet = BTreeMap<TaskId, (TaskState, u32)>;
+
 /// The assignment set of a node, including terminal tasks that are not deleted yet.
-fn wanted(view: &State, node: NodeId) -> BTreeMap<TaskId, TaskState> {
-    view.tasks_on(node).map(|t| (t.id, t.desired)).collect()
+fn wanted(view: &State, node: NodeId) -> AssignmentSet {
+    view.tasks_on(node).map(|t| (t.id, (t.desired, t.restarts_asked))).collect()
 }
 
 fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Assignment> {

@@ -1,6 +1,6 @@
 //! The calls that record an operation on a stack, and the wait for its end.
 
-mod anonymous_volumes;
+pub(super) mod anonymous_volumes;
 mod authorization;
 mod describe;
 mod follow_up;

@@ -114,7 +114,7 @@ impl<'a> Draft<'a> {
 
     pub(super) fn follow_up(&mut self, follow_up: &FollowUp) {
         self.intent.set_kind(IntentKind::Up);
-        let FollowUp { jobs, start, no_deps, renewed_jobs, deletions } = follow_up;
+        let FollowUp { jobs, start, no_deps, renewed_jobs, deletions, .. } = follow_up;
         let find = |names: &[Name]| -> Targets<'a> {
             let jobs = names.iter().filter_map(|name| self.services.job(name.as_str()));
             jobs.map(|job| (job.name.as_str(), Target::whole(job))).collect()

@@ -348,7 +348,7 @@ fn renewing_a_volume_starts_its_service_only_afterwards() {
     let mut shop = Shop::new();
     let jobs = vec!["db".parse().unwrap()];
     let deletions = Deletions { volumes: vec!["data".to_owned()], ..Default::default() };
-    let up = FollowUp { renewed_jobs: jobs.clone(), jobs, start: true, no_deps: false, deletions };
+    let up = FollowUp { renewed_jobs: jobs.clone(), jobs, start: true, deletions, ..Default::default() };
     let id = shop.record(shop.plan_follow_up(&up).unwrap());
     shop.lead(5);
     assert!(shop.has_volume() && shop.tasks("db").is_empty());

@@ -7,7 +7,12 @@ use quorate_wire::api::Volume;
 use crate::api::volumes;
 
 /// The names of the anonymous volumes that only these jobs mount.
-pub(super) fn of_jobs(view: &State, namespace: &Name, stack: &Name, jobs: &[Name]) -> Vec<String> {
+pub(in crate::api::stacks) fn of_jobs(
+    view: &State,
+    namespace: &Name,
+    stack: &Name,
+    jobs: &[Name],
+) -> Vec<String> {
     if jobs.is_empty() {
         return Vec::new();
     }
@@ -15,6 +20,13 @@ pub(super) fn of_jobs(view: &State, namespace: &Name, stack: &Name, jobs: &[Name
     let specs: Vec<JobSpec> = versions.map(|(_, spec)| spec.clone()).collect();
     let found = only_anonymous(stack, &specs, jobs, volumes::of_stack(view, namespace, stack));
     found.into_iter().map(|volume| volume.name).collect()
+}
+
+/// Whether a job mounts an anonymous volume that exists, be it shared with another job.
+pub(in crate::api::stacks) fn has_any(view: &State, namespace: &Name, stack: &Name, job: &Name) -> bool {
+    let volumes = volumes::of_stack(view, namespace, stack);
+    let mut versions = view.job_named(namespace, job).into_iter().flat_map(|job| view.runnable_specs(job));
+    versions.any(|(_, spec)| volumes.iter().any(|volume| is_anonymous_of(stack, spec, volume)))
 }
 
 /// Keeps the anonymous volumes of `jobs`, apart from those that another of the `specs` mounts through `volumes_from`.

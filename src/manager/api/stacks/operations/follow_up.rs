@@ -17,6 +17,8 @@ pub(in crate::api::stacks) struct FollowUp {
     pub(in crate::api::stacks) start: bool,
     /// Whether they do not wait for other jobs.
     pub(in crate::api::stacks) no_deps: bool,
+    /// Whether the stack had a running intent. Trying the writes on a copy may have ended it there.
+    pub(in crate::api::stacks) may_supersede: bool,
     /// The jobs whose anonymous volumes are deleted.
     pub(in crate::api::stacks) renew_volumes: Vec<Name>,
     pub(in crate::api::stacks) prune: Option<pb::StackPruning>,
@@ -27,18 +29,18 @@ pub(in crate::api::stacks) fn follow_up(
     after: &State,
     namespace: &Name,
     stack: &Name,
-    FollowUp { jobs, start, no_deps, renew_volumes: mut renewed_jobs, prune }: FollowUp,
+    FollowUp { jobs, start, no_deps, may_supersede, renew_volumes: mut renewed_jobs, prune }: FollowUp,
 ) -> Result<Option<Command>, ApiError> {
     let volumes = anonymous_volumes::of_jobs(after, namespace, stack, &renewed_jobs);
-    // Without a volume to delete, only the jobs that were written as stopped need a start.
+    // The others keep running. One that was written as stopped needs its start in any case.
     let is_stopped =
         |name: &Name| after.job_named(namespace, name).is_some_and(|job| job.status == JobStatus::Stopped);
-    renewed_jobs.retain(|name| !volumes.is_empty() || is_stopped(name));
+    renewed_jobs.retain(|name| anonymous_volumes::has_any(after, namespace, stack, name) || is_stopped(name));
     let pb::PlanStackRemovalResponse { secrets, configs, networks, .. } = prune
         .map(|pruning| removal::candidates_for_pruning(after, namespace, stack, pruning))
         .unwrap_or_default();
     let deletions = Deletions { secrets, configs, networks, volumes };
-    let wanted = stack::FollowUp { jobs, start, no_deps, renewed_jobs, deletions };
+    let wanted = stack::FollowUp { jobs, start, no_deps, may_supersede, renewed_jobs, deletions };
     let Some(record) = stack::plan_follow_up(after, namespace, stack, &wanted) else { return Ok(None) };
     // Whoever may apply a job may also replace its tasks, which covers the other steps.
     record.intent.iter().try_for_each(|intent| authorization::check_deletions(after, intent))?;

@@ -1,0 +1,153 @@
+//! Validates a stack against the cluster, and asks the nodes what its writes depend on: images and the places of data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_base::time::Timestamp;
+use quorate_model::JobSpec;
+use quorate_pki::keyring::DataKey;
+use quorate_state::{
+    Command, State,
+    pb::{ImageOperation, StackBasis},
+};
+use quorate_wire::{
+    api::{self as pb, StackAction},
+    status::ApiError,
+};
+
+use super::{
+    draft::{Draft, Step},
+    images::{self, Tags},
+    input::Stack,
+    operations::{self, FollowUp},
+    survey::{self, Survey},
+};
+use crate::{
+    api::{JobApi, common::apply_to},
+    keys::{self, sealing},
+};
+
+/// A stack that has passed validation, with its images resolved.
+pub(super) struct Prepared {
+    pub(super) stack: Stack,
+    /// The state to start from, which knows `key`.
+    pub(super) view: State,
+    pub(super) key: Option<DataKey>,
+    /// What the images and the other lookups are based on.
+    pub(super) basis: StackBasis,
+    /// What is recorded about the images before the jobs are written.
+    pub(super) images: ImageOperation,
+    /// The warnings of each job.
+    warnings: BTreeMap<String, Vec<String>>,
+    survey: Survey,
+    /// The steps of a stack in which no object changes. They need not be worked out a second time.
+    unchanged: Option<Vec<Step>>,
+}
+
+/// Everything that applying a stack does.
+pub(super) struct Writes {
+    pub(super) steps: Vec<Step>,
+    /// Records the work that the leader goes on with.
+    pub(super) follow_up: Option<Command>,
+    /// Whether anything is written, be it only a revision.
+    pub(super) is_needed: bool,
+}
+
+impl Prepared {
+    pub(super) fn changes_objects(&self) -> bool {
+        self.unchanged.is_none()
+    }
+
+    pub(super) fn writes(&mut self, now: Timestamp) -> Result<Writes, ApiError> {
+        let stack = &self.stack;
+        let (after, mut steps) = match self.unchanged.take() {
+            Some(steps) => (self.view.clone(), steps),
+            None => {
+                let draft = Draft::new(stack, &self.view, self.key.as_ref(), &self.survey, now)?;
+                (draft.state, draft.steps)
+            }
+        };
+        for change in steps.iter_mut().map(|step| &mut step.change).filter(|change| change.kind == "job") {
+            change.warnings.extend(self.warnings.get(&change.name).cloned().unwrap_or_default());
+            let job = change.name.parse().ok().and_then(|name| self.view.job_named(&stack.namespace, &name));
+            change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
+        }
+        let follow_up = if after.has_stacks() { follow_up(&self.view, &after, stack)? } else { None };
+        let lacks_revision = || {
+            after.has_stacks()
+                && !stack.jobs.is_empty()
+                && !quorate_state::stack::is_recorded(&after, &stack.namespace, stack.name.as_str())
+        };
+        let is_needed = steps.iter().any(Step::writes) || follow_up.is_some() || lacks_revision();
+        Ok(Writes { steps, follow_up, is_needed })
+    }
+}
+
+fn follow_up(before: &State, after: &State, stack: &Stack) -> Result<Option<Command>, ApiError> {
+    let request = &stack.rest;
+    let prune = request.prune.then(|| pb::StackPruning {
+        keep_secrets: request.secrets.iter().map(|data| data.name.clone()).collect(),
+        keep_configs: request.configs.iter().map(|data| data.name.clone()).collect(),
+        keep_networks: request.networks.iter().map(|network| network.name.clone()).collect(),
+    });
+    let work = FollowUp {
+        jobs: stack.job_names().filter(|job| !stack.stopped.contains(*job)).cloned().collect(),
+        start: !request.no_start,
+        no_deps: request.no_deps || stack.is_rollback(),
+        may_supersede: before
+            .running_intents_of(stack.namespace.as_str(), stack.name.as_str())
+            .next()
+            .is_some(),
+        renew_volumes: stack.job_names().filter(|job| stack.renews_volumes(job)).cloned().collect(),
+        prune,
+    };
+    operations::follow_up(after, &stack.namespace, &stack.name, work)
+}
+
+impl JobApi {
+    /// Validates a stack, then resolves the images of the jobs whose action is in `resolve`. Unchanged jobs ask no
+    /// registry unless they are to be pulled.
+    pub(super) async fn prepare(
+        &self,
+        mut stack: Stack,
+        mut view: State,
+        resolve: &[StackAction],
+    ) -> Result<Prepared, ApiError> {
+        let now = self.core.clock.now();
+        let basis =
+            quorate_state::stack::basis(&view, &stack.namespace, stack.name.as_str(), stack.data_keys());
+        let mut key = keys::data_key(&self.core).ok();
+        if !stack.rest.secrets.is_empty() {
+            let (found, init) = sealing::dry_run_key(&self.core, &view).await?;
+            init.map(|init| apply_to(&mut view, now, init)).transpose()?;
+            key = Some(found);
+        }
+        // A revision brings its own digests.
+        let tags = (!stack.is_rollback()).then(|| Tags::fill_in(&view, &mut stack));
+        let Draft { state, steps, .. } = Draft::new(&stack, &view, key.as_ref(), &Survey::default(), now)?;
+        // The draft has checked that the caller may use the mounts and registries that the nodes are asked about.
+        let survey = self.survey(&view, &steps).await;
+        let changed: BTreeSet<String> = steps
+            .iter()
+            .filter(|step| step.writes() && step.spec.is_some() && resolve.contains(&step.change.action()))
+            .map(|step| step.change.name.clone())
+            .collect();
+        let drafted = images::choices(&stack);
+        let (warnings, images) = match tags {
+            Some(tags) => Box::pin(tags.resolve(&self.relays, &state, &mut stack, &changed)).await?,
+            None => (BTreeMap::new(), Box::pin(images::restore(&self.relays, &view, &stack)).await?),
+        };
+        let is_unchanged = !steps.iter().any(Step::writes) && images::choices(&stack) == drafted;
+        let unchanged = is_unchanged.then_some(steps);
+        Ok(Prepared { stack, view, key, basis, images, warnings, survey, unchanged })
+    }
+
+    /// Asks the nodes about the data of the jobs that change.
+    async fn survey(&self, view: &State, steps: &[Step]) -> Survey {
+        let changed = steps.iter().filter(|step| step.writes());
+        let jobs: Vec<&JobSpec> = changed.filter_map(|step| step.spec.as_deref()).collect();
+        match survey::question(view, &jobs) {
+            Some(locations) => Survey(self.relays.locate(&survey::nodes(view), locations).await),
+            None => Survey::default(),
+        }
+    }
+}

@@ -175,6 +175,19 @@ tests:
           - { labels: '{alertname="QuorateGatewayCertificateExpiring", host="uploaded"}', value: 1 }
           - { labels: '{alertname="QuorateGatewayOrdersFailing", host="never-issued"}', value: 1 }
 
+  - name: a stack alerts while it stays unhealthy, also across a change of leader
+    interval: 1m
+    input_series:
+      - { series: 'quorate_stack_health{instance="m1", stack="broken", health="down"}', values: 1x3 stale }
+      - { series: 'quorate_stack_health{instance="m2", stack="broken", health="degraded"}', values: _x4 1x3 }
+      - { series: 'quorate_stack_health{instance="m2", stack="restarting", health="down"}', values: _x5 1x2 }
+      - { series: 'quorate_stack_health{instance="m2", stack="idle", health="stopped"}', values: 1x7 }
+    promql_expr_test:
+      - expr: count by (alertname, stack) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="QuorateStackUnhealthy", stack="broken"}', value: 1 }
+
   - name: volumes alert on lasting failures, on hung backups and on stale standby copies
     interval: 1m
     input_series:

@@ -143,6 +143,14 @@ groups:
         annotations:
           summary: "ACME orders are failing"
           description: "No certificate could be obtained for {{ $labels.host }} in namespace {{ $labels.namespace }} for an hour. Run 'quorate gateway certificates' for the error."
+      - alert: QuorateStackUnhealthy
+        # One alert for both, because a crash loop alternates between them.
+        expr: max without (instance, health) (quorate_stack_health{health=~"degraded|down"})
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A stack is degraded or down"
+          description: "Stack {{ $labels.stack }} has been degraded or down for 5 minutes. Run 'quorate status --stack {{ $labels.namespace }}/{{ $labels.stack }}' for the cause and the remedy."
       - alert: QuorateBackupFailed
         expr: quorate_backup_failing == 1
         labels: { severity: warning }

@@ -24,6 +24,7 @@ mod request;
 mod server;
 #[cfg(quorate_sim)]
 pub mod sim;
+mod stack_reports;
 mod transport;
 mod watch;
 mod webhook;

@@ -8,6 +8,7 @@ mod certificates;
 mod crashes;
 mod jobs;
 mod machines;
+mod stacks;
 mod survey;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -16,6 +17,7 @@ use quorate_base::time::Timestamp;
 use quorate_model::NodeId;
 use quorate_state::{State, pb::AlertTransition};
 
+pub use self::stacks::StackObservation;
 use self::survey::Survey;
 
 /// The most transitions of one pass, which bounds its log entry. The next pass continues.
@@ -32,6 +34,8 @@ pub struct Observations {
     pub node_disks: BTreeMap<NodeId, DiskUse>,
     /// The certificates of routed hosts and of the CA.
     pub certificates: Vec<CertificateObservation>,
+    /// The status of every stack.
+    pub stacks: Vec<StackObservation>,
 }
 
 /// A manager as the leader sees it.
@@ -96,6 +100,7 @@ pub fn transitions(view: &State, seen: &Observations) -> Vec<AlertTransition> {
     certificates::judge(&mut survey, view, seen);
     backups::judge(&mut survey, view, seen);
     jobs::judge(&mut survey, view, seen.now);
+    stacks::judge(&mut survey, seen);
     let mut all = survey.finish();
     all.sort_by_key(|one| one.alert.as_ref().is_some_and(|alert| !alert.namespace.is_empty()));
     all.truncate(MAX_TRANSITIONS);

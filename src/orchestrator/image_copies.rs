@@ -22,7 +22,7 @@ use quorate_state::{
 use xxhash_rust::xxh3::xxh3_64;
 
 /// An image must outlive any one node.
-const COPIES: usize = 2;
+pub(crate) const COPIES: usize = 2;
 /// How many nodes are asked to be a job's spare while they all fail.
 const MAX_SPARES_TRIED: usize = 3;
 /// A batch that is no part of a stack gets a spare once a task has run for this long.

@@ -377,6 +377,12 @@ metrics! {
     /// Consecutive failed ACME orders for a routed host.
     GATEWAY_CERTIFICATE_FAILED_ORDERS = "quorate_gateway_certificate_failed_orders" gauge in Count:
         gateway_certificate_failed_orders(namespace, host,; count: u64);
+    /// 1 for the current health of a stack: healthy, progressing, degraded, down, stopped or paused.
+    STACK_HEALTH = "quorate_stack_health" gauge in Count:
+        stack_health(namespace, stack, health,; count: u64);
+    /// Conditions of a stack, by kind and severity. Absent while there is none.
+    STACK_CONDITIONS = "quorate_stack_conditions" gauge in Count:
+        stack_conditions(namespace, stack, kind, severity,; count: u64);
     /// Responses of this node's gateway, by route and class of status (1xx to 5xx). Agent only.
     GATEWAY_REQUESTS = "quorate_gateway_requests_total" total in Count:
         gateway_requests(namespace, job_name, host, path, code,; count: u64);
@@ -446,6 +452,8 @@ pub const LEADER_ONLY: &[Metric] = &[
     GATEWAY_CERTIFICATE_EXPIRY,
     GATEWAY_CERTIFICATE_LIFETIME,
     GATEWAY_CERTIFICATE_FAILED_ORDERS,
+    STACK_HEALTH,
+    STACK_CONDITIONS,
     VOLUME_BACKUP_AGE,
     VOLUME_BACKUP_OVERDUE,
     VOLUME_BACKUP_FAILING,

@@ -40,6 +40,7 @@ impl Handle {
             + &crate::job_metrics::render()
             + &crate::certificate_metrics::render()
             + &crate::route_metrics::render()
+            + &crate::stack_metrics::render()
             + &crate::volume_metrics::render()
     }
 

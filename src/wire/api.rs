@@ -23,6 +23,7 @@ pub mod start;
 #[cfg(feature = "state")]
 mod tally;
 mod token;
+pub mod verdict;
 mod version;
 #[cfg(feature = "state")]
 mod view;

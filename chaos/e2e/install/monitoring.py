@@ -17,7 +17,7 @@ from e2e.install.hosts import ADDRESSES, home, quorate, run, until
 ADDRESS = "127.0.0.1:9090"
 ALERTS = ROOT / "config/alerts.yml"
 BACKUPS = "/var/backups/quorate"
-ABSENT_WHEN_HEALTHY = {"quorate_raft_proposals_failed_total"}
+ABSENT_WHEN_HEALTHY = {"quorate_raft_proposals_failed_total", 'quorate_stack_health{health=~"degraded|down"}'}
 # This cluster has no route with TLS. The gateway drill checks these.
 PER_HOST = {
     "quorate_gateway_certificate_expiry_timestamp_seconds",

@@ -46,7 +46,7 @@ def every_page(cluster: Cluster, tab: Tab) -> None:
     for path, *texts in (
         ("", "manifest for mailer:3 not found", "memory", "awaiting promotion"),
         ("topology", "leader", "lag 0", "Zone b", "shop-web[5]", "Waiting for a node"),
-        ("stacks", "Compose project", "shop-api"),
+        ("stacks", "Compose project", "shop", "running"),
         ("stacks/default/shop", "shop/api:2.1", "shop.test"),
         ("jobs", "team/wiki", "4/4 ready"),
         ("jobs/default/shop-web", "Tasks of version 1", "Tasks of version 2"),

@@ -47,6 +47,7 @@ SHOP += "".join(
 )
 SHOP += "volumes: {uploads: {}, cache: {}}\nsecrets: {key: {environment: KEY}}\n"
 STACK = "stacks/default/shop"
+COMPOSE = "compose -p shop -n default"
 
 
 def plan(tab: Tab, text: str, variables: str = "") -> None:
@@ -98,7 +99,7 @@ def a_pasted_stack_is_deployed(cluster: LocalCluster, tab: Tab) -> None:
     expect(tab.named("Routes").get_by_role("link", name=url)).to_have_attribute("href", url)
     until("the gateway at that port", lambda: terminals.is_listening(cluster.port("gateway", "http")))
     tab.sees("shop_uploads", "shop_cache", within="Volumes")
-    tab.sees("exited", within="Jobs")
+    tab.sees("exited with 0", within="Status")
     expect(tab.page.locator(".heading")).to_contain_text("healthy")
 
 
@@ -209,24 +210,41 @@ def an_update_is_rolled_back(cluster: LocalCluster, tab: Tab) -> None:
     tab.sees("1 task to replace")
     tab.button("Deploy").click()
     wait_until_deployed(cluster, "2")
-    tab.act("Roll back", "deployment rollback default/shop-web@2", "RELEASE")
+    tab.act("Roll back", f"{COMPOSE} rollback 1", "RELEASE")
     wait_until_deployed(cluster, "1")
     assert cluster.json("job inspect shop-worker1")["job"]["version"] == 1
+    tab.sees("rollback to 1", within="History")
 
 
 def services_are_scaled_and_restarted(cluster: LocalCluster, tab: Tab) -> None:
     tab.button("Scale").click()
     tab.named("worker1").fill("2")
-    tab.confirm("Scale", "scale default/shop-worker1=2")
+    tab.confirm("Scale", f"{COMPOSE} scale worker1=2")
     cluster.wait_running("shop-worker1", 2)
-    before = task_ids(cluster)
-    (web,) = cluster.running("shop-web")
-    tab.button("Restart").click()
+    before = {task["id"]: task["runningSince"] for task in cluster.running()}
+    act_on_web(tab, "Restart")
+    restarted = [task["job"] for task in cluster.running() if task["runningSince"] != before.get(task["id"])]
+    assert restarted == ["shop-web"], restarted
+
+
+def act_on_web(tab: Tab, action: str) -> None:
+    tab.button(action).click()
     for name in ("seed", *WORKERS):
         tab.page.get_by_role("checkbox", name=name).uncheck()
-    tab.confirm("Restart", "job restart default/shop-web")
-    wait_until_deployed(cluster, "1")
-    assert before - task_ids(cluster) == {web["id"]}
+    tab.confirm(action, f"{COMPOSE} {action.lower()} web")
+
+
+def a_stopped_service_is_a_condition_until_it_is_started(_: LocalCluster, tab: Tab) -> None:
+    act_on_web(tab, "Stop")
+    tab.sees("service web", "quorate compose -p shop start web", within="Conditions")
+    tab.look("stack-conditions")
+    for path in ("", "stacks"):
+        tab.go(path)
+        tab.sees("degraded", "service web: it is stopped")
+    tab.look("stacks")
+    tab.go(STACK)
+    act_on_web(tab, "Start")
+    expect(tab.page.locator(".heading")).to_contain_text("healthy")
 
 
 def a_failing_job_shows_its_output(cluster: LocalCluster, tab: Tab) -> None:
@@ -239,16 +257,20 @@ def a_failing_job_shows_its_output(cluster: LocalCluster, tab: Tab) -> None:
     cluster.run("job rm mailer --yes")
 
 
-def removal_keeps_the_volumes_that_are_not_named(cluster: LocalCluster, tab: Tab) -> None:
-    tab.go(STACK)
-    tab.button("Remove").click()
-    tab.page.get_by_role("checkbox", name="shop_cache").check()
-    tab.named("Type shop to confirm").fill("shop")
-    tab.confirm("Remove", "volume rm shop_cache", "shop_key")
-    tab.sees("No stacks yet")
-    assert [volume["name"] for volume in cluster.json("volume ls")["volumes"]] == ["shop_uploads"]
-    assert "secrets" not in cluster.json("secret ls")
-    cluster.run("volume rm shop_uploads --yes")
+def removal_deletes_volumes_only_on_request(cluster: LocalCluster, tab: Tab) -> None:
+    def remove(*, with_volumes: bool) -> list[str]:
+        tab.go(STACK)
+        tab.button("Remove").click()
+        tab.page.get_by_role("checkbox", name="shop_cache").set_checked(with_volumes)
+        tab.named("Type shop to confirm").fill("shop")
+        tab.confirm("Remove", f"{COMPOSE} down", "shop_key")
+        tab.sees("No stacks yet")
+        assert "secrets" not in cluster.json("secret ls")
+        return [volume["name"] for volume in cluster.json("volume ls").get("volumes", [])]
+
+    assert remove(with_volumes=False) == ["shop_cache", "shop_uploads"]
+    cluster.run("compose up web")
+    assert remove(with_volumes=True) == []
 
 
 STEPS = (
@@ -262,8 +284,9 @@ STEPS = (
     a_terminal_works_on_a_follower_and_after_a_failover,
     an_update_is_rolled_back,
     services_are_scaled_and_restarted,
+    a_stopped_service_is_a_condition_until_it_is_started,
     a_failing_job_shows_its_output,
-    removal_keeps_the_volumes_that_are_not_named,
+    removal_deletes_volumes_only_on_request,
     terminals.terminals_work_through_the_shipped_load_balancers,
 )
 

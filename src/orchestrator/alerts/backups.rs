@@ -1,12 +1,10 @@
 //! Scheduled backups that have failed, or that nothing even attempts.
 
-use std::time::Duration;
-
 use quorate_base::time::Timestamp;
 use quorate_model::{options::BackupOptions, protection::is_scheduled};
 use quorate_state::{
     State,
-    notification::{AlertKind, with_reason},
+    notification::AlertKind,
     volume::{VolumePolicy, policies},
 };
 
@@ -14,10 +12,11 @@ use super::{
     Observations, manager_subject,
     survey::{Survey, Verdict},
 };
-use crate::volumes::{backups::History, protected};
+use crate::volumes::{
+    backups::{History, Problem},
+    protected,
+};
 
-/// How long after its tick a backup counts as missing, for example because its node is down.
-const OVERDUE: Duration = Duration::from_secs(2 * 3600);
 const SUCCEEDED: Verdict = Verdict::Fine("a backup has succeeded");
 
 pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) {
@@ -53,23 +52,12 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) 
 }
 
 fn scheduled(history: &History, options: &BackupOptions, now: Timestamp) -> Verdict {
-    let status = &history.status;
-    let overdue_since = history.wanted_at(options).filter(|wanted| now.since(*wanted) >= OVERDUE);
-    if !is_scheduled(options) {
-        Verdict::Fine("its backups are no longer scheduled")
-    } else if !status.error.is_empty() {
-        Verdict::failing(with_reason("the backup failed", &status.error))
-    } else if let Some(wanted) = overdue_since {
-        Verdict::failing(format!("the backup that was due at {wanted} has not been made"))
-    } else if !status.retention_error.is_empty() {
-        Verdict::failing_as(
-            "retention",
-            with_reason("old backups cannot be removed", &status.retention_error),
-        )
-    } else if history.saved().is_some() {
-        SUCCEEDED
-    } else {
-        Verdict::Undecided
+    match history.problem(options, now) {
+        Some((Problem::Retention, message)) => Verdict::failing_as("retention", message),
+        Some((Problem::Failed | Problem::Overdue, message)) => Verdict::failing(message),
+        None if !is_scheduled(options) => Verdict::Fine("its backups are no longer scheduled"),
+        None if history.saved().is_some() => SUCCEEDED,
+        None => Verdict::Undecided,
     }
 }
 

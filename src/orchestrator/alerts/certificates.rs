@@ -29,7 +29,7 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) 
     }
     for manager in &seen.managers {
         let verdict = manager.checkup.as_ref().map_or(Verdict::Undecided, |checkup| {
-            let expiring = checkup.certificates.iter().filter(|(_, validity)| is_expiring(*validity, now));
+            let expiring = checkup.certificates.iter().filter(|(_, validity)| validity.is_expiring(now));
             let first = expiring.min_by_key(|(_, validity)| validity.end);
             first.map_or(RENEWED, |(name, validity)| {
                 expiry(&format!("its {name} certificate"), *validity, now)
@@ -57,16 +57,18 @@ fn newest_of_users(view: &State) -> BTreeMap<&str, Validity> {
     users.into_iter().map(|user| (user.name.as_str(), validity(user))).collect()
 }
 
-fn is_expiring(validity: Validity, now: Timestamp) -> bool {
-    let lifetime = validity.end.since(validity.start);
-    validity.end.since(now) <= NOTICE.min(lifetime / 6)
+impl Validity {
+    pub(crate) fn is_expiring(self, now: Timestamp) -> bool {
+        let lifetime = self.end.since(self.start);
+        self.end.since(now) <= NOTICE.min(lifetime / 6)
+    }
 }
 
 fn expiry(what: &str, validity: Validity, now: Timestamp) -> Verdict {
     let end = validity.end;
     if end <= now {
         Verdict::failing_as("expired", format!("{what} expired at {end}"))
-    } else if is_expiring(validity, now) {
+    } else if validity.is_expiring(now) {
         Verdict::failing(format!("{what} expires at {end}"))
     } else {
         RENEWED

@@ -10,6 +10,7 @@ use quorate_model::{
     proto::moment,
 };
 use quorate_state::{
+    notification::with_reason,
     pb::VolumeRecord,
     volume::{BackupStatus, VolumePolicy, groups::Group},
 };
@@ -20,6 +21,16 @@ const FIRST_DELAY: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(900);
 /// Pruning rewrites parts of the repository, and locks out backups meanwhile.
 const PRUNE_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// How long after its tick a backup counts as missing, for example because its node is down.
+const OVERDUE: Duration = Duration::from_secs(2 * 3600);
+
+/// What is wrong with scheduled backups.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Problem {
+    Failed,
+    Overdue,
+    Retention,
+}
 
 /// The backups that some data has had.
 #[derive(Debug, Clone, Default)]
@@ -70,6 +81,25 @@ impl History {
     pub fn wanted_at(&self, options: &BackupOptions) -> Option<Timestamp> {
         let first = self.since.saturating_add(self.first_delay);
         self.saved().map_or(Some(first).filter(|_| is_scheduled(options)), |saved| tick_after(options, saved))
+    }
+
+    /// The worst problem of the scheduled backups, with its description.
+    pub(crate) fn problem(&self, options: &BackupOptions, now: Timestamp) -> Option<(Problem, String)> {
+        let BackupStatus { error, retention_error, .. } = &self.status;
+        if !is_scheduled(options) {
+            return None;
+        }
+        if !error.is_empty() {
+            return Some((Problem::Failed, with_reason("the backup failed", error)));
+        }
+        if let Some(wanted) = self.wanted_at(options).filter(|wanted| now.since(*wanted) >= OVERDUE) {
+            return Some((
+                Problem::Overdue,
+                format!("the backup that was due at {wanted} has not been made"),
+            ));
+        }
+        (!retention_error.is_empty())
+            .then(|| (Problem::Retention, with_reason("old backups cannot be removed", retention_error)))
     }
 
     /// Whether a scheduled backup starts now.

@@ -99,3 +99,7 @@ all!(
     /// All copies of a namespace's images.
     image_copies, list_image_copies, ListImageCopiesRequest -> ListImageCopiesResponse.copies
 );
+all!(
+    /// All stacks that the request asks for.
+    stacks, list_stacks, ListStacksRequest -> ListStacksResponse.stacks
+);

@@ -2,36 +2,86 @@
 
 use clap::Args;
 use clap_complete::ArgValueCandidates;
-use quorate_wire::api::{GetNetworkSettingsRequest, ListNodesRequest};
+use quorate_wire::api::{GetNetworkSettingsRequest, GetStackRequest, ListNodesRequest};
+use quorate_wire::status::Reason;
 
 use super::job;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
-use crate::cli::{complete, pages};
+use crate::cli::{complete, exit, pages, stacks};
 use crate::render::cluster::View;
+use crate::render::stack::{stack_name, status};
+use crate::render::table::draw;
 
 const EXAMPLES: &str = "\
 Examples:
   # Summarize the cluster and its jobs
   quorate status
   # Show one job and its tasks
-  quorate status web";
+  quorate status web
+  # Show a stack's health, and what to do about it
+  quorate status --stack shop";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct StatusArgs {
-    /// Job, as NAME or NAMESPACE/NAME
+    /// Job, or else stack, as NAME or NAMESPACE/NAME
     #[arg(add = ArgValueCandidates::new(complete::jobs))]
     job: Option<String>,
+    /// Show this stack. Exits with 4 if it is degraded or down
+    #[arg(long, value_name = "STACK", conflicts_with = "job")]
+    stack: Option<String>,
 }
 
 pub(super) async fn run(context: &Context, args: StatusArgs) -> Result<(), Failure> {
-    match args.job {
-        Some(job) => job::inspect::status(context, job).await,
-        None => overview(context).await,
+    match (args.job, args.stack) {
+        (Some(name), _) => job_or_stack(context, name).await,
+        (None, Some(name)) => stack(context, &name).await,
+        (None, None) => overview(context).await,
     }
+}
+
+async fn job_or_stack(context: &Context, name: String) -> Result<(), Failure> {
+    let key = context.job(&name)?;
+    let shown = job::inspect::status(context, name.clone()).await;
+    let is_no_job = matches!(shown, Err(Failure { missing: Some((Reason::JobNotFound, _)), .. }));
+    if is_no_job && stacks::get(context, &key.namespace, &key.name).await?.is_some() {
+        return stack(context, &name).await;
+    }
+    shown
+}
+
+async fn stack(context: &Context, name: &str) -> Result<(), Failure> {
+    let key = context.job(name)?;
+    let name = job::full_name(&key);
+    let request = GetStackRequest {
+        namespace: key.namespace,
+        name: key.name,
+        read: context.read(),
+        ..Default::default()
+    };
+    let response = context.client.get_stack(request).await?;
+    let stack = response.stack.clone().unwrap_or_default();
+    if context.json() || context.names_only() {
+        context.printer.object(&response, &name)?;
+    } else {
+        let layout = context.printer.layout(&ListArgs::default());
+        let revision =
+            if stack.revision > 0 { format!(" · revision {}", stack.revision) } else { String::new() };
+        print(&format!("{}{revision}", status::headline(&stack, layout.style)))?;
+        status::details(&stack, layout.style).iter().try_for_each(|line| print(line))?;
+        let table = draw(status::VERDICTS, &stack.services, &layout, context.now());
+        print(&format!("\n{}", table.map_err(|why| Failure::new(exit::USAGE, why))?))?;
+    }
+    if status::is_unhealthy(&stack) {
+        return Err(Failure::new(
+            exit::FAILED,
+            format!("stack {name} is {}", status::health(stack.health())),
+        ));
+    }
+    Ok(())
 }
 
 /// Prints a one-line cluster summary followed by the jobs.
@@ -58,6 +108,13 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
             context.client.get_network_settings(GetNetworkSettingsRequest { read: context.read() }).await;
         for warning in network.iter().flat_map(|found| &found.warnings) {
             print(&format!("warning: {}", crate::render::words::printable(warning)))?;
+        }
+        if response.jobs.iter().any(|job| !stack_name(job).is_empty()) {
+            let style = context.printer.layout(&args).style;
+            let all = stacks::list(context, job::ls::request(context, &args)).await?;
+            for stack in all.iter().filter(|stack| status::is_unhealthy(stack)) {
+                print(&format!("warning: {}: {}", status::headline(stack, style), status::worst(stack)))?;
+            }
         }
         print("")?;
     }

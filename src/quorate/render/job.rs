@@ -2,13 +2,15 @@
 
 use quorate_base::Timestamp;
 use quorate_wire::api::job_spec::Kind;
-use quorate_wire::api::{DeploymentStatus, Job, JobStatus, Task, TaskCounts};
-use quorate_wire::common::{ContainerSpec, moment};
+use quorate_wire::api::verdict::words::{self, ended_without_failure, has_exited};
+pub(crate) use quorate_wire::api::verdict::words::{completions, job_status as status, main_container};
+use quorate_wire::api::{Job, JobStatus, Task, TaskCounts};
+use quorate_wire::common::moment;
 
 use super::deployment;
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
-use super::words::{NONE, ago, flow, job_name, since, word};
+use super::words::{NONE, ago, flow, job_name, since};
 
 const GAVE_UP: &str = "gave up";
 
@@ -104,52 +106,6 @@ pub(crate) fn kind(job: &Job) -> &'static str {
     }
 }
 
-/// The number of successful runs that a batch needs. `None` for jobs that keep running.
-pub(crate) fn completions(job: &Job) -> Option<u32> {
-    match job.spec.as_ref()?.kind.as_ref()? {
-        Kind::Batch(batch) => Some(batch.completions),
-        Kind::GlobalBatch(_) => job.counts.map(|counts| counts.succeeded + counts.desired),
-        Kind::Service(_) | Kind::Global(_) => None,
-    }
-}
-
-/// The job status. For an active job that has not converged, what keeps it from that.
-pub(crate) fn status(job: &Job) -> String {
-    if job.status() == JobStatus::Active && job.template.as_ref().is_some_and(|template| template.paused) {
-        return "paused".to_owned();
-    }
-    // A crash loop converges during each of its short runs.
-    let crash_loops = job.counts.is_some_and(|counts| counts.crash_looping > 0);
-    if job.status() != JobStatus::Active || (job.converged && !crash_loops) {
-        return word(job.status().as_str_name(), "JOB_STATUS");
-    }
-    let status = match job.deployment.as_ref().map(|deployment| deployment.status()) {
-        _ if !job.waiting_for.is_empty() => "waiting",
-        _ if completions(job).is_some() => "active",
-        _ if has_exited(job) => "exited",
-        _ if job.settled && !crash_loops => "rolled-back",
-        Some(DeploymentStatus::AwaitingPromotion) => "awaiting-promotion",
-        Some(DeploymentStatus::Paused) => "paused",
-        Some(DeploymentStatus::Failed) => "deploy-failed",
-        _ if crash_loops => "failing",
-        _ => "converging",
-    };
-    status.to_owned()
-}
-
-/// Whether the replicas that are not restarted have exited with 0, rather than failed.
-fn ended_without_failure(job: &Job) -> bool {
-    let counts = job.counts.unwrap_or_default();
-    // A batch has not failed until its status says so, whatever its tasks did.
-    completions(job).is_none() && counts.given_up > 0 && (counts.failed == 0 || !job.has_failed)
-}
-
-/// Whether every replica of a service has exited with 0, and stays so by its restart policy.
-fn has_exited(job: &Job) -> bool {
-    let are_all = job.counts.is_some_and(|counts| counts.given_up >= counts.desired);
-    are_all && ended_without_failure(job) && !job.has_failed
-}
-
 /// Counts of tasks: `4/6`, of a batch `3/5 done, 2 running`.
 pub(crate) fn tasks(job: &Job) -> String {
     if let Some(summary) = super::run::summary(job) {
@@ -185,19 +141,9 @@ pub(crate) fn others(counts: &TaskCounts) -> impl Iterator<Item = (u32, &'static
     .filter(|(count, _)| *count > 0)
 }
 
-/// The container that has no hook.
-pub(super) fn main_container(job: &Job) -> Option<&ContainerSpec> {
-    let mut containers = job.spec.iter().flat_map(|spec| spec.containers.values());
-    containers.find(|one| one.options.as_ref().is_none_or(|options| options.hook.is_empty()))
-}
-
 /// The image of the main container, or its program.
 pub(super) fn image(job: &Job) -> String {
-    match main_container(job) {
-        Some(container) if !container.image.is_empty() => container.image.clone(),
-        Some(container) => container.command.first().cloned().unwrap_or_else(|| NONE.to_owned()),
-        None => NONE.to_owned(),
-    }
+    words::image(job).unwrap_or(NONE).to_owned()
 }
 
 #[cfg(test)]
@@ -205,7 +151,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::render::task::tests::{NOW, task};
     use quorate_wire::api::{BatchSpec, JobSpec, ServiceSpec, TaskState};
-    use quorate_wire::common::timestamp;
+    use quorate_wire::common::{ContainerSpec, timestamp};
 
     pub(crate) fn service(name: &str, counts: TaskCounts) -> Job {
         let container = ContainerSpec { image: "nginx:1.27".into(), ..ContainerSpec::default() };

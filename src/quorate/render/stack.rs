@@ -4,12 +4,17 @@ pub(crate) mod container;
 pub(crate) mod contents;
 pub(crate) mod event;
 pub(crate) mod format;
+pub(crate) mod revision;
+pub(crate) mod status;
 
 use std::collections::BTreeMap;
 
-use quorate_wire::api::job_spec::Kind;
-use quorate_wire::api::{Job, JobStatus, PlanJobResponse, Service, StackAction, StackChange, Volume};
+use quorate_wire::api::{
+    Job, PlanJobResponse, Service, StackAction, StackChange, StackCondition, StackServiceStatus, StackStatus,
+    Volume,
+};
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::job;
 use super::network::{GatewayPorts, mapping, or_any, origin};
@@ -42,107 +47,89 @@ pub(crate) struct ServiceRow {
     status: String,
     ports: Vec<String>,
     pub(crate) job: Job,
+    #[serde(skip)]
+    reported: StackServiceStatus,
 }
 
 impl ServiceRow {
-    pub(crate) fn new(ports: Vec<String>, job: Job) -> Self {
-        Self { service: service_name(&job).to_owned(), status: status(&job), ports, job }
+    pub(crate) fn new(reported: &StackServiceStatus, ports: Vec<String>, job: Job) -> Self {
+        Self {
+            service: reported.name.clone(),
+            status: reported.status.clone(),
+            ports,
+            job,
+            reported: reported.clone(),
+        }
     }
-}
-
-/// The status of a job, with Compose's words for one that is up or has ended.
-fn status(job: &Job) -> String {
-    let counts = job.counts.unwrap_or_default();
-    match job::status(job).as_str() {
-        "active" => "running",
-        "converging" | "deploy-failed" if counts.given_up >= counts.desired.max(1) => "exited",
-        other => other,
-    }
-    .to_owned()
 }
 
 pub(crate) const SERVICES: &[Column<ServiceRow>] = &[
     column("service", "SERVICE", Align::Left, Keep::Always, |row, _| row.service.as_str().into()),
     column("job", "JOB", Align::Left, Keep::Until(2), |row, _| row.job.name.as_str().into()),
     column("status", "STATUS", Align::Left, Keep::Always, |row, _| {
-        Cell::from(row.status.as_str()).tint(job::tint(&row.job))
+        Cell::from(row.status.as_str()).tint(status::verdict_tint(row.reported.verdict()))
     }),
-    column("tasks", "TASKS", Align::Left, Keep::Shorten(14), |row, _| job::tasks(&row.job).into()),
+    column("tasks", "TASKS", Align::Left, Keep::Shorten(14), |row, _| {
+        job::tasks(&Job { counts: row.reported.counts, ..row.job.clone() }).into()
+    }),
     column("version", "VER", Align::Right, Keep::Until(3), |row, _| Cell::number(row.job.version)),
-    column("image", "IMAGE", Align::Left, Keep::Shorten(12), |row, _| job::image(&row.job).into()),
+    column("image", "IMAGE", Align::Left, Keep::Shorten(12), |row, _| or_none(&row.reported.image).into()),
     column("ports", "PORTS", Align::Left, Keep::Shorten(20), |row, _| or_none(&row.ports.join(", ")).into()),
 ];
 
-/// A row of `compose ls`.
+/// An item of `compose ls -o json`.
 #[derive(Serialize)]
-pub(crate) struct StackRow {
-    pub(crate) namespace: String,
-    pub(crate) name: String,
+pub(crate) struct StackItem<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) name: &'a str,
     /// The number of services with each status.
-    services: BTreeMap<String, u32>,
-    /// The number of containers in each of Docker's states.
-    #[serde(skip)]
-    containers: BTreeMap<&'static str, u32>,
+    services: &'a BTreeMap<String, u32>,
+    health: &'static str,
+    revision: u64,
+    conditions: &'a [StackCondition],
 }
 
-impl StackRow {
-    /// An item of `docker compose ls --all --format json`. The cluster does not know the files.
-    pub(crate) fn as_project(&self) -> serde_json::Value {
-        let states: Vec<_> =
-            self.containers.iter().map(|(state, count)| format!("{state}({count})")).collect();
-        serde_json::json!({
-            "Name": self.name,
-            "Namespace": self.namespace,
-            "Status": states.join(", "),
-            "ConfigFiles": "",
-        })
-    }
-}
-
-pub(crate) const STACKS: &[Column<StackRow>] = &[
-    column("name", "STACK", Align::Left, Keep::Always, |row, _| job_name(&row.namespace, &row.name).into()),
-    column("services", "SERVICES", Align::Left, Keep::Always, |row, _| {
-        row.services
-            .iter()
-            .map(|(status, count)| format!("{count} {status}"))
-            .collect::<Vec<_>>()
-            .join(", ")
-            .into()
-    }),
-];
-
-/// Groups jobs by stack.
-pub(crate) fn stacks(jobs: &[Job]) -> Vec<StackRow> {
-    let mut all = BTreeMap::new();
-    for job in jobs.iter().filter(|job| !stack_name(job).is_empty() && !is_one_off(job)) {
-        let row = all.entry((&job.namespace, stack_name(job))).or_insert_with(|| StackRow {
-            namespace: job.namespace.clone(),
-            name: stack_name(job).to_owned(),
-            services: BTreeMap::new(),
-            containers: BTreeMap::new(),
-        });
-        *row.services.entry(status(job)).or_default() += 1;
-        for (state, count) in container_counts(job).into_iter().filter(|(_, count)| *count > 0) {
-            *row.containers.entry(state).or_default() += count;
+impl<'a> From<&'a StackStatus> for StackItem<'a> {
+    fn from(stack: &'a StackStatus) -> Self {
+        Self {
+            namespace: &stack.namespace,
+            name: &stack.name,
+            services: &stack.service_counts,
+            health: status::health(stack.health()),
+            revision: stack.revision,
+            conditions: &stack.conditions,
         }
     }
-    all.into_values().collect()
 }
 
-/// The replicas of a job, by Docker's states.
-fn container_counts(job: &Job) -> [(&'static str, u32); 4] {
-    let counts = job.counts.unwrap_or_default();
-    let stopped = match job.spec.as_ref().and_then(|spec| spec.kind.as_ref()) {
-        Some(Kind::Service(service)) if job.status() == JobStatus::Stopped => service.replicas,
-        _ => 0,
-    };
-    [
-        ("created", counts.pending + counts.starting),
-        ("exited", counts.given_up + counts.succeeded + stopped),
-        ("running", counts.running + counts.outdated),
-        ("unknown", counts.unknown),
-    ]
+/// An item of `docker compose ls --all --format json`. The files are on no path of this machine.
+pub(crate) fn as_project(stack: &StackStatus) -> Value {
+    let states: Vec<_> =
+        stack.container_counts.iter().map(|(state, count)| format!("{state}({count})")).collect();
+    json!({
+        "Name": stack.name,
+        "Namespace": stack.namespace,
+        "Status": states.join(", "),
+        "Health": status::health(stack.health()),
+        "ConfigFiles": "",
+    })
 }
+
+pub(crate) const STACKS: &[Column<StackStatus>] = &[
+    column("name", "STACK", Align::Left, Keep::Always, |stack, _| {
+        job_name(&stack.namespace, &stack.name).into()
+    }),
+    column("services", "SERVICES", Align::Left, Keep::Always, |stack, _| {
+        let counts = stack.service_counts.iter().map(|(status, count)| format!("{count} {status}"));
+        counts.collect::<Vec<_>>().join(", ").into()
+    }),
+    column("health", "HEALTH", Align::Left, Keep::Always, |stack, _| {
+        Cell::from(status::health(stack.health())).tint(status::health_tint(stack.health()))
+    }),
+    column("condition", "CONDITION", Align::Left, Keep::Shorten(20), |stack, _| {
+        or_none(&status::worst(stack)).into()
+    }),
+];
 
 /// A service's ingress ports, host ports and routes. `*` stands for every node.
 pub(crate) fn published(service: &Service, gateway: GatewayPorts) -> Vec<String> {

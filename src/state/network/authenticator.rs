@@ -14,15 +14,18 @@ impl State {
                 other.networks.iter().filter(|one| asker.networks.iter().any(|own| own.id == one.id));
             shared.flat_map(|network| &network.aliases).any(|alias| alias.eq_ignore_ascii_case(name))
         };
-        let stack = |service: &ServiceRecord| {
-            let spec = self.job(JobId(service.job))?.spec()?;
-            Some(spec.job_options.stack.as_str()).filter(|stack| !stack.is_empty())
-        };
-        let own_stack = stack(asker);
-        let is_of_own_stack = |other: &ServiceRecord| own_stack.is_some() && stack(other) == own_stack;
-        let prefix = format!("{}/", asker.namespace);
-        let named =
-            self.list::<ServiceRecord>(&prefix).filter(|other| other.name == name || has_alias(other));
-        named.min_by_key(|other| (!is_of_own_stack(other), other.name != name))
+        let is_meant = |other: &&ServiceRecord| other.name == name || has_alias(other);
+        let spec = self.job(JobId(asker.job)).and_then(|job| job.spec());
+        let siblings =
+            spec.into_iter().flat_map(|spec| self.stack_jobs(&spec.namespace, &spec.job_options.stack));
+        let sibling = siblings
+            .filter_map(|job| self.service(job))
+            .filter(is_meant)
+            .min_by_key(|other| other.name != name);
+        let named = || self.service(self.job_named(&asker.namespace.parse().ok()?, &name.parse().ok()?)?);
+        // Only an alias in another stack takes a pass over the namespace.
+        sibling
+            .or_else(named)
+            .or_else(|| self.list::<ServiceRecord>(&format!("{}/", asker.namespace)).find(is_meant))
     }
 }

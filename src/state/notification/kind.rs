@@ -21,11 +21,13 @@ pub enum AlertKind {
     DiskFilling,
     /// The tunnel between two ready nodes is dead, or loses large packets.
     TunnelFailed,
+    /// A stack stays down or degraded, and no other alert says why.
+    StackUnhealthy,
 }
 
 impl AlertKind {
     /// Every kind.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::DeploymentFailed,
         Self::CrashLoop,
         Self::RunFailed,
@@ -35,6 +37,7 @@ impl AlertKind {
         Self::CertificateExpiring,
         Self::DiskFilling,
         Self::TunnelFailed,
+        Self::StackUnhealthy,
     ];
 
     /// Its name in messages and filters.
@@ -50,6 +53,7 @@ impl AlertKind {
             Self::CertificateExpiring => "certificate-expiring",
             Self::DiskFilling => "disk-filling",
             Self::TunnelFailed => "tunnel-failed",
+            Self::StackUnhealthy => "stack-unhealthy",
         }
     }
 

@@ -121,6 +121,16 @@ pub fn of_namespace<'a>(state: &'a State, namespace: &str) -> Vec<Group<'a>> {
         .filter_map(|job| state.job(job.id))
         .map(AsRef::as_ref)
         .collect();
+    connect(state, namespace, links, &jobs)
+}
+
+/// The groups that these jobs of a namespace form among themselves. No other job or volume is read.
+#[must_use]
+pub fn of_jobs<'a>(state: &'a State, namespace: &str, jobs: &[&'a Job]) -> Vec<Group<'a>> {
+    connect(state, namespace, Links::default(), jobs)
+}
+
+fn connect<'a>(state: &'a State, namespace: &str, mut links: Links<'a>, jobs: &[&'a Job]) -> Vec<Group<'a>> {
     for job in jobs {
         for names in replicas(state, job) {
             links.add(state, job, names);

@@ -184,6 +184,50 @@ interface Plan extends Partial<
   failures?: { summary: string }[];
   warnings?: string[];
 }
+interface Stack extends Named {
+  health: string;
+  revision?: string;
+  services?: StackService[];
+  serviceCounts?: Record<string, number>;
+  conditions?: { severity: string; subject: string; message: string; remedy: string }[];
+  omittedConditions?: number;
+  operations?: StackOperation[];
+}
+
+interface StackService {
+  name: string;
+  job: string;
+  container?: string;
+  version: number;
+  verdict: string;
+  message?: string;
+  image?: string;
+}
+
+interface StackOperation {
+  id: string;
+  kind: string;
+  state: string;
+  author: string;
+  revision: string;
+  waitingFor?: string[];
+  warnings?: string[];
+  failures?: { message: string }[];
+}
+
+type OperationMethod = `StackService/${"Start" | "Stop" | "Restart" | "Unpause" | "Scale" | "Remove"}Stack`;
+
+interface StackRevision {
+  number: number;
+  author: string;
+  createTime: string;
+  cause: string;
+  restores?: number;
+  current?: boolean;
+  healthy?: boolean;
+  changedJobs?: string[];
+}
+
 interface StackChange {
   kind: string;
   name: string;
@@ -280,7 +324,7 @@ interface LogLine {
 }
 
 /** The response of each method, or a message of its stream. */
-interface Responses {
+interface Responses extends Record<OperationMethod, { operation: StackOperation }> {
   "AuditService/ListAuditEvents": { events?: AuditEvent[] };
   "AuthService/WhoAmI": {
     name: string;
@@ -290,7 +334,6 @@ interface Responses {
   "BatchService/DispatchJob": object;
   "BatchService/ListRuns": { runs?: Run[] };
   "BatchService/PauseJob": object;
-  "ConfigService/DeleteConfig": object;
   "ConfigService/ListConfigs": { configs?: DataObject[] };
   "DeploymentService/ControlDeployment": object;
   "JobFileService/ExportJob": { content: string };
@@ -320,7 +363,6 @@ interface Responses {
   "JobService/RestartJob": object;
   "JobService/RevertJob": object;
   "JobService/ScaleJob": object;
-  "NetworkService/DeleteNetwork": object;
   "NetworkService/GetNetworkSettings": { settings?: { httpPort?: number; httpsPort?: number } };
   "NetworkService/ListServices": { services?: Service[] };
   "NodeService/CordonNode": object;
@@ -338,15 +380,19 @@ interface Responses {
     summary: string;
     nodes?: { node: string; current?: boolean; rank?: number; reason?: string; scores?: { detail: string }[] }[];
   };
-  "SecretService/DeleteSecret": object;
   "SecretService/ListSecrets": { secrets?: DataObject[] };
-  "StackService/ApplyStack": { changes?: StackChange[] };
+  "StackService/ApplyStack": { changes?: StackChange[]; warnings?: string[] };
+  "StackService/GetStack": { stack: Stack };
+  "StackService/GetStackOperation": { operation: StackOperation };
+  "StackService/ListStackRevisions": { revisions?: StackRevision[] };
+  "StackService/ListStacks": { stacks?: Stack[] };
+  "StackService/RollbackStack": { changes?: StackChange[]; warnings?: string[]; restored: number };
   "StackService/PlanStackRemoval": {
     waves?: { jobs: string[] }[];
     secrets?: string[];
     configs?: string[];
     networks?: string[];
-    keptVolumes?: { volume: Volume }[];
+    keptVolumes?: { volume: Volume; directory?: boolean }[];
   };
   "TaskService/Exec": { started?: object; stdout?: string; stderr?: string; exitCode?: number };
   "TaskService/ReadLogs": {
@@ -356,7 +402,6 @@ interface Responses {
   };
   "TaskService/RestartTask": object;
   "TaskService/StopTask": object;
-  "VolumeService/DeleteVolume": { waitingNodes?: string[]; erasingNodes?: string[] };
   "VolumeService/ListVolumes": { volumes?: Volume[] };
   "WatchService/Watch": { revision?: string; changes?: Change[]; partial?: boolean; bookmark?: boolean };
 }

@@ -15,7 +15,7 @@ pub mod words;
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::job::SERVICE_LABEL;
+use quorate_model::{JobSpec, job::SERVICE_LABEL, update::OnFailure};
 
 use self::replicas::Replicas;
 use crate::common::moment;
@@ -145,9 +145,20 @@ fn status(replicas: &Replicas<'_>) -> StackServiceStatus {
         status: words::service_status(job, &finding),
         image: words::image(job).unwrap_or_default().to_owned(),
         pulling: replicas.is_pulling(),
-        updating: replicas.running_update().is_some(),
+        updating: awaits_leader(replicas, &finding),
         ..StackServiceStatus::default()
     };
     finding.write_to(&mut status);
     status
+}
+
+/// Whether an update runs whose end is worth waiting for, however long the leader gives it.
+fn awaits_leader(replicas: &Replicas<'_>, finding: &Finding) -> bool {
+    let rolls_back = || {
+        let spec = replicas.job.spec.clone().and_then(|spec| JobSpec::try_from(spec).ok());
+        spec.is_some_and(|spec| spec.update_policy().on_failure == OnFailure::Rollback)
+    };
+    // No deadline runs while an update waits for a dependency.
+    let has_deadline = replicas.running_update().is_some() && finding.reason != reason::DEPENDENCY;
+    has_deadline && (finding.verdict != ServiceVerdict::Stalled || rolls_back())
 }

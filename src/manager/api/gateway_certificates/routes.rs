@@ -1,10 +1,9 @@
 //! The routes of `GetGateway`, and why their requests fail.
 
 use prost::Message as _;
-use quorate_model::{JobId, network::AuthTarget};
+use quorate_orchestrator::conditions::routes::{authentication_problem, targets};
 use quorate_state::{State, pb::ServiceRecord};
 use quorate_wire::{
-    agent::{MapEndpoint, endpoint},
     api::{GatewayRoute, shown_route},
     common::HttpRoute,
 };
@@ -13,8 +12,6 @@ use crate::api::common::route_rules::outdated_nodes;
 
 /// Leaves room for the certificates within the 4 MiB that clients accept.
 const MAX_BYTES: usize = 2 << 20;
-/// Stands for the address of any node, where only the existence of a target matters.
-const ANY_NODE: &str = "0.0.0.0";
 
 /// The routes that fit in a response, and the number of all.
 pub(super) fn list(view: &State, namespace: &str) -> (Vec<GatewayRoute>, u32) {
@@ -34,18 +31,13 @@ pub(super) fn list(view: &State, namespace: &str) -> (Vec<GatewayRoute>, u32) {
     (fitting.collect(), u32::try_from(all.len()).unwrap_or(u32::MAX))
 }
 
-fn ready_tasks(view: &State, service: &ServiceRecord) -> impl Iterator<Item = MapEndpoint> {
-    view.tasks_of(JobId(service.job)).filter_map(|task| endpoint(view, task.id.0)).filter(|task| task.ready)
-}
-
 fn describe(
     view: &State,
     service: &ServiceRecord,
     route: &HttpRoute,
     outdated: Option<&str>,
 ) -> GatewayRoute {
-    let ready =
-        ready_tasks(view, service).filter(|task| task.route_target(route, ANY_NODE).is_some()).count();
+    let ready = targets(view, service, route).count();
     let mut problems: Vec<String> =
         route.forward_auths().filter_map(|auth| authentication_problem(view, service, &auth.url)).collect();
     if ready == 0 && route.port != 0 {
@@ -61,17 +53,4 @@ fn describe(
         ready_tasks: u32::try_from(ready).unwrap_or(u32::MAX),
         problem: problems.join("; "),
     }
-}
-
-fn authentication_problem(view: &State, service: &ServiceRecord, url: &str) -> Option<String> {
-    let AuthTarget { name, port, .. } = AuthTarget::parse(url)?;
-    let Some(other) = view.authenticator(service, &name) else {
-        return Some(format!("the authentication service {name} is not a job of this namespace"));
-    };
-    let mut tasks = ready_tasks(view, other).peekable();
-    if tasks.peek().is_none() {
-        return Some(format!("the authentication service {} has no ready task", other.name));
-    }
-    let is_reachable = tasks.any(|task| task.port_target(port, ANY_NODE).is_some());
-    (!is_reachable).then(|| format!("the authentication service {} does not declare port {port}", other.name))
 }

@@ -6,7 +6,8 @@ use futures::future::join_all;
 use quorate_base::Mono;
 use quorate_model::{RaftId, Term};
 use quorate_orchestrator::alerts::{
-    self, CertificateObservation, Checkup, DiskUse, ManagerObservation, Observations, Validity,
+    self, CertificateObservation, Checkup, DiskUse, ManagerObservation, Observations, StackObservation,
+    Validity,
 };
 use quorate_pki::Profile;
 use quorate_raft::MemberStatus;
@@ -29,6 +30,7 @@ use crate::{
     core::{Core, scans},
     keys::{self, host_certificates::host_certificates},
     leader::peer_health::UNREACHABLE_AFTER,
+    stack_reports,
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -41,7 +43,13 @@ const CHECKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const ROOT: &str = "ca";
 
 pub(super) async fn run(core: Core, dispatcher: Dispatcher, term: Term) -> Result<(), Infallible> {
-    let mut observer = Observer { core: &core, dispatcher, first_seen: BTreeMap::new(), slow: None };
+    let mut observer = Observer {
+        core: &core,
+        dispatcher,
+        first_seen: BTreeMap::new(),
+        stacks: BTreeMap::new(),
+        slow: None,
+    };
     let mut interval = INTERVAL;
     loop {
         core.clock.sleep(interval).await;
@@ -50,10 +58,9 @@ pub(super) async fn run(core: Core, dispatcher: Dispatcher, term: Term) -> Resul
         }
         observer.refresh().await;
         let view = core.node.view();
-        let seen = observer.observe(&view);
-        let is_large = scans::is_large(&view);
-        interval = if is_large { LARGE_INTERVAL } else { INTERVAL };
-        let transitions = scans::SUMMARIES.run(is_large, || alerts::transitions(&view, &seen)).await;
+        interval = if scans::is_large(&view) { LARGE_INTERVAL } else { INTERVAL };
+        let decide = || alerts::transitions(&view, &observer.observe(&view));
+        let transitions = scans::SUMMARIES.run(stack_reports::are_large(&view), decide).await;
         scans::release(view);
         if !transitions.is_empty()
             && let Err(error) =
@@ -69,6 +76,8 @@ struct Observer<'a> {
     dispatcher: Dispatcher,
     /// Since when this leader has expected each member to respond.
     first_seen: BTreeMap<RaftId, Mono>,
+    /// Since when each stack has had a problem, or has had none. By namespace, name and which of the two.
+    stacks: BTreeMap<(String, String, bool), Mono>,
     slow: Option<SlowFacts>,
 }
 
@@ -116,7 +125,21 @@ impl Observer<'_> {
             managers,
             node_disks: disks.collect(),
             certificates: self.slow.iter().flat_map(|slow| slow.certificates.clone()).collect(),
+            // An older leader would take the alert of a stack for one whose subject is gone.
+            stacks: if view.has_stacks() { self.observe_stacks(view, now) } else { Vec::new() },
         }
+    }
+
+    fn observe_stacks(&mut self, view: &State, now: Mono) -> Vec<StackObservation> {
+        let before = std::mem::take(&mut self.stacks);
+        let mut all: Vec<_> = stack_reports::all(self.core, view).map(StackObservation::from).collect();
+        for stack in &mut all {
+            let key = (stack.namespace.clone(), stack.name.clone(), stack.problem.is_some());
+            let since = before.get(&key).copied().unwrap_or(now);
+            stack.unchanged_for = now.since(since);
+            self.stacks.insert(key, since);
+        }
+        all
     }
 }
 

@@ -4,15 +4,21 @@ use std::collections::BTreeMap;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Filter, Job, JobKind, NodeStatus, Resources, Task, TaskState};
+use quorate_orchestrator::conditions::Report;
 use quorate_raft::MemberStatus;
 use quorate_state::{State, pb::DeploymentStatus};
 use quorate_storage::SnapshotStore;
-use quorate_telemetry::{certificate_metrics, metrics, volume_metrics};
-use quorate_wire::api::JobSummary;
+use quorate_telemetry::{
+    certificate_metrics, metrics,
+    stack_metrics::{self, StackGauges},
+    volume_metrics,
+};
+use quorate_wire::api::{JobSummary, verdict::words::word};
 
 use crate::{
     core::Core,
     keys::{self, host_certificates::host_certificates},
+    stack_reports,
     transport::admin::volumes::volume_gauges,
 };
 
@@ -83,9 +89,19 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
         count_deployments(&core.node.view());
         let key = keys::data_key(core).ok();
         certificate_metrics::set(host_certificates(&core.node.view(), key.as_ref()));
+        stack_metrics::set(stack_reports::all(core, &core.node.view()).map(stack_gauges).collect());
         volume_metrics::set(volume_gauges(&core.node.view(), core.clock.now()));
     }
     now.me
+}
+
+fn stack_gauges(Report { status, conditions }: Report) -> StackGauges {
+    let mut counts = BTreeMap::new();
+    for condition in conditions {
+        *counts.entry((condition.kind, word(condition.severity.as_str_name()))).or_default() += 1;
+    }
+    let health = word(status.health().as_str_name());
+    StackGauges { namespace: status.namespace, name: status.name, health, conditions: counts }
 }
 
 fn count(view: &State) {

@@ -8,7 +8,8 @@ use quorate_model::{
     batch::{KeepOptions, PeriodicOptions},
 };
 use quorate_orchestrator::alerts::{
-    CertificateObservation, DiskUse, ManagerObservation, Observations, Validity, transitions,
+    CertificateObservation, DiskUse, ManagerObservation, Observations, StackObservation, Validity,
+    transitions,
 };
 use quorate_state::network::TunnelFault;
 use quorate_state::pb::{
@@ -18,6 +19,7 @@ use quorate_state::pb::{
 
 use crate::{
     cluster::{Cluster, batch, service},
+    conditions::{in_shop, report},
     scenario::{Scenario, apply, control, release, reserving},
 };
 
@@ -356,4 +358,28 @@ fn a_certificate_is_announced_before_and_at_its_expiry() {
     assert_eq!(see(77, None), NOTHING);
     assert_starts(&see(90, Some(90)), &["+certificate-expiring host a.test: the certificate expired at"]);
     assert_starts(&see(91, Some(180)), &["-certificate-expiring host a.test: the certificate was renewed"]);
+}
+
+/// A pass of a leader that has seen the stack like this for `seconds`.
+fn pass_with_stack(cluster: &mut Cluster, seconds: u64) -> Vec<String> {
+    let stack = StackObservation { unchanged_for: Duration::from_secs(seconds), ..report(cluster).into() };
+    pass_with(cluster, Observations { stacks: vec![stack], ..Observations::default() })
+}
+
+#[test]
+fn a_stack_is_announced_for_a_lasting_problem_that_no_other_alert_covers() {
+    let mut s = Scenario::new(1, reserving(in_shop(service(2)), 600));
+    add_webhook(&mut s.cluster);
+    assert_eq!(pass_with_stack(&mut s.cluster, 5), NOTHING);
+    assert_starts(
+        &pass_with_stack(&mut s.cluster, 30),
+        &["+stack-unhealthy stack shop: it is degraded: service web"],
+    );
+    assert_eq!(pass_with_stack(&mut s.cluster, 0), NOTHING, "a new leader neither repeats nor resolves it");
+    s.cluster.join();
+    s.wait(30);
+    assert_eq!(pass_with_stack(&mut s.cluster, 30), ["-stack-unhealthy stack shop: it is healthy again"]);
+
+    s.run(apply(release(in_shop(service(2)), "missing", |update| update.on_failure = "rollback".into())), 60);
+    assert_starts(&pass_with_stack(&mut s.cluster, 30), &["+deployment-failed job web"]);
 }

@@ -11,6 +11,7 @@ use quorate_state::{
 
 use crate::{
     cluster::{Cluster, service},
+    conditions::{in_shop, summary},
     scenario::release,
 };
 
@@ -136,4 +137,17 @@ fn tasks_go_only_where_their_image_can_run() {
     assert_eq!(deployment.status(), DeploymentStatus::Failed);
     assert!(deployment.reason.contains("the image runs only on linux/s390x"), "{}", deployment.reason);
     assert_eq!(cluster.live(job), old);
+}
+
+#[test]
+fn a_stack_warns_of_an_image_without_a_spare() {
+    let mut cluster = Cluster::preparing(2);
+    let job = cluster.submit(in_shop(pinned(1, 1)));
+    cluster.converge();
+    cluster.wait_out();
+    let spare = NodeId(1 - cluster.live(job)[&0].node.unwrap().0);
+    keep(&mut cluster, Some(spare));
+    assert_eq!(summary(&cluster), "Healthy image/no-spare");
+    keep(&mut cluster, None);
+    assert_eq!(summary(&cluster), "Healthy");
 }

@@ -14,6 +14,7 @@ use quorate_state::{
 };
 
 use crate::{
+    conditions::{in_shop, summary},
     scenario::{Scenario, apply, release},
     volumes::{database, has, scenario, sized, storage},
 };
@@ -422,4 +423,29 @@ fn a_job_cannot_name_a_backup_secret_that_does_not_exist() {
         BackupOptions { target: "/backups".into(), password_secret: "typo".into(), ..Default::default() };
     spec.job_options.backup = Some(backup.into());
     has(&scenario(&[4]).refused(apply(spec)), "there is no secret default/typo");
+}
+
+#[test]
+fn a_stack_is_degraded_while_its_standby_copy_is_stale_or_lost() {
+    let mut s = running(in_shop(with_standby(false)));
+    assert_eq!(summary(&s.cluster), "Progressing standby/copying");
+    lead_once(&mut s);
+    assert_eq!(summary(&s.cluster), "Progressing standby/copying", "its node has yet to create it");
+    lead(&mut s, 5);
+    assert_eq!(summary(&s.cluster), "Healthy");
+    s.wait(301);
+    assert_eq!(summary(&s.cluster), "Degraded standby/stale");
+    lead(&mut s, 1);
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    assert_eq!(summary(&s.cluster), "Degraded standby/missing");
+}
+
+#[test]
+fn a_stack_is_degraded_while_its_backup_is_overdue() {
+    let mut spec = in_shop(database(1, 1));
+    spec.job_options.backup = Some(BackupOptions { schedule: "@hourly".into(), ..Default::default() }.into());
+    let mut s = running(spec);
+    assert_eq!(summary(&s.cluster), "Healthy");
+    s.cluster.lab.pass(std::time::Duration::from_secs(3 * 3600));
+    assert_eq!(summary(&s.cluster), "Degraded backup/overdue");
 }

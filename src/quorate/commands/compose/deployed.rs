@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use futures::{StreamExt as _, stream};
 use quorate_model::stack::guests;
 use quorate_model::{JobSpec, Name};
 use quorate_wire::api::removal::{self, UnknownService};
 use quorate_wire::api::{
-    Job, ListJobsRequest, ListServicesRequest, ListTasksRequest, ListVolumesRequest, Task, Volume,
+    GetServiceRequest, Job, ListJobsRequest, ListTasksRequest, ListVolumesRequest, Task, Volume,
 };
 use quorate_wire::status::Reason;
 
+use super::containers::CONCURRENCY;
 use super::project::ProjectArgs;
 use crate::cli::context::{Context, JobKey};
 use crate::cli::exit;
@@ -152,24 +154,30 @@ impl Stack {
         Ok(pages::volumes(context, request).await?.volumes)
     }
 
-    /// The published ports and routes of the namespace, by job. Empty if the caller may not read them.
-    pub(super) async fn ports(&self, context: &Context) -> BTreeMap<String, Vec<String>> {
-        let request = ListServicesRequest {
-            namespace: self.namespace.clone(),
-            read: context.read(),
-            ..Default::default()
+    /// The published ports and routes of these jobs, by name. Empty if the caller may not read them.
+    pub(super) async fn ports(&self, context: &Context, jobs: &[Job]) -> BTreeMap<String, Vec<String>> {
+        let is_exposed = |job: &&Job| {
+            job.spec.as_ref().is_some_and(|spec| {
+                !spec.ports.is_empty() || spec.job_options.iter().any(|options| !options.routes.is_empty())
+            })
         };
-        let (services, gateway) = tokio::join!(pages::services(context, request), context.gateway_ports());
-        let services = services.unwrap_or_default().services;
-        services.iter().map(|service| (service.name.clone(), published(service, gateway))).collect()
+        // A listing would cost as much as the whole namespace.
+        let calls = jobs.iter().filter(is_exposed).map(|job| {
+            let JobKey { namespace, name } = self.key(&job.name);
+            context.client.get_service(GetServiceRequest { namespace, name, read: context.read() })
+        });
+        let responses = stream::iter(calls).buffered(CONCURRENCY).collect::<Vec<_>>();
+        let (responses, gateway) = tokio::join!(responses, context.gateway_ports());
+        let services = responses.into_iter().filter_map(|response| response.ok()?.service);
+        services.map(|service| (service.name.clone(), published(&service, gateway))).collect()
     }
 
     /// Where the stack can be reached and where its data is, as far as that can be read.
     pub(super) async fn locations(&self, context: &Context) -> Vec<String> {
-        let (jobs, ports, volumes) =
-            tokio::join!(self.jobs(context, &[]), self.ports(context), self.volumes(context));
+        let jobs = self.jobs(context, &[]).await.unwrap_or_default();
+        let (ports, volumes) = tokio::join!(self.ports(context, &jobs), self.volumes(context));
         let mut lines = Vec::new();
-        for job in jobs.unwrap_or_default() {
+        for job in jobs {
             let ports = ports.get(&job.name).filter(|ports| !ports.is_empty());
             lines
                 .extend(ports.map(|ports| format!("  service {}: {}", service_name(&job), ports.join(", "))));

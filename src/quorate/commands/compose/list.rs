@@ -8,18 +8,18 @@ use regex_lite::Regex;
 use serde_json::json;
 
 use super::containers::{self, ListFormat};
-use super::deployed::Stack;
+use super::deployed::{Service, Stack};
 use super::no_meaning;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::cli::pages;
-use crate::cli::print::print;
+use crate::cli::print::{print, say};
+use crate::cli::stacks;
 use crate::commands::{job, task};
 use crate::render::stack::container::{State, Summary};
 use crate::render::stack::format::Format;
-use crate::render::stack::{SERVICES, STACKS, ServiceRow, StackRow, is_one_off, service_name, stacks};
+use crate::render::stack::{SERVICES, STACKS, ServiceRow, StackItem, as_project, is_one_off, status};
 use crate::render::table::{Layout, draw};
 use crate::render::task::Show;
 
@@ -112,36 +112,52 @@ fn name_filter(text: &str) -> Result<Regex, String> {
 
 pub(super) async fn ps(context: &Context, args: PsArgs) -> Result<(), Failure> {
     let stack = Stack::select(context, &args.project)?;
-    let mut jobs = stack.jobs(context, &args.names).await?;
-    jobs.retain(|job| !is_one_off(job) || (args.all && !args.services));
+    let mut services = stack.services(context, &args.names).await?;
+    services.retain(|service| !is_one_off(&service.job) || (args.all && !args.services));
     if !args.orphans {
         let file = quorate_compose::resolve(&args.project.options(context.namespace.clone())?)?;
-        jobs.retain(|job| file["services"].get(service_name(job)).is_some());
+        services.retain(|service| file["services"].get(&service.name).is_some());
     }
     let states = [args.statuses.as_slice(), &args.filters].concat();
     if !states.is_empty() || (args.format.is_some() && !args.services) {
-        show_containers(context, &jobs, &states, &args).await
+        show_containers(context, &services, &states, &args).await
     } else if args.services {
-        jobs.iter().try_for_each(|job| print(service_name(job)))
+        services.iter().try_for_each(|service| print(&service.name))
     } else if args.tasks || args.all {
-        show_tasks(context, &stack, &jobs, args.all).await
+        show_tasks(context, &stack, &jobs_of(&services), args.all).await
     } else {
-        show_services(context, &stack, jobs, args.no_trunc).await
+        show_services(context, &stack, services, &args).await
     }
+}
+
+/// Services that share a network namespace share a job.
+fn jobs_of(services: &[Service]) -> Vec<Job> {
+    let mut seen = BTreeSet::new();
+    services.iter().map(|service| &service.job).filter(|job| seen.insert(job.name.clone())).cloned().collect()
 }
 
 async fn show_containers(
     context: &Context,
-    jobs: &[Job],
+    services: &[Service],
     states: &[State],
     args: &PsArgs,
 ) -> Result<(), Failure> {
-    for (state, flag) in [(State::Paused, "--status paused"), (State::Removing, "--status removing")] {
-        no_meaning::ignore(&context.global, states.contains(&state), flag, "no task is ever in that state");
-    }
-    let mut containers = containers::list(context, jobs).await?;
+    let asks_for_removing = states.contains(&State::Removing);
+    no_meaning::ignore(
+        &context.global,
+        asks_for_removing,
+        "--status removing",
+        "no task is ever in that state",
+    );
+    let mut containers = containers::of_services(context, services).await?;
     containers.retain(|container| match states {
-        [] => args.all || matches!(container.state(), State::Running | State::Restarting | State::Unknown),
+        [] => {
+            args.all
+                || matches!(
+                    container.state(),
+                    State::Running | State::Paused | State::Restarting | State::Unknown
+                )
+        }
         states => states.contains(&container.state()),
     });
     if args.services {
@@ -173,33 +189,55 @@ async fn show_tasks(context: &Context, stack: &Stack, jobs: &[Job], all: bool) -
 async fn show_services(
     context: &Context,
     stack: &Stack,
-    jobs: Vec<Job>,
-    is_whole: bool,
+    services: Vec<Service>,
+    args: &PsArgs,
 ) -> Result<(), Failure> {
-    let mut ports = stack.ports(context).await;
-    let rows: Vec<ServiceRow> = jobs
-        .into_iter()
-        .map(|job| ServiceRow::new(ports.remove(&job.name).unwrap_or_default(), job))
-        .collect();
+    let jobs = jobs_of(&services);
+    let (ports, reported) =
+        tokio::join!(stack.ports(context, &jobs), stacks::get(context, &stack.namespace, &stack.name));
+    let reported = reported?.or_else(|| stacks::of_jobs(context, &jobs).pop()).unwrap_or_default();
+    let row = |Service { job, container, .. }: Service| {
+        let service =
+            reported.services.iter().find(|one| one.job == job.name && one.container == container)?;
+        let ports = ports.get(&job.name).filter(|_| container.is_empty()).cloned().unwrap_or_default();
+        Some(ServiceRow::new(service, ports, job))
+    };
+    let mut rows: Vec<ServiceRow> = services.into_iter().filter_map(row).collect();
+    if context.names_only() {
+        rows.dedup_by(|a, b| a.job.name == b.job.name);
+    }
     let layout = context.printer.layout(&ListArgs::default());
-    let layout = Layout { width: layout.width.filter(|_| !is_whole), ..layout };
+    let layout = Layout { width: layout.width.filter(|_| !args.no_trunc), ..layout };
+    let document = json!({
+        "services": rows,
+        "health": status::health(reported.health()),
+        "conditions": reported.conditions,
+    });
     let name = |row: &ServiceRow| job::full_name(&stack.key(&row.job.name));
-    context.printer.list(&json!({ "services": rows }), &rows, name, || match rows.as_slice() {
+    context.printer.list(&document, &rows, name, || match rows.as_slice() {
         [] => Ok(format!("stack {stack} has no services")),
         rows => draw(SERVICES, rows, &layout, context.now()),
-    })
+    })?;
+    // On standard error, because scripts count and search the rows.
+    let style = context.global.style();
+    let details = status::details(&reported, style);
+    if !details.is_empty() && !context.json() && !context.names_only() {
+        say(&format!("\n{}\n{}", status::headline(&reported, style), details.join("\n")));
+    }
+    Ok(())
 }
 
 pub(super) async fn ls(context: &Context, args: LsArgs) -> Result<(), Failure> {
     no_meaning::ignore(&context.global, args.all, "--all", "stopped stacks are always listed");
     let list = ListArgs::default();
-    let mut rows = stacks(&pages::jobs(context, job::ls::request(context, &list)).await?.jobs);
+    let mut rows = stacks::list(context, job::ls::request(context, &list)).await?;
     rows.retain(|row| args.filters.is_empty() || args.filters.iter().any(|name| name.is_match(&row.name)));
     if args.format == Some(ListFormat::Json) && !context.names_only() {
-        return print(&json!(rows.iter().map(StackRow::as_project).collect::<Vec<_>>()).to_string());
+        return print(&json!(rows.iter().map(as_project).collect::<Vec<_>>()).to_string());
     }
-    let name = |row: &StackRow| format!("{}/{}", row.namespace, row.name);
-    context.printer.list(&json!({ "stacks": rows }), &rows, name, || match rows.as_slice() {
+    let name = |row: &StackItem<'_>| format!("{}/{}", row.namespace, row.name);
+    let items: Vec<_> = rows.iter().map(StackItem::from).collect();
+    context.printer.list(&json!({ "stacks": items }), &items, name, || match rows.as_slice() {
         [] => Ok("no stacks".to_owned()),
         rows => draw(STACKS, rows, &context.printer.layout(&list), context.now()),
     })

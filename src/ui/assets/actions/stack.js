@@ -1,51 +1,58 @@
-// Changes to a stack: each is the same change to several of its jobs.
+// Changes to a stack. Each is one request, which the cluster carries out.
 
-import { bind, checkbox, code, field, href, muted } from "../components/basics.js";
+import { bind, checkbox, code, field, href, muted, notice } from "../components/basics.js";
 import { action } from "../components/dialog.js";
-import { versionDiff } from "../components/diff.js";
+import { stackPlanView } from "../components/plan.js";
 import { loaded } from "../components/states.js";
-import { query } from "../data/api.js";
-import { isOneOff, removeStack, serviceName, writeAll } from "../data/stacks.js";
-import { activeCount, canRollBack, isBatch } from "../data/status.js";
+import { query, write } from "../data/api.js";
+import { operate, serviceName } from "../data/stacks.js";
+import { ApiError } from "../data/transport.js";
 import { h } from "../lib/dom.js";
-import { fullName, shortName } from "../lib/format.js";
-import { asSeen } from "./job.js";
+import { shortName, word } from "../lib/format.js";
 
-/** @import {JobRow} from "../components/jobs.js" */
+/** @param {Named} stack @param {...string} args */
+const compose = ({ namespace, name }, ...args) => ["compose", "-p", name, "-n", namespace, ...args];
 
-/** Deployments that began within this time of the newest are taken to be one update of the stack. */
-const SAME_UPDATE_MS = 5000;
+/** @param {string} message */
+const refusal = (message) => new ApiError({ code: "invalid_argument", message });
 
-/** @param {Named} stack @param {Job[]} jobs */
-const restart = (stack, jobs) =>
-  action("Restart", ["write", "job", stack.namespace], (input) => {
-    // A service that has exited would do its work again.
-    const chosen = jobs.filter((job) => (input[job.name] ??= activeCount(job) ? "on" : ""));
+/**
+ * An operation on the services that the user selects.
+ * @param {Stack} stack
+ * @param {"Start" | "Stop" | "Restart" | "Unpause"} label
+ * @param {string[]} verdicts Those of the services that are selected at first. Without one, there is no button.
+ */
+function lifecycle(stack, label, verdicts) {
+  const { services = [] } = stack;
+  const isSuggested = (/** @type {StackService} */ { verdict }) => verdicts.includes(word(verdict));
+  if (!services.some(isSuggested)) return false;
+  return action(label, ["write", "job", stack.namespace], (input) => {
+    const chosen = services.filter((one) => (input[one.name] ??= isSuggested(one) ? "on" : "")).map(({ name }) => name);
+    const title = `${label} ${shortName(stack)}`;
     return {
-      title: `Restart ${shortName(stack)}`,
-      body: [
-        h("p", {}, "Replaces the tasks of these services, following their update policies."),
-        h(
-          "div.field",
-          {},
-          jobs.map((job) => checkbox(input, job.name, serviceName(job))),
-        ),
-      ],
-      commands: chosen.map((job) => ["job", "restart", fullName(job)]),
-      perform: () =>
-        writeAll(
-          "JobService/RestartJob",
-          chosen.map((job) => ({ job, request: asSeen(job) })),
-        ),
+      title,
+      body: h(
+        "div.field",
+        {},
+        services.map(({ name }) => checkbox(input, name, name)),
+      ),
+      commands: chosen.length ? [compose(stack, label.toLowerCase(), ...chosen)] : [],
+      async perform(report) {
+        // An empty list would mean all services.
+        if (!chosen.length) throw refusal("No service is selected.");
+        const warnings = await operate(`StackService/${label}Stack`, stack, { services: chosen }, report);
+        return [`${title}: done.`, ...warnings].join(" ");
+      },
     };
   });
+}
 
 /** @param {Named} stack @param {Job[]} jobs */
 const scale = (stack, jobs) =>
   action("Scale", ["write", "job", stack.namespace], (input) => {
     const current = (/** @type {Job} */ job) => job.spec.service?.replicas ?? 0;
     const wanted = (/** @type {Job} */ job) => Number((input[job.name] ??= String(current(job))));
-    const changed = jobs.filter((job) => wanted(job) !== current(job));
+    const changed = jobs.filter((job) => wanted(job) !== current(job)).map((job) => [serviceName(job), wanted(job)]);
     return {
       title: `Scale ${shortName(stack)}`,
       body: [
@@ -61,49 +68,39 @@ const scale = (stack, jobs) =>
         ),
         muted("Deploying the file again restores the numbers in it."),
       ],
-      commands: changed.length ? [["scale", ...changed.map((job) => `${fullName(job)}=${wanted(job)}`)]] : [],
-      perform: () =>
-        writeAll(
-          "JobService/ScaleJob",
-          changed.map((job) => ({ job, request: { ...asSeen(job), replicas: wanted(job) } })),
-        ),
+      commands: changed.length ? [compose(stack, "scale", ...changed.map((pair) => pair.join("=")))] : [],
+      async perform(report) {
+        if (!changed.length) throw refusal("No number is changed.");
+        const warnings = await operate(
+          "StackService/ScaleStack",
+          stack,
+          { replicas: Object.fromEntries(changed) },
+          report,
+        );
+        return [`Scaled ${shortName(stack)}.`, ...warnings].join(" ");
+      },
     };
   });
 
-/** @param {Named} stack @param {{job: Job, deployment: Deployment, hasExited: boolean}[]} updates @param {number} newest When the stack's last deployment began. */
-const rollBack = (stack, updates, newest) =>
-  action("Roll back", ["write", "deployment", stack.namespace], (input) => {
-    const isRecent = (/** @type {Deployment} */ { createTime }) => newest - Date.parse(createTime) < SAME_UPDATE_MS;
-    // A service that has exited, such as a migration, would do the work of its old version.
-    const chosen = updates.filter(
-      ({ job, deployment, hasExited }) => (input[job.name] ??= isRecent(deployment) && !hasExited ? "on" : ""),
-    );
+/** @param {Named} stack @param {number} [number] By default, the cluster chooses the revision. */
+export const rollBack = ({ namespace, name }, number) =>
+  action(number ? "Restore" : "Roll back", ["write", "job", namespace], () => {
+    const stack = { namespace, name };
+    // It is read once, so that the revision cannot change under the user's eyes.
+    const plan = query("StackService/RollbackStack", { ...stack, number, validateOnly: true }, Infinity);
+    const restored = plan.data?.restored;
     return {
       title: `Roll back ${shortName(stack)}`,
-      body: [
-        h("p", {}, "Restores the last stable version of these services, as a new version. Volumes keep their data."),
-        updates.map(({ job, deployment: { version, previousVersion = 0 } }) =>
-          h(
-            "div.field",
-            {},
-            checkbox(input, job.name, serviceName(job), muted(`version ${version} → ${previousVersion}`)),
-            input[job.name] && h("div.indented", {}, versionDiff(job, version, previousVersion)),
-          ),
-        ),
-      ],
-      commands: chosen.map(({ job, deployment }) => [
-        "deployment",
-        "rollback",
-        `${fullName(job)}@${deployment.version}`,
+      body: loaded(plan, ({ changes = [], warnings = [] }) => [
+        h("p", {}, `Restores revision ${restored}, as a new revision. Volumes keep their present data.`),
+        warnings.map((warning) => notice("warn", warning)),
+        stackPlanView(changes.filter((change) => word(change.action) !== "unchanged")),
       ]),
-      perform: () =>
-        writeAll(
-          "DeploymentService/ControlDeployment",
-          chosen.map(({ job, deployment: { version } }) => ({
-            job,
-            request: { namespace: job.namespace, job: job.name, version, action: "DEPLOYMENT_ACTION_ROLLBACK" },
-          })),
-        ),
+      commands: restored ? [compose(stack, "rollback", String(restored))] : [],
+      async perform() {
+        if (!restored) throw plan.error ?? refusal("The plan is not ready yet.");
+        await write("StackService/RollbackStack", { ...stack, number: restored });
+      },
     };
   });
 
@@ -113,64 +110,57 @@ const removedNames = ({ waves = [], secrets = [], configs = [], networks = [] })
     .filter(([, names]) => names.length)
     .map(([kind, names]) => h("p", {}, muted(`${kind}: `), names.join(", ")));
 
-/** The name of a directory's volume does not say what it holds. @param {Volume} volume */
-function contents({ labels }) {
-  const directory = labels?.["quorate.source"];
-  return directory ? `and what was written to ${directory}` : "and its data";
-}
+/** The name of a directory's volume does not say what it holds. @param {{volume: Volume}} kept */
+const volumeName = ({ volume }) => code(volume.labels?.["quorate.source"] ?? volume.name);
 
 /** @param {Named} stack */
 const remove = (stack) =>
   action("Remove", ["delete", "job", stack.namespace], (input) => {
     const { namespace, name } = stack;
     const plan = query("StackService/PlanStackRemoval", { namespace, stack: name });
-    const volumes = (plan.data?.keptVolumes ?? []).map(({ volume }) => volume);
-    const doomed = volumes.map((volume) => volume.name).filter((volume) => input[`volume ${volume}`]);
+    const kept = plan.data?.keptVolumes ?? [];
+    const volumes = kept.filter(({ directory }) => !directory).map(volumeName);
+    const directories = kept.filter(({ directory }) => directory).map(volumeName);
+    const flags = ["volumes", "directories"].filter((flag) => input[flag]);
     return {
       title: `Remove ${shortName(stack)}`,
       body: [
-        h("p", {}, "Stops and deletes the stack's jobs with their history. Keep this page open until it is done."),
+        h("p", {}, "Stops and deletes the stack's jobs with their history. Data is kept unless you select it."),
         h("div", {}, loaded(plan, removedNames)),
         h(
           "div.field",
           {},
-          volumes.length > 0 && h("p", {}, "Volumes are kept, except those that you select:"),
-          volumes.map((volume) =>
-            checkbox(input, `volume ${volume.name}`, "Delete", code(volume.name), contents(volume)),
-          ),
+          volumes.length > 0 && checkbox(input, "volumes", "Delete the data in", ...volumes),
+          directories.length > 0 && checkbox(input, "directories", "Delete what was written to", ...directories),
         ),
         field(
           `Type ${name} to confirm`,
           h("input", { required: true, autofocus: true, pattern: name, ...bind(input, "name") }),
         ),
       ],
-      commands: [
-        ["compose", "-p", name, "-n", namespace, "down"],
-        ...doomed.map((volume) => ["volume", "rm", volume, "-n", namespace]),
-      ],
+      commands: [compose(stack, "down", ...flags.map((flag) => `--${flag}`))],
       async perform(report) {
-        const remarks = await removeStack(stack, doomed, report);
+        const request = Object.fromEntries(flags.map((flag) => [flag, true]));
+        const warnings = await operate("StackService/RemoveStack", stack, request, report);
         if (location.hash === href("stacks", namespace, name)) location.hash = href("stacks");
-        return [`Removed ${shortName(stack)}.`, ...remarks].join(" ");
+        return [`Removed ${shortName(stack)}.`, ...warnings].join(" ");
       },
       danger: true,
     };
   });
 
-/** @param {Named} stack @param {JobRow[]} rows */
-export function stackActions(stack, rows) {
-  const active = rows.filter(({ job }) => job.status === "JOB_STATUS_ACTIVE" && !isBatch(job) && !isOneOff(job));
-  const running = active.map(({ job }) => job);
-  const replicated = running.filter((job) => job.spec.service);
-  const deployed = active.flatMap(({ job, word }) =>
-    job.deployment ? [{ job, deployment: job.deployment, hasExited: word === "exited" }] : [],
-  );
-  const updates = deployed.filter(({ deployment }) => canRollBack(deployment));
-  const newest = Math.max(...deployed.map(({ deployment }) => Date.parse(deployment.createTime)));
+/** @param {Stack} stack @param {Job[]} jobs @returns {Child} */
+export function stackActions(stack, jobs) {
+  const replicated = jobs.filter((job) => job.spec.service);
+  // A service that has completed, such as a migration, would do its work again.
+  const active = ["progressing", "started", "healthy", "stalled", "failed", "paused"];
   return [
-    running.length > 0 && restart(stack, running),
+    lifecycle(stack, "Start", ["stopped"]),
+    lifecycle(stack, "Unpause", ["paused"]),
+    lifecycle(stack, "Stop", active),
+    lifecycle(stack, "Restart", active),
     replicated.length > 0 && scale(stack, replicated),
-    updates.length > 0 && rollBack(stack, updates, newest),
+    Number(stack.revision) > 1 && rollBack(stack),
     remove(stack),
   ];
 }

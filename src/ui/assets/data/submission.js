@@ -96,7 +96,9 @@ export async function applyStack({ spec, changes }) {
   const warningsOf = (/** @type {StackChange[]} */ all = []) => all.flatMap((change) => change.warnings ?? []);
   try {
     const applied = await write("StackService/ApplyStack", { spec, etags });
-    return warningsOf(applied.changes).filter((warning) => !warningsOf(changes).includes(warning));
+    return [...warningsOf(applied.changes), ...(applied.warnings ?? [])].filter(
+      (warning) => !warningsOf(changes).includes(warning),
+    );
   } catch (cause) {
     throw new Error(whyRefused(ApiError.from(cause)), { cause });
   }

@@ -2,11 +2,13 @@
 
 import { ago, badge, card, cli, heading, href, jobLink, meter, muted, nodeLink } from "../components/basics.js";
 import { jobProgress, jobRows, noJobs, submitLink } from "../components/jobs.js";
+import { shown, stackPageLink, worstCondition } from "../components/stacks.js";
 import { loaded } from "../components/states.js";
 import { table } from "../components/table.js";
 import { clusterState } from "../data/connection.js";
 import { managers, replication } from "../data/managers.js";
 import { quotaStatus, quotas } from "../data/quotas.js";
+import { listStacks } from "../data/stacks.js";
 import { activeCount, nodeStatus, severity } from "../data/status.js";
 import { listedNodes, objects, tasksForStatus } from "../data/store.js";
 import { sum } from "../lib/collections.js";
@@ -78,6 +80,13 @@ function attention(jobs) {
       .filter((manager) => manager.tone === "bad")
       .map((manager) => ({ ...manager, kind: "manager", link: h("a.name", { href: href("topology") }, manager.name) })),
     ...(nodes ?? []).map((node) => ({ ...nodeStatus(node), kind: "node", name: node.name, link: nodeLink(node.name) })),
+    ...(listStacks().data ?? []).map((stack) => ({
+      ...shown(stack.health),
+      why: worstCondition(stack),
+      kind: "stack",
+      name: fullName(stack),
+      link: stackPageLink(stack),
+    })),
     ...(jobs.data ?? []).map((row) => ({ ...row, kind: "job", name: fullName(row.job), link: jobLink(row.job) })),
     ...(quotas().data ?? []).map((quota) => ({
       ...quotaStatus(quota),
@@ -106,7 +115,7 @@ function attention(jobs) {
       "p.padded.wrap",
       {},
       clusterState() === "live"
-        ? [badge({ word: "all clear", tone: "good" }), "No manager, node or job is failing."]
+        ? [badge({ word: "all clear", tone: "good" }), "No manager, node, stack or job is failing."]
         : "Failures are not detected without a leader.",
     ),
   );

@@ -1,16 +1,23 @@
 // Stacks: the jobs that share a `stack` name, as those of a Compose project do.
 
-import { stackActions } from "../actions/stack.js";
-import { badge, bind, cli, heading, href, jobLink, jobLinks, notice, select } from "../components/basics.js";
-import { jobRows, jobTable, progress, submitLink } from "../components/jobs.js";
+import { rollBack, stackActions } from "../actions/stack.js";
+import { ago, badge, bind, card, cli, heading, select } from "../components/basics.js";
+import { submitLink } from "../components/jobs.js";
 import { logCard } from "../components/logs.js";
+import {
+  conditionCard,
+  operationNotices,
+  shown,
+  stackPageLink,
+  verdictCard,
+  worstCondition,
+} from "../components/stacks.js";
 import { empty, loaded, notFound } from "../components/states.js";
-import { listing } from "../components/table.js";
-import { isOneOff, serviceName } from "../data/stacks.js";
-import { isTemplate, severity } from "../data/status.js";
-import { groupBy, sum } from "../lib/collections.js";
-import { h } from "../lib/dom.js";
-import { fullName, natural, shortName } from "../lib/format.js";
+import { listing, table } from "../components/table.js";
+import { getStack, isOneOff, listStacks, revisionsOf, serviceName } from "../data/stacks.js";
+import { isTemplate, severity, status } from "../data/status.js";
+import { objects } from "../data/store.js";
+import { fullName, natural, shortName, word } from "../lib/format.js";
 import { retain } from "../lib/render.js";
 import { serviceTables } from "./services.js";
 import { listVolumes, volumeTable } from "./volumes.js";
@@ -18,64 +25,26 @@ import { listVolumes, volumeTable } from "./volumes.js";
 /** Each job needs a stream of its own. */
 const MAX_FOLLOWED_JOBS = 30;
 
-/** A stack has the status of its worst job, apart from one-off commands. */
-function stacks() {
-  const { data, error } = jobRows();
-  const stackOf = (/** @type {{job: Job}} */ { job }) => ({
-    namespace: job.namespace,
-    name: job.spec.jobOptions?.stack ?? "",
-  });
-  const groups =
-    data &&
-    groupBy(
-      data.filter((row) => stackOf(row).name),
-      (row) => fullName(stackOf(row)),
-    );
-  return {
-    data:
-      groups &&
-      [...groups.values()].map((rows) => ({
-        ...stackOf(rows[0]),
-        status: rows.find(({ job }) => !isOneOff(job)) ?? rows[0],
-        rows,
-      })),
-    error,
-  };
-}
-
 export const stacksPage = () => [
   heading("Stacks", {
     about: "Jobs that are deployed together, such as the services of a Compose project.",
     tools: submitLink(),
   }),
-  listing("Stacks", stacks(), {
+  listing("Stacks", listStacks(), {
     key: fullName,
     none: empty("No stacks yet", "Submit a Compose file here, or run this in its directory:", cli("compose", "up")),
     columns: [
+      ["Stack", stackPageLink, shortName],
+      ["Status", ({ health }) => badge(shown(health)), ({ health }) => severity(shown(health))],
       [
-        "Stack",
-        (stack) => h("a.name", { href: href("stacks", stack.namespace, stack.name) }, shortName(stack)),
-        shortName,
+        "Services",
+        ({ serviceCounts = {} }) =>
+          Object.entries(serviceCounts)
+            .map(([state, count]) => `${count} ${state}`)
+            .join(", "),
       ],
-      ["Status", ({ status }) => badge(status), ({ status }) => severity(status)],
-      [
-        "Tasks",
-        ({ rows, status }) =>
-          progress(
-            sum(rows, ({ job }) => job.counts.ready),
-            sum(rows, ({ job, word }) => (word === "exited" ? 0 : job.counts.desired)),
-            "ready",
-            status.tone,
-          ),
-      ],
-      [
-        "Jobs",
-        ({ namespace, rows }) =>
-          jobLinks(
-            namespace,
-            rows.map(({ job }) => job.name),
-          ),
-      ],
+      ["Revision", ({ revision }) => revision],
+      ["Why", worstCondition],
     ],
   }),
 ];
@@ -103,28 +72,51 @@ function mergedLogs({ namespace, name }, jobs) {
   );
 }
 
+/** @param {Named} stack */
+function historyCard(stack) {
+  const revisions = revisionsOf(stack);
+  /** @type {Column<StackRevision>[]} */
+  const columns = [
+    ["Revision", ({ number }) => number],
+    ["Change", ({ cause, restores }) => (restores ? `rollback to ${restores}` : word(cause, 3))],
+    ["Jobs", ({ changedJobs }) => changedJobs?.join(", ")],
+    ["Was healthy", ({ healthy }) => (healthy ? "yes" : "no")],
+    ["By", ({ author }) => author],
+    ["When", ({ createTime }) => ago(createTime)],
+    ["In use", ({ current, number }) => (current ? badge(status("current", "idle")) : rollBack(stack, number))],
+  ];
+  return (
+    revisions.length > 0 &&
+    card("History", table("Revisions", revisions, columns, { key: ({ number }) => String(number) }))
+  );
+}
+
 /** @param {string} namespace @param {string} name */
-export const stackPage = (namespace, name) =>
-  loaded(stacks(), (all) => {
-    const stack = all.find((one) => one.namespace === namespace && one.name === name);
-    if (!stack) return notFound(`Stack ${name}`);
-    const jobs = stack.rows.map(({ job }) => job);
+export function stackPage(namespace, name) {
+  const response = getStack({ namespace, name });
+  if (response.error?.code === "not_found") return notFound(`Stack ${name}`);
+  return loaded(response, ({ stack }) => {
+    const jobs = (objects("job").data ?? []).filter(
+      (job) => job.namespace === namespace && job.spec.jobOptions?.stack === name,
+    );
     const { services, routes, hasRoutes } = serviceTables(namespace, (service) =>
       jobs.some((job) => job.name === service.name),
     );
     const volumes = listVolumes({ namespace, stack: name });
-    const { why, job, tone } = stack.status;
     return [
       heading(name, {
         about: `Stack in namespace ${namespace}`,
-        status: stack.status,
-        tools: stackActions({ namespace, name }, stack.rows),
+        status: shown(stack.health),
+        tools: stackActions(stack, jobs),
       }),
-      why && notice(tone, h("span", {}, jobLink(job), ": ", why)),
+      operationNotices(stack),
+      conditionCard(stack),
       hasRoutes && routes,
-      jobTable({ data: stack.rows }),
+      verdictCard(stack),
       mergedLogs(stack, jobs),
+      historyCard(stack),
       Boolean(volumes.data?.length) && volumeTable(volumes),
       services,
     ];
   });
+}

@@ -21,7 +21,9 @@ async fn a_confined_user_sees_nothing_of_another_namespace() {
         admin.ok(method, json!({"namespace": "shop-2", "name": "vault", "value": "eA=="})).await;
     }
     admin.run(&spec("shop-2", "vault")).await;
-    for method in ["ListJobs", "ListTasks", "ListDeployments", "ListSecrets", "ListConfigs", "Watch"] {
+    for method in
+        ["ListJobs", "ListStacks", "ListTasks", "ListDeployments", "ListSecrets", "ListConfigs", "Watch"]
+    {
         user.denied(method, json!({}), "specify a namespace").await;
         assert!(
             !user.ok(method, json!({"namespace": "shop"})).await.to_string().contains("vault"),

@@ -1,0 +1,70 @@
+//! Stacks that stay down or degraded for a reason that no other alert gives.
+
+use std::time::Duration;
+
+use quorate_state::notification::AlertKind;
+use quorate_wire::api::{ConditionSeverity, StackHealth};
+
+use super::{
+    Observations,
+    survey::{Survey, Verdict},
+};
+use crate::conditions::{Condition, Report};
+
+/// Long enough for a restart or a failover, and for a more specific alert to open first.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A stack as the leader sees it.
+#[derive(Debug, Clone)]
+pub struct StackObservation {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its health.
+    pub health: StackHealth,
+    /// Its worst condition that deserves a notification.
+    pub problem: Option<Condition>,
+    /// For how long this leader has seen it with a problem, or without one.
+    pub unchanged_for: Duration,
+}
+
+impl From<Report> for StackObservation {
+    fn from(Report { status, conditions }: Report) -> Self {
+        Self {
+            health: status.health(),
+            namespace: status.namespace,
+            name: status.name,
+            problem: conditions
+                .into_iter()
+                .find(|one| one.severity >= ConditionSeverity::Degraded && !one.is_quiet),
+            unchanged_for: Duration::ZERO,
+        }
+    }
+}
+
+pub(super) fn judge(survey: &mut Survey<'_>, seen: &Observations) {
+    for stack in &seen.stacks {
+        survey.judge(
+            AlertKind::StackUnhealthy,
+            &stack.namespace,
+            &format!("stack {}", stack.name),
+            verdict(stack),
+        );
+    }
+}
+
+fn verdict(stack: &StackObservation) -> Verdict {
+    match (&stack.problem, stack.health) {
+        (_, StackHealth::Stopped) => Verdict::Fine("the stack was stopped"),
+        _ if stack.unchanged_for < PATIENCE => Verdict::Undecided,
+        (Some(Condition { severity, subject, message, remedy, .. }), _) => {
+            let state = if *severity == ConditionSeverity::Down { "down" } else { "degraded" };
+            Verdict::failing_as(state, format!("it is {state}: {subject}: {message}; {remedy}"))
+        }
+        // Neither another attempt nor another alert is a recovery.
+        (None, StackHealth::Down | StackHealth::Progressing) => Verdict::Undecided,
+        (None, StackHealth::Healthy) => Verdict::Fine("it is healthy again"),
+        (None, _) => Verdict::Fine("that problem has ended, but the stack has other conditions"),
+    }
+}

@@ -1,0 +1,106 @@
+//! Published ports that lead nowhere, or that nodes could not open. A host port that is taken fails its task instead.
+
+use std::net::IpAddr;
+
+use quorate_model::{NodeStatus, explain::abbreviate, port_warning::ClosedPort};
+use quorate_state::{State, access::Permission};
+use quorate_wire::{
+    api::ServiceVerdict,
+    common::{HttpRoute, IngressPort, NetworkSettings},
+};
+
+use super::{Condition, Service, Severity, Stack, routes::unserved};
+
+pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
+    let mut reports = None;
+    let mut all = Vec::new();
+    for service in stack.active() {
+        all.extend(abandoned(stack, service));
+        let record = stack.view.service(service.job);
+        let Some(record) = record.filter(|one| !one.ingress.is_empty() || !one.routes.is_empty()) else {
+            continue;
+        };
+        let reports = &*reports.get_or_insert_with(|| Reports::of(stack.view));
+        let published = record.ingress.iter().filter_map(|port| reports.ingress(port));
+        let of_gateway = reports.routes(stack.view.network_settings(), &record.routes).into_iter().flatten();
+        all.extend(published.chain(of_gateway).map(|condition| condition.of(service)));
+    }
+    all
+}
+
+/// A server that exits with 0 has not failed, but its port is dead all the same.
+fn abandoned(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {
+    let (name, _) = service.spec.ports.iter().find(|(_, port)| port.is_ingress() || port.host.is_some())?;
+    let has_exited = service.status.verdict() == ServiceVerdict::Completed;
+    has_exited.then(|| unserved(stack, service, &format!("port {name}")))?
+}
+
+/// What the ready nodes say about their ports.
+struct Reports<'a> {
+    /// The number of nodes that forward traffic.
+    nodes: usize,
+    /// Each with the name of its node.
+    closed: Vec<(&'a str, ClosedPort<'a>)>,
+}
+
+impl<'a> Reports<'a> {
+    fn of(view: &'a State) -> Self {
+        let mut reports = Self { nodes: 0, closed: Vec::new() };
+        for node in view.nodes().filter(|node| node.status == NodeStatus::Ready) {
+            let Some(peer) = view.network_peer(node.id) else { continue };
+            reports.nodes += 1;
+            let closed = peer.warnings.iter().filter_map(|warning| ClosedPort::parse(warning));
+            reports.closed.extend(closed.map(|port| (node.name.as_str(), port)));
+        }
+        reports
+    }
+
+    fn ingress(&self, port: &IngressPort) -> Option<Condition> {
+        let numbers = port.port..port.port + port.count;
+        let condition = self.condition(
+            format!("port {}/{}", port.port, if port.udp { "udp" } else { "tcp" }),
+            "stop the program that uses the port there, or publish another",
+            |closed| !closed.is_gateway && closed.udp == port.udp && numbers.contains(&closed.number),
+        )?;
+        // Every node tries to listen on the address, but only the one that has it can.
+        let is_on_one_node =
+            port.host_ip.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback() && !ip.is_unspecified());
+        (!is_on_one_node || condition.severity == Severity::Down).then_some(condition)
+    }
+
+    fn routes(&self, settings: &NetworkSettings, routes: &[HttpRoute]) -> [Option<Condition>; 2] {
+        let https = self.gateway(settings.https_port).filter(|_| routes.iter().any(HttpRoute::has_tls));
+        let mut http = self.gateway(settings.http_port).filter(|_| !routes.is_empty());
+        // Sites with TLS lose only their redirects and renewals.
+        if let Some(http) = http.as_mut().filter(|_| routes.iter().all(HttpRoute::has_tls)) {
+            http.severity = Severity::Degraded;
+            http.is_blocking = false;
+        }
+        [https, http]
+    }
+
+    fn gateway(&self, number: u32) -> Option<Condition> {
+        self.condition(
+            format!("gateway port {number}"),
+            "free the port there, or choose another with quorate network configure",
+            |closed| closed.is_gateway && closed.number == number,
+        )
+    }
+
+    fn condition(
+        &self,
+        subject: String,
+        remedy: &str,
+        is_meant: impl Fn(&ClosedPort<'_>) -> bool,
+    ) -> Option<Condition> {
+        let closed = || self.closed.iter().filter(|(_, port)| is_meant(port));
+        let (_, first) = closed().next()?;
+        let mut nodes: Vec<String> = closed().map(|(node, _)| (*node).to_owned()).collect();
+        nodes.dedup();
+        let message = format!("it is not open on {}: {}", abbreviate(&nodes), first.cause);
+        let is_closed_everywhere = nodes.len() >= self.nodes;
+        let severity = if is_closed_everywhere { Severity::Down } else { Severity::Degraded };
+        let condition = Condition::new(severity, "not-open", subject, message, remedy);
+        Some(Condition { is_blocking: is_closed_everywhere, ..condition }.needs(Permission::ReadNetwork))
+    }
+}

@@ -76,6 +76,13 @@ impl Model {
         for name in &self.selected {
             defaults::read_files(self.root.slot("services").slot(name), &self.environment, files, report);
         }
+        // A proxy's job depends on the labels of unselected services too. Their mistakes are reported once they are selected.
+        let mut unreported = Report::default();
+        for (name, service) in self.root.slot("services").entries_mut() {
+            if service.get("label_file").is_some() && !self.selected.iter().any(|selected| selected == name) {
+                defaults::read_files(service, &self.environment, files, &mut unreported);
+            }
+        }
     }
 
     /// The tree with only the selected services, and without the values of secrets.

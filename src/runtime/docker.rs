@@ -457,7 +457,9 @@ impl DockerRuntime {
             .filter_map(|one| one.labels.as_ref())
             .filter(|labels| labels.contains_key(names::LABEL));
         for unit in named.filter_map(create::read_labels).collect::<Vec<_>>() {
-            self.inspect_container(&unit).await?;
+            if !self.names.has_id(&unit) {
+                self.inspect_container(&unit).await?;
+            }
         }
         let labels = listed.iter().filter_map(|container| container.labels.as_ref());
         let mut all: Vec<Unit> = labels

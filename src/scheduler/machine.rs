@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{JobKind, Node, Resources};
+use quorate_model::{JobKind, Node, Resources, SlotRole};
 use quorate_state::{device_paths::DeviceNeeds, placement_group::PlacementGroup};
 
 use crate::{
@@ -53,9 +53,22 @@ fn homes<'a>(ledger: &Ledger<'a>, group: &Group<'_>) -> Vec<&'a Node> {
     let mut homes = together.homes().nodes;
     // The tasks may be of an earlier version than the member's spec.
     homes.retain(|node| own.obstacle(node).is_none() && group.spec.placement.violated_by(node).is_none());
+    // Running apart is better than not running. The task moves to its group once there is room.
+    if replaces_lost_task(ledger, group) {
+        let reserve = group.spec.reserve();
+        homes
+            .retain(|node| ledger.position(node.id).is_some_and(|at| reserve.fits(ledger.free[at as usize])));
+    }
     // The first task decides for all.
     let roomy = with_room_for_all(ledger, &together, &homes);
     if roomy.is_empty() { homes } else { roomy }
+}
+
+fn replaces_lost_task(ledger: &Ledger<'_>, group: &Group<'_>) -> bool {
+    let view = ledger.view;
+    let tasks = group.tasks.iter().filter_map(|id| view.task(*id));
+    let repairs = tasks.filter(|task| task.tracking.role != SlotRole::Surge);
+    repairs.flat_map(|task| view.tasks_of_slot(task.job, task.slot)).any(|other| view.is_lost(other))
 }
 
 fn with_room_for_all<'a>(

@@ -9,7 +9,7 @@ use std::{
 
 use quorate_model::{Job, JobId, JobSpec, Node, NodeId, Slot, SlotRole, Task};
 
-use crate::{State, device_paths::DeviceNeeds, volume};
+use crate::{State, device_paths::DeviceNeeds, image::platforms::PlatformNeed, volume};
 
 /// One job of a group.
 #[derive(Debug)]
@@ -21,6 +21,7 @@ pub struct Member<'a> {
     /// The nodes of its live tasks.
     pub nodes: BTreeSet<NodeId>,
     devices: DeviceNeeds<'a>,
+    platforms: BTreeSet<PlatformNeed>,
     data_node: Option<NodeId>,
 }
 
@@ -37,6 +38,7 @@ impl<'a> Member<'a> {
             spec,
             nodes: live().filter_map(|task| task.node).collect(),
             devices: DeviceNeeds::of(state, spec),
+            platforms: state.platform_needs(spec, false),
             // A job that waits for a dependency has no task yet.
             data_node: data_node.or_else(|| volume::slot_home(state, spec, spec, Slot(0))),
         }
@@ -53,6 +55,8 @@ impl<'a> Member<'a> {
             Some("its constraints")
         } else if self.devices.missing_on(node).is_some() {
             Some("its devices")
+        } else if !self.platforms.iter().all(|platform| platform.admits(node)) {
+            Some("its images")
         } else if !has_runtimes || !node.facts.supports(self.spec.agent_version()) {
             Some("the agent that it needs")
         } else {

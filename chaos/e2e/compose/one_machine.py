@@ -103,10 +103,10 @@ def check_host_network() -> None:
     )
     project.compose("up")
     for host in project.hosts():
-        quorate("node", "drain", host, "--yes")
+        quorate("node", "drain", host)
         until("the peers to leave", lambda: len(project.hosts()) == 1)
         expect(host not in project.hosts(), "the drain left the peers on their node")
-        quorate("node", "uncordon", host)
+        quorate("node", "undrain", host)
     expect(project.inside("client", "wget -qO- 127.0.0.1:8123"), "the peers do not meet on localhost")
     pinned("n1", project.services["server"])
     pinned("n2", project.services["client"])

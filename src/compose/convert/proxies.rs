@@ -39,6 +39,11 @@ pub(super) fn of_project<'a>(cx: &mut Context<'a>) -> Proxies<'a> {
             break;
         }
         let setup = (proxy == Proxy::Traefik).then(|| Setup::read(cx, name, service));
+        let may_reach_engine =
+            own.reaches_engine() || services.iter().any(|(_, one)| program(one).has_socket);
+        if !may_reach_engine {
+            continue;
+        }
         if own_choice(service).is(false) || setup.as_ref().is_some_and(|setup| !setup.discovers) {
             found.exempt.insert(cx.host_of(name));
             continue;

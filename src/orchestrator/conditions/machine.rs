@@ -56,6 +56,10 @@ pub(super) fn proxies(stack: &Stack<'_>) -> Vec<Condition> {
             continue;
         };
         let name = service.name;
+        let may_reach_engine = own.reaches_engine() || programs.iter().any(|(_, one)| one.has_socket);
+        if !may_reach_engine {
+            continue;
+        }
         let replacement = proxy.replacement(name);
         let sites: Vec<_> = programs.iter().filter(|(_, site)| site.is_site_of(own)).collect();
         for (site, program) in &sites {

@@ -38,6 +38,10 @@ impl Names {
         true
     }
 
+    pub(super) fn has_id(&self, unit: &Unit) -> bool {
+        lock(&self.0).contains_key(unit)
+    }
+
     pub(super) fn forget(&self, unit: &Unit) {
         lock(&self.0).remove(unit);
     }
@@ -80,9 +84,8 @@ impl Names {
             }
             // A predecessor may still run, but its successor would have no later chance to take the name.
             if owner.is_running && !is_same_job {
-                let job = &owner.unit.job;
                 return Err(Fault::transient(format!(
-                    "job {job} has the container name {name}: choose another"
+                    "another job on this node has the container name {name}"
                 )));
             }
             rename(engine, &owner.id, &owner.unit.to_string()).await?;

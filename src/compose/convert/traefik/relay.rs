@@ -110,7 +110,7 @@ impl Relay {
         for (key, value) in self.labels.0.values() {
             *own.slot(key) = literal(value);
         }
-        if !self.is_version_known {
+        if !self.is_version_known && service.at("x-quorate.health").entry("startup").is_none() {
             // An older Traefik would run, ignore every label and respond with 404.
             let words = program(service).words;
             let executable = words.iter().find(|word| word.starts_with('/') && word.ends_with("/traefik"));

@@ -105,6 +105,17 @@ fn a_group_starts_where_all_of_it_fits() {
 }
 
 #[test]
+fn a_group_that_fits_on_no_remaining_node_fails_over_apart() {
+    let mut cluster = Cluster::new(3);
+    let jobs = deploy(&mut cluster, ["a", "b"].map(|name| reserving(member(name), 400)));
+    deploy(&mut cluster, [reserving(service(2), 500)]);
+    cluster.judge(common_node(&cluster, &jobs), NodeStatus::Down);
+    cluster.converge();
+    let state = &cluster.lab.state;
+    assert!(jobs.iter().all(|job| state.tasks_of(*job).any(|task| state.is_ready(task))));
+}
+
+#[test]
 fn a_running_group_follows_a_new_member_to_its_device_and_comes_to_rest() {
     let mut cluster = Cluster::new(3);
     let mut jobs = deploy(&mut cluster, NAMES.map(member)).to_vec();

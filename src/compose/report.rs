@@ -5,6 +5,7 @@ use std::fmt;
 
 use quorate_jobfile::document::{Problem, Problems};
 
+use crate::sources::Sources;
 use crate::tree::Node;
 
 const MAX_ERRORS: usize = 100;
@@ -72,6 +73,8 @@ pub(crate) struct Report {
     repeats: BTreeMap<Remark, (usize, usize)>,
     seen_errors: BTreeSet<Remark>,
     expanded: usize,
+    /// What loading has read.
+    pub(crate) sources: Sources,
 }
 
 impl Report {

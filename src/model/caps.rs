@@ -72,6 +72,7 @@ caps! {
     BlobBytes: "blob-bytes" 32 * 1024 * MIB, Confined, "their content on each manager";
     Uploads: "uploads" 32, Everyone, "unfinished uploads";
     Plans: "plans" 4, Confined, "plans that a manager computes at once";
+    HistoryBytes: "history-bytes" 64 * MIB, Everyone, "the revisions of stacks";
 }
 
 impl Cap {

@@ -163,7 +163,8 @@ impl Default for RaftConfig {
             keep_logs: 5_000,
             log_bytes: 256 << 20,
             batch_bytes: 1 << 20,
-            proposal_bytes: 3 << 19,
+            // A whole stack is one proposal: a request of up to 4 MiB, with defaults and audit records added.
+            proposal_bytes: 8 << 20,
             propose_timeout: Duration::from_secs(5),
             read_timeout: Duration::from_secs(2),
             stall_timeout: Duration::from_secs(5),

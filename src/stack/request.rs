@@ -3,11 +3,13 @@
 use quorate_compose::{Data, Network, Project, Service};
 use quorate_jobfile::document::Problem;
 use quorate_model::InvalidList;
-use quorate_model::secret::DataKind;
-use quorate_wire::api::{self, StackSpec};
+use quorate_model::secret::{DataKind, MAX_VALUE_BYTES};
+use quorate_wire::api::{self, ByteBudget, StackSpec};
 
 /// The limit on all secrets and configs together, which leaves room for the jobs in one request.
 const MAX_DATA_BYTES: usize = 3 << 20;
+/// What a spec may take of a request of 4 MiB. The rest is for its etags.
+const MAX_SPEC_BYTES: usize = (4 << 20) - (128 << 10);
 
 fn own_networks(project: &Project) -> impl Iterator<Item = &Network> {
     project.networks.iter().filter(|network| !network.external)
@@ -47,6 +49,27 @@ pub fn stack_spec(project: &Project) -> StackSpec {
         other_jobs: project.inactive.iter().map(ToString::to_string).collect(),
         ..StackSpec::default()
     }
+}
+
+/// Adds the project's source files, for the stack's history. They are left out if the request would be refused for their size.
+#[must_use]
+pub fn with_sources(spec: StackSpec, project: &Project) -> StackSpec {
+    let sources = project.sources().map(|sources| {
+        let files = sources.files.iter();
+        api::StackSources {
+            files: files
+                .map(|file| api::StackSourceFile { name: file.name.clone(), content: file.text.clone() })
+                .collect(),
+            variables: sources.variables.clone(),
+        }
+    });
+    let fits = |sources: &api::StackSources| {
+        let mut request = ByteBudget::new(MAX_SPEC_BYTES);
+        let mut alone = ByteBudget::new(MAX_VALUE_BYTES);
+        // A budget admits its first item at any size.
+        request.admit(&spec) && request.admit(sources) && alone.admit(&()) && alone.admit(sources)
+    };
+    StackSpec { sources: sources.filter(fits), ..spec }
 }
 
 fn size(data: &Data) -> usize {

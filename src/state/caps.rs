@@ -55,7 +55,7 @@ impl State {
     }
 
     /// At least the usage of a namespace: jobs count with the largest of their retained versions.
-    fn cap_bound(&self, namespace: &str) -> Usage {
+    pub(crate) fn cap_bound(&self, namespace: &str) -> Usage {
         self.cap_bounds.get(namespace).map(|bound| **bound).unwrap_or_default()
     }
 

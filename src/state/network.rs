@@ -5,6 +5,7 @@ mod attachment;
 mod attachment_table;
 mod authenticator;
 mod claims;
+pub(crate) mod handover;
 mod networks;
 mod peers;
 mod pool;

@@ -53,8 +53,10 @@ impl State {
 /// Older managers would refuse the name of a cap.
 pub(crate) fn since(operation: &QuotaOperation) -> ClusterVersion {
     let Some(Action::Set(change)) = &operation.action else { return ClusterVersion::V2 };
-    let names_a_cap = change.limits.keys().chain(&change.remove).any(|key| Cap::named(key).is_some());
-    if names_a_cap { ClusterVersion::V3 } else { ClusterVersion::V2 }
+    let caps = change.limits.keys().chain(&change.remove).filter_map(|key| Cap::named(key));
+    let versions =
+        caps.map(|cap| if cap == Cap::HistoryBytes { ClusterVersion::V4 } else { ClusterVersion::V3 });
+    versions.max().unwrap_or(ClusterVersion::V2)
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &QuotaOperation) -> Result<Receipt, Rejection> {

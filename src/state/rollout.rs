@@ -144,6 +144,6 @@ fn name(path: &str, text: &str) -> Result<Name, Rejection> {
     Name::parse(path, text).map_err(|invalid| Rejection::Invalid(invalid.into()))
 }
 
-fn find_job(state: &State, namespace: &str, job: &str) -> Result<Arc<Job>, Rejection> {
+pub(crate) fn find_job(state: &State, namespace: &str, job: &str) -> Result<Arc<Job>, Rejection> {
     job::find(state, &name("namespace", namespace)?, &name("name", job)?)
 }

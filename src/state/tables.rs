@@ -49,6 +49,8 @@ pub struct State {
     pub(crate) rules: crate::neighbors::RuleIndex,
     /// The namespace and name that each job's newest version depends on, with that job.
     pub(crate) dependents: OrdSet<(Name, String, JobId)>,
+    /// The jobs of each stack.
+    pub(crate) stacks: OrdMap<(Name, String), OrdMap<Name, JobId>>,
     pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
     /// Holds the tasks themselves: a reconciler walks through all of them at every pass.
     pub(crate) tasks_of_job: OrdMap<(JobId, Slot, TaskId), Arc<Task>>,
@@ -325,6 +327,7 @@ impl State {
             self.index_dependencies(old, false);
         }
         self.count_job(old.as_deref(), Some(&job));
+        self.index_stack(old.as_deref(), Some(&job));
         self.index_rules(&job, true);
         self.index_dependencies(&job, true);
         self.charge_quota(&job);
@@ -337,6 +340,7 @@ impl State {
         self.index_rules(job, false);
         self.index_dependencies(job, false);
         self.count_job(Some(job), None);
+        self.index_stack(Some(job), None);
         self.release_quota(job);
     }
 

@@ -163,6 +163,18 @@ def upgrade_managers(new: Cli) -> None:
     passed(f"The cluster version went from {initial} to {supported}")
 
 
+def expect_adopted(new: Cli) -> None:
+    """The running stack has exactly one revision, which records its jobs as they are."""
+    history = ("compose", "-p", "notes", "history")
+    revisions = new.document(*history)["revisions"]
+    causes = [revision["cause"] for revision in revisions]
+    expect(causes == ["STACK_REVISION_CAUSE_ADOPTION"] and revisions[0]["healthy"], f"the history is {revisions}")
+    recorded = {one["name"]: one["version"] for one in new.document(*history, "1")["revision"]["jobs"]}
+    running = {name: version for name, version in new.job_versions().items() if name.startswith("notes-")}
+    expect(recorded == running, f"the revision has {recorded}, but the stack has {running}")
+    passed(f"The stack is adopted as a healthy revision 1, with its {len(recorded)} jobs")
+
+
 def use_old_cli_and_agent(old: Cli) -> None:
     """Runs, updates and removes a job on the old agent. It reaches the stack over the overlay."""
     for version in ("first", "second"):
@@ -213,6 +225,7 @@ def main() -> None:
     writer = Writer(old)
 
     upgrade_managers(new)
+    expect_adopted(new)
     use_old_cli_and_agent(old)
     expect(next_host(new) == AGENT, f"upgrade-plan does not name {AGENT}")
     upgrade(AGENT, new)
@@ -222,6 +235,7 @@ def main() -> None:
         cli.compose_up()
         upgrade_data.up(cli.run)
         expect(cli.job_versions() == versions, f"compose up with the {cli.version} CLI changed a job")
+    expect_adopted(new)
     # A node that is wrongly declared down shows only after a lease.
     time.sleep(options.lease + 2)
     expect_untouched("Applying the unchanged stack", before)

@@ -44,7 +44,12 @@ pub(crate) fn config() -> RaftConfig {
         election_min: Duration::from_millis(400),
         election_max: Duration::from_millis(800),
     };
-    RaftConfig { timers, read_timeout: Duration::from_secs(3), ..RaftConfig::default() }
+    RaftConfig {
+        timers,
+        read_timeout: Duration::from_secs(3),
+        proposal_bytes: 3 << 19,
+        ..RaftConfig::default()
+    }
 }
 
 /// Where a manager keeps its data.

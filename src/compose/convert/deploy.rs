@@ -194,15 +194,15 @@ pub(super) fn dependencies<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, serv
         {
             continue;
         }
-        if how.at("required").is(false) {
-            cx.report.unsupported(
-                how.at("required"),
-                format!("{other} is enabled, so the service waits for it even if it fails"),
-            );
-        }
         let mut dependency = how.mapping();
         dependency.put("job", job.as_str());
         copy(how, &mut dependency, &[("condition", "condition")]);
+        for (key, value, field) in [("required", false, "optional"), ("restart", true, "restart")] {
+            // Choosing an earlier form warns of what it lacks.
+            if how.at(key).is(value) && cx.is_latest() {
+                dependency.put(field, true);
+            }
+        }
         draft.job.push("dependsOn", dependency);
     }
 }

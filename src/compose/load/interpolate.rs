@@ -1,5 +1,6 @@
 //! Compose's variables. Unlike in job files, `$NAME` needs no braces and an unset variable is empty.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::report::Report;
@@ -14,7 +15,15 @@ pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 pub(super) fn tree(node: &mut Node, environment: &Environment, report: &mut Report) {
     if node.text().contains('$') {
         node.relative = ["$PWD", "${PWD"].iter().any(|start| node.text().starts_with(start));
-        node.value = Value::Text(text(node, &|name| environment.get(name).cloned(), report));
+        let used = RefCell::new(Vec::new());
+        let lookup = |name: &str| {
+            used.borrow_mut().extend(environment.get_key_value(name));
+            environment.get(name).cloned()
+        };
+        node.value = Value::Text(text(node, &lookup, report));
+        for (name, value) in used.into_inner() {
+            report.sources.add_variable(name, value);
+        }
     }
     for child in node.children_mut() {
         tree(child, environment, report);

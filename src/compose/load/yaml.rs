@@ -15,6 +15,7 @@ const MAX_KEY_BYTES: usize = 1024;
 
 /// The documents that are not empty, up to the first syntax error.
 pub(crate) fn parse(source: &Arc<Source>, report: &mut Report) -> Vec<Node> {
+    report.sources.add_file(source);
     let mut reader =
         Reader { source, events: Parser::new_from_str(&source.text), anchors: BTreeMap::new(), report };
     let mut documents = Vec::new();

@@ -9,13 +9,21 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::{
+    FutureExt as _,
+    future::{join_all, select_ok},
+};
 use quorate_model::{
     ClusterVersion, ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, Placement,
     RuntimeKind,
+    image::PREFIX,
     task::{MAX_REASON, cut},
 };
-use quorate_state::{State, image::platforms::new_platforms, pb::ImagePlatforms};
+use quorate_state::{
+    State,
+    image::{copies, platforms::new_platforms},
+    pb::ImagePlatforms,
+};
 use quorate_wire::{
     agent::{ResolveOrder, ResolvedImage, relay_order::Order, relay_request::Body},
     api::{image_fingerprint, matches_fingerprint},
@@ -170,6 +178,46 @@ impl Relays {
         lookups
     }
 
+    /// Checks that a node has a container's image, or that its registry does. Uploads and images that are never pulled pass,
+    /// and so does any image while no node can be asked.
+    pub(crate) async fn check_image(
+        &self,
+        view: &State,
+        spec: &JobSpec,
+        container: &ContainerSpec,
+    ) -> Result<(), String> {
+        let image = container.pinned_image();
+        let is_pulled = container.runtime == RuntimeKind::Docker
+            && container.pull != ImagePull::Never
+            && !image.starts_with(PREFIX);
+        let has_copy =
+            copies::of(view, &spec.namespace, container).any(|copy| copies::holder(view, copy).is_some());
+        if !is_pulled || has_copy {
+            return Ok(());
+        }
+        let login = keys::registry_login(&self.core, view, (&spec.namespace, container), None);
+        let order = ResolveOrder {
+            image,
+            registry_secret: login.map_err(|error| error.to_string())?,
+            ..Default::default()
+        };
+        let mut candidates = candidates(view, &order, &spec.placement);
+        // The nodes that have run the job are the most likely to have the image still.
+        let job = view.job_named(&spec.namespace, &spec.name);
+        let hosts: BTreeSet<NodeId> =
+            job.iter().flat_map(|job| view.tasks_of(job.id)).filter_map(|task| task.node).collect();
+        candidates.sort_by_key(|node| !hosts.contains(&node.id));
+        let mut asked = Vec::new();
+        for node in self.connected(&candidates).await {
+            asked.push(self.ask_digest(node, order.clone()).map(|(_, answer)| answer).boxed());
+        }
+        if asked.is_empty() {
+            return Ok(());
+        }
+        let first = tokio::time::timeout(self.core.at_most(RESOLVE_TIMEOUT), select_ok(asked)).await;
+        first.map_err(|_| "no node responded in time".to_owned())?.map(drop)
+    }
+
     /// The digest of an image; `None` when it has none, or when there is no node that could be asked.
     async fn resolve(
         &self,
@@ -177,14 +225,7 @@ impl Relays {
         order: ResolveOrder,
         placement: &Placement,
     ) -> Result<Option<ResolvedImage>, String> {
-        let could_run = |node: &&Node| {
-            node.status == NodeStatus::Ready
-                && node.eligible
-                && node.facts.runtimes.contains_key(&RuntimeKind::Docker)
-                && (order.registry_secret.is_empty() || node.facts.supports(ClusterVersion::V2))
-                && placement.violated_by(node).is_none()
-        };
-        let candidates: Vec<&Node> = view.nodes().map(|node| &**node).filter(could_run).collect();
+        let candidates = candidates(view, &order, placement);
         let needed = candidates.len().min(AGREEING_NODES);
         let nodes = self.connected(&candidates).await;
         if nodes.is_empty() {
@@ -246,6 +287,18 @@ impl Relays {
         }
         present()
     }
+}
+
+/// The nodes that could run a task with the image, and so can be asked about it.
+fn candidates<'a>(view: &'a State, order: &ResolveOrder, placement: &Placement) -> Vec<&'a Node> {
+    let could_run = |node: &&Node| {
+        node.status == NodeStatus::Ready
+            && node.eligible
+            && node.facts.runtimes.contains_key(&RuntimeKind::Docker)
+            && (order.registry_secret.is_empty() || node.facts.supports(ClusterVersion::V2))
+            && placement.violated_by(node).is_none()
+    };
+    view.nodes().map(|node| &**node).filter(could_run).collect()
 }
 
 /// A node's digest for an image, which is empty if the image has none, or why it has no response.

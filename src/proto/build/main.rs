@@ -26,6 +26,8 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "PlanComposeFileRequest"),
     ("api", "RotateSecretRequest"),
     ("api", "StackData"),
+    ("api", "StackSources"),
+    ("api", "StackSourceFile"),
     ("api", "GetUnlockKeyResponse"),
     ("api", "UpdateKeyringResponse"),
     ("api", "UnlockKeyringRequest"),

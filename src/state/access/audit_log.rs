@@ -7,10 +7,10 @@ use quorate_base::Timestamp;
 use quorate_model::proto::timestamp;
 use quorate_proto::{
     api::{AuditEvent, AuditResult},
-    state::{AuditRecord, AuditRefusal},
+    state::{AuditContext, AuditRecord, AuditRefusal},
 };
 
-use crate::{Envelope, Receipt, Rejection, Resource, State, apply::Transaction};
+use crate::{Envelope, Receipt, Rejection, Request, Resource, State, apply::Transaction};
 
 /// How long events are kept.
 pub const MAX_AGE: Duration = Duration::from_secs(90 * 24 * 3600);
@@ -91,7 +91,18 @@ pub(crate) fn record_command(
     envelope: &Envelope,
     outcome: &Result<Receipt, Rejection>,
 ) {
-    let Some(context) = &envelope.audit else { return };
+    if let Some(context) = &envelope.audit {
+        record_outcome(tx, context, envelope.request.as_ref(), outcome);
+    }
+}
+
+/// Records the outcome of a command, or of one of its parts.
+pub(crate) fn record_outcome(
+    tx: &mut Transaction<'_>,
+    context: &AuditContext,
+    request: Option<&Request>,
+    outcome: &Result<Receipt, Rejection>,
+) {
     let (result, message) = match outcome {
         Ok(Receipt::Job { unchanged: true, .. } | Receipt::Resource { unchanged: true, .. }) => {
             (AuditResult::Ok, "unchanged".to_owned())
@@ -110,7 +121,7 @@ pub(crate) fn record_command(
         detail: context.detail.clone(),
         result: result.into(),
         message,
-        request_id: envelope.request.as_ref().map(|request| request.id.to_string()).unwrap_or_default(),
+        request_id: request.map(|request| request.id.to_string()).unwrap_or_default(),
         ..AuditEvent::default()
     };
     append::<AuditRecord>(tx, event);

@@ -75,10 +75,14 @@ pub(super) fn raise_version(
     }
     let version = version.max(state.meta.settings.version);
     let had_deployments = state.has_deployments();
+    let had_stacks = state.has_stacks();
     put_settings(state, edit.at, Settings { version, ..Settings::clone(&state.meta.settings) }, events);
     if state.has_deployments() && !had_deployments {
         rollout::refresh_roles(state, edit.at, events);
         rollout::deployment::adopt_rollouts(&mut Transaction { state, edit, events });
+    }
+    if state.has_stacks() && !had_stacks {
+        crate::stack::adopt_all(&mut Transaction { state, edit, events });
     }
     Ok(Receipt::Done)
 }

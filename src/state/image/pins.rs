@@ -59,10 +59,9 @@ pub fn deployed<'a>(
     namespace: &'a Name,
     stack: &'a str,
 ) -> impl Iterator<Item = &'a JobSpec> {
-    let jobs = state.jobs_by_name(Some(namespace), None).filter(|job| job.status != JobStatus::Purging);
+    let jobs = state.stack_jobs(namespace, stack).filter(|job| job.status != JobStatus::Purging);
     let specs = jobs.filter_map(|job| job.spec()).map(AsRef::as_ref);
-    specs
-        .filter(move |spec: &&JobSpec| spec.job_options.stack == stack && spec.task_options.one_off.is_none())
+    specs.filter(|spec: &&JobSpec| spec.task_options.one_off.is_none())
 }
 
 fn of(state: &State, spec: &JobSpec) -> Vec<StackPin> {

@@ -47,7 +47,7 @@ fn gateway_prefix(tls: bool) -> &'static str {
 }
 
 /// The parent domain comes first, so that the hosts that a wildcard matches share a prefix.
-fn route_key(route: &HttpRoute) -> String {
+pub(super) fn route_key(route: &HttpRoute) -> String {
     let (label, parent) = split_host(&route.host);
     format!("route/{parent}/{label}{}", route.path)
 }
@@ -95,13 +95,20 @@ pub(super) struct Others<'a> {
     state: &'a State,
     job: Option<JobId>,
     namespace: &'a str,
+    /// The stack whose jobs hold only the host ports of their newest versions.
+    stack: Option<&'a str>,
     /// Computed on first use: it takes a pass over all jobs, which only a new cluster-wide port needs.
     host_ports: OnceCell<BTreeMap<PortId, &'a Arc<Job>>>,
 }
 
 impl<'a> Others<'a> {
     pub(super) fn new(state: &'a State, namespace: &'a str, job: Option<JobId>) -> Self {
-        Self { state, job, namespace, host_ports: OnceCell::new() }
+        Self { state, job, namespace, stack: None, host_ports: OnceCell::new() }
+    }
+
+    /// Lets the job take the host ports that other jobs of its stack are giving up.
+    pub(super) fn within_stack(self, stack: &'a str) -> Self {
+        Self { stack: Some(stack).filter(|stack| !stack.is_empty() && self.state.has_stacks()), ..self }
     }
 
     /// The caller may have no right to know the jobs of other namespaces.
@@ -156,7 +163,10 @@ impl<'a> Others<'a> {
                         .deployment(job)
                         .is_some_and(|d| d.is_open() && JobVersion(d.from_version) == *version)
                     || self.state.tasks_of(job.id).any(|task| task.version == *version && task.is_live());
-                if needed {
+                let is_handed_over = *version != job.version
+                    && job.namespace.as_str() == self.namespace
+                    && self.stack == Some(spec.job_options.stack.as_str());
+                if needed && !is_handed_over {
                     found.extend(spec.host_ports().map(|(number, udp)| ((u32::from(number), udp), job)));
                 }
             }

@@ -53,7 +53,8 @@ pub(crate) fn check(state: &State, spec: &JobSpec) -> Result<(), Rejection> {
         let job = state.job_named(&spec.namespace, &spec.name);
         let blank = ServiceRecord { joins_default: job.is_none(), ..Default::default() };
         let old = job.and_then(|job| state.service(job)).unwrap_or(&blank);
-        let others = Others::new(state, spec.namespace.as_str(), job.map(|job| job.id));
+        let others = Others::new(state, spec.namespace.as_str(), job.map(|job| job.id))
+            .within_stack(&spec.job_options.stack);
         check_networks(state, spec, old, &mut out);
         check_ports(state, spec, old, &others, &mut out);
         check_routes(state, spec, &others, &mut out);
@@ -296,12 +297,19 @@ fn retain(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut ServiceR
     new.reserved_routes = old.routes.iter().chain(&old.reserved_routes).filter(dropped).cloned().collect();
 }
 
-fn reindex(tx: &mut Transaction<'_>, job: JobId, old: &BTreeSet<String>, new: &BTreeSet<String>) {
-    for key in old.difference(new) {
-        tx.delete::<NetworkClaim>(key);
-    }
-    for key in new.difference(old) {
-        tx.put(NetworkClaim { key: key.clone(), job: job.0 });
+pub(super) fn reindex(tx: &mut Transaction<'_>, job: JobId, old: &BTreeSet<String>, new: &BTreeSet<String>) {
+    for key in old.symmetric_difference(new) {
+        // Between a handover and its new spec, a job may be synced with the old one.
+        let was_handed_over = tx.state.has_stacks()
+            && tx.state.get::<NetworkClaim>(key).is_some_and(|claim| claim.job != job.0);
+        if was_handed_over {
+            continue;
+        }
+        if new.contains(key) {
+            tx.put(NetworkClaim { key: key.clone(), job: job.0 });
+        } else {
+            tx.delete::<NetworkClaim>(key);
+        }
     }
 }
 

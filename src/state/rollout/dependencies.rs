@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_model::{
     Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState, dependency::cycle_through,
-    options::Dependency,
+    options::Dependency, task::HealthState,
 };
 
 use crate::{
@@ -74,6 +74,25 @@ pub(crate) fn record_purge(state: &mut State, purged: &Job) {
     changed.into_iter().for_each(|progress| state.put_unwatched(progress));
 }
 
+/// Lets the job's current run or update start without these dependencies. Returns whether that changes anything.
+pub(crate) fn skip(state: &mut State, job: &Job, dependencies: &[String]) -> bool {
+    let Some(spec) = job.spec().filter(|spec| job.status.wants_tasks() && !state.has_started(job, spec))
+    else {
+        return false;
+    };
+    let skipped = state.skipped_dependencies(job, spec);
+    if dependencies.iter().all(|name| skipped.contains(name)) {
+        return false;
+    }
+    let progress = progress_of(state, job);
+    state.put_unwatched(DependencyProgress {
+        skipped: dependencies.to_vec(),
+        skipping_version: job.version.0,
+        ..progress
+    });
+    true
+}
+
 /// Deletes the job's record.
 pub(crate) fn forget(state: &mut State, job: &Job) {
     state.delete_unwatched::<DependencyProgress>(&key(job.namespace.as_str(), job.name.as_str()));
@@ -111,7 +130,17 @@ impl State {
         if self.deployment(job).is_some_and(|deployment| deployment.unfinished_refresh().is_some()) {
             return Vec::new();
         }
-        spec.job_options.depends_on.iter().filter_map(|one| self.unmet(job, one)).collect()
+        let skipped = self.skipped_dependencies(job, spec);
+        let awaited = spec.job_options.depends_on.iter().filter(|one| !skipped.contains(&one.job));
+        awaited.filter_map(|one| self.unmet(job, one)).collect()
+    }
+
+    /// The dependencies that the job's current run or update was asked not to wait for.
+    fn skipped_dependencies(&self, job: &Job, spec: &JobSpec) -> &[String] {
+        let deployment = self.deployment(job).filter(|_| !spec.kind.is_batch());
+        let first = deployment.map_or(job.same_since.0, |deployment| deployment.version);
+        let progress = self.dependency_progress(job).filter(|progress| progress.skipping_version >= first);
+        progress.map_or(&[], |progress| &progress.skipped)
     }
 
     fn dependency_progress(&self, job: &Job) -> Option<&DependencyProgress> {
@@ -146,6 +175,9 @@ impl State {
         {
             return None;
         }
+        if dependency.optional && other.is_none_or(|other| !self.may_come_up(other)) {
+            return None;
+        }
         let note = match other {
             None => " (there is no such job)",
             Some(other) => match other.status {
@@ -167,6 +199,19 @@ impl State {
             _ => "be running",
         };
         Some(format!("{name} to {goal}{note}"))
+    }
+
+    /// Whether a job is active, and nothing has gone wrong with its newest version.
+    fn may_come_up(&self, job: &Job) -> bool {
+        let has_failed =
+            self.deployment(job).is_some_and(|latest| latest.status() == DeploymentStatus::Failed);
+        let is_failing = |task: &Arc<Task>| {
+            let is_unhealthy =
+                task.status.health.as_ref().is_some_and(|health| health.state == HealthState::Unhealthy);
+            let has_crashed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+            job.is_current(task.version) && (is_unhealthy || has_crashed || task.tracking.is_crash_looping())
+        };
+        self.desired_count(job) > 0 && !has_failed && !self.tasks_of(job.id).any(is_failing)
     }
 
     /// Whether a job has replicas, and all of them are available. A service's may be of any version.

@@ -55,7 +55,7 @@ impl State {
     }
 
     /// The number of slots with a task that passes `test`, counted up to `limit`.
-    pub(super) fn count_slots(&self, job: &Job, limit: usize, test: impl Fn(&Task) -> bool) -> usize {
+    pub(crate) fn count_slots(&self, job: &Job, limit: usize, test: impl Fn(&Task) -> bool) -> usize {
         let mut last = None;
         let passing = self.tasks_of(job.id).filter(|task| test(task));
         passing.filter(|task| last.replace(task.slot) != Some(task.slot)).take(limit).count()

@@ -15,7 +15,7 @@ use super::{DataId, keyring, pins};
 use crate::{
     ErrorKind, Receipt, Rejection, Resource as _, State,
     apply::Transaction,
-    pb::{SecretContent, SecretRecord, SecretVersion, SecretWrite},
+    pb::{SecretContent, SecretRecord, SecretVersion, SecretWrite, StackRevision},
     rollout::refresh,
 };
 
@@ -51,11 +51,14 @@ fn first_version(state: &State, id: DataId<'_>, namespace: &Name) -> u32 {
     pinned_versions(state, id, namespace).last().map_or(1, |newest| newest.saturating_add(1))
 }
 
-/// The versions that any retained job version pins.
+/// The versions that any retained job version or stack revision pins.
 fn pinned_versions(state: &State, id: DataId<'_>, namespace: &Name) -> BTreeSet<u32> {
     let specs = state.jobs_by_name(Some(namespace), None).flat_map(|job| job.specs.values());
     let pinned = specs.flat_map(|spec| pins::pinned(spec, id.kind)).filter(|(name, _)| *name == id.name);
-    pinned.map(|(_, version)| version).collect()
+    let revisions = state.list::<StackRevision>(&format!("{namespace}/"));
+    let recorded =
+        revisions.filter_map(|revision| crate::stack::versions(revision, id.kind).get(id.name).copied());
+    pinned.map(|(_, version)| version).chain(recorded).collect()
 }
 
 pub(super) fn rotate(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Receipt, Rejection> {

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::{ErrorKind, Rejection, Resource as _, State, apply::Transaction, pb::ImageRecord};
+use crate::{
+    ErrorKind, Rejection, Resource as _, State,
+    apply::Transaction,
+    pb::{ImageRecord, StackRevision},
+};
 
-/// The images and project files of every retained job version, so that a revert or a rollback finds its image.
+/// The images and project files of every retained job version and stack revision, so that a rollback finds them.
 #[must_use]
 pub fn in_use(state: &State) -> BTreeSet<&str> {
     let specs = state.jobs().flat_map(|job| job.specs.values());
-    specs.flat_map(|spec| spec.uploads()).collect()
+    let recorded = state.list::<StackRevision>("").flat_map(|revision| &revision.uploads).map(String::as_str);
+    specs.flat_map(|spec| spec.uploads()).chain(recorded).collect()
 }
 
 pub(super) fn create(tx: &mut Transaction<'_>, image: &ImageRecord) -> Result<(), Rejection> {

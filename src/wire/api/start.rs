@@ -134,7 +134,8 @@ mod tests {
     };
 
     fn waiting(name: &str, job: &str, condition: &str) -> Job {
-        let depends_on = vec![Dependency { job: job.into(), condition: condition.into() }];
+        let depends_on =
+            vec![Dependency { job: job.into(), condition: condition.into(), ..Dependency::default() }];
         let options = JobOptions { depends_on, ..JobOptions::default() };
         let spec = JobSpec { job_options: Some(options), ..JobSpec::default() };
         Job { name: name.into(), spec: Some(spec), waiting_for: vec![job.into()], ..Job::default() }

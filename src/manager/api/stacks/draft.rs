@@ -1,9 +1,10 @@
 //! Works out the writes that a stack needs, by trying them on a copy of the state.
 //!
 //! Each step sees the effect of the earlier ones, so the steps must be committed in the order in which they are tried:
-//! orphans, networks, secrets and configs, and then the `jobs` that refer to them.
+//! orphans, networks, secrets and configs, the ports and routes that change hands, and then the `jobs`.
 
 mod jobs;
+mod lifecycle;
 mod restart;
 
 use std::sync::Arc;
@@ -53,7 +54,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    fn new(kind: &str, name: &str, action: StackAction) -> Self {
+    pub(super) fn new(kind: &str, name: &str, action: StackAction) -> Self {
         let change = pb::StackChange {
             kind: kind.to_owned(),
             name: name.to_owned(),
@@ -63,7 +64,12 @@ impl Step {
         Self { change, ..Self::default() }
     }
 
-    fn writes(&self) -> bool {
+    /// What a response shows of the steps. A handover is no object, and has no kind.
+    pub(super) fn changes(steps: Vec<Self>) -> Vec<pb::StackChange> {
+        steps.into_iter().map(|step| step.change).filter(|change| !change.kind.is_empty()).collect()
+    }
+
+    pub(super) fn writes(&self) -> bool {
         !self.commands.is_empty()
     }
 
@@ -96,22 +102,25 @@ impl<'a> Draft<'a> {
         let mut draft = Self { stack, survey, key, now, state: view.clone(), steps: Vec::new() };
         let mut errors = Errors::default();
         // Orphans go first, so that their successors can take their ports and host names.
-        let stored_jobs = view.jobs_by_name(Some(&stack.namespace), None);
-        for job in stored_jobs.filter(|job| is_orphan(stack, job)) {
+        let stored_jobs = view.stack_jobs(&stack.namespace, stack.name.as_str());
+        for job in stored_jobs.filter(|job| view.run(job.id).is_none() && is_orphan(stack, job)) {
             let step = draft.try_orphan(job);
             draft.record("removeOrphans", step, &mut errors);
         }
         for (index, network) in stack.rest.networks.iter().enumerate() {
             let step = draft.try_network(network);
-            draft.record(&format!("networks[{index}]"), step, &mut errors);
+            draft.record(&stack.path("network", index, &network.name), step, &mut errors);
         }
         for (kind, index, data) in stack.data() {
             let step = draft.try_data(kind, data);
-            draft.record(&format!("{kind}s[{index}]"), step, &mut errors);
+            draft.record(&stack.path(&kind.to_string(), index, &data.name), step, &mut errors);
         }
         // The jobs would only repeat these errors.
         errors.into_result(stack)?;
         draft.try_jobs()?;
+        if view.has_stacks() {
+            draft.follow_dependencies(view)?;
+        }
         Ok(draft)
     }
 
@@ -222,7 +231,7 @@ impl<'a> Draft<'a> {
         stack.check_owner(&step.change.kind, &data.name, owner)?;
 
         // Applying these jobs pins the new version, in one rollout with their other changes.
-        write.skip_jobs = stack.jobs.iter().map(|job| job.name.to_string()).collect();
+        write.skip_jobs = stack.job_names().map(ToString::to_string).collect();
         write.skip_jobs.extend(stack.rest.other_jobs.iter().cloned());
         let rotate = Command::from(Action::Rotate(write));
         let before = self.state.clone();
@@ -258,17 +267,17 @@ fn reuse_network(existing: &NetworkRecord, sent: &pb::CreateNetworkRequest) -> R
     Ok(step)
 }
 
-/// Whether the stack owns a stored job, and no longer declares it.
+/// Whether the stack no longer declares one of its jobs.
 fn is_orphan(stack: &Stack, job: &Job) -> bool {
     let is_being_purged = job.status == JobStatus::Purging;
-    let is_owned = job.spec().is_some_and(|spec| spec.job_options.stack == stack.name.as_str());
-    let is_submitted = || stack.jobs.iter().any(|spec| spec.name == job.name);
+    let is_submitted = || stack.job_names().any(|name| *name == job.name);
     // The stack declares these too, but this request leaves them as they are.
     let is_left_out = || stack.rest.other_jobs.iter().any(|name| name == job.name.as_str());
     // `up` leaves a one-off task alone. As in Compose, removing orphans includes those that have ended.
     if let Some(one_off) = job.spec().and_then(|spec| spec.task_options.one_off.as_ref()) {
         let has_ended = !job.status.wants_tasks();
-        return is_owned && !is_being_purged && has_ended && !one_off.remove && stack.rest.remove_orphans;
+        let is_asked = stack.rest.remove_orphans && !stack.is_rollback();
+        return is_asked && !is_being_purged && has_ended && !one_off.remove;
     }
-    is_owned && !is_being_purged && !is_submitted() && !is_left_out()
+    !is_being_purged && !is_submitted() && !is_left_out()
 }

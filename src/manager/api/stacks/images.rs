@@ -156,6 +156,55 @@ impl Tags {
     }
 }
 
+/// What resolving tags can change about a stack: the digests, and how many jobs pull.
+pub(super) fn choices(stack: &Stack) -> (Vec<Option<String>>, usize) {
+    let containers = stack.jobs.iter().flat_map(|spec| spec.containers.values());
+    (containers.map(|container| container.digest.clone()).collect(), stack.rest.pull_jobs.len())
+}
+
+/// Moves the stack's pins back to the digests of a revision, so that the next `up` does not undo the rollback.
+///
+/// # Errors
+/// An image that the rollback needs is gone.
+pub(super) async fn restore(
+    relays: &Relays,
+    view: &State,
+    stack: &Stack,
+) -> Result<ImageOperation, ApiError> {
+    let mut tags = Vec::new();
+    let mut found = BTreeMap::new();
+    let mut checks = BTreeMap::new();
+    for (index, spec) in stack.jobs.iter().enumerate() {
+        for (name, container) in &spec.containers {
+            if let Some((tag, digest)) = container.image_tag().zip(container.digest.clone()) {
+                tags.push((index, name.clone(), canonical_tag(tag)));
+                found.insert(canonical_tag(tag), digest);
+            }
+            let image = container.pinned_image();
+            if !is_in_use(view, spec, &image) {
+                checks.insert(image, relays.check_image(view, spec, container).boxed());
+            }
+        }
+    }
+    let images: Vec<String> = checks.keys().cloned().collect();
+    for (image, result) in images.iter().zip(join_all(checks.into_values()).await) {
+        result.map_err(|why| {
+            stack.cannot_restore(&format!("image {image} is unavailable ({why})")).with("image", image)
+        })?;
+    }
+    Ok(ImageOperation { pin: Tags(tags).new_pins(view, stack, &found), ..ImageOperation::default() })
+}
+
+/// Whether the deployed job of `spec` has the image in its newest version, or in a task that runs.
+fn is_in_use(view: &State, spec: &JobSpec, image: &str) -> bool {
+    let Some(job) = view.job_named(&spec.namespace, &spec.name) else { return false };
+    let running =
+        view.tasks_of(job.id).filter(|task| view.is_available(task, false)).map(|task| task.version);
+    let versions: BTreeSet<_> = running.chain([job.version]).collect();
+    let specs = versions.iter().filter_map(|version| job.specs.get(version));
+    specs.flat_map(|spec| spec.containers.values()).any(|container| container.pinned_image() == image)
+}
+
 /// The digests that the lookups of one job have found, by container.
 async fn look_up(
     relays: &Relays,

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use prost::Message as _;
 use quorate_model::{
     Invalid, InvalidList, JobSpec, Name, Revision,
-    secret::{DataKind, check_object},
+    secret::{DataKind, MAX_VALUE_BYTES, check_object},
     stack::STACK_LABEL,
 };
+use quorate_state::secret::DataId;
 use quorate_wire::{
     api::{self as pb, namespace, parse_etag},
     status::{ApiError, Reason},
@@ -18,10 +20,17 @@ use crate::request::{invalid, name};
 const MAX_OBJECTS: usize = 1000;
 
 /// A stack whose objects are valid on their own.
+#[derive(Clone)]
 pub(super) struct Stack {
     pub(super) namespace: Name,
     pub(super) name: Name,
     pub(super) jobs: Vec<JobSpec>,
+    /// The deployed jobs that are started as they are.
+    pub(super) kept: Vec<Name>,
+    /// The revision that a rollback restores, or 0.
+    pub(super) restores: u32,
+    /// The jobs that a rollback restores without starting them.
+    pub(super) stopped: BTreeSet<Name>,
     /// The last edit that the caller has seen of each job.
     pub(super) seen: BTreeMap<String, Revision>,
     /// The rest of the request, with the stack's label added.
@@ -37,11 +46,20 @@ impl Stack {
         let namespace = namespace(&rest.namespace)?;
         let name = name("spec.name", &rest.name)?;
         let objects = rest.jobs.len() + rest.networks.len() + rest.secrets.len() + rest.configs.len();
-        let counts = [objects, rest.other_jobs.len(), rest.recreate.len(), rest.pull_jobs.len()];
+        let counts = [
+            objects,
+            rest.other_jobs.len(),
+            rest.recreate.len(),
+            rest.pull_jobs.len(),
+            rest.keep_jobs.len(),
+            rest.keep_replicas.len(),
+            rest.renew_anonymous_volumes.len(),
+        ];
         if counts.into_iter().any(|count| count > MAX_OBJECTS) {
             let reason = format!("a stack has at most {MAX_OBJECTS} objects: split it");
             return Err(invalid(Invalid::new("spec", reason)));
         }
+        let kept = check_options(&rest).map_err(invalid)?;
         let data = rest.secrets.iter_mut().chain(&mut rest.configs).map(|data| &mut data.labels);
         for labels in data.chain(rest.networks.iter_mut().map(|network| &mut network.labels)) {
             labels.insert(STACK_LABEL.to_owned(), name.to_string());
@@ -51,9 +69,19 @@ impl Stack {
             seen.extend(parse_etag(etag)?.map(|etag| (job.clone(), etag.edited)));
         }
         let sent_jobs = std::mem::take(&mut rest.jobs);
-        let mut stack = Self { namespace, name, jobs: Vec::new(), seen, rest };
+        let mut stack = Self {
+            namespace,
+            name,
+            jobs: Vec::new(),
+            kept,
+            restores: 0,
+            stopped: BTreeSet::new(),
+            seen,
+            rest,
+        };
         let mut errors = Errors::default();
         errors.duplicates("jobs", sent_jobs.iter().map(|job| &job.name));
+        errors.duplicates("keepJobs", stack.rest.keep_jobs.iter());
         errors.duplicates("networks", stack.rest.networks.iter().map(|network| &network.name));
         errors.duplicates("secrets", stack.rest.secrets.iter().map(|data| &data.name));
         errors.duplicates("configs", stack.rest.configs.iter().map(|data| &data.name));
@@ -96,6 +124,50 @@ impl Stack {
             .flat_map(|(kind, all)| all.iter().enumerate().map(move |(index, data)| (kind, index, data)))
     }
 
+    /// The keys of the secrets and configs that the stack writes or its jobs use.
+    pub(super) fn data_keys(&self) -> Vec<String> {
+        let own = self.data().map(|(kind, _, data)| (kind, data.name.as_str()));
+        let containers = self.jobs.iter().flat_map(|spec| spec.containers.values());
+        let used = containers.flat_map(|container| container.references()).map(|one| (one.kind, one.name()));
+        let keys = own
+            .chain(used)
+            .map(|(kind, name)| DataId { kind, namespace: self.namespace.as_str(), name }.key());
+        Vec::from_iter(keys.collect::<BTreeSet<_>>())
+    }
+
+    /// The jobs that the request applies or keeps.
+    pub(super) fn job_names(&self) -> impl Iterator<Item = &Name> {
+        self.jobs.iter().map(|spec| &spec.name).chain(&self.kept)
+    }
+
+    /// Whether the request wants one of its jobs to run.
+    pub(super) fn starts(&self, job: &Name) -> bool {
+        !self.rest.no_start && !self.stopped.contains(job)
+    }
+
+    pub(super) fn renews_volumes(&self, job: &Name) -> bool {
+        self.rest.renew_anonymous_volumes.iter().any(|name| name == job.as_str())
+    }
+
+    pub(super) fn is_rollback(&self) -> bool {
+        self.restores != 0
+    }
+
+    /// How an error refers to an object. The caller of a rollback has sent no list that an index could point into.
+    pub(super) fn path(&self, kind: &str, index: usize, name: &str) -> String {
+        if self.is_rollback() { format!("{kind}s.{name}") } else { format!("{kind}s[{index}]") }
+    }
+
+    /// The refusal of a rollback.
+    pub(super) fn cannot_restore(&self, why: &str) -> ApiError {
+        let Self { namespace, name, restores, .. } = self;
+        let text = format!(
+            "stack {namespace}/{name} cannot be rolled back to revision {restores}: {why}. Nothing was changed; choose \
+             another revision, or deploy its files with quorate compose up"
+        );
+        ApiError::new(Reason::WrongState, text)
+    }
+
     /// Fails unless an existing object, whose stack is `owner`, belongs to this one.
     pub(super) fn check_owner(&self, kind: &str, name: &str, owner: &str) -> Result<(), ApiError> {
         let what = format!("{kind} {}/{name}", self.namespace);
@@ -108,6 +180,33 @@ impl Stack {
         };
         Err(ApiError::new(quorate_state::ErrorKind::AlreadyExists.into(), message))
     }
+}
+
+/// Whether a request has options that an older leader would ignore.
+pub(super) fn needs_stored_stacks(request: &pb::StackSpec) -> bool {
+    let has_lists = !request.keep_jobs.is_empty() || !request.renew_anonymous_volumes.is_empty();
+    has_lists || request.no_start || request.no_deps || request.prune
+}
+
+/// Checks the sources and the options that name jobs, and returns the jobs to keep.
+fn check_options(request: &pb::StackSpec) -> Result<Vec<Name>, Invalid> {
+    if request.sources.as_ref().is_some_and(|sources| sources.encoded_len() > MAX_VALUE_BYTES) {
+        return Err(Invalid::new(
+            "spec.sources",
+            format!("exceed {} KiB: leave them out", MAX_VALUE_BYTES >> 10),
+        ));
+    }
+    let is_applied = |name: &String| request.jobs.iter().any(|job| job.name == *name);
+    if request.keep_jobs.iter().any(is_applied) {
+        return Err(Invalid::new("spec.keepJobs", "must not name a job that is in jobs"));
+    }
+    if !request.keep_replicas.keys().all(|name| request.keep_jobs.contains(name)) {
+        return Err(Invalid::new("spec.keepReplicas", "must name only jobs that are in keepJobs"));
+    }
+    if !request.renew_anonymous_volumes.iter().all(is_applied) {
+        return Err(Invalid::new("spec.renewAnonymousVolumes", "must name only jobs that are in jobs"));
+    }
+    request.keep_jobs.iter().map(|name| Name::parse("spec.keepJobs", name)).collect()
 }
 
 /// Whether the request asks to resolve a job's image tags again.

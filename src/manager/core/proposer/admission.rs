@@ -82,6 +82,7 @@ fn starts_tasks(view: &State, command: &Command) -> bool {
             view.job_named(namespace, name).is_some_and(|job| *replicas > view.desired_count(job))
         }
         Command::Operation(operation) => match operation.area() {
+            Area::Stack(_) => true,
             Area::Batch(batch) => matches!(batch.action, Some(Batch::Dispatch(_))),
             Area::Rollout(rollout) => matches!(rollout.kind, Some(Rollout::Restart(_))),
             _ => false,

@@ -2,7 +2,10 @@
 
 use quorate_state::{
     Command, State,
-    pb::{operation::Area, preemption_operation::Action as Preemption, rollout_operation::Kind as Rollout},
+    pb::{
+        operation::Area, preemption_operation::Action as Preemption, rollout_operation::Kind as Rollout,
+        stack_operation::Action as Stack,
+    },
 };
 
 use super::entry::Edited;
@@ -59,6 +62,10 @@ fn tasks_of_operation(area: &Area) -> usize {
         Area::Rollout(rollout) => match &rollout.kind {
             Some(Rollout::Step(step)) => step.changes.len() * PER_REPLACEMENT,
             Some(Rollout::RebalanceStep(step)) => step.moves.len() * PER_REPLACEMENT,
+            _ => 0,
+        },
+        Area::Stack(stack) => match &stack.action {
+            Some(Stack::Apply(change)) => change.writes.len() * (COMMAND + JOB_EDIT),
             _ => 0,
         },
         Area::Preemption(preemption) => match &preemption.action {

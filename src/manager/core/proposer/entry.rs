@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_model::{Name, TaskId};
 use quorate_state::{
     Command,
-    pb::{operation::Area, rollout_operation::Kind as Rollout},
+    pb::{operation::Area, rollout_operation::Kind as Rollout, stack_operation::Action as Stack},
 };
 
 use super::{
@@ -19,6 +19,8 @@ use super::{
 pub(super) enum Edited {
     Job(Name, Name),
     Task(TaskId),
+    /// Any jobs of a namespace.
+    Jobs(Name),
 }
 
 impl Edited {
@@ -30,6 +32,11 @@ impl Edited {
             }
             Command::OrderTask { task, .. } => Some(Self::Task(*task)),
             Command::Operation(operation) => {
+                if let Area::Stack(stack) = operation.area()
+                    && let Some(Stack::Apply(change)) = &stack.action
+                {
+                    return change.namespace.parse().ok().map(Self::Jobs);
+                }
                 let Area::Rollout(rollout) = operation.area() else { return None };
                 let (namespace, job) = match rollout.kind.as_ref()? {
                     Rollout::Control(edit) => (&edit.namespace, &edit.job),
@@ -57,11 +64,22 @@ impl Packing {
         if self.cost > 0 && self.cost + cost > cost::ENTRY {
             return Choice::Stop;
         }
-        if edited.is_some_and(|edited| !self.edited.insert(edited.clone())) {
+        if edited.is_some_and(|edited| self.overlaps(edited) || !self.edited.insert(edited.clone())) {
             return Choice::SkipCaller;
         }
         self.cost += cost;
         Choice::Take
+    }
+
+    /// Whether the entry may edit the same job in another way.
+    fn overlaps(&self, edited: &Edited) -> bool {
+        match edited {
+            Edited::Job(namespace, _) => self.edited.contains(&Edited::Jobs(namespace.clone())),
+            Edited::Jobs(namespace) => {
+                self.edited.iter().any(|other| matches!(other, Edited::Job(own, _) if own == namespace))
+            }
+            Edited::Task(_) => false,
+        }
     }
 
     pub(super) fn cost(&self) -> Cost {

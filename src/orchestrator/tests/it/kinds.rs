@@ -16,7 +16,11 @@ use crate::{
 };
 
 fn after(mut spec: JobSpec, job: &str, condition: &str) -> JobSpec {
-    spec.job_options.depends_on.push(Dependency { job: job.into(), condition: condition.into() });
+    spec.job_options.depends_on.push(Dependency {
+        job: job.into(),
+        condition: condition.into(),
+        ..Dependency::default()
+    });
     spec
 }
 

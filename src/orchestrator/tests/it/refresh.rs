@@ -136,7 +136,11 @@ fn a_rotation_promotes_no_canary() {
 }
 
 fn after(mut spec: JobSpec, job: &str, condition: &str) -> JobSpec {
-    spec.job_options.depends_on.push(Dependency { job: job.into(), condition: condition.into() });
+    spec.job_options.depends_on.push(Dependency {
+        job: job.into(),
+        condition: condition.into(),
+        ..Dependency::default()
+    });
     spec
 }
 

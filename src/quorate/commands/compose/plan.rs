@@ -118,11 +118,18 @@ pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackRespons
     if context.json() || context.names_only() {
         return context.printer.object(plan, &name);
     }
-    let mut changes = plan.changes.clone();
+    show_changes(context, &name, plan.changes.clone())
+}
+
+pub(super) fn show_changes(
+    context: &Context,
+    stack: &str,
+    mut changes: Vec<api::StackChange>,
+) -> Result<(), Failure> {
     for job in changes.iter_mut().filter_map(|change| change.plan.as_mut()) {
         context.printer.hide_values(&mut job.diff);
     }
-    print(&render::stack::plan(&name, &changes, context.printer.layout(&ListArgs::default()).style))
+    print(&render::stack::plan(stack, &changes, context.printer.layout(&ListArgs::default()).style))
 }
 
 /// Maps a manager's violations to lines of the Compose file.

@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message as _;
 use quorate_model::{
-    Job, JobSpec, JobStatus, dependency::start_order, secret::Reference, stack::STACK_LABEL,
+    Job, JobSpec, JobStatus, Revision, dependency::start_order, secret::Reference, stack::STACK_LABEL,
 };
 use quorate_state::{
     Command, State,
-    pb::{RolloutRestart, rollout_operation, volume_operation},
+    pb::{RolloutRestart, rollout_operation, stack_operation, volume_operation},
     secret::DataId,
 };
 use quorate_wire::{
@@ -16,7 +16,7 @@ use quorate_wire::{
     status::ApiError,
 };
 
-use super::{Draft, Step, restart};
+use super::{Draft, Step, lifecycle, restart};
 use crate::{
     api::{
         common::{admission, apply_to},
@@ -31,14 +31,53 @@ impl Draft<'_> {
     pub(super) fn try_jobs(&mut self) -> Result<(), ApiError> {
         let stack = self.stack;
         let mut errors = Errors::default();
+        self.hand_over()?;
+        // A job may need what a later one gives up, such as a host port, so those that fail get a second turn.
+        let mut postponed = Vec::new();
         for index in order(&self.state, &stack.jobs) {
-            let step = self.try_job(stack.jobs[index].clone());
-            self.record(&format!("jobs[{index}]"), step, &mut errors);
+            if self.add_job(index).is_err() {
+                postponed.push(index);
+            }
+        }
+        for index in postponed {
+            if let Err(error) = self.add_job(index) {
+                errors.add(&stack.path("job", index, stack.jobs[index].name.as_str()), error);
+            }
+        }
+        for (index, name) in stack.kept.iter().enumerate() {
+            let step = self.try_kept(name);
+            self.record(&format!("keepJobs[{index}]"), step, &mut errors);
         }
         errors.into_result(stack)
     }
 
-    /// A job takes up to three commands, in this order: stop, apply and restart. Only the first of them checks
+    /// Frees the ports and routes that move between the stack's jobs. That is safe only if all steps commit together.
+    fn hand_over(&mut self) -> Result<(), ApiError> {
+        if !self.state.has_stacks() {
+            return Ok(());
+        }
+        for handover in quorate_state::stack::handovers(&self.state, &self.stack.jobs) {
+            let mut step = Step::default();
+            self.run(&mut step, "release", stack_operation::Action::HandOver(handover).into())?;
+            self.steps.push(step);
+        }
+        Ok(())
+    }
+
+    /// Adds the steps of a job, or leaves the draft as it was.
+    fn add_job(&mut self, index: usize) -> Result<(), ApiError> {
+        let before = self.state.clone();
+        let count = self.steps.len();
+        let step = self.try_job(self.stack.jobs[index].clone());
+        if step.is_err() {
+            self.state = before;
+            self.steps.truncate(count);
+        }
+        self.steps.push(step?);
+        Ok(())
+    }
+
+    /// A job takes up to four commands, in this order: stop, apply, restart and hold back. Only the first of them checks
     /// the expected edit, because each of them is an edit itself.
     fn try_job(&mut self, mut spec: JobSpec) -> Result<Step, ApiError> {
         let mut step = Step::new("job", spec.name.as_str(), StackAction::Create);
@@ -67,14 +106,22 @@ impl Draft<'_> {
                 self.run(&mut step, "stop", stop)?;
             }
         }
-        self.run(&mut step, "apply", Command::ApplyJob { spec: spec.clone(), expect })?;
-        if let Some(old) = &old {
-            if let Some(restart) = restart::needed(&self.state, self.stack, old, &spec) {
-                let is_first_write = !step.writes();
-                let expect = is_first_write.then_some(old.edited.0);
-                let restart = rollout_operation::Kind::Restart(RolloutRestart { expect, ..restart });
-                self.run(&mut step, "restart", restart.into())?;
-            }
+        let revert = old.as_deref().and_then(|old| self.revert_to(old, &spec, expect));
+        self.run(
+            &mut step,
+            "apply",
+            revert.unwrap_or_else(|| Command::ApplyJob { spec: spec.clone(), expect }),
+        )?;
+        if let Some(old) = &old
+            && let Some(restart) = restart::needed(&self.state, self.stack, old, &spec)
+        {
+            let is_first_write = !step.writes();
+            let expect = is_first_write.then_some(old.edited.0);
+            let restart = rollout_operation::Kind::Restart(RolloutRestart { expect, ..restart });
+            self.run(&mut step, "restart", restart.into())?;
+        }
+        self.hold_back(&mut step, &spec.name, &before)?;
+        if old.is_some() {
             step.report_update();
         }
         // An unchanged job keeps its tasks, so its data stays where it is.
@@ -83,6 +130,17 @@ impl Draft<'_> {
         }
         step.spec = Some(spec);
         Ok(step)
+    }
+
+    /// In a rollback, returns to an earlier version with the same spec. That keeps the tasks that still run it, and needs no
+    /// canaries if it was stable.
+    fn revert_to(&self, job: &Job, spec: &Arc<JobSpec>, expect: Option<Revision>) -> Option<Command> {
+        if !self.stack.is_rollback() {
+            return None;
+        }
+        let pinned = quorate_state::secret::pin(&self.state, spec).ok()?;
+        let (version, _) = job.specs.iter().rfind(|(_, stored)| **stored == pinned)?;
+        (*version != job.version).then(|| lifecycle::revert(job, version.0, expect.map(|edit| edit.0)))
     }
 
     /// A batch takes new versions of secrets and configs only when it is stopped. A failed one is restarted instead.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model::{Job, JobSpec};
+use quorate_orchestrator::stack::needs_refill;
 use quorate_state::{State, pb::RolloutRestart};
 use quorate_wire::api as pb;
 
@@ -20,7 +21,10 @@ pub(super) fn needed(state: &State, stack: &Stack, old: &Job, wanted: &JobSpec) 
     let digests = new_digests(stored, wanted, is_pulled);
     let has_new_image = is_pulled && !digests.is_empty();
     let is_requested = stack.rest.recreate.iter().any(|name| name == job.name.as_str());
-    let needs_restart = is_requested || has_new_image || pb::job(state, job).has_failed;
+    // The follow-up replaces exited replicas, and leaves the running ones alone.
+    let is_refilled = || state.has_stacks() && needs_refill(state, job);
+    let is_retried = || stack.starts(&job.name) && pb::job(state, job).has_failed && !is_refilled();
+    let needs_restart = is_requested || has_new_image || is_retried();
     needs_restart.then(|| RolloutRestart {
         namespace: job.namespace.to_string(),
         job: job.name.to_string(),

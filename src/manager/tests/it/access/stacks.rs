@@ -7,7 +7,7 @@ use super::harness::{Api, spec};
 use crate::ca::cluster::SecureCluster;
 
 /// A service with a secret and a config, which depends on a batch with that config, and a service with neither.
-fn shop() -> Value {
+pub(super) fn shop() -> Value {
     let mut web = spec("default", "web");
     let mut setup = spec("default", "setup");
     web["containers"]["app"]["options"] =
@@ -25,7 +25,7 @@ fn shop() -> Value {
 }
 
 /// The objects that a call changes, in order.
-async fn changes(api: &Api, method: &str, request: &Value) -> String {
+pub(super) async fn changes(api: &Api, method: &str, request: &Value) -> String {
     let response = api.ok(method, request.clone()).await;
     let all = response["changes"].as_array().unwrap().iter();
     let words =
@@ -34,7 +34,7 @@ async fn changes(api: &Api, method: &str, request: &Value) -> String {
     changed.join(", ").replace("STACK_ACTION_", "").to_lowercase()
 }
 
-async fn version(api: &Api, job: &str) -> Value {
+pub(super) async fn version(api: &Api, job: &str) -> Value {
     api.ok("GetJob", json!({"name": job})).await["job"]["version"].take()
 }
 

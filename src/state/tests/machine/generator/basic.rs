@@ -63,9 +63,11 @@ impl Generator<'_> {
             spec.containers.values_mut().for_each(|one| one.options.configs.push(reference.clone()));
         }
         if job != "import" && self.rng.chance(0.2) {
-            spec.job_options
-                .depends_on
-                .push(Dependency { job: "import".into(), condition: "completed".into() });
+            spec.job_options.depends_on.push(Dependency {
+                job: "import".into(),
+                condition: "completed".into(),
+                ..Dependency::default()
+            });
         }
         self.add_policies(&mut spec);
         spec

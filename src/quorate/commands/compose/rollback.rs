@@ -1,0 +1,65 @@
+//! `compose rollback`
+
+use clap::Args;
+use quorate_wire::api::{ApplyStackResponse, RollbackStackRequest, RollbackStackResponse};
+
+use super::deployed::Stack;
+use super::follow::Goal;
+use super::general::ChangeArgs;
+use super::{older, plan, up};
+use crate::cli::context::Context;
+use crate::cli::failure::Failure;
+use crate::cli::print::print;
+use crate::commands::job::warn;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Return to the last revision that was healthy
+  quorate compose rollback
+  # Show what returning to revision 3 would change
+  quorate compose rollback 3 --dry-run";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RollbackArgs {
+    /// The revision to restore [default: the newest earlier one that was healthy, or else the previous one]
+    #[arg(value_name = "REVISION", value_parser = clap::value_parser!(u32).range(1..))]
+    number: Option<u32>,
+    /// Wait only until the containers have started
+    #[arg(short, long)]
+    detach: bool,
+    #[command(flatten)]
+    pub(super) change: ChangeArgs,
+}
+
+pub(super) async fn run(context: &Context, args: RollbackArgs) -> Result<(), Failure> {
+    let began = context.clock.monotonic();
+    let stack = Stack::select(context, &args.change.project)?;
+    let request = RollbackStackRequest {
+        namespace: stack.namespace.clone(),
+        name: stack.name.clone(),
+        number: args.number.unwrap_or(0),
+        request_id: context.request_id(1)?,
+        validate_only: args.change.dry_run,
+    };
+    let response =
+        context.client.rollback_stack(request).await.map_err(older::explain("compose rollback"))?;
+    context.observe(response.meta.as_ref());
+    if context.json() || context.names_only() {
+        context.printer.object(&response, &stack.to_string())?;
+    } else {
+        let verb = if args.change.dry_run { "would roll" } else { "rolling" };
+        print(&format!("{verb} back to revision {}", response.restored))?;
+        plan::show_changes(context, &stack.to_string(), response.changes.clone())?;
+    }
+    let RollbackStackResponse { changes, revision, operation, warnings, .. } = response;
+    for warning in &warnings {
+        warn(&context.global, warning);
+    }
+    if args.change.dry_run {
+        return Ok(());
+    }
+    let applied = ApplyStackResponse { changes, revision, operation, ..Default::default() };
+    let goal = if args.detach { Goal::Started } else { Goal::Healthy };
+    Box::pin(up::conclude(context, &stack, &applied, goal, began)).await
+}

@@ -1,0 +1,72 @@
+//! Stacks: the index of their jobs, their revisions, and the command that changes one in a single step.
+
+mod apply;
+mod contents;
+mod health;
+mod history;
+mod index;
+#[cfg(test)]
+mod tests;
+
+use quorate_model::ClusterVersion;
+
+pub(crate) use self::history::adopt_all;
+pub use self::{
+    apply::{STALE_BASIS, basis, write_of},
+    contents::{decode_spec, is_recorded, route_secrets, versions},
+    health::was_healthy,
+    history::{MAX_REVISIONS, rollback_target},
+};
+pub use crate::network::handover::handovers;
+use crate::{
+    Command, ErrorKind, Receipt, Rejection, State,
+    apply::Transaction,
+    network::handover,
+    pb::{StackOperation, StackRevision, stack_operation::Action},
+    resource::Kind,
+    rollout::{dependencies, find_job},
+};
+
+pub(crate) const KINDS: &[Kind] = &[Kind::of::<StackRevision>()];
+
+impl State {
+    /// Whether the cluster version allows stored stacks. The index of their jobs works at any version.
+    #[must_use]
+    pub fn has_stacks(&self) -> bool {
+        self.settings().version >= ClusterVersion::V4
+    }
+}
+
+impl From<Action> for Command {
+    fn from(action: Action) -> Self {
+        StackOperation { action: Some(action) }.into()
+    }
+}
+
+pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &StackOperation) -> Result<Receipt, Rejection> {
+    match &operation.action {
+        Some(Action::Apply(change)) => apply::all_or_none(tx, change),
+        Some(Action::HandOver(given)) => handover::apply(tx, given),
+        Some(Action::SkipDependencies(skip)) => {
+            let job = find_job(tx.state, &skip.namespace, &skip.job)?;
+            let has_changed = dependencies::skip(tx.state, &job, &skip.dependencies);
+            Ok(crate::apply::job::receipt(&job, false, !has_changed))
+        }
+        None => Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
+    }
+}
+
+/// One line for log listings.
+pub(crate) fn summary(operation: &StackOperation) -> String {
+    match &operation.action {
+        Some(Action::Apply(change)) => {
+            let verb = if change.restores == 0 { "apply" } else { "roll back" };
+            format!("{verb} stack {}/{} (writes: {})", change.namespace, change.stack, change.writes.len())
+        }
+        Some(Action::HandOver(given)) => format!("release ports and routes of job #{}", given.job),
+        Some(Action::SkipDependencies(skip)) => {
+            format!("start job {}/{} without its dependencies", skip.namespace, skip.job)
+        }
+        None => String::new(),
+    }
+}

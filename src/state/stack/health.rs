@@ -1,0 +1,57 @@
+//! Whether a revision has worked, and so is worth returning to. This is not the stack's status: a revision that has run
+//! well stays healthy while its services are stopped or their node is down.
+
+use quorate_model::{Job, JobSpec, JobStatus, JobVersion, Task};
+
+use super::decode_spec;
+use crate::{
+    State,
+    pb::{DeploymentStatus, StackRevision},
+    rollout::find_job,
+};
+
+/// Whether each service of the revision has been healthy or has completed. The next revision makes the result final.
+#[must_use]
+pub fn was_healthy(state: &State, revision: &StackRevision) -> bool {
+    let newest = revision
+        .namespace
+        .parse()
+        .ok()
+        .and_then(|namespace| state.stack_revision(&namespace, &revision.stack));
+    if newest.is_none_or(|newest| newest.number != revision.number) {
+        return revision.was_healthy;
+    }
+    revision.jobs.iter().all(|recorded| {
+        // Nothing is known against a service that the user has removed since.
+        let Ok(job) = find_job(state, &revision.namespace, &recorded.name) else { return true };
+        decode_spec(recorded).is_some_and(|spec| has_worked(state, &job, &spec))
+    })
+}
+
+fn has_worked(state: &State, job: &Job, spec: &JobSpec) -> bool {
+    let runs_it = |version: JobVersion| job.specs.get(&version).is_some_and(|other| other.runs_like(spec));
+    if spec.kind.is_batch() {
+        let has_completed = job.status == JobStatus::Complete || (job.succeeded > 0 && job.failed == 0);
+        return spec.is_template() || (runs_it(job.version) && has_completed);
+    }
+    let is_deployed = runs_it(job.version) && job.status == JobStatus::Active;
+    // A change of one service can break another, whose own version was stable.
+    let crash_loops =
+        || state.tasks_of(job.id).any(|task| task.is_live() && task.tracking.is_crash_looping());
+    if is_deployed && crash_loops() {
+        return false;
+    }
+    let was_stable = job.history.iter().any(|info| info.stable && runs_it(info.version));
+    was_stable || (is_deployed && is_ready_without_failures(state, job))
+}
+
+/// A version becomes stable only some time after its tasks are ready, and `up` may return before that.
+fn is_ready_without_failures(state: &State, job: &Job) -> bool {
+    let has_failures = state.deployment(job).is_some_and(|deployment| {
+        let has_failed_slot = deployment.progress.as_ref().is_some_and(|progress| progress.failed > 0);
+        has_failed_slot || deployment.status() == DeploymentStatus::Failed
+    });
+    let desired = state.desired_count(job) as usize;
+    let is_ready = |task: &Task| job.is_current(task.version) && state.is_ready(task);
+    !has_failures && state.count_slots(job, desired, is_ready) == desired
+}

@@ -10,7 +10,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::pages;
 use super::wait::{has_reason, is_from_older_manager};
-use crate::render::stack::stack_name;
+use crate::render::stack::{is_one_off, stack_name};
 
 /// `None` if the stack does not exist, or the manager is too old.
 pub(crate) async fn get(
@@ -52,7 +52,7 @@ pub(crate) async fn list(context: &Context, jobs: ListJobsRequest) -> Result<Vec
 /// What jobs alone show of their stacks: the services, but neither health nor conditions.
 pub(crate) fn of_jobs(context: &Context, jobs: &[Job]) -> Vec<StackStatus> {
     let mut all = BTreeMap::new();
-    for job in jobs.iter().filter(|job| !stack_name(job).is_empty()) {
+    for job in jobs.iter().filter(|job| !stack_name(job).is_empty() && !is_one_off(job)) {
         for service in verdict::services(&[(job.clone(), Vec::new())], 0, context.now()) {
             let stack = all.entry((&job.namespace, stack_name(job))).or_insert_with(|| StackStatus {
                 namespace: job.namespace.clone(),

@@ -58,24 +58,16 @@ pub mod reason {
 /// prefers those that are not settled.
 #[must_use]
 pub fn services(jobs: &[(Job, Vec<Task>)], since_revision: u64, now: Timestamp) -> Vec<StackServiceStatus> {
-    let jobs = || jobs.iter().filter(|(job, _)| is_service(job));
     let edited_at =
-        jobs().filter_map(|(job, _)| job.edit_time.as_ref()).map(moment).max().unwrap_or_default();
+        jobs.iter().filter_map(|(job, _)| job.edit_time.as_ref()).map(moment).max().unwrap_or_default();
     let window = Window { since_revision, edited_at, now };
-    let all: Vec<Replicas<'_>> = jobs().map(|(job, tasks)| Replicas::new(job, tasks, window)).collect();
+    let all: Vec<Replicas<'_>> = jobs.iter().map(|(job, tasks)| Replicas::new(job, tasks, window)).collect();
     let mut statuses: Vec<StackServiceStatus> = all.iter().map(status).collect();
     dependencies::follow(&all, &mut statuses);
     let guests: Vec<_> = all.iter().zip(&statuses).flat_map(|(one, host)| guests::of(one, host)).collect();
     statuses.extend(guests);
     statuses.sort_by(|a, b| a.name.cmp(&b.name));
     statuses
-}
-
-/// Whether a job of a stack is neither a one-off command nor a run of another job.
-#[must_use]
-pub fn is_service(job: &Job) -> bool {
-    let options = job.spec.as_ref().and_then(|spec| spec.task_options.as_ref());
-    job.run_of.is_empty() && options.is_none_or(|options| options.one_off.is_none())
 }
 
 /// The stretch of history that a verdict covers.

@@ -195,10 +195,12 @@ async fn show_services(
     let jobs = jobs_of(&services);
     let (ports, reported) =
         tokio::join!(stack.ports(context, &jobs), stacks::get(context, &stack.namespace, &stack.name));
-    let reported = reported?.or_else(|| stacks::of_jobs(context, &jobs).pop()).unwrap_or_default();
+    let reported = reported?.unwrap_or_default();
+    // The status has no runs of periodic jobs, and an older manager has no status.
+    let derived = stacks::of_jobs(context, &jobs).pop().unwrap_or_default();
     let row = |Service { job, container, .. }: Service| {
-        let service =
-            reported.services.iter().find(|one| one.job == job.name && one.container == container)?;
+        let mut known = reported.services.iter().chain(&derived.services);
+        let service = known.find(|one| one.job == job.name && one.container == container)?;
         let ports = ports.get(&job.name).filter(|_| container.is_empty()).cloned().unwrap_or_default();
         Some(ServiceRow::new(service, ports, job))
     };

@@ -5,7 +5,7 @@ use quorate_model::{JobSpec, stack::guests};
 use super::{Finding, reason, replicas::Replicas, words::explained};
 use crate::common::ContainerStatus;
 use crate::generated::api::{
-    ServiceVerdict::{Failed, Healthy, Paused, Progressing, Started, Stopped},
+    ServiceVerdict::{self, Completed, Failed, Healthy, Paused, Progressing, Started, Stopped},
     StackServiceStatus, Task, TaskCounts,
 };
 
@@ -53,13 +53,21 @@ fn judge(
             return Some((Finding::new(verdict, state), state));
         }
     }
+    // Otherwise its end is that of the whole task, or of one that is about to be replaced.
+    let is_host_settled = matches!(host.verdict(), Healthy | Paused | Stopped);
+    if let Some((task, container)) =
+        in_state("failed").or_else(|| in_state("rejected")).filter(|_| is_host_settled)
+    {
+        return Some((trouble(Failed, reason::EXITED, "has failed", task, container), "exited"));
+    }
+    if is_host_settled && in_state("complete").is_some() {
+        return Some((Finding::new(Completed, "exited with 0"), "exited"));
+    }
     if let Some((task, container)) = in_state("restarting").filter(|_| host.verdict() != Failed) {
         let is_looping = replicas.is_looping(task, container.restarts) && !host.updating;
         let (verdict, reason) =
             if is_looping { (Failed, reason::CRASH_LOOP) } else { (Started, reason::RESTARTING) };
-        let message = explained(&format!("replica {} is restarting", task.slot), &container.reason);
-        let remedy = format!("read its output: quorate logs {} --container {}", task.id, container.name);
-        return Some((Finding::new(verdict, message).because(reason, remedy).shown_by(&task.id), "failing"));
+        return Some((trouble(verdict, reason, "is restarting", task, container), "failing"));
     }
     let is_host_suspended = matches!(host.verdict(), Paused | Stopped) && !own.is_empty();
     let is_ready = own.iter().all(|(_, container)| container.ready);
@@ -69,4 +77,16 @@ fn judge(
     let verdict = if in_state("waiting").is_some() { Progressing } else { Started };
     let is_behind_host = is_host_suspended || host.verdict() == Healthy;
     is_behind_host.then(|| (Finding::new(verdict, "not ready yet"), "converging"))
+}
+
+fn trouble(
+    verdict: ServiceVerdict,
+    reason: &'static str,
+    state: &str,
+    task: &Task,
+    container: &ContainerStatus,
+) -> Finding {
+    let message = explained(&format!("replica {} {state}", task.slot), &container.reason);
+    let remedy = format!("read its output: quorate logs {} --container {}", task.id, container.name);
+    Finding::new(verdict, message).because(reason, remedy).shown_by(&task.id)
 }

@@ -81,3 +81,12 @@ fn restarts_in_place_fail_a_service_only_by_a_crash_long_after_the_last_edit() {
         assert!(seen.ends_with(expected), "{edited} {crashed}: {seen}");
     }
 }
+
+#[test]
+fn a_guest_that_has_ended_is_not_awaited() {
+    for (state, expected) in
+        [("complete", "client Completed, vpn Healthy"), ("failed", "client Failed, vpn Healthy")]
+    {
+        assert_eq!(verdicts(2, |_, task| task.containers[0].state = state.into()), expected);
+    }
+}

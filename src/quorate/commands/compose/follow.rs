@@ -59,7 +59,7 @@ pub(super) struct Follow {
 /// How a wait has ended.
 pub(super) struct Outcome {
     pub(super) operation: Option<StackOperation>,
-    /// False if a service has not started yet, which is only a warning for [`Goal::Started`].
+    /// False if something was not worth waiting for, such as a promotion or the order of a certificate.
     pub(super) is_complete: bool,
     pub(super) health: StackHealth,
 }
@@ -142,7 +142,7 @@ impl Wait<'_> {
         self.follow.operation.as_ref().filter(|operation| operation.state() == StackOperationState::Running)
     }
 
-    /// Reads what the command waits for. The reads are linearizable whatever `--consistency` says, because a state
+    /// The operation and the status are read linearizably whatever `--consistency` says, because a state
     /// from before the write would pass for its result.
     async fn read(&mut self, wait: Duration) -> Result<(), Failure> {
         if let Some(operation) = self.running_operation() {
@@ -175,6 +175,7 @@ impl Wait<'_> {
     }
 
     async fn read_status(&mut self, wait: Duration) -> Result<(), Failure> {
+        let is_repeated = !self.etag.is_empty();
         let request = GetStackRequest {
             namespace: self.stack.namespace.clone(),
             name: self.stack.name.clone(),
@@ -198,6 +199,10 @@ impl Wait<'_> {
         };
         let Follow { jobs, services, .. } = &self.follow;
         status.services.retain(|service| jobs.contains(&service.job) || services.contains(&service.name));
+        // During the operation, the verdicts may be about tasks that it is going to replace.
+        if is_repeated {
+            step::keep_crash_loops(&self.status.services, &mut status.services);
+        }
         let counts = |service: &StackServiceStatus| service.counts;
         if !status.services.iter().map(counts).eq(self.status.services.iter().map(counts)) {
             self.changed_at = self.context.clock.monotonic();

@@ -38,6 +38,7 @@ pub(super) fn dispatch(
 ) -> Result<(), Failure> {
     args.project = outer.merge(args.project);
     args.dry_run |= dry_run;
+    args.is_direct = true;
     args.shutdown.separate(&mut global);
     start::limit_wait(&mut global, args.wait_timeout);
     if args.no_color {
@@ -52,7 +53,9 @@ pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failu
         Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
     let project = quorate_compose::load(&options)?;
     report(&context.global, &project);
-    args.read_variables(&project)?;
+    if args.is_direct {
+        args.read_variables(&project)?;
+    }
     // A mistake in the flags needs no cluster to be found.
     let mut wanted = project.clone();
     args.adjust(&mut wanted)?;
@@ -231,6 +234,9 @@ pub(super) async fn conclude(
             "was deployed, but a part of it is down; quorate compose ps shows which".to_owned()
         }
         (Goal::Started, _) => "has started; quorate compose ps shows its progress".to_owned(),
+        _ if !outcome.is_complete => {
+            "was deployed, but is not ready yet; quorate compose ps shows its progress".to_owned()
+        }
         (_, StackHealth::Degraded) => format!("is up after {took:.1}s, but degraded"),
         _ => format!("is up after {took:.1}s"),
     };

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
+use quorate_client::Client;
 use quorate_wire::api::{
     GetJobRequest, ListTasksRequest, ServiceVerdict, StackOperation, StackServiceStatus,
 };
@@ -18,6 +20,9 @@ use crate::commands::job::warn;
 use crate::render::progress::Observation;
 use crate::render::style::Tint;
 use crate::render::words::printable;
+
+/// How long the details for the log may delay the wait.
+const LOG_LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Progress {
     display: Display,
@@ -66,11 +71,14 @@ impl Progress {
         if let Some(waiting) = waiting {
             self.display.line(context, waiting);
         }
+        let mut changed = Vec::new();
         for (service, _) in rows {
-            if follow.goal != Goal::Started && service.container.is_empty() {
-                self.log(context, stack, service).await;
+            let is_logged = self.logs.get(&service.job).is_some_and(|(_, logged)| logged == service);
+            if follow.goal != Goal::Started && service.container.is_empty() && !is_logged {
+                changed.push(service);
             }
         }
+        self.log(context, stack, &changed).await;
     }
 
     fn show_news(&mut self, context: &Context, operation: &StackOperation) {
@@ -89,31 +97,27 @@ impl Progress {
     }
 
     /// Logs a change as `quorate run` does. Programs parse these records, which have fields of the job and its tasks.
-    async fn log(&mut self, context: &Context, stack: &Stack, service: &StackServiceStatus) {
-        let empty = || (Display::new(context), StackServiceStatus::default());
-        let (log, logged) = self.logs.entry(service.job.clone()).or_insert_with(empty);
-        if *logged == *service {
-            return;
-        }
-        logged.clone_from(service);
-        let namespace = stack.namespace.clone();
-        let job =
-            GetJobRequest { namespace: namespace.clone(), name: service.job.clone(), read: context.read() };
-        let tasks = ListTasksRequest {
-            namespace,
-            job: service.job.clone(),
-            read: context.read(),
-            ..Default::default()
-        };
-        if let Ok((job, page)) =
-            tokio::try_join!(context.client.get_job(job), context.client.list_tasks(tasks))
-        {
-            let observed = Observation { job: job.job.unwrap_or_default(), tasks: page.tasks };
+    async fn log(&mut self, context: &Context, stack: &Stack, services: &[&StackServiceStatus]) {
+        let client = context.client.with_deadline(LOG_LIMIT);
+        let reads = services.iter().map(|service| observe_job(&client, stack, &service.job));
+        for (service, observed) in services.iter().zip(join_all(reads).await) {
+            let Some(observed) = observed else { continue };
+            let empty = || (Display::new(context), StackServiceStatus::default());
+            let (log, logged) = self.logs.entry(service.job.clone()).or_insert_with(empty);
             let is_verifying =
                 service.verdict() == ServiceVerdict::Started && observed.unsettled().is_empty();
             log.show(context, &observed, is_verifying, Duration::ZERO);
+            logged.clone_from(service);
         }
     }
+}
+
+async fn observe_job(client: &Client, stack: &Stack, name: &str) -> Option<Observation> {
+    let namespace = stack.namespace.clone();
+    let job = GetJobRequest { namespace: namespace.clone(), name: name.to_owned(), read: None };
+    let tasks = ListTasksRequest { namespace, job: name.to_owned(), ..Default::default() };
+    let (response, page) = tokio::try_join!(client.get_job(job), client.list_tasks(tasks)).ok()?;
+    Some(Observation { job: response.job?, tasks: page.tasks })
 }
 
 /// One line for each service. If the terminal is too short, finished services give way.

@@ -105,7 +105,12 @@ pub(super) async fn conclude(
     // The first failure is the headline, so a cause goes before what merely waited for it.
     failures.sort_by_key(|failure| failure.exit == exit::UNAVAILABLE);
     failures.extend(report_conditions(context, stack, follow.goal, status, rows));
-    let is_complete = rows.iter().all(|(_, step)| *step == Step::Done);
+    let is_pending = status.conditions.iter().any(|one| {
+        one.severity() == ConditionSeverity::Pending
+            && rows.iter().any(|(service, _)| service.name == one.service)
+    });
+    let have_all_arrived = rows.iter().all(|(_, step)| *step == Step::Done);
+    let is_complete = have_all_arrived && (follow.goal == Goal::Started || !is_pending);
     let outcome = Outcome { operation: follow.operation, is_complete, health: status.health() };
     Failure::of_all(failures).map_or(Ok(outcome), Err)
 }
@@ -124,13 +129,14 @@ fn report_conditions(
         let is_own = condition.service.is_empty() || step.is_some();
         let is_reported = step.is_some_and(|step| step != Step::Done) && !condition.blocking;
         let is_expected = goal == Goal::Started && condition.severity() == ConditionSeverity::Pending;
+        let is_relevant = is_own || condition.severity() >= ConditionSeverity::Degraded;
         let problem = printable(&format!("{}: {}", condition.subject, condition.message));
         let remedy = (!condition.remedy.is_empty()).then(|| printable(&condition.remedy));
-        if condition.blocking && is_own && goal == Goal::Healthy {
+        if condition.blocking && is_own && goal != Goal::Scaled {
             let failure = Failure::new(exit::FAILED, format!("stack {stack} is deployed, but does not work"));
             // As a detail, the remedy stays with its problem when failures are merged.
             failures.push(remedy.into_iter().fold(failure.detail(problem), Failure::detail).hint(HINT));
-        } else if !is_reported && !is_expected {
+        } else if is_relevant && !is_reported && !is_expected {
             let remedy = remedy.map(|remedy| format!("\n  {remedy}")).unwrap_or_default();
             warn(&context.global, &format!("{problem}{remedy}"));
         }

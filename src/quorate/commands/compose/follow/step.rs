@@ -45,18 +45,31 @@ pub(super) fn rows(services: &[StackServiceStatus], goal: Goal, unchanged_for: D
     services.iter().map(|service| (service, step(service))).collect()
 }
 
+/// Keeps a crash loop failed while its container has another try. Two such services would rarely be down in the same read.
+pub(super) fn keep_crash_loops(before: &[StackServiceStatus], now: &mut [StackServiceStatus]) {
+    for looping in before.iter().filter(|service| service.reason == reason::CRASH_LOOP) {
+        let retried =
+            now.iter_mut().find(|service| service.name == looping.name && service.version == looping.version);
+        if let Some(service) = retried.filter(|service| service.verdict() == ServiceVerdict::Started) {
+            service.clone_from(looping);
+        }
+    }
+}
+
 /// Whether further waiting is pointless.
 pub(super) fn is_over(rows: &[Row<'_>]) -> bool {
     let has = |wanted| rows.iter().any(|(_, step)| *step == wanted);
     let has_failure = rows.iter().any(|(_, step)| matches!(step, Step::Failed(_)));
-    !has(Step::Pending) && (has_failure || !has(Step::Blocked))
+    !has(Step::Pending) && (has_failure || has(Step::Deferred) || !has(Step::Blocked))
 }
 
 /// The exit code for a service that is still on its way at the time limit. Scripts must be able to tell a bad release
 /// from a slow cluster.
 pub(super) fn late_exit(service: &StackServiceStatus) -> u8 {
-    let is_failing =
-        matches!(service.reason.as_str(), reason::RESTARTING | reason::ROLLED_BACK | reason::CANNOT_START);
+    let is_failing = matches!(
+        service.reason.as_str(),
+        reason::RESTARTING | reason::UNHEALTHY | reason::ROLLED_BACK | reason::CANNOT_START
+    );
     if is_failing || service.verdict() == ServiceVerdict::Failed {
         exit::FAILED
     } else if service.reason == reason::UNPLACEABLE {

@@ -99,6 +99,9 @@ pub(crate) struct UpArgs {
     pub(crate) shutdown: ShutdownArgs,
     #[command(flatten)]
     pub(crate) inert: InertArgs,
+    /// Whether the user ran `up` or `create`. Only those act on the variables for orphans.
+    #[arg(skip)]
+    pub(crate) is_direct: bool,
     /// Whether the plan leaves out the orphans that stay.
     #[arg(skip)]
     pub(crate) ignores_orphans: bool,

@@ -91,7 +91,7 @@ impl AttachArgs {
 
     /// The exit that ends the run, if there is one yet.
     fn trigger<'a>(&self, all: &'a [Watched]) -> Option<&'a Exit> {
-        all.iter().find_map(|Watched { job, exits }| {
+        all.iter().find_map(|Watched { job, exits, .. }| {
             // Others wait for a one-shot service, so its success is only the beginning.
             let is_awaited = is_one_shot(job) && all.iter().any(|other| depends_on(&other.job, job));
             let may_succeed = self.abort_on_container_failure || is_awaited;

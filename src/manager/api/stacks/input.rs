@@ -149,6 +149,10 @@ impl Stack {
         self.rest.renew_anonymous_volumes.iter().any(|name| name == job.as_str())
     }
 
+    pub(super) fn renewed_jobs(&self) -> Vec<Name> {
+        self.job_names().filter(|job| self.renews_volumes(job)).cloned().collect()
+    }
+
     pub(super) fn is_rollback(&self) -> bool {
         self.restores != 0
     }

@@ -18,7 +18,7 @@ use super::{
     draft::{Draft, Step},
     images::{self, Tags},
     input::Stack,
-    operations::{self, FollowUp},
+    operations::{self, FollowUp, anonymous_volumes},
     survey::{self, Survey},
 };
 use crate::{
@@ -71,6 +71,7 @@ impl Prepared {
             let job = change.name.parse().ok().and_then(|name| self.view.job_named(&stack.namespace, &name));
             change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
         }
+        name_renewed_volumes(&after, stack, &mut steps);
         let follow_up = if after.has_stacks() { follow_up(&self.view, &after, stack)? } else { None };
         let lacks_revision = || {
             after.has_stacks()
@@ -79,6 +80,16 @@ impl Prepared {
         };
         let is_needed = steps.iter().any(Step::writes) || follow_up.is_some() || lacks_revision();
         Ok(Writes { steps, follow_up, is_needed })
+    }
+}
+
+/// A preview must name the data that goes. Jobs can share such a volume, so the first of them reports all.
+fn name_renewed_volumes(after: &State, stack: &Stack, steps: &mut [Step]) {
+    let renewed = stack.renewed_jobs();
+    let is_renewed = |step: &&mut Step| step.spec.as_ref().is_some_and(|spec| renewed.contains(&spec.name));
+    let Some(step) = steps.iter_mut().find(is_renewed) else { return };
+    for volume in anonymous_volumes::of_jobs(after, &stack.namespace, &stack.name, &renewed) {
+        step.change.warnings.push(format!("renewing anonymous volumes deletes volume {volume}"));
     }
 }
 
@@ -97,7 +108,7 @@ fn follow_up(before: &State, after: &State, stack: &Stack) -> Result<Option<Comm
             .running_intents_of(stack.namespace.as_str(), stack.name.as_str())
             .next()
             .is_some(),
-        renew_volumes: stack.job_names().filter(|job| stack.renews_volumes(job)).cloned().collect(),
+        renew_volumes: stack.renewed_jobs(),
         prune,
     };
     operations::follow_up(after, &stack.namespace, &stack.name, work)

@@ -1,8 +1,8 @@
 //! Which of a stack's jobs start, wait or restart, apart from what their specs cause. It needs cluster version 4.
 
 use prost::Message as _;
-use quorate_model::{Job, JobSpec, JobStatus, Name};
-use quorate_orchestrator::stack::needs_refill;
+use quorate_model::{Job, JobKind, JobSpec, JobStatus, JobVersion, Name};
+use quorate_orchestrator::stack::{needs_refill, needs_rerun, version_before_update};
 use quorate_state::{
     Command, State,
     pb::{
@@ -15,7 +15,7 @@ use quorate_wire::{
 };
 
 use super::{Draft, Step};
-use crate::api::{jobs::find, stacks::operations::anonymous_volumes};
+use crate::api::{common::admission, jobs::find, stacks::operations::anonymous_volumes};
 
 impl Draft<'_> {
     /// Starts or scales a deployed job, with the spec and the versions of secrets that it has.
@@ -32,15 +32,29 @@ impl Draft<'_> {
         };
         step.audit = self.authorize("JobService/RevertJob", request.encode_to_vec())?;
         let before = self.state.clone();
-        let expect = self.expected_edit(name.as_str(), Some(&job));
-        let command = match self.stack.rest.keep_replicas.get(name.as_str()) {
-            Some(replicas) => {
-                Command::ScaleJob { namespace, name: name.clone(), replicas: *replicas, expect: Some(expect) }
+        let starts = self.stack.starts(name);
+        let mut replicas = self.stack.rest.keep_replicas.get(name.as_str()).copied();
+        if starts && job.status == JobStatus::Stopped {
+            let version = version_before_update(&before, &job).map_or(job.version, JobVersion);
+            if let Some(spec) = job.specs.get(&version) {
+                admission::job(&before, spec, || self.key.cloned())?;
             }
-            None if job.status == JobStatus::Failed && !self.stack.rest.no_start => restart(&job),
-            None => revert(&job, job.version.0, Some(expect.0)),
-        };
-        self.run(&mut step, "start", command)?;
+            let expect = self.expected_edit(name.as_str(), Some(&job));
+            self.run(&mut step, "start", revert(&job, version.0, Some(expect.0)))?;
+            // That version may have had another number of replicas.
+            if let Some(JobKind::Service { replicas: newest }) = job.spec().map(|spec| spec.kind) {
+                replicas.get_or_insert(newest);
+            }
+        } else if starts && needs_rerun(&before, &job) {
+            self.run(&mut step, "rerun", restart(&job))?;
+        }
+        if let Some(replicas) = replicas {
+            self.run(
+                &mut step,
+                "scale",
+                Command::ScaleJob { namespace, name: name.clone(), replicas, expect: None },
+            )?;
+        }
         self.hold_back(&mut step, name, &before)?;
         step.report_update();
         Ok(step)

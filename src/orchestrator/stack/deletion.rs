@@ -21,21 +21,30 @@ pub fn is_settling(view: &State, namespace: &Name, stack: &str) -> bool {
 }
 
 pub(super) fn next(survey: &mut Survey<'_>, step: &IntentStep) -> Next {
-    let Survey { view, intent, .. } = *survey;
     let is_volume = step.action() == IntentAction::DeleteVolume;
     if has_begun(step) {
         return if is_volume { await_erasure(survey, step) } else { Next::done() };
     }
-    let is_pruning = intent.kind() == IntentKind::Up && !is_volume;
-    if is_pruning
-        && intent.namespace.parse().is_ok_and(|namespace| is_settling(view, &namespace, &intent.stack))
-    {
-        // The caller of `up` must learn of a stuck update. What that still uses is kept.
-        let mut verdicts = survey.statuses(intent.recorded_revision).iter().map(StackServiceStatus::verdict);
-        if verdicts.any(|verdict| matches!(verdict, ServiceVerdict::Stalled | ServiceVerdict::Failed)) {
-            return Next::begin(Vec::new());
-        }
-        return Next::Wait(format!("the updates to end before {} is pruned", step.name));
+    let is_pruning = survey.intent.kind() == IntentKind::Up && !is_volume;
+    if is_pruning { prune(survey, step) } else { Next::begin(Vec::new()) }
+}
+
+/// Pruning follows only an `up` that works, because a rollback needs the objects of the earlier revision.
+fn prune(survey: &mut Survey<'_>, step: &IntentStep) -> Next {
+    use ServiceVerdict::{Failed, Progressing, Stalled, Started};
+    let Survey { view, intent, .. } = *survey;
+    let statuses = survey.statuses(intent.recorded_revision);
+    let any_is = |verdicts: [ServiceVerdict; 2]| {
+        statuses.iter().map(StackServiceStatus::verdict).any(|one| verdicts.contains(&one))
+    };
+    if any_is([Stalled, Failed]) {
+        let warnings = vec![format!("{} is not pruned until every service is healthy", step.name)];
+        return Next::to(IntentPhase::Abandoned, IntentUpdate { warnings, ..Default::default() });
+    }
+    let is_settling =
+        intent.namespace.parse().is_ok_and(|namespace| is_settling(view, &namespace, &intent.stack));
+    if is_settling || any_is([Progressing, Started]) {
+        return Next::Wait(format!("the services to be healthy before {} is pruned", step.name));
     }
     Next::begin(Vec::new())
 }

@@ -65,7 +65,7 @@ fn is_compatible(earlier: IntentKind, later: IntentKind) -> bool {
         (Signal, _)
         | (_, Signal)
         | (Stop | Kill, Stop | Kill | Down | Remove)
-        | (Down | Remove, Down | Remove)
+        | (Down | Remove, Down | Remove | Kill)
         | (Start | Up | Unpause, Start | Up)
         | (Restart | Scale, Start) => true,
         (_, Pause) => !matches!(earlier, Unpause | Restart | Up),

@@ -288,7 +288,31 @@ fn delete(tx: &mut Transaction<'_>, intent: &StackIntent, step: &IntentStep) -> 
         _ => return Ok(()),
     };
     match deleted {
-        Ok(_) | Err(Rejection::Operation { kind: ErrorKind::NotFound, .. }) => Ok(()),
-        Err(rejection) => Err(rejection),
+        Ok(_) => audit_deletion(tx, intent, step),
+        Err(Rejection::Operation { kind: ErrorKind::NotFound, .. }) => {}
+        Err(rejection) => return Err(rejection),
     }
+    Ok(())
+}
+
+/// Whoever misses an object looks for its name, which the event of the request lacks.
+fn audit_deletion(tx: &mut Transaction<'_>, intent: &StackIntent, step: &IntentStep) {
+    // A cluster in plain text keeps no audit log. Any other has at least the event of the request.
+    if tx.state.count::<pb::AuditRecord>() == 0 {
+        return;
+    }
+    let action = match step.action() {
+        Action::DeleteSecret => "DeleteSecret",
+        Action::DeleteConfig => "DeleteConfig",
+        Action::DeleteNetwork => "DeleteNetwork",
+        _ => "DeleteVolume",
+    };
+    let context = pb::AuditContext {
+        action: action.to_owned(),
+        namespace: intent.namespace.clone(),
+        target: step.name.clone(),
+        detail: format!("stack {}, operation {}", intent.stack, intent.id),
+        ..Default::default()
+    };
+    crate::access::audit_log::record_outcome(tx, &context, None, &Ok(crate::Receipt::Done));
 }

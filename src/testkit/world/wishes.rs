@@ -33,7 +33,13 @@ impl Wishes {
                     IntentKind::Down | IntentKind::Remove => JobStatus::Purging,
                     _ => JobStatus::Active,
                 };
-                self.0.extend(intent.steps.iter().filter_map(|step| Some((JobId(step.job?), status))));
+                for job in intent.steps.iter().filter_map(|step| step.job.map(JobId)) {
+                    let hastens_removal =
+                        intent.kind() == IntentKind::Kill && self.0.get(&job) == Some(&JobStatus::Purging);
+                    if !hastens_removal {
+                        self.0.insert(job, status);
+                    }
+                }
             }
             _ => {}
         }

@@ -357,6 +357,18 @@ fn renewing_a_volume_starts_its_service_only_afterwards() {
 }
 
 #[test]
+fn only_an_up_that_works_prunes() {
+    for (replicas, expected) in [(1, pb::IntentPhase::Done), (30, pb::IntentPhase::Abandoned)] {
+        let mut shop = Shop::new();
+        shop.0.submit(service("mail", replicas, &[]));
+        let deletions = Deletions { configs: vec!["old".to_owned()], ..Default::default() };
+        let id = shop.record(shop.plan_follow_up(&FollowUp { deletions, ..Default::default() }).unwrap());
+        assert_eq!(shop.commands(), []);
+        assert_eq!(shop.finish(id, IntentState::Succeeded).steps[0].phase(), expected);
+    }
+}
+
+#[test]
 fn starting_does_not_spread_an_update_that_was_interrupted() {
     let mut shop = Shop::of([service("web", 3, &[])]);
     shop.0.submit(release(service("web", 4, &[]), "app:2", |update| update.parallelism = "1".to_owned()));

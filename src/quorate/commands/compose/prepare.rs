@@ -94,7 +94,8 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     let is_renewed = |service: &&Service| args.renew_anon_volumes && args.names(service);
     let spec = |recreate: &[String]| StackSpec {
         remove_orphans: args.remove_orphans,
-        prune: args.remove_orphans && is_current,
+        // Pruning ends only when the services are healthy.
+        prune: args.remove_orphans && is_current && args.waits_until_healthy(),
         no_deps: args.no_deps && is_current,
         no_start: args.no_start,
         keep_jobs: kept.iter().map(job_name).collect(),

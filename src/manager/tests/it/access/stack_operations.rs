@@ -85,7 +85,9 @@ async fn an_operation_needs_the_permissions_of_all_its_steps_before_it_takes_one
     assert_eq!(removed(&finish(&user, "RemoveStack", json!({})).await), ["tool", "web", "key"]);
     let audit = admin.ok("ListAuditEvents", json!({"result": "AUDIT_RESULT_OK"})).await;
     let own = audit["events"].as_array().unwrap().iter().filter(|event| event["user"] == stop["author"]);
-    assert_eq!(own.map(|event| &event["target"]).collect::<Vec<_>>(), ["shop", "shop"]);
+    let mut actions: Vec<&str> = own.map(|event| event["action"].as_str().unwrap()).collect();
+    actions.sort_unstable();
+    assert_eq!(actions, ["DeleteSecret", "RemoveStack", "StopStack"]);
 
     let rules = json!([{"verbs": ["read"], "resources": ["job"]}]);
     admin.ok("ApplyPolicy", json!({"policy": {"name": "jobs", "rules": rules}})).await;

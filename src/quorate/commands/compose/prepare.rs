@@ -9,6 +9,7 @@ use quorate_stack::{is_previous, is_released, one_shots_due};
 use quorate_wire::api::{PlanStackResponse, StackSpec};
 
 use super::deployed::{Deployed, Stack};
+use super::follow::Goal;
 use super::project::report;
 use super::up::{Pull, UpArgs, leave_out};
 use super::{build, files, older, plan, pulled, released};
@@ -95,7 +96,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     let spec = |recreate: &[String]| StackSpec {
         remove_orphans: args.remove_orphans,
         // Pruning ends only when the services are healthy.
-        prune: args.remove_orphans && is_current && args.waits_until_healthy(),
+        prune: args.remove_orphans && is_current && args.goal() == Goal::Healthy,
         no_deps: args.no_deps && is_current,
         no_start: args.no_start,
         keep_jobs: kept.iter().map(job_name).collect(),

@@ -1,7 +1,7 @@
 //! `compose up`, and `run` for a Compose file
 
 mod args;
-mod attached;
+pub(super) mod attached;
 
 use quorate_base::Mono;
 use quorate_compose::{Options, Project};
@@ -22,7 +22,7 @@ use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
-use crate::cli::print::{confirm, print, say};
+use crate::cli::print::{confirm, print};
 use crate::cli::wait::display::succeeded;
 use crate::cli::with_client;
 use crate::commands::job::warn;
@@ -93,9 +93,6 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     }
     let stack = Stack::of(&project);
     if args.dry_run {
-        for job in &spec.renew_anonymous_volumes {
-            say(&format!("would delete the anonymous volumes of {job}"));
-        }
         return Ok(());
     }
     let writes = plan::has_writes(&plan);

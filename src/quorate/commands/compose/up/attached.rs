@@ -40,19 +40,19 @@ pub(crate) struct AttachArgs {
     /// Exit with the code of this service; implies --abort-on-container-exit
     #[arg(long, value_name = "SERVICE", conflicts_with_all = DETACHED_FLAGS)]
     exit_code_from: Option<String>,
-    /// With those flags, show only the logs of this service; repeatable
+    /// With those flags or --watch, show only the logs of this service; repeatable
     #[arg(long = "attach", value_name = "SERVICE", conflicts_with = "attach_dependencies")]
     shown: Vec<String>,
-    /// With those flags, hide the logs of this service; repeatable
+    /// With those flags or --watch, hide the logs of this service; repeatable
     #[arg(long = "no-attach", value_name = "SERVICE")]
     hidden: Vec<String>,
-    /// With those flags, also show the logs of the named services' dependencies
+    /// With those flags or --watch, also show the logs of the named services' dependencies
     #[arg(long)]
     attach_dependencies: bool,
-    /// With those flags, prefix each line with its timestamp
+    /// With those flags or --watch, prefix each line with its timestamp
     #[arg(long)]
     timestamps: bool,
-    /// With those flags, do not prefix lines with the service name
+    /// With those flags or --watch, do not prefix lines with the service name
     #[arg(long)]
     no_log_prefix: bool,
 }
@@ -67,7 +67,7 @@ impl AttachArgs {
     }
 
     pub(super) fn check_meaning(&self, global: &Global) {
-        let why = "up shows logs only with --abort-on-container-exit; use quorate compose logs -f";
+        let why = "up shows logs only with --watch or --abort-on-container-exit; use quorate compose logs -f";
         for (is_given, flag) in [
             (!self.shown.is_empty(), "--attach"),
             (!self.hidden.is_empty(), "--no-attach"),
@@ -192,7 +192,7 @@ async fn supervise(
 }
 
 /// The exit code does not depend on the logs, so a failure to read them is only reported.
-async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: Duration) {
+pub(in crate::commands::compose) async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: Duration) {
     let AttachArgs { shown, hidden, attach_dependencies, timestamps, no_log_prefix, .. } = &args.attach;
     let all = project.services.iter().flat_map(|service| {
         guests(&service.spec).map(|(guest, _)| guest.to_owned()).chain([service.name.clone()])
@@ -208,8 +208,9 @@ async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: D
     }
     // Lines of an earlier run are left out.
     let since = Duration::from_secs(since.as_secs() + 1);
+    let until = if args.watch { logs::Until::Cancelled } else { logs::Until::AllEnded };
     let followed =
-        logs::follow(context, &Stack::of(project), &names, since, *timestamps, *no_log_prefix).await;
+        logs::follow(context, &Stack::of(project), &names, since, until, *timestamps, *no_log_prefix).await;
     if let Some(failure) = followed.err().filter(|failure| !failure.quiet && !failure.broken_pipe) {
         say(&format!("cannot show the logs: {}", failure.message()));
     }

@@ -23,6 +23,7 @@ impl State {
     /// This state as the first of `epoch`, at an entry of `term`. Jobs, tasks and nodes stay as they are.
     #[must_use]
     pub fn renewed(mut self, cluster: ClusterId, epoch: Epoch, term: Term) -> Self {
+        self.forget_running_intents();
         // An epoch's number is the second in which it starts.
         let age = epoch.0.saturating_sub(self.meta.now.as_millis() / 1000);
         let meta = &mut self.meta;

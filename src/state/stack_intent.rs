@@ -74,6 +74,13 @@ impl State {
         self.list(&format!("{ENDED}{namespace}/{stack}/")).chain(self.running_intents_of(namespace, stack))
     }
 
+    /// For a new epoch: the lost end of the old one may have called them off, and they could delete live data.
+    pub(crate) fn forget_running_intents(&mut self) {
+        for key in self.running_intents().map(StackIntent::key).collect::<Vec<_>>() {
+            self.delete_unwatched::<StackIntent>(&key);
+        }
+    }
+
     /// An intent by its ID.
     #[must_use]
     pub fn intent(&self, namespace: &str, stack: &str, id: u64) -> Option<&StackIntent> {

@@ -138,7 +138,7 @@ pub(super) fn next(survey: &mut Survey<'_>, step: &IntentStep) -> Next {
     {
         return wait;
     }
-    let is_patient = survey.age() < STALL_PATIENCE;
+    let is_patient = survey.age().min(survey.now.since(job.edited_at)) < STALL_PATIENCE;
     let is_follow_up = survey.intent.kind() == IntentKind::Up;
     let statuses = survey.statuses(step.begun_revision);
     let Some(status) = statuses.iter().find(|status| is_covered(job, step, status) && !has_started(status))

@@ -108,7 +108,8 @@ impl Claim<'_> {
             IntentKind::Signal | IntentKind::Pause | IntentKind::Unpause => false,
             // Purging one job, as `compose run --rm` does at its end, says nothing about data.
             IntentKind::Remove if self.steps.is_none() => false,
-            IntentKind::Up | IntentKind::Down if earlier.whole_stack && earlier.stack == self.stack => true,
+            // Even without a common service: the jobs may all be on their way out.
+            _ if earlier.whole_stack && earlier.stack == self.stack => true,
             _ => earlier.steps.iter().any(|step| self.covers(step)),
         }
     }

@@ -269,12 +269,20 @@ fn a_plan_is_refused_if_the_stack_has_changed_since() {
 #[test]
 fn data_is_deleted_only_while_that_is_the_last_word() {
     type Later = fn(&mut Shop);
-    let cases: [(Later, bool); 6] = [
+    let cases: [(Later, bool); 7] = [
         (|_| {}, false),
         (|shop| _ = shop.ask(down(&["data"]), &[]), false),
         (|shop| shop.0.delete("db", true), false),
         (|shop| _ = shop.ask(down(&[]), &[]), true),
         (|shop| _ = shop.ask(Verb::Stop, &["db"]), true),
+        (
+            |shop| {
+                shop.0.delete("api", true);
+                shop.0.delete("db", true);
+                shop.ask(Verb::Stop, &[]);
+            },
+            true,
+        ),
         (|shop| _ = shop.0.submit(service("mail", 1, &[])), true),
     ];
     for (later, is_kept) in cases {
@@ -296,6 +304,18 @@ fn a_volume_that_has_taken_the_name_since_is_kept() {
     shop.create_volume();
     shop.finish(id, IntentState::Failed);
     assert!(shop.has_volume());
+}
+
+#[test]
+fn a_restored_state_continues_no_operation() {
+    let mut shop = Shop::new();
+    shop.ask(down(&["data"]), &[]);
+    let restored = shop.0.lab.state.renewed(
+        quorate_base::id::ClusterId::from_u128(5),
+        quorate_model::Epoch(1),
+        shop.0.lab.at.term,
+    );
+    assert_eq!(restored.running_intents().count(), 0);
 }
 
 #[test]

@@ -38,6 +38,11 @@ impl Request<'_> {
         self.report(context, &self.carry_out(context).await?)
     }
 
+    /// Sends the request for a stack without services. That calls off what a running `down` has yet to delete.
+    pub(super) async fn run_without_services(&self, context: &Context) -> Result<(), Failure> {
+        self.report(context, &Box::pin(self.send(context)).await?)
+    }
+
     /// Returns the operation once it has succeeded.
     pub(crate) async fn carry_out(&self, context: &Context) -> Result<StackOperation, Failure> {
         // To the managers, an empty list would mean every service.

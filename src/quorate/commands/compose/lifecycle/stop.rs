@@ -36,7 +36,14 @@ pub(super) async fn run(context: &Context, args: StopArgs) -> Result<(), Failure
         selection.warn_of_others(context);
     }
     let action = Action::Stop { grace: args.shutdown.grace };
-    Request { stack: &selection.stack, services: selection.names(), action, dry_run: args.change.dry_run }
-        .run(context)
-        .await
+    let request = Request {
+        stack: &selection.stack,
+        services: selection.names(),
+        action,
+        dry_run: args.change.dry_run,
+    };
+    if args.services.is_empty() && selection.all.is_empty() {
+        return request.run_without_services(context).await;
+    }
+    request.run(context).await
 }

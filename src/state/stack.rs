@@ -14,7 +14,7 @@ pub(crate) use self::history::adopt_all;
 pub use self::{
     apply::{STALE_BASIS, basis, write_of},
     contents::{decode_spec, is_recorded, route_secrets, versions},
-    health::was_healthy,
+    health::{has_exited, was_healthy},
     history::{MAX_REVISIONS, rollback_target},
 };
 pub use crate::network::handover::handovers;

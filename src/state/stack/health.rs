@@ -1,7 +1,7 @@
 //! Whether a revision has worked, and so is worth returning to. This is not the stack's status: a revision that has run
 //! well stays healthy while its services are stopped or their node is down.
 
-use quorate_model::{Job, JobSpec, JobStatus, JobVersion, Task};
+use quorate_model::{Job, JobSpec, JobStatus, JobVersion, Task, TaskState};
 
 use super::decode_spec;
 use crate::{
@@ -24,8 +24,32 @@ pub fn was_healthy(state: &State, revision: &StackRevision) -> bool {
     revision.jobs.iter().all(|recorded| {
         // Nothing is known against a service that the user has removed since.
         let Ok(job) = find_job(state, &revision.namespace, &recorded.name) else { return true };
-        decode_spec(recorded).is_some_and(|spec| has_worked(state, &job, &spec))
+        let is_idle = job.status != JobStatus::Active;
+        let is_part_of_release = !revision.adopted && revision.changed_jobs.contains(&recorded.name);
+        (is_idle && !is_part_of_release)
+            || decode_spec(recorded).is_some_and(|spec| has_worked(state, &job, &spec))
     })
+}
+
+/// The newest revision with its final result, for when the next one replaces it. A service that has exited by itself is
+/// recorded as stopped, which tells a one-shot command from a server whose next release exits by mistake.
+pub(super) fn concluded(state: &State, revision: &StackRevision) -> StackRevision {
+    let mut concluded = StackRevision { was_healthy: was_healthy(state, revision), ..revision.clone() };
+    for recorded in &mut concluded.jobs {
+        recorded.stopped |=
+            find_job(state, &revision.namespace, &recorded.name).is_ok_and(|job| has_exited(state, &job));
+    }
+    concluded
+}
+
+/// Whether every replica of a service has exited with 0, and is not restarted.
+#[must_use]
+pub fn has_exited(state: &State, job: &Job) -> bool {
+    let may_exit = job.spec().is_some_and(|spec| !spec.kind.is_batch() && !spec.restart.covers(false));
+    let desired = state.desired_count(job) as usize;
+    let is_complete = |task: &Task| job.is_current(task.version) && task.status.state == TaskState::Complete;
+    let is_idle = || !state.tasks_of(job.id).any(|task| task.is_live());
+    may_exit && desired > 0 && is_idle() && state.count_slots(job, desired, is_complete) == desired
 }
 
 fn has_worked(state: &State, job: &Job, spec: &JobSpec) -> bool {
@@ -42,7 +66,7 @@ fn has_worked(state: &State, job: &Job, spec: &JobSpec) -> bool {
         return false;
     }
     let was_stable = job.history.iter().any(|info| info.stable && runs_it(info.version));
-    was_stable || (is_deployed && is_ready_without_failures(state, job))
+    was_stable || (is_deployed && (is_ready_without_failures(state, job) || has_exited(state, job)))
 }
 
 /// A version becomes stable only some time after its tasks are ready, and `up` may return before that.

@@ -6,7 +6,7 @@ use quorate_model::{
     caps::{Cap, Usage},
 };
 
-use super::{contents, was_healthy};
+use super::{contents, health};
 use crate::{
     Resource, State,
     apply::Transaction,
@@ -88,7 +88,7 @@ pub(super) fn record(tx: &mut Transaction<'_>, before: &State, namespace: &Name,
     let Some(found) = contents::unrecorded(tx.state, namespace, &change.stack) else { return };
     let previous = before.stack_revision(namespace, &change.stack);
     if let Some(previous) = previous {
-        tx.put(StackRevision { was_healthy: was_healthy(before, previous), ..previous.clone() });
+        tx.put(health::concluded(before, previous));
     }
     let restored = before.stack_revisions(namespace, &change.stack).find(|one| one.number == change.restores);
     let added = StackRevision {

@@ -188,3 +188,15 @@ fn an_optional_dependency_is_awaited_only_while_it_may_come_up() {
     run_task(&mut lab, "cache", TaskState::Failed);
     assert!(!waits(&lab, "web"));
 }
+
+#[test]
+fn a_service_that_exits_cleanly_has_worked_and_is_recorded_as_stopped() {
+    let mut lab = Lab::newest();
+    let mut seed = service("seed", "seed:1");
+    seed.restart.condition = quorate_model::RestartCondition::Never;
+    up(&mut lab, std::slice::from_ref(&seed));
+    run_task(&mut lab, "seed", TaskState::Complete);
+    up(&mut lab, &[lab::with_image(seed, "seed:2")]);
+    let first = rollback_target(&lab.state, &namespace(), "shop").unwrap();
+    assert!(first.was_healthy && first.jobs[0].stopped);
+}

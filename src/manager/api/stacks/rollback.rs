@@ -5,7 +5,11 @@ mod data;
 use std::collections::BTreeSet;
 
 use quorate_model::{Job, JobSpec, JobStatus, Name};
-use quorate_state::{Receipt, State, pb::StackRevision, stack::rollback_target};
+use quorate_state::{
+    Receipt, State,
+    pb::StackRevision,
+    stack::{has_exited, rollback_target, was_healthy},
+};
 use quorate_wire::{
     api as pb,
     status::{ApiError, Reason},
@@ -119,11 +123,20 @@ fn request_for(
     let mut warnings = Vec::new();
     let mut stopped = BTreeSet::new();
     for recorded in &revision.jobs {
-        let spec = revisions::spec_of(recorded)?;
+        let mut spec = revisions::spec_of(recorded)?;
         let job = view.job_named(&spec.namespace, &spec.name).map(AsRef::as_ref);
         let current = job.and_then(Job::spec).map(AsRef::as_ref);
-        if would_run_again(&spec, job) {
-            if current.is_none_or(|current| !current.runs_like(&spec)) {
+        let is_changed = current.is_none_or(|current| !current.runs_like(&spec));
+        let is_batch = spec.kind.is_batch() && !spec.is_template();
+        // An old migration could damage newer data. Only a run that has failed or is unfinished is replaced, since the
+        // stack cannot come up with it.
+        let would_run_again = if is_batch {
+            job.is_none_or(|job| !matches!(job.status, JobStatus::Active | JobStatus::Failed))
+        } else {
+            recorded.stopped && job.is_some_and(|job| has_exited(view, job))
+        };
+        if would_run_again {
+            if is_changed {
                 warnings.push(format!(
                     "one-shot job {} is not rolled back, because it would run again",
                     spec.name
@@ -135,8 +148,18 @@ fn request_for(
         if recorded.stopped && job.is_none_or(|job| job.status == JobStatus::Stopped) {
             stopped.insert(spec.name.clone());
         }
+        if is_batch && is_changed {
+            warnings.push(format!(
+                "one-shot job {} has not completed, so its earlier version runs in its place",
+                spec.name
+            ));
+        }
+        warnings.extend(current.and_then(|current| keep_protection(&mut spec, current)));
         warnings.extend(differences(view, &spec, current));
         request.jobs.push((&spec).into());
+    }
+    if !was_healthy(view, revision) {
+        warnings.push(format!("revision {} was not seen to be healthy", revision.number));
     }
     let mut stack =
         Stack { restores: revision.number, stopped, ..Stack::accept(Some(request), &Default::default())? };
@@ -144,11 +167,20 @@ fn request_for(
     Ok((stack, warnings))
 }
 
-/// An old migration could damage newer data. Only a run that has failed or is unfinished is replaced, since the stack
-/// cannot come up with it.
-fn would_run_again(spec: &JobSpec, job: Option<&Job>) -> bool {
-    let is_one_shot = spec.kind.is_batch() && !spec.is_template();
-    is_one_shot && job.is_none_or(|job| !matches!(job.status, JobStatus::Active | JobStatus::Failed))
+/// Backups and standby copies belong to the data: an earlier retention would delete backups. Returns a warning if the
+/// revision had other settings.
+fn keep_protection(spec: &mut JobSpec, current: &JobSpec) -> Option<String> {
+    let options = &mut spec.job_options;
+    if options.backup == current.job_options.backup && options.standby == current.job_options.standby {
+        return None;
+    }
+    options.backup.clone_from(&current.job_options.backup);
+    options.standby.clone_from(&current.job_options.standby);
+    // Automatic promotion depends on these.
+    if options.standby.is_some() {
+        options.on_node_loss.clone_from(&current.job_options.on_node_loss);
+    }
+    Some(format!("job {} keeps its current backup and standby settings", spec.name))
 }
 
 /// The ways in which a restored job will differ from what the user remembers.

@@ -144,3 +144,19 @@ async fn a_rollback_moves_the_pins_of_tags_back() {
     assert_eq!(changes(&api, "ApplyStack", &with_digest("")).await, "");
     assert_eq!(newest(&api).await["jobs"][0]["images"][0], format!("web:1@{}", digest("1")));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollback_keeps_the_retention_of_backups() {
+    let cluster = SecureCluster::start(1).await;
+    let api = Api::admin(&cluster, 0);
+    for days in [3, 90] {
+        let mut db = spec("default", "db");
+        db["priority"] = json!(days);
+        db["containers"]["app"] = json!({"image": "db:1"});
+        db["jobOptions"] = json!({"backup": {"keep": {"daily": days}}});
+        api.ok("ApplyStack", json!({"spec": {"name": "shop", "jobs": [db]}})).await;
+    }
+    api.ok("RollbackStack", json!({"name": "shop"})).await;
+    let restored = api.ok("GetJob", json!({"name": "db"})).await["job"]["spec"].take();
+    assert_eq!([&restored["priority"], &restored["jobOptions"]["backup"]["keep"]["daily"]], [3, 90]);
+}

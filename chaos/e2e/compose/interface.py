@@ -18,7 +18,9 @@ def help_page(*command: str) -> str:
 
 def describe(name: str, page: str) -> str:
     """The line of a command. A flag is `[SHORT,]LONG[=]`, where `=` means that it takes a value."""
-    flags = [(f"{short}," if short else "") + long + ("=" if value else "") for short, long, value in FLAG.findall(page)]
+    flags = [
+        (f"{short}," if short else "") + long + ("=" if value else "") for short, long, value in FLAG.findall(page)
+    ]
     return f"{name}: {' '.join(flags)}"
 
 

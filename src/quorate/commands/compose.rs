@@ -198,12 +198,20 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
             with_client(global, args, events::run)
         }
         ComposeCommand::Exec(mut args) => {
-            no_meaning::refuse(dry_run, "--dry-run", "the effect of a command cannot be previewed")?;
+            no_meaning::refuse(
+                dry_run,
+                "--dry-run",
+                "the effect of a command cannot be previewed; compose ps shows where it would run",
+            )?;
             args.project = outer.merge(args.project);
             with_client(global, args, exec::run)
         }
         ComposeCommand::Run(mut args) => {
-            no_meaning::refuse(dry_run, "--dry-run", "the effect of a command cannot be previewed")?;
+            no_meaning::refuse(
+                dry_run,
+                "--dry-run",
+                "the effect of a command cannot be previewed; up --dry-run checks its service",
+            )?;
             args.project = outer;
             with_client(global, args, run::run)
         }

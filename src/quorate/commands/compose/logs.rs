@@ -5,9 +5,9 @@ mod session;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_base::Timestamp;
 
-use self::session::{Selection, Session, Until};
+pub(super) use self::session::Until;
+use self::session::{Selection, Session};
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
@@ -72,34 +72,17 @@ pub(super) async fn run(context: &Context, args: LogsArgs) -> Result<(), Failure
     Session::new(&context, &stack, selection).print().await
 }
 
-/// Prints what these services have written within the last `since`, and follows them until they have ended.
+/// Prints what these services have written within the last `since`, and follows them.
 pub(super) async fn follow(
     context: &Context,
     stack: &Stack,
     services: &[String],
     since: Duration,
+    until: Until,
     timestamps: bool,
     no_prefix: bool,
 ) -> Result<(), Failure> {
     let range = Range::default().rest(Some(context.now().saturating_sub(since)));
-    let selection =
-        Selection { services, range, until: Until::AllEnded, timestamps, no_prefix, ..Selection::default() };
+    let selection = Selection { services, range, until, timestamps, no_prefix, ..Selection::default() };
     Session::new(context, stack, selection).print().await
-}
-
-/// Prints the new lines of these services, or of all, also after they were stopped or replaced.
-pub(super) async fn follow_until_cancelled(
-    context: &Context,
-    stack: &Stack,
-    services: &[String],
-    since: Timestamp,
-) -> Result<(), Failure> {
-    let range = Range::default().rest(Some(since));
-    Session::new(
-        context,
-        stack,
-        Selection { services, range, until: Until::Cancelled, ..Selection::default() },
-    )
-    .print()
-    .await
 }

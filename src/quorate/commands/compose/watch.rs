@@ -17,8 +17,9 @@ use tokio::sync::Mutex;
 use self::service::WatchedService;
 use super::deployed::Stack;
 use super::general::ChangeArgs;
+use super::no_meaning;
 use super::up::UpArgs;
-use super::{logs, no_meaning};
+use super::up::attached::show_logs;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -64,18 +65,17 @@ pub(super) struct WatchArgs {
 struct Mode {
     deploys: bool,
     prunes: bool,
-    shows_logs: bool,
 }
 
 pub(super) async fn run(context: &Context, args: WatchArgs) -> Result<(), Failure> {
     let ChangeArgs { project, dry_run } = args.change;
     let up = UpArgs { services: args.services, project, dry_run, ..UpArgs::default() };
-    until_signal(context, up, Mode { deploys: !args.no_up, prunes: args.prune, shows_logs: false }).await
+    until_signal(context, up, Mode { deploys: !args.no_up, prunes: args.prune }).await
 }
 
 /// `up --watch`
 pub(super) async fn up(context: &Context, args: UpArgs) -> Result<(), Failure> {
-    until_signal(context, args, Mode { deploys: true, prunes: true, shows_logs: true }).await
+    until_signal(context, args, Mode { deploys: true, prunes: true }).await
 }
 
 async fn until_signal(context: &Context, up: UpArgs, mode: Mode) -> Result<(), Failure> {
@@ -86,7 +86,7 @@ async fn until_signal(context: &Context, up: UpArgs, mode: Mode) -> Result<(), F
         biased;
         _ = interrupt.recv() => Err(Failure::silent(exit::INTERRUPTED)),
         _ = terminate.recv() => Err(Failure::silent(exit::TERMINATED)),
-        outcome = Box::pin(watch(context, UpArgs { watch: false, detach: true, ..up }, mode)) => outcome,
+        outcome = Box::pin(watch(context, UpArgs { detach: true, ..up }, mode)) => outcome,
     }
 }
 
@@ -123,7 +123,7 @@ async fn watch(context: &Context, up: UpArgs, mode: Mode) -> Result<(), Failure>
         )?);
         names.push(name.clone());
     }
-    let began = context.now();
+    let began = context.clock.monotonic();
     if mode.deploys {
         Box::pin(super::up::run(context, up.clone())).await?;
     }
@@ -138,16 +138,15 @@ async fn watch(context: &Context, up: UpArgs, mode: Mode) -> Result<(), Failure>
     note(context, &format!("watching {}; Ctrl-C leaves the services running", names.join(", ")));
     let deploying = Mutex::new(());
     let logs = async {
-        if mode.shows_logs {
-            Box::pin(logs::follow_until_cancelled(context, &stack, &up.services, began)).await
-        } else {
-            std::future::pending().await
+        if up.watch {
+            Box::pin(show_logs(context, &project, &up, context.clock.monotonic().since(began))).await;
         }
     };
-    tokio::select! {
-        outcome = logs => outcome,
-        _ = join_all(services.into_iter().map(|service| keep_current(context, service, &deploying))) => Ok(()),
-    }
+    tokio::join!(
+        logs,
+        join_all(services.into_iter().map(|service| keep_current(context, service, &deploying)))
+    );
+    Ok(())
 }
 
 /// Never returns.

@@ -8,7 +8,7 @@ use quorate_wire::api::{Job, Task, TaskHealth, TaskState};
 use quorate_wire::common::{Suspension, TaskPort, moment};
 use serde::Serialize;
 
-use super::{service_name, stack_name};
+use super::stack_name;
 use crate::render::words::shortened;
 use crate::render::{job, network, task};
 
@@ -133,11 +133,6 @@ pub(crate) fn narrow(mut task: Task, container: &str) -> Task {
 }
 
 impl Container {
-    /// The main container of a task.
-    pub(crate) fn new(job: &Job, task: Task) -> Self {
-        Self::of_service(job, service_name(job), "", task)
-    }
-
     /// The job has only its latest spec, which says nothing about an outdated task.
     pub(crate) fn of_service(job: &Job, service: &str, guest: &str, task: Task) -> Self {
         let is_outdated =
@@ -291,7 +286,7 @@ pub(super) mod tests {
     use crate::render::task::tests::{NOW, task};
 
     pub(in crate::render) fn container(task: Task) -> Container {
-        Container::new(&service("web", TaskCounts::default()), task)
+        Container::of_service(&service("web", TaskCounts::default()), "web", "", task)
     }
 
     #[test]

@@ -21,7 +21,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When the logs end.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Until {
+pub(crate) enum Until {
     /// With the lines that exist.
     #[default]
     Now,

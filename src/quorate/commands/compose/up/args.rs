@@ -145,7 +145,9 @@ impl UpArgs {
         ] {
             no_meaning::ignore(global, is_given, flag, why);
         }
-        if !self.watch { self.attach.check_meaning(global); }
+        if !self.watch {
+            self.attach.check_meaning(global);
+        }
         Ok(())
     }
 

@@ -192,7 +192,12 @@ async fn supervise(
 }
 
 /// The exit code does not depend on the logs, so a failure to read them is only reported.
-pub(in crate::commands::compose) async fn show_logs(context: &Context, project: &Project, args: &UpArgs, since: Duration) {
+pub(in crate::commands::compose) async fn show_logs(
+    context: &Context,
+    project: &Project,
+    args: &UpArgs,
+    since: Duration,
+) {
     let AttachArgs { shown, hidden, attach_dependencies, timestamps, no_log_prefix, .. } = &args.attach;
     let all = project.services.iter().flat_map(|service| {
         guests(&service.spec).map(|(guest, _)| guest.to_owned()).chain([service.name.clone()])

@@ -147,7 +147,7 @@ mod tests {
             ("a/**/z", "a/b/c/z", "a/bz"),
             ("v?.[0-9]", "vé.1", "v1.x"),
             (r"\[id\]+(x)", "[id]+(x)", "i+(x)"),
-            ("docs !docs/*.md docs/secret.md", "docs/secret.md", "docs/a.md"),
+            ("etc !etc/*.ini etc/secret.ini", "etc/secret.ini", "etc/a.ini"),
         ] {
             let base = Path::new("/p");
             let patterns = Patterns::new(base, &lines.split(' ').collect::<Vec<_>>()).unwrap();

@@ -68,6 +68,7 @@ impl<'a> WatchedService<'a> {
             services: vec![name.to_owned()],
             project: up.project.clone(),
             scale: up.scale.iter().filter(|(service, _)| service == name).cloned().collect(),
+            pull: up.pull,
             detach: true,
             no_deps: true,
             force_recreate: true,
@@ -111,29 +112,44 @@ impl<'a> WatchedService<'a> {
 
     /// Does what is due. A failure is shown and ends nothing, because the next edit may fix it.
     pub(super) async fn reconcile(&mut self, deploying: &Mutex<()>) {
-        if take(&mut self.due.redeploy) {
-            // Concurrent builds would miss each other's cache, and mix their progress.
-            let _turn = deploying.lock().await;
-            let deployed = Box::pin(self.redeploy()).await;
-            self.due.redeploy = self.should_retry(deployed);
-        }
-        if self.rules.iter().any(|watched| !watched.journal.is_empty()) {
-            let synced = Box::pin(self.sync()).await;
-            self.report(synced);
-        }
-        if take(&mut self.due.restart) {
-            let restarted =
-                Box::pin(lifecycle::restart_services(self.context, self.stack, vec![self.name.clone()]))
-                    .await;
-            self.due.restart = self.should_retry(restarted);
+        let has_work =
+            self.due.redeploy || self.due.restart || self.rules.iter().any(|one| !one.journal.is_empty());
+        if has_work {
+            let outcome = Box::pin(self.catch_up(deploying)).await;
+            self.report(outcome);
         }
     }
 
-    fn should_retry(&mut self, outcome: Result<(), Failure>) -> bool {
-        // A conflict means that somebody else has changed the service since, and that must stand.
-        let is_unavailable = outcome.as_ref().is_err_and(|failure| failure.exit == exit::UNAVAILABLE);
-        self.report(outcome);
-        is_unavailable
+    async fn catch_up(&mut self, deploying: &Mutex<()>) -> Result<(), Failure> {
+        // While this fails, everything stays due. An action that was tried is not repeated before the next edit.
+        let mut containers = self.containers().await?;
+        if take(&mut self.due.redeploy) {
+            // Concurrent builds would miss each other's cache, and mix their progress.
+            let _turn = deploying.lock().await;
+            Box::pin(self.redeploy()).await?;
+            containers = self.containers().await?;
+        }
+        self.sync(&containers).await;
+        if take(&mut self.due.restart) {
+            Box::pin(lifecycle::restart_services(self.context, self.stack, vec![self.name.clone()])).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if somebody has removed, stopped or paused the service, which saving a file must not undo.
+    async fn containers(&self) -> Result<Vec<Container>, Failure> {
+        let services = self.stack.services(self.context, std::slice::from_ref(&self.name)).await?;
+        let containers = containers::of_services(self.context, &services).await?;
+        let is_stopped =
+            services.iter().any(|one| matches!(one.job.status(), JobStatus::Stopped | JobStatus::Purging));
+        let is_suspended =
+            |one: &Container| one.state() == State::Paused || one.task.state() == TaskState::Shutdown;
+        if is_stopped || (!containers.is_empty() && containers.iter().all(is_suspended)) {
+            let message =
+                format!("service {} is stopped or paused, so changes wait until it runs", self.name);
+            return Err(Failure::new(exit::CONFLICT, message));
+        }
+        Ok(containers)
     }
 
     fn report(&mut self, outcome: Result<(), Failure>) {
@@ -166,23 +182,20 @@ impl<'a> WatchedService<'a> {
         Ok(())
     }
 
-    async fn sync(&mut self) -> Result<(), Failure> {
-        let mut services = self.stack.services(self.context, std::slice::from_ref(&self.name)).await?;
-        services.retain(|service| service.job.status() != JobStatus::Stopped);
-        for container in containers::of_services(self.context, &services).await? {
+    async fn sync(&mut self, containers: &[Container]) {
+        for container in containers {
             let is_behind =
                 self.rules.iter().any(|watched| !watched.journal.lacking(&container.task.id).is_empty());
             let has_crashed =
                 container.state() == State::Restarting || container.task.state() == TaskState::Failed;
             if is_behind && container.state() == State::Running {
-                let synced = Box::pin(self.sync_replica(&container)).await;
+                let synced = Box::pin(self.sync_replica(container)).await;
                 self.report(synced);
             } else if is_behind && has_crashed {
                 // Only a running container takes files, so the fix for a crash needs a new one.
                 self.due.redeploy |= self.due.has_edits;
             }
         }
-        Ok(())
     }
 
     async fn sync_replica(&mut self, container: &Container) -> Result<(), Failure> {

@@ -78,10 +78,12 @@ impl Tree {
     pub(super) fn scan(&mut self, warn: &dyn Fn(&str)) -> BTreeMap<PathBuf, Change> {
         let mut found = BTreeMap::new();
         let mut queue = vec![self.root.clone()];
+        // If a watched directory vanishes as a whole, it was more likely moved or unmounted than emptied.
+        let was_directory = self.entries.get(&self.root) == Some(&Entry::Directory);
         while let Some(path) = queue.pop() {
             match self.visit(&path, &mut queue) {
                 Ok(entry) => found.extend(entry.map(|entry| (path, entry))),
-                Err(error) if is_gone(&error) => {}
+                Err(error) if is_gone(&error) && !(path == self.root && was_directory) => {}
                 Err(error) => {
                     // What cannot be read must not pass for deleted.
                     let below =
@@ -154,6 +156,7 @@ mod tests {
         assert_eq!(scan(), [(root.join("edited"), Some(Kind::File)), (root.join("removed"), None)]);
 
         fs::rename(&root, directory.path().join("moved")).unwrap();
+        assert_eq!(scan(), []);
         std::os::unix::fs::symlink(&root, &root).unwrap();
         assert_eq!(scan(), []);
     }

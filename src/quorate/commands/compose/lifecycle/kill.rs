@@ -69,6 +69,9 @@ pub(super) async fn run(context: &Context, args: KillArgs) -> Result<(), Failure
         action,
         dry_run: args.change.dry_run,
     };
+    if args.services.is_empty() && selection.all.is_empty() {
+        return request.run_without_services(context).await;
+    }
     let operation = request.carry_out(context).await?;
     if args.services.is_empty() && operation.kind() != StackOperationKind::Signal {
         selection.warn_of_others(context);

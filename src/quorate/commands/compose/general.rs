@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 
 use super::no_meaning;
 use super::project::ProjectArgs;
-use crate::cli::global::Global;
+use crate::cli::global::{Global, Progress};
 use crate::render::style::Color;
 
 #[derive(Debug, Args)]
@@ -31,10 +31,19 @@ enum Ansi {
     Auto,
 }
 
+/// A setting of Docker Compose. A value that only it knows must not fail the command.
+fn from_variable<T: ValueEnum>(name: &str) -> Option<T> {
+    T::from_str(&std::env::var(name).ok()?, false).ok()
+}
+
 impl GeneralArgs {
     /// Applies the flags that every subcommand treats alike.
     pub(super) fn apply(&self, global: &mut Global) {
-        match self.ansi {
+        if global.progress == Progress::Auto {
+            global.progress = from_variable("COMPOSE_PROGRESS").unwrap_or(Progress::Auto);
+        }
+        let default_ansi = from_variable("COMPOSE_ANSI").filter(|_| matches!(global.color, Color::Auto));
+        match self.ansi.or(default_ansi) {
             Some(Ansi::Never) => global.color = Color::Never,
             Some(Ansi::Always) => global.color = Color::Always,
             Some(Ansi::Auto) | None => {}

@@ -54,3 +54,10 @@ def containers(cluster_id: str) -> list[str]:
 def remove_containers(cluster_id: str) -> None:
     if ids := containers(cluster_id):
         subprocess.run(["docker", "rm", "--force", "--volumes", *ids], capture_output=True, timeout=120, check=False)
+
+
+def remove_networks_and_volumes(cluster_id: str) -> None:
+    for kind in ("network", "volume"):
+        listing = ["docker", kind, "ls", "--quiet", "--filter", f"label=quorate.cluster={cluster_id}"]
+        if names := subprocess.check_output(listing, text=True, timeout=120).split():
+            subprocess.run(["docker", kind, "rm", *names], capture_output=True, timeout=120, check=False)

@@ -135,6 +135,7 @@ class LocalCluster(Cluster):
         leftovers.end_process_tasks(self.home)
         if self.uses_docker:
             leftovers.remove_containers(self.id)
+            leftovers.remove_networks_and_volumes(self.id)
         for port in self.ports.values():
             port.close()
 

@@ -2,7 +2,6 @@
 
 import argparse
 import re
-import subprocess
 import time
 from pathlib import Path
 
@@ -291,13 +290,6 @@ STEPS = (
 )
 
 
-def remove_networks_and_volumes(cluster_id: str) -> None:
-    for kind in ("network", "volume"):
-        listing = ["docker", kind, "ls", "--quiet", "--filter", f"label=quorate.cluster={cluster_id}"]
-        if names := subprocess.check_output(listing, text=True, timeout=120).split():
-            subprocess.run(["docker", kind, "rm", *names], capture_output=True, timeout=120, check=False)
-
-
 def run(cluster: LocalCluster, screenshots: Path | None) -> None:
     cluster.run(f"network configure --mode bridge --http-port {cluster.port('gateway', 'http')}")
     cluster.add_agent("n1", runtime="docker")
@@ -318,14 +310,8 @@ def main() -> None:
     parser.add_argument("--screenshots", type=Path, metavar="DIR", help="save each page in light, dark and narrow")
     args = parser.parse_args()
     isolate_network()
-    cluster_id = ""
-    try:
-        with local_cluster(3, {"nodes.lease": "30s"}) as cluster:
-            cluster_id = cluster.id
-            run(cluster, args.screenshots)
-    finally:
-        if cluster_id:
-            remove_networks_and_volumes(cluster_id)
+    with local_cluster(3, {"nodes.lease": "30s"}) as cluster:
+        run(cluster, args.screenshots)
 
 
 if __name__ == "__main__":

@@ -63,6 +63,11 @@ impl<'a> Target<'a> {
         self.chosen.iter().map(|(_, container)| *container)
     }
 
+    /// A target for each of its services.
+    pub(super) fn split(&self) -> impl Iterator<Item = Self> {
+        self.chosen.iter().map(|member| Self { job: self.job, chosen: vec![*member] })
+    }
+
     /// The job's services that were not chosen.
     pub(super) fn others(&self) -> Self {
         let mut others = Self::whole(self.job);

@@ -15,7 +15,7 @@ use quorate_wire::api::{self, ServiceVerdict, StackServiceStatus, lifecycle, sta
 
 use super::{
     selection::Target,
-    survey::{CONTROL_PATIENCE, Next, Survey, has_begun},
+    survey::{CONTROL_PATIENCE, Next, Survey, has_begun, task_failure},
 };
 
 /// How long an operation bears with a stalled service. Room may be about to become free.
@@ -130,13 +130,19 @@ pub(super) fn next(survey: &mut Survey<'_>, step: &IntentStep) -> Next {
     if !has_begun(step) || control_of(survey.view, survey.intent, step).is_some() {
         return Next::begin(Vec::new());
     }
-    let wait = Next::Wait(format!("{} to start", step.service));
+    let verb = if step.action() == IntentAction::Scale { "scale" } else { "start" };
+    let wait = Next::Wait(format!("{} to {verb}", step.service));
     let is_waking = |task: &Task| task.status.state == TaskState::Running && task.is_control_pending();
     // A container that keeps crashing never confirms, and its status then tells why.
     if survey.age() < CONTROL_PATIENCE
         && survey.tasks(step).any(|task| is_waking(task) && !survey.view.is_lost(task))
     {
         return wait;
+    }
+    if let Some(task) = survey.tasks(step).find(|task| is_waking(task) && task.status.is_suspended()) {
+        let kind = if survey.view.is_lost(task) { FailureKind::NodeDown } else { FailureKind::Failed };
+        let what = format!("has not resumed on node {}", survey.node_name(task));
+        return Next::fail(task_failure(step, task, kind, &what));
     }
     let is_patient = survey.age().min(survey.now.since(job.edited_at)) < STALL_PATIENCE;
     let is_follow_up = survey.intent.kind() == IntentKind::Up;

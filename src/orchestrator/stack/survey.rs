@@ -93,7 +93,7 @@ pub(super) fn has_begun(step: &IntentStep) -> bool {
 /// A task of a step as users name it.
 pub(super) fn task_name(step: &IntentStep, task: &Task) -> String {
     let name = format!("{}[{}]", step.name, task.slot);
-    if step.containers.is_empty() { name } else { format!("{} in {name}", step.service) }
+    if step.containers.len() == 1 { format!("{} in {name}", step.service) } else { name }
 }
 
 /// A failure of one task. `what` follows its name.

@@ -27,7 +27,10 @@ impl<'a> Draft<'a> {
             }
             let mut step = self.start_step(&target);
             step.skipped_dependencies = skipped_dependencies(target.job, &targets, no_deps);
-            self.report(&target, step.action() != IntentAction::AwaitStart || self.controls(&step));
+            for one in target.split() {
+                let is_down = step.action() != IntentAction::AwaitStart;
+                self.report(&one, is_down || self.controls(&one.step(step.action(), self.stage)));
+            }
             self.warn_if_paused(&target);
             self.intent.steps.push(step);
         }

@@ -19,8 +19,8 @@ const ENDING_SIGNALS: [&str; 3] = [KILL, "SIGTERM", "SIGINT"];
 impl<'a> Draft<'a> {
     pub(super) fn stop(&mut self, names: &[String]) -> Result<IntentKind, Refusal> {
         let targets = self.services.select(names)?;
-        for target in targets.values() {
-            self.report(target, needs_stop(target.job) && !self.are_stopped(target));
+        for one in targets.values().flat_map(Target::split) {
+            self.report(&one, needs_stop(one.job) && !self.are_stopped(&one));
         }
         self.stop_in_order(targets);
         Ok(IntentKind::Stop)
@@ -46,9 +46,10 @@ impl<'a> Draft<'a> {
     /// Pauses or unpauses.
     pub(super) fn freeze(&mut self, names: &[String], action: IntentAction) -> Result<(), Refusal> {
         for target in self.services.select(names)?.values() {
-            let step = target.step(action, self.stage);
-            self.report(target, self.controls(&step));
-            self.intent.steps.push(step);
+            for one in target.split() {
+                self.report(&one, self.controls(&one.step(action, self.stage)));
+            }
+            self.intent.steps.push(target.step(action, self.stage));
         }
         Ok(())
     }
@@ -120,8 +121,14 @@ impl<'a> Draft<'a> {
     fn stop_now(&mut self, target: &Target<'_>) {
         let mut step = target.step(IntentAction::Stop, self.stage);
         // The job goes with its last running service. Without a task, only the job can record that one is stopped.
-        if self.live_tasks(target).next().is_none() || self.are_stopped(&target.others()) {
+        let has_no_task = self.live_tasks(target).next().is_none();
+        if has_no_task || self.are_stopped(&target.others()) {
             step.containers.clear();
+        }
+        if has_no_task && needs_stop(target.job) {
+            let others = target.others();
+            let warning = |other| format!("service {other} is stopped too: it shares a job without tasks");
+            self.intent.warnings.extend(others.services().map(warning));
         }
         self.intent.steps.push(step);
     }

@@ -44,6 +44,7 @@ def run(root, addresses):
     import calls
     import connect
     import over_http
+    import stacks
     import standard
     import watching
     from api import Manager, leader_of
@@ -60,6 +61,7 @@ def run(root, addresses):
     over_http.check_json(managers, follower)
     over_http.check_grpc_web(follower)
     connect.check(follower.address)
+    stacks.check(follower)
     watching.check_replays(managers)
     watching.check_refusals(follower)
     over_http.check_events(managers)

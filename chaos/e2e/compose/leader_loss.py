@@ -1,11 +1,12 @@
-"""Kills the leader in the middle of each command that operates a stack, and checks what the programs have seen."""
+"""Kills the client, and then the leader, during each operation on a stack, and checks what the programs have seen."""
 
 import json
 import signal
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from subprocess import CompletedProcess
+from typing import Literal
 
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cluster import until
@@ -13,14 +14,14 @@ from e2e.harness.local_cluster import LocalCluster, local_cluster
 
 # Takes its time to stop and to become healthy, so that the leader can be killed meanwhile. It exits on request.
 PROGRAM = """
-trap 'echo $1 stopping >>events; rm $1.ready; sleep 2; echo $1 stopped >>events; exit' TERM
-echo $1 started >>events
+trap 'echo $1 stopping >>events; rm -f $1.ready; sleep 2; echo $1 stopped >>events; exit' TERM
+echo $1 started $RELEASE >>events
 (sleep 2; touch $1.ready) &
 until rm $1.exit 2>/dev/null; do sleep 0.1; done
 exit 7
 """
-# Longer than one attempt to signal a task.
-ABSENCE_SECONDS = 5
+DB_STOPS = ("db stopping", "db stopped")
+APP_STOPS = ("app stopping", "app stopped")
 
 
 class Stack:
@@ -31,20 +32,28 @@ class Stack:
         self.log = cluster.home / "events"
         self.log.touch()
         (cluster.home / "program.sh").write_text(PROGRAM)
-        services = {"db": self.service("db"), "app": self.service("app")}
-        services["app"]["depends_on"] = {"db": {"condition": "service_healthy"}}
-        (cluster.home / "compose.yaml").write_text(json.dumps({"name": "shop", "services": services}))
 
-    def service(self, name: str) -> dict[str, object]:
+    def write_file(self, release: str) -> None:
+        services = {"db": self.service("db", release), "app": self.service("app", release)}
+        services["app"]["depends_on"] = {"db": {"condition": "service_healthy"}}
+        (self.cluster.home / "compose.yaml").write_text(json.dumps({"name": "shop", "services": services}))
+
+    def service(self, name: str, release: str) -> dict[str, object]:
         return {
             "entrypoint": ["sh", "program.sh", name],
             "working_dir": str(self.cluster.home),
+            "environment": {"RELEASE": release},
             "restart": "no",
             "stop_grace_period": "1m",
             "healthcheck": {"test": ["CMD", "test", "-e", f"{name}.ready"], "interval": "1s", "retries": 60},
             "network_mode": "host",
-            # A process has neither a network mode nor an image.
-            "x-quorate": {"runtime": "process", "network": None, "health": {"ignoreImage": None}},
+            "x-quorate": {
+                "runtime": "process",
+                # A process has neither a network mode nor an image.
+                "network": None,
+                "health": {"ignoreImage": None},
+                "update": {"minHealthy": "1s"},
+            },
         }
 
     def events(self) -> list[str]:
@@ -66,49 +75,89 @@ class Stack:
         until("three healthy managers", lambda: self.cluster.attempt("cluster status").returncode == 0)
         return done
 
-    def check(self, line: str, *events: str) -> None:
-        """Kills the leader after the first event."""
-        done = self.across_leader_loss(line, self.events)
-        expect_equal(f"the exit code of {line}, after {done.stderr}", done.returncode, 0)
-        expect_equal(f"the events of {line}", self.events(), list(events))
-        passed(f"{line} across a leader kill")
+    def health(self) -> str:
+        """As the managers report it."""
+        stacks = self.cluster.json("compose ls")["stacks"]
+        return str(stacks[0]["health"]) if stacks else "removed"
 
-    def check_kill(self, when: str, then: Callable[[], object] = lambda: None) -> None:
-        done = self.across_leader_loss("kill db", lambda: True, then)
-        expect_equal(f"the exit code of kill, after {done.stderr}", done.returncode, 0)
-        expect_equal(f"the events of kill, after {done.stderr}", self.events(), [])
-        self.cluster.refused("compose wait db", 137)
-        passed(f"kill {when}")
-        self.cluster.run("compose start --wait")
+
+@dataclass(frozen=True)
+class Operations:
+    """Runs every operation, and kills the `victim` as soon as each has begun."""
+
+    stack: Stack
+    victim: Literal["client", "leader"]
+
+    def interrupt(self, line: str, has_begun: Callable[[], object], then: Callable[[], object] = lambda: None) -> None:
+        if self.victim == "leader":
+            done = self.stack.across_leader_loss(line, has_begun, then)
+            expect_equal(f"the exit code of {line}, after {done.stderr}", done.returncode, 0)
+            return
+        cluster = self.stack.cluster
+        self.stack.log.write_text("")
+        cluster.spawn("client", f"compose {line}")
+        until(f"{line} to begin", has_begun)
+        expect(cluster.processes["client"].poll() is None, f"{line} ended before its client was killed")
+        cluster.kill("client")
+        then()
+
+    def expect_end(self, line: str, health: str, *events: str) -> None:
+        # A client that has survived must not have returned before its work was done.
+        if self.victim == "client":
+            until(f"the events of {line}", lambda: len(self.stack.events()) >= len(events))
+        expect_equal(f"the events of {line}", self.stack.events(), list(events))
+        until(f"the stack to be {health} after {line}", lambda: self.stack.health() == health)
+        expect_equal(f"the events after {line}", self.stack.events(), list(events))
+        passed(f"{line} with its {self.victim} killed")
+
+    def check(self, line: str, health: str, *events: str) -> None:
+        self.interrupt(line, self.stack.events)
+        self.expect_end(line, health, *events)
+
+    def check_kill(self) -> None:
+        """A kill takes no time, so the agent is frozen until the victim is dead."""
+        cluster = self.stack.cluster
+        agent = cluster.processes["n1"]
+        agent.send_signal(signal.SIGSTOP)
+        self.interrupt(
+            "kill",
+            lambda: "JOB_STATUS_STOPPED" in cluster.run("job ls -o json"),
+            lambda: agent.send_signal(signal.SIGCONT),
+        )
+        cluster.refused("compose wait db app", 137)
+        self.expect_end("kill", "stopped")
+        for marker in cluster.home.glob("*.ready"):
+            marker.unlink()
+
+    def run(self) -> None:
+        cluster = self.stack.cluster
+        self.stack.write_file("1")
+        self.check("up", "healthy", "db started 1", "app started 1")
+        self.check("stop", "stopped", *APP_STOPS, *DB_STOPS)
+        self.check("start --wait", "healthy", "db started 1", "app started 1")
+        self.check("restart", "healthy", *DB_STOPS, "db started 1", *APP_STOPS, "app started 1")
+        self.stack.write_file("2")
+        self.check("up", "healthy", *DB_STOPS, "db started 2", *APP_STOPS, "app started 2")
+        self.check("rollback --yes", "healthy", *DB_STOPS, "db started 1", *APP_STOPS, "app started 1")
+        self.check_kill()
+        self.check("scale app=2", "healthy", "db started 1", "app started 1", "app started 1")
+        self.check("rm --force --stop", "removed", *["app stopping"] * 2, *["app stopped"] * 2, *DB_STOPS)
+        cluster.run("compose up")
+        self.check("down", "removed", *APP_STOPS, *DB_STOPS)
+        expect_equal("the remaining jobs", cluster.run("job ls -q"), "")
 
 
 def main() -> None:
     with local_cluster(3, {"nodes.lease": "60s"}) as cluster:
         cluster.add_agent("n1")
         stack = Stack(cluster)
-        cluster.run("compose up")
-        stops = {name: (f"{name} stopping", f"{name} stopped") for name in ("db", "app")}
-        stack.check("stop", *stops["app"], *stops["db"])
-        stack.check("start --wait", "db started", "app started")
-        stack.check("restart", *stops["db"], "db started", *stops["app"], "app started")
+        Operations(stack, "client").run()
+        Operations(stack, "leader").run()
 
+        cluster.run("compose up")
         done = stack.across_leader_loss("wait app", lambda: True, (cluster.home / "app.exit").touch)
         expect_equal(f"the exit code of wait, after {done.stderr}", done.returncode, 7)
-        passed("wait across a leader kill")
-
-        stack.check_kill("during an election")
-
-        agent = cluster.processes["n1"]
-
-        def resume_agent() -> None:
-            time.sleep(ABSENCE_SECONDS)
-            agent.send_signal(signal.SIGCONT)
-
-        agent.send_signal(signal.SIGSTOP)
-        stack.check_kill("while the agent is slow to reconnect", resume_agent)
-
-        stack.check("rm --force --stop", *stops["app"], *stops["db"])
-        expect_equal("the remaining jobs", cluster.run("job ls -q"), "")
+        passed("wait with its leader killed")
 
 
 if __name__ == "__main__":

@@ -170,7 +170,8 @@ where
     }
     let Some(changes) = plan(stack_spec(&part)).await? else { return Ok(None) };
     let keeps_tasks = |change: &StackChange| match change.action() {
-        StackAction::Update => change.plan.as_ref().is_some_and(|plan| plan.replaces == 0 && plan.keeps > 0),
+        // Without a plan the job is not written: only its exited or paused replicas are started.
+        StackAction::Update => change.plan.as_ref().is_none_or(|plan| plan.replaces == 0 && plan.keeps > 0),
         action => action == StackAction::Unchanged,
     };
     let kept = changes.into_iter().filter(|change| change.kind == "job" && keeps_tasks(change));

@@ -61,7 +61,7 @@ impl Canonical<'_> {
             Shape::Named => self.named(node, key)?,
             Shape::Records => self.records(node, key),
             Shape::Pairs => self.pairs(node, key),
-            Shape::Hosts => hosts(node)?,
+            Shape::Hosts => hosts(node, self.report)?,
             Shape::Command if !node.is_list() => {
                 let (words, operator) = scalar::words(&node.scalar()?)?;
                 if let Some(operator) = operator {
@@ -74,8 +74,8 @@ impl Canonical<'_> {
             }
             Shape::Command | Shape::Texts | Shape::Paths => {
                 let mut items = one_or_many(node);
-                if key.in_service() == "dns" {
-                    // As in Compose, a variable that is not set names no server.
+                if matches!(key.in_service(), "dns" | "dns_opt") {
+                    // As in Compose, a variable that is not set names no server or option.
                     items.retain(|item| !item.is_empty());
                 }
                 for item in &mut items {
@@ -157,6 +157,8 @@ impl Canonical<'_> {
             for item in one_or_many(node) {
                 match item.scalar().as_deref().map(|text| (text, text.split_once('='))) {
                     Ok((_, Some((name, value)))) => *pairs.slot(name) = item.with(value),
+                    // What `${VARIABLE:+NAME=VALUE}` leaves of a label that is switched off.
+                    Ok(("", None)) if key.in_service() == "labels" => {}
                     Ok((name, None)) => *pairs.slot(name) = item.with(Value::Null),
                     Err(_) => self.report.error(&item, "expected NAME=VALUE: quote it if it has \": \""),
                 }
@@ -215,20 +217,29 @@ fn one_or_many(node: &Node) -> Vec<Node> {
     vec![Node { tag: Tag::Merge, ..node.clone() }]
 }
 
-fn hosts(node: &mut Node) -> Result<(), String> {
-    let entry = |at: &Node, host: &str, address: &str| {
-        at.with(format!("{host}={}", address.trim_matches(['[', ']'])))
-    };
+fn hosts(node: &mut Node, report: &mut Report) -> Result<(), String> {
     let mut entries = Vec::new();
+    // The engine copies the names into a line of /etc/hosts, so several may be separated by spaces.
+    let mut add = |at: &Node, names: &str, address: &str| {
+        for name in names.trim().split(' ') {
+            let entry = at.with(format!("{name}={}", address.trim_matches(['[', ']'])));
+            // Names and addresses multiply.
+            if !report.afford(at, entry.weight()) {
+                return Err("too many hosts".to_owned());
+            }
+            entries.push(entry);
+        }
+        Ok(())
+    };
     for (host, addresses) in node.entries() {
         for address in one_or_many(addresses) {
-            entries.push(entry(&address, host, &address.scalar()?));
+            add(&address, host, &address.scalar()?)?;
         }
     }
     for item in if node.is_map() { Vec::new() } else { one_or_many(node) } {
         let (host, addresses) =
             item.text().split_once(['=', ':']).ok_or("expected entries such as db=192.0.2.10")?;
-        entries.extend(addresses.split(',').map(|address| entry(&item, host, address)));
+        addresses.split(',').try_for_each(|address| add(&item, host, address))?;
     }
     node.value = Value::List(entries);
     Ok(())

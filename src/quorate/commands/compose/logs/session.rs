@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_base::Timestamp;
-use quorate_wire::api::{Job, ReadLogsRequest, TaskCounts};
+use quorate_wire::api::{Job, JobStatus, ReadLogsRequest, TaskCounts};
 
 use crate::cli::context::Context;
 use crate::cli::exit;
@@ -122,8 +122,9 @@ impl<'a> Session<'a> {
         let mut logs = Vec::new();
         for (label, job, container) in all {
             let opened_for = (job.etag.clone(), job.counts);
+            let is_ending = matches!(job.status(), JobStatus::Stopped | JobStatus::Purging);
             let (color, resume_at) = match self.sources.get(&label) {
-                Some(known) if known.is_open || known.opened_for == opened_for => continue,
+                Some(known) if known.is_open || is_ending || known.opened_for == opened_for => continue,
                 Some(known) => (known.color, known.resume_at),
                 None => {
                     // What the tail leaves out must not appear when the log is opened again.

@@ -31,7 +31,7 @@ use crate::keys::{self, Shape, Support};
 use crate::load::Model;
 use crate::report::Report;
 use crate::tree::{Node, Value};
-use crate::{Cluster, Edition, Form, Options, Project, job_name, names};
+use crate::{Cluster, Edition, Form, Options, Project, Service, job_name, names};
 
 /// The paths that every node has, on a network file system.
 const SHARED_PATHS: &str = "sharedPaths";
@@ -45,6 +45,8 @@ struct Context<'a> {
     model: &'a Model,
     files: &'a Files,
     cluster: &'a Cluster,
+    /// The result of an earlier conversion of the same model.
+    earlier: &'a [Service],
     report: &'a mut Report,
     project: Project,
     uses: Uses<'a>,
@@ -125,6 +127,7 @@ pub(crate) fn project(
     options: &Options,
     files: &Files,
     cluster: &Cluster,
+    earlier: &[Service],
     report: &mut Report,
 ) -> Project {
     report_unsupported(&model.visible(), "", report);
@@ -147,6 +150,7 @@ pub(crate) fn project(
         model,
         files,
         cluster,
+        earlier,
         report,
         project,
         uses: Uses::of(model),

@@ -167,9 +167,10 @@ impl std::fmt::Debug for Input {
 }
 
 impl Input {
-    fn convert(self: &Arc<Self>, cluster: &Cluster) -> Result<Project, Problems> {
+    fn convert(self: &Arc<Self>, cluster: &Cluster, earlier: &[Service]) -> Result<Project, Problems> {
         let mut report = self.report.clone();
-        let project = convert::project(&self.model, &self.options, &self.files, cluster, &mut report);
+        let project =
+            convert::project(&self.model, &self.options, &self.files, cluster, earlier, &mut report);
         Ok(Project {
             diagnostics: report.finish(self.options.strict)?,
             input: Some(Arc::clone(self)),
@@ -198,7 +199,7 @@ impl Project {
         report.check()?;
         let widened =
             Input { model, options: input.options.clone(), files: Arc::clone(&input.files), report };
-        Arc::new(widened).convert(&Cluster::default()).map(Some)
+        Arc::new(widened).convert(&Cluster::default(), &[]).map(Some)
     }
 
     /// Converts the project again, for a particular cluster. Changes to `self` are not carried over.
@@ -206,7 +207,7 @@ impl Project {
     /// # Errors
     /// As [`load()`].
     pub fn for_cluster(&self, cluster: &Cluster) -> Result<Self, Problems> {
-        self.input.as_ref().map_or_else(|| Ok(self.clone()), |input| input.convert(cluster))
+        self.input.as_ref().map_or_else(|| Ok(self.clone()), |input| input.convert(cluster, &self.services))
     }
 }
 
@@ -214,5 +215,5 @@ fn run(options: &Options, given: Option<Source>, files: Files) -> Result<Project
     let mut report = Report::default();
     let model = load::model(options, given, &files, &mut report)?;
     Arc::new(Input { model, options: options.clone(), files: Arc::new(files), report })
-        .convert(&Cluster::default())
+        .convert(&Cluster::default(), &[])
 }

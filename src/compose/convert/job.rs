@@ -190,8 +190,13 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
 fn validate(cx: &mut Context<'_>, name: &str, document: &Document) {
     let source = Source { name: name.to_owned(), text: document.text.clone(), format: Format::Yaml };
     let options = LoadOptions { namespace: Some(cx.project.namespace.clone()), ..LoadOptions::default() };
-    match load_sources([Ok(source)], &options) {
-        Ok(files) => cx.project.services.extend(files.jobs.into_iter().map(|loaded| Service {
+    // Parsing is most of the cost of a conversion, and most jobs are the same on every cluster.
+    let jobs = match cx.earlier.iter().find(|one| one.name == name && one.document.text == document.text) {
+        Some(same) => Ok(vec![same.loaded.clone()]),
+        None => load_sources([Ok(source)], &options).map(|files| files.jobs),
+    };
+    match jobs {
+        Ok(jobs) => cx.project.services.extend(jobs.into_iter().map(|loaded| Service {
             name: name.to_owned(),
             spec: loaded.spec.clone(),
             may_exit: !loaded.spec.kind.is_batch() && loaded.spec.restart.condition != RestartCondition::Any,

@@ -40,7 +40,8 @@ pub(super) async fn run(context: &Context, args: WaitArgs) -> Result<(), Failure
     selection.require_deployed()?;
     let Selection { stack, chosen, .. } = selection;
     let mut all: Vec<Watched> = chosen
-        .into_iter()
+        .iter()
+        .cloned()
         .map(|service| Watched {
             container: service.container,
             ..Watched::new(service.job, Since::LastStart)
@@ -58,8 +59,16 @@ pub(super) async fn run(context: &Context, args: WaitArgs) -> Result<(), Failure
         ));
     }
     let seen: Vec<&Exit> = all.iter().flat_map(|watched| watched.exits.seen()).collect();
-    for Exit { task: one, code } in &seen {
-        let name = task::name(one);
+    let by_service = chosen
+        .iter()
+        .zip(&all)
+        .flat_map(|(service, watched)| watched.exits.seen().map(move |exit| (service, exit)));
+    for (service, Exit { task: one, code }) in by_service {
+        let name = if service.container.is_empty() {
+            task::name(one)
+        } else {
+            format!("{} in {}", service.name, task::name(one))
+        };
         if context.json() {
             context.printer.document(&json!({"task": one.id, "name": name, "exitCode": code}))?;
         } else if let Some(code) = code.filter(|_| !context.names_only()) {

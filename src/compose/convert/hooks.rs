@@ -134,8 +134,12 @@ fn remove_tmpfs(container: &mut Node, job: &Node) {
             .entry(mount.at("volume").text())
             .is_some_and(|volume| volume.at("type").text() == "tmpfs")
     };
-    let targets: Vec<&str> =
+    let mut targets: Vec<&str> =
         job.at("mounts").items().iter().filter(is_tmpfs).map(|mount| mount.at("target").text()).collect();
+    // A read-only copy of the project's files only has the form of a tmpfs.
+    for copied in job.at("mountOptions").items().iter().filter(|options| options.get("files").is_some()) {
+        targets.retain(|target| *target != copied.at("target").text());
+    }
     for field in ["mounts", "mountOptions"] {
         if let Some(list) = container.entry_mut(field) {
             list.retain(&|_, entry| !targets.contains(&entry.at("target").text()));

@@ -58,3 +58,13 @@ fn the_previous_edition_has_only_the_first_stop_command() {
     let previous = hooked.for_cluster(&Cluster { edition: Edition::Previous, ..Cluster::default() }).unwrap();
     assert_eq!(previous.services[0].spec.containers, plain.services[0].spec.containers);
 }
+
+#[test]
+fn a_pre_start_container_has_the_projects_files() {
+    let directory = tempfile::tempdir().unwrap();
+    super::write(&directory.path().join("init.sh"), "true");
+    let text = "{name: shop, services: {web: {image: a, volumes: ['./init.sh:/init.sh:ro'], pre_start: [{command: /init.sh}]}}}";
+    let project = crate::load_text("compose.yaml", text, &super::options(directory.path())).unwrap();
+    let hook = &project.services[0].spec.containers["web-pre-start-1"];
+    assert_eq!(hook.options.mount_options[0].files.as_ref().unwrap().source, "./init.sh");
+}

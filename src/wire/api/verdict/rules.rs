@@ -1,7 +1,7 @@
 //! The verdict on one job, apart from the fate of its dependencies.
 
 use super::{
-    Finding, reason,
+    Finding, hooks, reason,
     replicas::{Replicas, crashes, is_restarting},
     words::{self, describe_task, explained},
 };
@@ -142,8 +142,9 @@ fn broken(replicas: &Replicas<'_>) -> Option<Finding> {
     if let Some(task) = replicas.current().find(|task| task.health() == TaskHealth::Unhealthy) {
         return Some(of_task(Failed, reason::UNHEALTHY, task));
     }
+    let is_retrying = |task: &Task| is_restarting(task) || hooks::failure(task).is_some();
     let looping =
-        replicas.current().find(|task| is_restarting(task) && replicas.is_looping(task, crashes(task)));
+        replicas.current().find(|task| is_retrying(task) && replicas.is_looping(task, crashes(task)));
     let failing = || replicas.last_failure().filter(|task| replicas.has_failed_too_often(task));
     if let Some(task) = looping.or_else(failing) {
         return Some(of_task(Failed, reason::CRASH_LOOP, task));

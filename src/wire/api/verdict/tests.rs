@@ -90,3 +90,20 @@ fn a_guest_that_has_ended_is_not_awaited() {
         assert_eq!(verdicts(2, |_, task| task.containers[0].state = state.into()), expected);
     }
 }
+
+#[test]
+fn a_pre_start_hook_that_keeps_failing_fails_its_service() {
+    let seen = verdicts(60, |_, task| {
+        let name = "vpn-pre-start-1".into();
+        task.containers.push(ContainerStatus {
+            name,
+            hook: "prestart".into(),
+            exit_code: Some(1),
+            ..Default::default()
+        });
+        task.set_state(TaskState::Starting);
+        task.restarts = 7;
+        task.state_time = Some(timestamp(second(59)));
+    });
+    assert!(seen.ends_with("vpn Failed"), "{seen}");
+}

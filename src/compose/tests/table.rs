@@ -33,7 +33,7 @@ fn every_honoured_key_changes_the_result() {
     let convert = |model: &Model| {
         let mut report = Report::default();
         let project =
-            crate::convert::project(model, &options, &files, &crate::Cluster::default(), &mut report);
+            crate::convert::project(model, &options, &files, &crate::Cluster::default(), &[], &mut report);
         describe(&report.finish(false).map(|diagnostics| Project { diagnostics, ..project }))
     };
     let model = load::model(&options, None, &files, &mut Report::default()).unwrap();

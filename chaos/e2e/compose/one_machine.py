@@ -131,7 +131,9 @@ def check_traefik() -> None:
         " --entrypoints.web.address=:80 --providers.docker.exposedbydefault=false"
     )
     proxy = service(command, ports=["80:80"], volumes=with_socket("traefik"))
-    project = Project("sites", proxy=pinned("m1", proxy), near=pinned("m1", site("near")), far=pinned("n1", site("far")))
+    project = Project(
+        "sites", proxy=pinned("m1", proxy), near=pinned("m1", site("near")), far=pinned("n1", site("far"))
+    )
     project.compose("up")
     until("both sites", lambda: all(response(h, s) == "200" for h in HOSTS for s in ("near.test", "far.test")))
     expect("site-undiscovered" not in project.status(), "the status reports a site that responds")

@@ -28,7 +28,7 @@ pub(super) fn groups(stack: &Stack<'_>) -> Vec<Condition> {
                 format!("{name} runs on {}, but shares a machine with services on {}", node.name, home.name);
             let remedy = match member.obstacle(home) {
                 Some(what) => format!("make {what} and theirs allow one node, or give {name} {OPT_OUT}"),
-                None => format!("it moves there once {} has room for it", home.name),
+                None => format!("it moves as soon as it can start on {}", home.name),
             };
             conditions.push(
                 Condition::new(Severity::Degraded, "runs-apart", service.subject(), message, remedy)

@@ -35,7 +35,7 @@ def a_taken_port_shows_everywhere(cluster: LocalCluster, receiver: Receiver, por
     for command in ("compose ps", "compose ls", "status"):
         cluster.refused(command, 0, "down", problem)
     shown = {
-        cluster.refused(f"status shop --managers {cluster.address(name)} --consistency stale", 4, problem)
+        cluster.refused(f"status shop --manager {cluster.address(name)} --consistency stale", 4, problem)
         for name in cluster.managers
     }
     expect(len(shown) == 1, f"the managers disagree: {shown}")

@@ -239,7 +239,7 @@ def a_stopped_service_is_a_condition_until_it_is_started(_: LocalCluster, tab: T
     tab.look("stack-conditions")
     for path in ("", "stacks"):
         tab.go(path)
-        tab.sees("degraded", "service web: it is stopped")
+        tab.sees("down", "service web: it is stopped")
     tab.look("stacks")
     tab.go(STACK)
     act_on_web(tab, "Start")

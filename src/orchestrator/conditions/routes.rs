@@ -44,8 +44,7 @@ pub(super) fn unserved(stack: &Stack<'_>, service: &Service<'_>, subject: &str) 
         _ if is_starting(service) => return None,
         _ if service.status.counts.is_none_or(|counts| counts.desired == 0) => {
             let remedy = format!("give it one: {}", stack.compose(&format!("scale {name}=1")));
-            let condition = down("no-replicas", &format!("service {name} has no replicas"), remedy);
-            Condition { severity: Severity::Degraded, ..condition }.quiet()
+            down("no-replicas", &format!("service {name} has no replicas"), remedy).quiet()
         }
         ServiceVerdict::Completed => {
             let remedy =

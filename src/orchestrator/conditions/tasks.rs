@@ -7,7 +7,7 @@ use quorate_state::{
 };
 use quorate_wire::api::{ServiceVerdict, verdict::reason};
 
-use super::{Condition, Service, Severity, Stack, deployments};
+use super::{Condition, Service, Severity, Stack, deployments, ports::published_port};
 
 pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
     if stack.is_stopped() {
@@ -36,9 +36,14 @@ pub(super) fn is_starting(service: &Service<'_>) -> bool {
         && !has_lost_tasks
 }
 
+fn has_visitors(service: &Service<'_>) -> bool {
+    !service.spec.job_options.routes.is_empty() || published_port(service).is_some()
+}
+
 fn suspension(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {
     let (severity, state, verb) = match service.status.verdict() {
         ServiceVerdict::Paused => (Severity::Warning, "paused", "unpause"),
+        ServiceVerdict::Stopped if has_visitors(service) => (Severity::Down, "stopped", "start"),
         ServiceVerdict::Stopped if !service.spec.kind.is_batch() => (Severity::Degraded, "stopped", "start"),
         _ => return None,
     };

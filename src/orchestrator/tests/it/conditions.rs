@@ -165,6 +165,17 @@ fn a_server_that_exits_with_0_leaves_a_dead_site() {
 }
 
 #[test]
+fn a_stopped_worker_degrades_its_stack_and_a_stopped_site_takes_it_down() {
+    for (stopped, expected) in [("worker", "Degraded tasks/stopped"), ("web", "Down tasks/stopped")] {
+        let mut s = site(|_| {});
+        s.run(apply(in_shop(lab::spec("worker", JobKind::Service { replicas: 1 }).unwrap())), 20);
+        s.cluster.delete(stopped, false);
+        s.wait(20);
+        assert_eq!(summary(&s.cluster), expected);
+    }
+}
+
+#[test]
 fn a_route_needs_its_authentication_service() {
     let s = site(|route| {
         route.rules.push(Default::default());

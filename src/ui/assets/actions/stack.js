@@ -92,7 +92,7 @@ export const rollBack = ({ namespace, name }, number) =>
     return {
       title: `Roll back ${shortName(stack)}`,
       body: loaded(plan, ({ changes = [], warnings = [] }) => [
-        h("p", {}, `Restores revision ${restored}, as a new revision. Volumes keep their present data.`),
+        h("p", {}, `Restores revision ${restored}, as a new revision.`),
         warnings.map((warning) => notice("warn", warning)),
         stackPlanView(changes.filter((change) => word(change.action) !== "unchanged")),
       ]),

@@ -106,6 +106,11 @@ fn held_deployment(replicas: &Replicas<'_>) -> Option<Finding> {
     let deployment = replicas.job.deployment.as_ref().filter(|_| !replicas.job.converged)?;
     let job = replicas.job_key();
     let (verdict, reason, state, remedy) = match deployment.status() {
+        DeploymentStatus::Failed if deployment.previous_version > 0 => {
+            let remedy =
+                "deploy a fix, go back with quorate compose rollback, or retry: quorate deployment resume";
+            (Failed, reason::DEPLOYMENT_FAILED, "failed", remedy)
+        }
         DeploymentStatus::Failed => (
             Failed,
             reason::DEPLOYMENT_FAILED,

@@ -54,9 +54,11 @@ async fn an_expired_certificate_in_a_secret_takes_its_site_down() {
     admin.ok("ApplyStack", request).await;
 
     let status = admin.ok("GetStack", json!({"name": "shop"})).await["stack"].take();
-    assert_eq!(status["health"], "STACK_HEALTH_DOWN");
-    assert_eq!(status["conditions"][0]["reason"], "expired");
-    assert_eq!(status["conditions"][0]["blocking"], true);
+    let conditions = status["conditions"].as_array().unwrap();
+    let certificate = conditions.iter().find(|one| one["kind"] == "certificate").unwrap();
+    assert_eq!(certificate["severity"], "CONDITION_SEVERITY_DOWN");
+    assert_eq!(certificate["reason"], "expired");
+    assert_eq!(certificate["blocking"], true);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

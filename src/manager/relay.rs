@@ -11,6 +11,7 @@ mod exec;
 mod follow;
 mod forward;
 mod inspect;
+mod local_images;
 pub(crate) mod locate;
 mod logs;
 mod merge;

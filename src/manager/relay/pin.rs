@@ -178,8 +178,8 @@ impl Relays {
         lookups
     }
 
-    /// Checks that a node has a container's image, or that its registry does. Uploads and images that are never pulled pass,
-    /// and so does any image while no node can be asked.
+    /// Checks that a node has a container's image, or that its registry does. Uploads pass, and so does any image
+    /// while no node can be asked.
     pub(crate) async fn check_image(
         &self,
         view: &State,
@@ -187,13 +187,20 @@ impl Relays {
         container: &ContainerSpec,
     ) -> Result<(), String> {
         let image = container.pinned_image();
-        let is_pulled = container.runtime == RuntimeKind::Docker
-            && container.pull != ImagePull::Never
-            && !image.starts_with(PREFIX);
+        let is_checked = container.runtime == RuntimeKind::Docker && !image.starts_with(PREFIX);
         let has_copy =
             copies::of(view, &spec.namespace, container).any(|copy| copies::holder(view, copy).is_some());
-        if !is_pulled || has_copy {
+        if !is_checked || has_copy {
             return Ok(());
+        }
+        if container.pull == ImagePull::Never {
+            let nodes = candidates(view, &ResolveOrder::default(), &spec.placement);
+            let is_gone = self.is_on_no_node(&nodes, spec, &image).await;
+            return if is_gone {
+                Err("no node has it, and its pull policy is never".to_owned())
+            } else {
+                Ok(())
+            };
         }
         let login = keys::registry_login(&self.core, view, (&spec.namespace, container), None);
         let order = ResolveOrder {

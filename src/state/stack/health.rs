@@ -59,22 +59,24 @@ fn has_worked(state: &State, job: &Job, spec: &JobSpec) -> bool {
         return spec.is_template() || (runs_it(job.version) && has_completed);
     }
     let is_deployed = runs_it(job.version) && job.status == JobStatus::Active;
-    // A change of one service can break another, whose own version was stable.
+    if is_deployed && has_exited(state, job) {
+        return true;
+    }
+    // A spec that was once stable can fail when it is deployed again, or when another service changes.
+    let has_failed = state.deployment(job).is_some_and(|latest| latest.status() == DeploymentStatus::Failed);
     let crash_loops =
         || state.tasks_of(job.id).any(|task| task.is_live() && task.tracking.is_crash_looping());
-    if is_deployed && crash_loops() {
+    if is_deployed && (has_failed || crash_loops()) {
         return false;
     }
     let was_stable = job.history.iter().any(|info| info.stable && runs_it(info.version));
-    was_stable || (is_deployed && (is_ready_without_failures(state, job) || has_exited(state, job)))
+    was_stable || (is_deployed && is_ready_without_failures(state, job))
 }
 
 /// A version becomes stable only some time after its tasks are ready, and `up` may return before that.
 fn is_ready_without_failures(state: &State, job: &Job) -> bool {
-    let has_failures = state.deployment(job).is_some_and(|deployment| {
-        let has_failed_slot = deployment.progress.as_ref().is_some_and(|progress| progress.failed > 0);
-        has_failed_slot || deployment.status() == DeploymentStatus::Failed
-    });
+    let progress = state.deployment(job).and_then(|deployment| deployment.progress.as_ref());
+    let has_failures = progress.is_some_and(|progress| progress.failed > 0);
     let desired = state.desired_count(job) as usize;
     let is_ready = |task: &Task| job.is_current(task.version) && state.is_ready(task);
     !has_failures && state.count_slots(job, desired, is_ready) == desired

@@ -1,0 +1,56 @@
+//! Looks for an image that is never pulled. A lookup would ask its registry, so the nodes prepare a bare task instead.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, future::select_ok};
+use quorate_model::{ContainerSpec, ImagePull, JobSpec, JobVersion, Node, Slot};
+use quorate_wire::agent::{CopyProgress, PullPurpose};
+
+use super::{
+    Relays,
+    copies::{Copies, Progress},
+    pull::Upcoming,
+};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// With more nodes than this, none is asked, and a missing image fails its deployment instead.
+const MAX_NODES: usize = 64;
+
+impl Relays {
+    /// Whether each of `nodes` reports that it lacks the image. One that cannot tell may have it.
+    pub(super) async fn is_on_no_node(&self, nodes: &[&Node], spec: &JobSpec, image: &str) -> bool {
+        let can_ask_all =
+            (1..=MAX_NODES).contains(&nodes.len()) && nodes.iter().all(|node| node.facts.prepares());
+        if !can_ask_all {
+            return false;
+        }
+        let container = ContainerSpec {
+            image: Some(image.to_owned()),
+            pull: ImagePull::Never,
+            ..ContainerSpec::default()
+        };
+        let bare = JobSpec {
+            containers: [(spec.name.clone(), Box::new(container))].into(),
+            ports: Default::default(),
+            volumes: Default::default(),
+            task_options: Default::default(),
+            job_options: Default::default(),
+            ..spec.clone()
+        };
+        let task = Upcoming { spec: Arc::new(bare), version: JobVersion(1), slot: Slot(0) };
+        let copies = Copies { core: self.core.clone(), dispatcher: self.dispatcher.clone() };
+        let mut asked = Vec::new();
+        for node in nodes {
+            asked.push(may_have(&copies, node, &task).boxed());
+        }
+        let first = tokio::time::timeout(self.core.at_most(TIMEOUT), select_ok(asked)).await;
+        matches!(first, Ok(Err(())))
+    }
+}
+
+async fn may_have(copies: &Copies, node: &Node, task: &Upcoming) -> Result<(), ()> {
+    let progress = Progress::new(CopyProgress::default());
+    let result = copies.pull(node, task, PullPurpose::Run, &progress).await;
+    let is_missing = result.is_ok_and(|result| result.pull_failure.is_some_and(|failure| failure.permanent));
+    if is_missing { Err(()) } else { Ok(()) }
+}

@@ -10,14 +10,15 @@ use quorate_wire::api::{ServiceVerdict, verdict::reason};
 use super::{Condition, Service, Severity, Stack, deployments, ports::published_port};
 
 pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
+    let unconfirmed = stack.services.iter().filter_map(unconfirmed_stop);
     if stack.is_stopped() {
-        return Vec::new();
+        return unconfirmed.collect();
     }
     let condition = |service: &Service<'_>| {
         let found = suspension(stack, service).or_else(|| failed_run(stack, service));
         Some(found.or_else(|| shortage(stack, service))?.of(service))
     };
-    stack.services_and_guests().filter_map(condition).collect()
+    stack.services_and_guests().filter_map(condition).chain(unconfirmed).collect()
 }
 
 /// How bad it is that a service has a problem.
@@ -49,6 +50,22 @@ fn suspension(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {
     };
     let remedy = format!("resume it: {}", stack.compose(&format!("{verb} {}", service.name)));
     Some(Condition::new(severity, state, service.subject(), format!("it is {state}"), remedy).quiet())
+}
+
+fn unconfirmed_stop(service: &Service<'_>) -> Option<Condition> {
+    let status = service.status;
+    let may_still_run = status.verdict() == ServiceVerdict::Stopped && status.reason == reason::NODE_DOWN;
+    may_still_run.then(|| {
+        Condition::new(
+            Severity::Warning,
+            reason::NODE_DOWN,
+            service.subject(),
+            &status.message,
+            &status.remedy,
+        )
+        .of(service)
+        .needs(Permission::ReadTask)
+    })
 }
 
 fn failed_run(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {

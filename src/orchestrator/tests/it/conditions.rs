@@ -112,6 +112,9 @@ fn a_service_is_degraded_while_a_replica_serves_and_down_without_one() {
     s.cluster.judge(NodeId(0), NodeStatus::Down);
     s.wait(1);
     assert!(summary(&s.cluster).starts_with("Down tasks/"));
+    s.cluster.delete("web", false);
+    s.wait(1);
+    assert_eq!(summary(&s.cluster), "Stopped tasks/node-down", "its container may still run");
 }
 
 #[test]

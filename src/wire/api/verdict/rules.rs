@@ -61,8 +61,16 @@ fn inactive(replicas: &Replicas<'_>) -> Option<Finding> {
         JobStatus::Failed => exited(replicas),
         JobStatus::Purging => Finding::new(Progressing, "being removed"),
         JobStatus::Stopped if !replicas.job.settled => Finding::new(Progressing, "stopping"),
-        JobStatus::Stopped => Finding::new(Stopped, "stopped"),
+        JobStatus::Stopped => stopped(replicas),
     })
+}
+
+/// A node that is only cut off keeps its containers running.
+fn stopped(replicas: &Replicas<'_>) -> Finding {
+    let Some(task) = replicas.unknown() else { return Finding::new(Stopped, "stopped") };
+    let message = format!("stopped, but it may still run: {}", describe_task(task));
+    let remedy = format!("bring the node back or switch it off; see quorate node inspect {}", task.node);
+    Finding::new(Stopped, message).because(reason::NODE_DOWN, remedy).shown_by(&task.id)
 }
 
 fn suspended(replicas: &Replicas<'_>) -> Option<Finding> {

@@ -1,7 +1,7 @@
 //! Counts how far a deployment has come.
 
 use quorate_model::{Task, TaskState, explain::abbreviate};
-use quorate_state::pb::DeploymentProgress;
+use quorate_state::pb::{DeploymentProgress, SlotAction};
 
 use super::{
     Context,
@@ -61,7 +61,9 @@ pub(super) fn all_replicas_done(
         if !replica.is_updated(context) {
             return false;
         }
-        let has_exited = may_exit && replica.primary.status.state == TaskState::Complete;
+        // A run from before a stop does not count: ending the deployment would cancel its replacement.
+        let runs_again = replica.planned_action() == Some(SlotAction::Refill);
+        let has_exited = may_exit && replica.primary.status.state == TaskState::Complete && !runs_again;
         let is_tolerated = || tolerates_failures && replica.failure(context).is_some();
         replica.is_healthy(context) || replica.is_excused(context) || has_exited || is_tolerated()
     };

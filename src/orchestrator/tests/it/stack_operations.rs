@@ -489,3 +489,15 @@ fn the_records_of_a_stack_are_bounded_and_outlive_it() {
     assert_eq!(shop.0.lab.state.jobs().count(), 0);
     assert_eq!(shop.0.lab.state.count::<pb::StackIntent>(), 32);
 }
+
+#[test]
+fn a_service_that_had_exited_before_its_stop_runs_again() {
+    let mut spec = service("seed", 1, &[]);
+    spec.restart.condition = RestartCondition::Never;
+    let mut shop = Shop::of([spec]);
+    let first = shop.tasks("seed")[0].id;
+    shop.0.end(first, TaskState::Complete);
+    shop.succeed(Verb::Stop, &[]);
+    shop.succeed(START, &[]);
+    assert_eq!(shop.0.count(shop.id("seed"), TaskState::Running), 1);
+}

@@ -136,7 +136,9 @@ pub(super) async fn revoke(
     let holder = match &found[..] {
         [one] => one,
         [] => {
-            return Err(Failure::new(exit::NOT_FOUND, format!("there is no certificate {given:?}")).hint(hint));
+            return Err(
+                Failure::new(exit::NOT_FOUND, format!("there is no certificate {given:?}")).hint(hint)
+            );
         }
         _ => {
             return Err(Failure::new(

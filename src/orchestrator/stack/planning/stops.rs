@@ -12,6 +12,7 @@ use quorate_wire::api::{self, lifecycle};
 
 use super::{Deletions, Draft};
 use crate::stack::selection::{REMOVE_GUEST, Refusal, Target, Targets, service_name};
+use crate::stack::survey::has_begun;
 
 /// After these signals, services stay stopped. Any other is only delivered.
 const ENDING_SIGNALS: [&str; 3] = [KILL, "SIGTERM", "SIGINT"];
@@ -23,7 +24,17 @@ impl<'a> Draft<'a> {
             self.report(&one, needs_stop(one.job) && !self.are_stopped(&one));
         }
         self.stop_in_order(targets);
+        self.warn_of_cancelled_deletions();
         Ok(IntentKind::Stop)
+    }
+
+    fn warn_of_cancelled_deletions(&mut self) {
+        let running = self.view.running_intents_of(self.namespace.as_str(), &self.intent.stack);
+        for step in running.filter(|intent| intent.whole_stack).flat_map(|intent| &intent.steps) {
+            if step.action() == IntentAction::DeleteVolume && !has_begun(step) {
+                self.intent.warnings.push(format!("this calls off the deletion of volume {}", step.name));
+            }
+        }
     }
 
     pub(super) fn kill(&mut self, names: &[String], signal: &str) -> Result<IntentKind, Refusal> {

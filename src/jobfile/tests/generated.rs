@@ -77,6 +77,8 @@ pub(super) fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         json!({"standby": {"maxAge": "1h"}, "onNodeLoss": {"singleInstance": true}}),
         json!({"type": "batch", "restart": "never", "oneOff": {"job": "y"}}),
         json!({"type": "batch", "restart": "never", "oneOff": {"job": "y", "attach": true}}),
+        json!({"stack": "x"}),
+        json!({"volumes": {}, "containers": {"x": {"image": "a", "postStart": [{"exec": "a"}], "stop": {"hooks": [{"exec": "a"}]}}}}),
     ];
     let routed = [
         json!({"allow": ["::1"]}),

@@ -60,7 +60,8 @@ fn announce(s: &mut Scenario, node: u32, warnings: &[&str]) {
 
 /// Two nodes, and a site with the ingress port 8080.
 fn site(edit: impl FnOnce(&mut Route)) -> Scenario {
-    let mut s = Scenario::new(2, in_shop(service(0)));
+    // Only a job that is created after the overlay joins it.
+    let mut s = Scenario::new(2, lab::spec("earlier", JobKind::Service { replicas: 0 }).unwrap());
     let mut settings = s.cluster.lab.state.network_settings().clone();
     settings.mode = "overlay".into();
     s.run(network_operation::Action::Configure(settings), 0);
@@ -72,7 +73,8 @@ fn site(edit: impl FnOnce(&mut Route)) -> Scenario {
     let mut spec = in_shop(service(1));
     spec.ports.insert("http".parse().unwrap(), port);
     spec.job_options.routes.push(route);
-    s.run(apply(spec), 20);
+    s.job = s.cluster.submit(spec);
+    s.wait(20);
     s
 }
 

@@ -296,8 +296,7 @@ fn watchers_learn_of_rewritten_times() {
     for mut lab in random_clusters() {
         let before = lab.state.clone();
         lab.now = lab.now.saturating_sub(YEAR);
-        let step = rewind(&lab);
-        let applied = lab.apply(step.clone());
+        let applied = lab.apply(rewind(&lab));
         check_events(&before, &lab.state, &applied);
         for deployment in lab.state.scan(pb::Deployment::KIND, "", None) {
             assert!(applied.events.iter().any(|event| event.object == Object::Resource(deployment.clone())));
@@ -306,7 +305,7 @@ fn watchers_learn_of_rewritten_times() {
         // Any command can carry the correction, even one that is refused.
         let before = lab.state.clone();
         lab.pass(YEAR);
-        let applied = lab.apply(step);
+        let applied = lab.apply(pb::ClockOperation { action: None }.into());
         assert!(applied.outcome.is_err());
         check_events(&before, &lab.state, &applied);
     }

@@ -161,6 +161,7 @@ fn named_by_operation(area: &Area) -> Vec<u64> {
         Area::Preemption(PreemptionOperation { action: Some(Action::Preempt(plan)) }) => {
             plan.nominations.iter().map(|nomination| nomination.task).collect()
         }
+        Area::Control(operation) => operation.tasks.clone(),
         _ => Vec::new(),
     }
 }

@@ -16,8 +16,6 @@ const LOADED: [&str; 7] = [
     "services.*.profiles",
     "configs.*.environment",
 ];
-/// These change no job. Commands read them, and the comparison with Docker Compose covers that.
-const FOR_COMMANDS: [&str; 2] = ["develop.", "depends_on.*.restart"];
 
 fn remove(node: &mut Node, path: &str) {
     match path.split_once('.') {
@@ -42,7 +40,8 @@ fn every_honoured_key_changes_the_result() {
     let whole = convert(&model);
     assert!(!whole.starts_with("error"), "{whole}");
     let honoured = KEYS.iter().filter(|key| matches!(key.support, Support::Field | Support::Yes));
-    let honoured = honoured.filter(|key| !FOR_COMMANDS.iter().any(|path| key.in_service().starts_with(path)));
+    // These change no job, and `watch.rs` covers them.
+    let honoured = honoured.filter(|key| !key.in_service().starts_with("develop."));
     let ignored =
         honoured.filter(|key| !LOADED.iter().any(|path| key.path.starts_with(path))).filter(|key| {
             let mut without = model.clone();

@@ -19,7 +19,7 @@ services:
     cpu_shares: 512
     cpus: 0.5
     cpuset: "0"
-    depends_on: {swarm: {condition: service_healthy, required: false}}
+    depends_on: {swarm: {condition: service_healthy, required: false, restart: true}}
     device_cgroup_rules: ["c 1:3 mr"]
     devices: ["/dev/zero:/dev/blank:r", example.com/gpu=all]
     dns: 192.0.2.53

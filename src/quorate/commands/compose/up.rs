@@ -165,6 +165,9 @@ async fn apply(
     let jobs = plan.changes.iter().filter(|change| as_planned && change.kind == "job");
     let etags = jobs.map(|change| (change.name.clone(), etag(change))).collect();
     let spec = quorate_stack::with_sources(spec, project);
+    if spec.sources.is_none() && project.sources().is_some() {
+        warn(&context.global, "the source files are too large, so the stack's history does not keep them");
+    }
     let request = ApplyStackRequest { spec: Some(spec), request_id: context.request_id(1)?, etags };
     let applied = context.client.apply_stack(request).await.map_err(|error| plan::refused(project, error))?;
     context.observe(applied.meta.as_ref());

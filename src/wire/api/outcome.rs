@@ -4,14 +4,18 @@
 
 use std::collections::BTreeSet;
 
+#[cfg(feature = "state")]
 use quorate_model::JobStatus;
 
-use crate::generated::api::{Job, Task, TaskCounts, TaskHealth, TaskState};
+#[cfg(feature = "state")]
+use crate::generated::api::TaskCounts;
+use crate::generated::api::{Job, Task, TaskHealth, TaskState};
 
 /// A replica that fails this often while a client waits for it is not expected to come up.
 pub const MAX_FAILURES: u32 = 3;
 
 /// What decides [`Job::has_failed`].
+#[cfg(feature = "state")]
 #[derive(Clone, Copy)]
 pub(super) struct Standing {
     pub(super) status: JobStatus,
@@ -25,6 +29,7 @@ pub(super) struct Standing {
     pub(super) exited_cleanly: bool,
 }
 
+#[cfg(feature = "state")]
 impl Standing {
     /// Whether the job has given up, or has no task left that works. A service that exited with 0 has not failed.
     pub(super) fn has_failed(&self) -> bool {

@@ -15,6 +15,7 @@ pub mod process;
 pub mod recorder;
 #[cfg(feature = "prometheus")]
 pub mod route_metrics;
+#[cfg(feature = "prometheus")]
 pub mod stack_metrics;
 pub mod trace;
 #[cfg(feature = "prometheus")]

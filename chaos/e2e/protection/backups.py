@@ -6,10 +6,11 @@ from functools import partial
 from e2e.harness.bed import BED, MANAGERS, address, run, spawn, start, until
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import attempt, document, leader, quorate, until_healthy
+from e2e.harness.ledger import Ledger, seconds
 from e2e.protection import bad_targets, database, target
-from e2e.protection.database import PGDATA, VOLUME, WORKERS, Ledger, inspect, writing
+from e2e.protection.database import PGDATA, VOLUME, WORKERS, inspect, writing
 from e2e.protection.hosts import crash, erase
-from e2e.protection.standby import expect_loss_after, kept_volumes, seconds
+from e2e.protection.standby import kept_volumes
 from e2e.protection.target import BUCKET, SECRET_FLAGS, restic
 from e2e.transfers.round_trip import refused
 
@@ -45,7 +46,7 @@ def check_backup_and_restore() -> str:
 
     quorate("volume", "restore", VOLUME, "--yes")
     until("the task to be replaced", lambda: task.split("+")[0] not in quorate("ps", database.JOB, "-q"))
-    lost = expect_loss_after(ledger, stated)
+    lost = len(ledger.expect_loss_after(stated))
     expect(lost > 0, "the database still has the rows from after the backup")
     [kept] = kept_volumes()
     quorate("volume", "promote", VOLUME, "--copy", kept["name"], "--yes")
@@ -135,7 +136,7 @@ def check_runbook() -> str:
     until("a resumed backup to fail", lambda: not inspect().get("transfer"))
     quorate("volume", "restore", VOLUME, "--yes")
     restored = time.time()
-    lost = expect_loss_after(ledger, stated)
+    lost = len(ledger.expect_loss_after(stated))
     until("the schedule to resume", lambda: seconds(inspect()["backup"]["backupTime"]) > restored, interval=1)
     rows = len(ledger.acknowledged) - lost
     return f"runbook: after all hosts were wiped, the database runs with the {rows} rows of its last backup"

@@ -1,25 +1,18 @@
-"""PostgreSQL as a Compose stack, and a client that remembers which of its rows were acknowledged."""
+"""PostgreSQL as a Compose stack."""
 
 import json
-import threading
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from itertools import count, pairwise
 from typing import Any
 
-from e2e.harness.bed import BED, TIMEOUT, address, until
-from e2e.harness.checks import expect
+from e2e.harness.bed import BED, TIMEOUT, address
 from e2e.harness.cli import attempt, document, quorate
-from e2e.harness.commands import run_command
+from e2e.harness.ledger import CREATE_TABLE, Database, Ledger, ask_postgres
+from e2e.harness.wait import Wait
 
 WORKERS = ("n1", "n2")
 JOB = "shop-db"
 VOLUME = "shop_data"
 PGDATA = "/var/lib/postgresql/data"
 COMPOSE_FILE = BED / "compose.json"
-# Row IDs are unique across all ledgers of a run.
-ROW_IDS = count(1)
 
 
 def deploy(service: dict[str, object] | None = None, volume: dict[str, object] | None = None, **fields: object) -> None:
@@ -36,24 +29,15 @@ def deploy(service: dict[str, object] | None = None, volume: dict[str, object] |
     project = {"name": "shop", "services": {"db": db | fields}, "volumes": {"data": {"x-quorate": volume or {}}}}
     COMPOSE_FILE.write_text(json.dumps(project))
     quorate("compose", "-f", COMPOSE_FILE, "up")
-    query("create table if not exists ledger (id int primary key)")
+    query(CREATE_TABLE)
 
 
 def try_query(statement: str, host: str) -> str | None:
-    connection = f"host={address(host)} user=postgres connect_timeout=2 tcp_user_timeout=2000"
-    done = run_command(["psql", "-XAtqc", statement, connection], TIMEOUT)
-    return done.stdout if done.succeeded else None
+    return ask_postgres(statement, address(host))
 
 
-def query(statement: str) -> str:
-    """Runs a statement wherever the database is, once it is up."""
-
-    def anywhere() -> list[str] | None:
-        results = (try_query(statement, host) for host in WORKERS)
-        return next(([result] for result in results if result is not None), None)
-
-    [result] = until(f"the database to answer {statement}", anywhere)
-    return result
+POSTGRES = Database("PostgreSQL", WORKERS, try_query, Wait(TIMEOUT / 2))
+query = POSTGRES.query
 
 
 def fill(mebibytes: int) -> None:
@@ -64,10 +48,6 @@ def fill(mebibytes: int) -> None:
         rows = 128 * min(128, mebibytes - start)
         query(f"insert into bulk select ({row}) from generate_series(1, {rows}) row")
     query("checkpoint")
-
-
-def stored_rows() -> set[int]:
-    return {int(row) for row in query("select id from ledger").split()}
 
 
 def inspect(name: str = VOLUME) -> Any:
@@ -89,50 +69,5 @@ def running_task() -> str:
     return f"{task['id']}+{task.get('restarts', 0)}"
 
 
-class Ledger:
-    """Inserts rows, one at a time, on whichever host takes them."""
-
-    def __init__(self) -> None:
-        # When each row was acknowledged, in seconds since the epoch.
-        self.acknowledged: dict[int, float] = {}
-        self.stopping = threading.Event()
-
-    def write(self) -> None:
-        host = WORKERS[0]
-        while not self.stopping.wait(0.02):
-            row = next(ROW_IDS)
-            if try_query(f"insert into ledger values ({row})", host) is None:
-                host = other_worker(host)
-            else:
-                self.acknowledged[row] = time.time()
-
-    def until_more(self, rows: int = 10) -> None:
-        goal = len(self.acknowledged) + rows
-        until("more rows to be acknowledged", lambda: len(self.acknowledged) >= goal)
-
-    def lost(self) -> dict[int, float]:
-        acknowledged = self.acknowledged.copy()
-        stored = stored_rows()
-        return {row: when for row, when in acknowledged.items() if row not in stored}
-
-    def expect_complete(self) -> None:
-        lost = self.lost()
-        expect(not lost, f"{len(lost)} acknowledged rows are lost, such as {sorted(lost)[:5]}")
-
-    def longest_gap(self) -> float:
-        times = list(self.acknowledged.values())
-        return max(later - earlier for earlier, later in pairwise(times))
-
-
-@contextmanager
-def writing() -> Iterator[Ledger]:
-    """Writes during the block, and for some rows before it."""
-    ledger = Ledger()
-    thread = threading.Thread(target=ledger.write)
-    thread.start()
-    try:
-        ledger.until_more()
-        yield ledger
-    finally:
-        ledger.stopping.set()
-        thread.join()
+def writing() -> Ledger:
+    return Ledger(POSTGRES)

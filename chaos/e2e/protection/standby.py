@@ -3,7 +3,6 @@
 import os
 import signal
 import time
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -11,17 +10,14 @@ from typing import Any
 from e2e.harness.bed import BED, kill, start, until
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import attempt, document, quorate, until_healthy
+from e2e.harness.ledger import Ledger, seconds
 from e2e.harness.tasks import enter, job
 from e2e.protection import database
-from e2e.protection.database import VOLUME, Ledger, inspect, other_worker, writing
+from e2e.protection.database import VOLUME, inspect, other_worker, writing
 from e2e.protection.hosts import crash, erase
 from e2e.transfers.round_trip import refused, sleeper
 
 MAX_AGE = 30
-
-
-def seconds(timestamp: str) -> float:
-    return datetime.fromisoformat(timestamp).timestamp()
 
 
 def copy_time(name: str = VOLUME) -> float:
@@ -41,13 +37,6 @@ def until_copied_after(ledger: Ledger) -> None:
     ledger.until_more()
 
 
-def expect_loss_after(ledger: Ledger, stated: float) -> int:
-    lost = ledger.lost()
-    early = sorted(row for row, when in lost.items() if when < stated)
-    expect(not early, f"rows from before the stated time are lost: {early}")
-    return len(lost)
-
-
 def kept_volumes() -> list[Any]:
     return [one for one in database.volumes() if one.get("copy", {}).get("role") == "COPY_ROLE_KEPT"]
 
@@ -65,7 +54,7 @@ def check_promotion() -> str:
     plan = quorate("volume", "promote", VOLUME, "--dry-run")
     expect("old and lacks all writes after" in plan, f"the plan does not state the copy's age: {plan}")
     promotion = document("volume", "promote", VOLUME, "--yes")
-    lost = expect_loss_after(before, seconds(promotion["copyTime"]))
+    lost = len(before.expect_loss_after(seconds(promotion["copyTime"])))
 
     start(primary)
     until_healthy()
@@ -153,11 +142,11 @@ def check_automatic_promotion() -> str:
         stated = copy_time()
         ledger.until_more()
     expect_equal("the node of the volume", inspect()["node"], other_worker(primary))
-    lost = expect_loss_after(ledger, stated)
-    span = max(ledger.lost().values(), default=stated) - stated
+    lost = ledger.expect_loss_after(stated)
+    span = max(lost.values(), default=stated) - stated
     expect(span <= MAX_AGE, f"{span:.1f} s of writes are lost")
     outage = ledger.longest_gap()
-    return f"destroyed node: the standby copy took over after {outage:.0f} s, without {lost} rows of {span:.1f} s"
+    return f"destroyed node: the standby copy took over after {outage:.0f} s, without {len(lost)} rows of {span:.1f} s"
 
 
 def main() -> None:

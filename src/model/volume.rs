@@ -1,7 +1,10 @@
 //! Cluster volumes as job specs request them.
 
+mod paths;
+
 use std::collections::BTreeMap;
 
+pub use self::paths::{Exemption, bind_device, contains, is_interface, is_system_path, normalize};
 use crate::{Invalid, InvalidList, JobSpec, Name, Slot, Volume, VolumeOptions, node::check_labels, quantity};
 
 /// The class of a volume that names neither a class nor a driver. Every node has it.
@@ -79,16 +82,6 @@ impl JobSpec {
         self.job_options.placement.as_ref().map_or(&[], |placement| &placement.with_data)
     }
 
-    /// Whether it mounts this absolute path or volume of the engine.
-    #[must_use]
-    pub fn mounts_location(&self, location: &str) -> bool {
-        self.volumes.values().any(|volume| match volume {
-            Volume::Bind { source } => source == location,
-            Volume::Named { source, options } => source == location && !options.is_managed(),
-            Volume::Tmpfs { .. } => false,
-        })
-    }
-
     /// Whether a bind mount of this path holds its data.
     #[must_use]
     pub fn keeps_data_in(&self, path: &str) -> bool {
@@ -120,9 +113,7 @@ pub fn name_part(text: &str) -> String {
 /// Whether two locations share data: they are equal, or one is a directory above the other.
 #[must_use]
 pub fn overlaps(one: &str, other: &str) -> bool {
-    let one = std::path::Path::new(one);
-    let other = std::path::Path::new(other);
-    one.starts_with(other) || other.starts_with(one)
+    contains(one, other) || contains(other, one)
 }
 
 /// Checks a volume name of up to `max` characters.

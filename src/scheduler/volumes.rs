@@ -7,7 +7,7 @@ use quorate_state::{
     State,
     device_paths::DeviceNeeds,
     pb::VolumeRecord,
-    volume::{Demand, has_demand},
+    volume::{Demand, has_demand, locations::mounts},
 };
 
 use crate::{group::Group, ledger::Ledger};
@@ -39,9 +39,11 @@ pub(crate) fn obstacles(ledger: &Ledger<'_>, group: &Group<'_>) -> BTreeMap<u32,
     (0..).zip(&ledger.nodes).filter_map(|(at, node)| Some((at, obstacle(node)?))).collect()
 }
 
-/// The other jobs that must follow a volume which this placement binds.
+/// The other jobs that must follow a volume or a path which this placement binds.
 fn sharers<'a>(state: &'a State, spec: &JobSpec, demand: &Demand) -> Vec<&'a JobSpec> {
-    if demand.unbound().next().is_none() {
+    let mut paths = mounts::records(state, spec);
+    paths.retain(|record| record.nodes.is_empty());
+    if demand.unbound().next().is_none() && paths.is_empty() {
         return Vec::new();
     }
     let jobs = state.jobs().filter(|job| job.namespace == spec.namespace && job.name != spec.name);
@@ -49,6 +51,7 @@ fn sharers<'a>(state: &'a State, spec: &JobSpec, demand: &Demand) -> Vec<&'a Job
         other
             .volume_requests()
             .any(|request| demand.unbound().any(|name| name == request.name(other, Slot(0))))
+            || paths.iter().any(|record| mounts::follows(state, other, &record.spec().location))
     };
     jobs.filter(|job| job.status.wants_tasks())
         .filter_map(|job| Some(&**job.spec()?))

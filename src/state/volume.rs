@@ -3,6 +3,7 @@
 pub mod backups;
 mod commands;
 pub mod copies;
+pub mod coverage;
 pub mod groups;
 pub mod image_volumes;
 pub mod images;
@@ -11,13 +12,14 @@ pub mod locations;
 pub mod moves;
 mod placement;
 pub mod policies;
+pub mod reach;
 mod reports;
 pub mod standby;
 mod submit;
 pub mod transfers;
 
 use quorate_model::{
-    ClusterVersion, Name, Node, NodeStatus, Task,
+    ClusterVersion, JobSpec, Name, Node, NodeStatus, Task,
     caps::{Cap, Usage},
     protection::scope,
 };
@@ -26,7 +28,7 @@ pub use quorate_proto::common::{
     BackupStatus, CopyRole, VolumePolicy, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase,
 };
 
-pub(crate) use self::placement::{bind, fits, home, slot_home};
+pub(crate) use self::placement::{bind, fits, home, new_id, new_record, slot_home};
 pub use self::{
     placement::{Demand, Trial, has_demand},
     reports::{changes, orders},
@@ -46,6 +48,7 @@ pub(crate) const KINDS: &[Kind] = &[
     Kind::of::<ImageRecord>(),
     Kind::of::<VolumeTransfer>(),
     Kind::of::<VolumePolicy>(),
+    Kind::of::<quorate_proto::common::ConfinedTarget>(),
 ];
 
 impl Resource for VolumeRecord {
@@ -126,6 +129,8 @@ pub fn unavailable(state: &State, record: &VolumeRecord) -> Option<String> {
         Some(format!("volume {name} is on node {home}, which is down or was removed"))
     } else if !copy.error.is_empty() {
         Some(format!("volume {name} on node {home}: {}", copy.error))
+    } else if !copy.created && !record.spec().location.is_empty() && record.spec().copy.is_none() {
+        Some(format!("node {home} has not found {} yet", record.spec().location))
     } else if !copy.created {
         Some(format!("node {home} has not created volume {name} yet"))
     } else {
@@ -137,13 +142,21 @@ fn wrong_state(message: impl Into<String>) -> Rejection {
     Rejection::new(ErrorKind::WrongState, message)
 }
 
-/// The names of the cluster volumes that a task mounts or waits for.
+/// Whether tasks of the spec may mount something that has a record.
+fn may_have_volumes(state: &State, spec: &JobSpec) -> bool {
+    spec.volume_requests().next().is_some()
+        || spec.keeps_image_volumes()
+        || !locations::mounts::records(state, spec).is_empty()
+}
+
+/// The names of the cluster volumes and written locations that a task mounts or waits for.
 fn mounted_by<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = String> + 'a {
     let requested = state
         .spec_of(task)
         .into_iter()
         .flat_map(|spec| spec.volume_requests().map(|request| request.name(spec, task.slot)));
-    requested.chain(image_volumes::of_task(state, task).map(|record| record.spec().name.clone()))
+    let paths = state.spec_of(task).into_iter().flat_map(|spec| locations::mounts::records(state, spec));
+    requested.chain(image_volumes::of_task(state, task).chain(paths).map(|record| record.spec().name.clone()))
 }
 
 /// The unfinished tasks of a namespace, each with the name of a volume that it mounts or waits for.
@@ -151,9 +164,7 @@ fn mounted_by<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = Stri
 pub fn users<'a>(state: &'a State, namespace: &str) -> Vec<(String, &'a Task)> {
     let Ok(namespace) = namespace.parse::<Name>() else { return Vec::new() };
     let jobs = state.jobs().filter(|job| job.namespace == namespace);
-    let jobs = jobs.filter(|job| {
-        job.specs.values().any(|spec| spec.volume_requests().next().is_some() || spec.keeps_image_volumes())
-    });
+    let jobs = jobs.filter(|job| job.specs.values().any(|spec| may_have_volumes(state, spec)));
     let mut users = Vec::new();
     for task in jobs.flat_map(|job| state.tasks_of(job.id)).filter(|task| !task.status.state.is_terminal()) {
         users.extend(mounted_by(state, task).map(|name| (name, task.as_ref())));
@@ -177,6 +188,15 @@ impl From<Action> for Command {
 /// The cluster version from which the operation may be proposed.
 pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
     match &operation.action {
+        Some(Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::Accept(_)) => ClusterVersion::V4,
+        Some(Action::Locate(locate)) if locate.written || !locate.stack.is_empty() => ClusterVersion::V4,
+        Some(Action::StartBackup(start)) if start.scheduled => ClusterVersion::V4,
+        Some(Action::StartRestore(start)) if backups::restore_needs_v4(start) => ClusterVersion::V4,
+        Some(Action::BackupReport(report)) if backups::report_needs_v4(report) => ClusterVersion::V4,
+        Some(Action::Step(step)) if step.saved.as_ref().is_some_and(backups::saved_needs_v4) => {
+            ClusterVersion::V4
+        }
+        Some(Action::SetPolicy(policy)) if policy.covers_paths => ClusterVersion::V4,
         Some(Action::CreateImage(image)) if image.files => ClusterVersion::V3,
         Some(Action::Report(report)) if !report.found.is_empty() || report.inventory.is_some() => {
             ClusterVersion::V3
@@ -201,7 +221,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::Report(report)) => reports::apply(tx, report),
         Some(Action::CreateImage(image)) => images::create(tx, image)?,
         Some(Action::DeleteImage(reference)) => images::delete(tx, reference)?,
-        Some(Action::Locate(locate)) => locations::create(tx, locate)?,
+        Some(Action::Locate(locate)) => locations::claims::locate(tx, locate)?,
         Some(Action::StartMove(start)) => return moves::start(tx, start),
         Some(Action::StartBackup(start)) => return backups::start(tx, start),
         Some(Action::StartRestore(start)) => return backups::start_restore(tx, start),
@@ -214,6 +234,9 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::Promote(promote)) => standby::promote(tx, promote)?,
         Some(Action::SetPolicy(policy)) => policies::set(tx, policy)?,
         Some(Action::DeletePolicy(scope)) => policies::delete(tx, scope)?,
+        Some(Action::ReportShutdown(report)) => standby::shutdown::report(tx, report)?,
+        Some(Action::KeepStandby(keep)) => standby::emptied::keep(tx, keep)?,
+        Some(Action::Accept(accept)) => standby::emptied::accept(tx, accept)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
     Ok(Receipt::Done)
@@ -243,6 +266,9 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
         Some(Action::Promote(one)) => format!("promote a copy of volume {}/{}", one.namespace, one.name),
         Some(Action::SetPolicy(policy)) => format!("set the policy of {}", scope(policy)),
         Some(Action::DeletePolicy(policy)) => format!("delete the policy of {}", scope(policy)),
+        Some(Action::ReportShutdown(report)) => format!("record the shutdown of {}", report.node),
+        Some(Action::KeepStandby(keep)) => format!("set standby copies aside in {}", keep.namespace),
+        Some(Action::Accept(one)) => format!("accept the content of volume {}/{}", one.namespace, one.name),
         None => String::new(),
     }
 }

@@ -257,6 +257,17 @@ impl NodeStorageService for NodeStorageApi {
         Ok(Response::new(pb::SyncVolumesResponse { recorded, ..response }))
     }
 
+    async fn report_shutdown(
+        &self,
+        request: Request<pb::ReportShutdownRequest>,
+    ) -> Result<Response<pb::ReportShutdownResponse>, Status> {
+        speaks_for(request.extensions().get::<Identity>(), &request.get_ref().node)?;
+        let body = request.into_inner();
+        let view = self.core.view(None).await?;
+        let node = node_of(&view, &body.node, &body.agent_id)?;
+        Ok(Response::new(Box::pin(super::shutdown::report(&self.core, &view, node, body.incarnation)).await?))
+    }
+
     async fn describe_image(
         &self,
         request: Request<pb::DescribeImageRequest>,

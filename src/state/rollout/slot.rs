@@ -133,7 +133,7 @@ impl State {
     #[must_use]
     pub fn volume_node(&self, task: &Task) -> Option<NodeId> {
         let node = self.node(task.tracking.volume_node()?)?;
-        self.spec_of(task)?.has_engine_volume().then_some(node.id)
+        crate::volume::locations::history::decides(self, self.spec_of(task)?).then_some(node.id)
     }
 
     /// Whether a placed task's successor could only run on the same node.

@@ -84,8 +84,6 @@ pub(crate) fn inherit(
     let primary = heads.primary;
     let previous = heads.surge.filter(|_| role == SlotRole::Surge).unwrap_or(primary);
     let job = state.job(primary.job);
-    let mounted = primary.status.state != TaskState::Rejected
-        && state.spec_of(primary).is_some_and(|spec| spec.has_engine_volume());
     let updating = job.and_then(|job| state.deployment(job)).is_some_and(|d| d.is_open() && !d.initial);
     let claims = updating
         && role == SlotRole::Primary
@@ -107,7 +105,7 @@ pub(crate) fn inherit(
     let runs_alike = primary.version == version || job.is_some_and(|job| job.is_current(primary.version));
     let keeps_control = runs_alike && primary.desired < TaskState::Remove;
     let hints = PlacementHints {
-        volume_node: primary.node.filter(|_| mounted).or(primary.tracking.volume_node()),
+        volume_node: crate::volume::locations::history::inherited_node(state, primary, version),
         claim: primary.node.or(primary.tracking.claim()).filter(|_| claims),
         failed_on,
         has_preempted: follows_failure && previous.tracking.has_preempted(),

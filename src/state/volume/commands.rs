@@ -1,12 +1,18 @@
 //! Creates, binds and deletes volumes at a user's request.
 
 use quorate_model::{
-    ClusterVersion, InvalidList, Name, Node, NodeStatus, TaskState, VolumeOptions,
+    ClusterVersion, InvalidList, JobSpec, Name, Node, NodeStatus, Task, TaskState, VolumeOptions,
     caps::{Cap, Usage},
     volume::{MAX_NAME, check_name, check_options},
 };
 
-use super::{Demand, copies, not_found, submit::is_shared_class, transfers, users};
+use super::{
+    Demand, copies,
+    locations::{claims, mounts},
+    not_found,
+    submit::is_shared_class,
+    transfers, users,
+};
 use crate::{
     ErrorKind, Rejection, State,
     apply::Transaction,
@@ -94,7 +100,15 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?.clone();
     transfers::require_idle(state, namespace, name)?;
     let mut tasks = users(state, namespace);
-    tasks.retain(|(volume, _)| volume == name);
+    // A path above or below this one has a record of its own.
+    let location = &record.spec().location;
+    let needs_record = |task: &Task| {
+        let writes =
+            |spec: &JobSpec| mounts::written(state, spec).iter().any(|one| one.location == *location);
+        location.is_empty() || state.spec_of(task).is_some_and(|spec| writes(spec))
+    };
+    tasks.retain(|(volume, task)| volume == name && needs_record(task));
+    let is_awaited_path = !location.is_empty() && tasks.iter().any(|(_, task)| task.is_live());
     // A stopped task on a node that is down is no obstacle: that node stops it before it deletes the data.
     let blocking = tasks.iter().map(|(_, task)| (task.node.is_some() && !state.is_lost(task), task));
     let blocking = blocking.filter(|(mounted, task)| *mounted || (task.is_live() && !force));
@@ -115,5 +129,8 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &lost, tx.events)?;
     copies::release_standby(tx, record.spec());
     copies::erase(tx, &record);
+    if is_awaited_path {
+        claims::start_afresh(tx, record.spec());
+    }
     Ok(())
 }

@@ -3,14 +3,25 @@
 //! A copy takes a volume's place when the two exchange their IDs and nodes. The name, and so every job that mounts it, leads to
 //! exactly one of them at each revision.
 
-use quorate_model::{ClusterVersion, Node, TaskState, stack::STACK_LABEL, volume::MAX_ID};
+use quorate_model::{
+    ClusterVersion, Invalid, Node, Task, TaskState,
+    stack::STACK_LABEL,
+    volume::{MAX_ID, MAX_NAME, check_name, normalize},
+};
 use quorate_proto::{
     agent::{ImageVolume, NodeVolume},
     common::{CopyOf, CopyRole},
 };
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::{Demand, groups::Group, placement::new_id, storage_of, unavailable, wrong_state};
+use super::{
+    Demand,
+    groups::Group,
+    image_volumes,
+    locations::{self, claims},
+    placement::new_id,
+    reports, storage_of, unavailable, wrong_state,
+};
 use crate::{
     ErrorKind, Rejection, Resource as _, State,
     apply::Transaction,
@@ -29,6 +40,12 @@ pub fn of<'a>(
     })
 }
 
+/// Whether a copy of a location cannot take its place, because its node has other data there.
+#[must_use]
+pub fn is_occupied(copy: &VolumeRecord) -> bool {
+    copy.nodes.values().any(|one| one.occupied)
+}
+
 /// Why a node cannot take copies of these volumes. Otherwise, the bytes that would remain free.
 ///
 /// # Errors
@@ -39,6 +56,16 @@ pub fn room(state: &State, volumes: &[&NodeVolume], node: &Node) -> Result<u64, 
     }
     if !node.facts.supports(ClusterVersion::V3) || state.get::<NodeStorage>(node.name.as_str()).is_none() {
         return Err("needs Docker and a current agent".to_owned());
+    }
+    for volume in volumes.iter().filter(|volume| !volume.location.is_empty()) {
+        if !node.facts.supports(ClusterVersion::V4) {
+            return Err(format!("needs a newer agent for {}", volume.location));
+        }
+        let mut here =
+            of(state, volume, CopyRole::Standby).filter(|copy| copy.home() == Some(node.name.as_str()));
+        if here.any(is_occupied) {
+            return Err(format!("has other data in {}, which is not empty", volume.location));
+        }
     }
     let copies = volumes.iter().map(|volume| new_copy(state, volume, CopyRole::Incoming));
     Demand::of_new(copies).room(state, node)
@@ -58,6 +85,7 @@ pub(super) fn create(
     let copies: Vec<VolumeRecord> = volumes.iter().map(|volume| new_copy(state, volume, role)).collect();
     for (volume, copy) in volumes.iter().zip(copies.iter().map(VolumeRecord::spec)) {
         require_replaceable(volume)?;
+        require_outermost(state, volume)?;
         // Commands of one log entry share their revision, and so would their IDs.
         let is_deleted = |storage: &NodeStorage| storage.deleting.iter().any(|one| one.id == copy.id);
         let is_taken = volume.id == copy.id || state.volume(&copy.namespace, &copy.name).is_some();
@@ -71,6 +99,56 @@ pub(super) fn create(
     let names = copies.iter().map(|copy| copy.spec().name.clone()).collect();
     Demand::of_new(copies).commit(tx, Some(node));
     Ok(names)
+}
+
+/// Refuses a copy of a path that would replace a part of another record's data, or hide it.
+fn require_outermost(state: &State, volume: &NodeVolume) -> Result<(), Rejection> {
+    let NodeVolume { namespace, name, location, .. } = volume;
+    let has_data = |record: &&VolumeRecord| record.written && !record.nodes.is_empty();
+    let own = state.volume(namespace, name).filter(has_data);
+    if location.is_empty() || own.is_some_and(|own| locations::holder(state, own).is_none()) {
+        return Ok(());
+    }
+    let mut others = locations::overlapping(state, namespace, location).filter(has_data);
+    others.find(|other| other.spec().name != *name).map_or(Ok(()), |other| {
+        let other = &other.spec().location;
+        Err(wrong_state(format!("{location} shares data with {other}: restore it under another name")))
+    })
+}
+
+/// Makes `volume` the location or the volume of an image that a backup describes, so that jobs find it.
+#[must_use]
+pub fn as_saved(volume: NodeVolume, location: &str, image: Option<&ImageVolume>) -> NodeVolume {
+    let image = image.map(|image| ImageVolume {
+        engine_name: anonymous_name(&format!("{}/{}", volume.namespace, volume.id)),
+        task_id: 0,
+        ..image.clone()
+    });
+    NodeVolume { location: location.to_owned(), image, ..volume }
+}
+
+/// Checks what a backup says about the volume `name`, before [`as_saved`].
+///
+/// # Errors
+/// No volume of this name can be that.
+pub fn check_saved(name: &str, location: &str, image: Option<&ImageVolume>) -> Result<(), Invalid> {
+    let saved = as_saved(NodeVolume::default(), location, image);
+    if saved.image.as_ref().is_some_and(|image| !location.is_empty() || !image_volumes::is_valid(image)) {
+        return Err(Invalid::new("image", format!("the backup describes volume {name} wrongly")));
+    }
+    if location.is_empty() {
+        return Ok(());
+    }
+    if let Some(why) = claims::malformed(location, true) {
+        return Err(Invalid::new("location", why));
+    }
+    if !location.starts_with('/') {
+        check_name("location", location, 2 * MAX_NAME)?;
+    }
+    if normalize(location) != location || !locations::may_replace(&saved, name) {
+        return Err(Invalid::new("location", format!("volume {name} cannot stand for {location}")));
+    }
+    Ok(())
 }
 
 /// What is set aside is named by its ID, which must therefore be free.
@@ -91,7 +169,7 @@ fn new_copy(state: &State, volume: &NodeVolume, role: CopyRole) -> VolumeRecord 
         task_id: 0,
         ..image
     });
-    let blank = NodeVolume { id, image, role_changed_ms: 0, ..volume.clone() };
+    let blank = NodeVolume { id, image, role_changed_ms: 0, accepted_ms: 0, ..volume.clone() };
     let mut copy = as_copy(state, &blank, role, state.applied().index.0);
     // It may become a volume that does not exist yet.
     copy.labels.clone_from(&volume.labels);
@@ -142,7 +220,9 @@ pub(super) fn swap(
         labels,
         ..copy.spec().clone()
     };
+    let former_node = replaced.as_ref().and_then(VolumeRecord::home).map(str::to_owned);
     let promoted = VolumeRecord {
+        written: !volume.location.is_empty(),
         volume: Some(volume),
         created_ms: inherited.created_ms,
         nodes: copy.nodes.clone(),
@@ -160,7 +240,8 @@ pub(super) fn swap(
         }
     });
     tx.delete::<VolumeRecord>(&copy.key());
-    tx.put(promoted);
+    tx.put(promoted.clone());
+    claims::gather(tx, &promoted, former_node.as_deref());
     let aside = aside?;
     let aside_name = aside.spec().name.clone();
     tx.put(aside);
@@ -181,8 +262,12 @@ pub(super) fn release(tx: &mut Transaction<'_>, copy: VolumeRecord) -> bool {
     let is_redundant = original.is_some_and(|original| unavailable(state, original).is_none());
     let has_data = copy.nodes.values().any(|one| one.created);
     // After a restore of the state, this is how a node says that the copy has become the volume.
-    let is_disputed = copy.nodes.values().any(|one| !one.error.is_empty());
-    let is_kept = has_data && (!is_redundant || is_disputed);
+    let is_disputed = copy.nodes.values().any(|one| !one.error.is_empty() && !one.occupied);
+    // What has been at its path stays there. The record tells the node that this data is the cluster's own.
+    let was_at_path = !copy.spec().location.is_empty()
+        && copy.spec().role() != Some(CopyRole::Standby)
+        && copy.copied_ms > 0;
+    let is_kept = has_data && (!is_redundant || is_disputed || was_at_path);
     if is_kept {
         keep(tx, copy);
     } else {
@@ -199,10 +284,14 @@ pub(super) fn release_standby(tx: &mut Transaction<'_>, volume: &NodeVolume) {
     }
 }
 
-/// Deletes a record, and orders its nodes to delete the data.
+/// Deletes a record, and orders its nodes to delete the data. Of a location, they delete only what never was at the path.
 pub(super) fn erase(tx: &mut Transaction<'_>, record: &VolumeRecord) {
-    let holds_data = record.spec().location.is_empty();
-    for node in record.nodes.keys().filter(|_| holds_data) {
+    let state = &*tx.state;
+    let knows_it = |node: &&String| {
+        record.spec().location.is_empty()
+            || (locations::is_understood(state, node) && reports::is_kept_by_agent(state, record))
+    };
+    for node in record.nodes.keys().filter(knows_it).collect::<Vec<_>>() {
         let mut storage = storage_of(tx.state, node);
         storage.deleting.push(record.spec().clone());
         tx.put(storage);
@@ -211,9 +300,12 @@ pub(super) fn erase(tx: &mut Transaction<'_>, record: &VolumeRecord) {
 }
 
 /// Stops the placed tasks of a volume's group. Their successors run wherever the volumes are by then.
+///
+/// A task that waits out a back-off is stopped too, because its failures say nothing about the data that follows.
 pub(super) fn stop_tasks(tx: &mut Transaction<'_>, namespace: &str, name: &str) -> Result<(), Rejection> {
     let tasks = Group::containing(tx.state, namespace, name).tasks(tx.state);
-    let ids: Vec<_> =
-        tasks.iter().filter(|task| task.is_live() && task.node.is_some()).map(|task| task.id).collect();
+    let backs_off = |task: &Task| tx.state.has_stacks() && task.not_before > tx.state.now();
+    let stopped = tasks.iter().filter(|task| task.is_live() && (task.node.is_some() || backs_off(task)));
+    let ids: Vec<_> = stopped.map(|task| task.id).collect();
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &ids, tx.events).map(drop)
 }

@@ -2,9 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Job, JobSpec, Name, Slot, Task};
+use quorate_model::{Job, JobSpec, Name, Slot, Task, volume::contains};
 
-use super::{image_volumes, locations, mounted_by};
+use super::{
+    image_volumes,
+    locations::{self, mounts},
+    may_have_volumes, mounted_by, reach,
+};
 use crate::{State, pb::VolumeRecord};
 
 /// Volumes that are connected by the replicas that mount them, whether or not those run.
@@ -16,6 +20,10 @@ pub struct Group<'a> {
     pub absent: BTreeSet<String>,
     /// The jobs that mount any of them, by name.
     pub jobs: Vec<&'a Job>,
+    /// The names of the nested paths and bind-backed volumes whose data is in one of the members.
+    pub covered: BTreeSet<String>,
+    /// Whether the jobs' locations and their volumes are in two groups, because the settings may not reach both.
+    pub is_split: bool,
 }
 
 impl<'a> Group<'a> {
@@ -23,7 +31,9 @@ impl<'a> Group<'a> {
     #[must_use]
     pub fn containing(state: &'a State, namespace: &str, name: &str) -> Self {
         let groups = of_namespace(state, namespace);
-        let found = groups.into_iter().find(|group| group.names().any(|member| member == name));
+        let has_it =
+            |group: &Self| group.covered.contains(name) || group.names().any(|member| member == name);
+        let found = groups.into_iter().find(has_it);
         found.unwrap_or_else(|| Self { absent: [name.to_owned()].into(), ..Self::default() })
     }
 
@@ -31,6 +41,11 @@ impl<'a> Group<'a> {
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let present = self.volumes.iter().map(|record| record.spec().name.as_str());
         present.chain(self.absent.iter().map(String::as_str))
+    }
+
+    /// The paths and volumes of the engine among the members that have data.
+    pub fn locations(&self) -> impl Iterator<Item = &'a str> {
+        self.volumes.iter().map(|record| record.spec().location.as_str()).filter(|one| !one.is_empty())
     }
 
     /// The node that has the volumes.
@@ -81,9 +96,14 @@ impl<'a> Group<'a> {
     pub fn immovable(&self, state: &'a State) -> Option<String> {
         let tie = |spec: &JobSpec| {
             if spec.kind.is_global() {
-                Some("is global, so its task belongs to the node")
+                Some("is global, so its task belongs to the node".to_owned())
+            } else if state.has_stacks() {
+                self.left_behind(state, spec)
             } else if spec.has_engine_volume() || locations::of_spec(state, spec).next().is_some() {
-                Some("also uses a path of the node or a volume of its engine, which would stay behind")
+                Some(
+                    "also uses a path of the node or a volume of its engine, which would stay behind"
+                        .to_owned(),
+                )
             } else {
                 None
             }
@@ -92,7 +112,43 @@ impl<'a> Group<'a> {
             let why = state.runnable_specs(job).find_map(|(_, spec)| tie(spec))?;
             Some(format!("job {} {why}", job.name))
         };
-        self.uncopyable().or_else(|| self.jobs.iter().find_map(of_job))
+        let split = || {
+            let why = "its jobs also use paths of the node, and a policy or job with its settings was stored \
+                       without the permission \"use host-mount\": set it again with that";
+            self.is_split.then(|| why.to_owned())
+        };
+        let obstacle = self.uncopyable().or_else(split).or_else(|| self.jobs.iter().find_map(of_job));
+        obstacle.or_else(|| self.writer_elsewhere(state))
+    }
+
+    /// What a job would miss on another node, as a phrase that follows its name.
+    fn left_behind(&self, state: &State, spec: &JobSpec) -> Option<String> {
+        mounts::all(state, spec).into_iter().find_map(|mounted| {
+            let location = &mounted.location;
+            let is_followed = mounts::is_followed(state, spec, &mounted);
+            if is_followed && self.locations().any(|member| contains(member, location)) {
+                return None;
+            }
+            let has_record =
+                || locations::overlapping(state, spec.namespace.as_str(), location).next().is_some();
+            if mounted.keeps_node || (is_followed && mounted.is_written) {
+                Some(format!("also uses {location} of the node, which would stay behind"))
+            } else {
+                let advice = "if the other nodes have it too, list it in sharedPaths";
+                (is_followed && has_record())
+                    .then(|| format!("also reads {location} of the node, which would stay behind: {advice}"))
+            }
+        })
+    }
+
+    /// A task that writes one of the paths on another node, and would give up that data for a copy of this.
+    fn writer_elsewhere(&self, state: &'a State) -> Option<String> {
+        let location = self.locations().next()?;
+        self.tasks(state).into_iter().filter(|task| task.is_live()).find_map(|task| {
+            let node = state.node_of(task).filter(|node| Some(node.name.as_str()) != self.node())?;
+            let spec = state.spec_of(task).filter(|spec| !mounts::written(state, spec).is_empty())?;
+            Some(format!("job {} has its own {location} on node {}", spec.name, node.name))
+        })
     }
 
     /// Whether the volumes are those that a global job has on each node.
@@ -108,13 +164,13 @@ impl<'a> Group<'a> {
     }
 }
 
-/// All groups of a namespace. Copies and locations are in none.
+/// All groups of a namespace. Copies, and locations that are only read, are in none.
 #[must_use]
 pub fn of_namespace<'a>(state: &'a State, namespace: &str) -> Vec<Group<'a>> {
     let Ok(space) = namespace.parse::<Name>() else { return Vec::new() };
     let mut links = Links::default();
     for record in state.list::<VolumeRecord>(&format!("{namespace}/")) {
-        links.mounts.entry(record.spec().name.clone()).or_default();
+        links.mounts.entry(member_name(state, record)).or_default();
     }
     let jobs: Vec<&'a Job> = state
         .jobs_by_name(Some(&space), None)
@@ -138,15 +194,51 @@ fn connect<'a>(state: &'a State, namespace: &str, mut links: Links<'a>, jobs: &[
     }
     let mut groups = Vec::new();
     while let Some((names, jobs)) = links.take_component() {
-        groups.extend(by_node(state, namespace, names, &jobs));
+        for group in by_node(state, namespace, names, &jobs) {
+            groups.extend(within_reach(state, namespace, with_covered(state, namespace, group)));
+        }
     }
     groups
 }
 
+/// The member that stands for a record in its group.
+fn member_name(state: &State, record: &VolumeRecord) -> String {
+    locations::holder(state, record).unwrap_or(record).spec().name.clone()
+}
+
+fn with_covered<'a>(state: &'a State, namespace: &str, mut group: Group<'a>) -> Group<'a> {
+    if group.locations().next().is_some() {
+        let is_covered = |record: &&VolumeRecord| {
+            let holder = locations::holder(state, record);
+            holder.is_some_and(|holder| group.names().any(|name| name == holder.spec().name))
+        };
+        let covered = state.list::<VolumeRecord>(&format!("{namespace}/")).filter(is_covered);
+        group.covered = covered.map(|record| record.spec().name.clone()).collect();
+    }
+    group
+}
+
+/// Separates the locations of a group from volumes whose protection must go on although it may not reach them.
+fn within_reach<'a>(state: &'a State, namespace: &str, mut group: Group<'a>) -> Vec<Group<'a>> {
+    let has_volumes = group.locations().count() < group.volumes.len();
+    if !has_volumes || !reach::withholds(state, namespace, &group) {
+        return vec![group];
+    }
+    group.is_split = true;
+    let paths = Group {
+        volumes: group.volumes.extract_if(.., |record| !record.spec().location.is_empty()).collect(),
+        absent: BTreeSet::new(),
+        jobs: group.jobs.clone(),
+        covered: std::mem::take(&mut group.covered),
+        is_split: true,
+    };
+    vec![group, paths]
+}
+
 /// The names of the volumes of each replica, in all versions that may run. Replicas with the same names count once.
 fn replicas(state: &State, job: &Job) -> BTreeSet<BTreeSet<String>> {
-    let has_volumes = |spec: &JobSpec| spec.volume_requests().next().is_some() || spec.keeps_image_volumes();
-    let Some(newest) = job.spec().filter(|_| job.specs.values().any(|spec| has_volumes(spec))) else {
+    let Some(newest) = job.spec().filter(|_| job.specs.values().any(|spec| may_have_volumes(state, spec)))
+    else {
         return BTreeSet::new();
     };
     let specs: Vec<&JobSpec> = state.runnable_specs(job).map(|(_, spec)| spec).collect();
@@ -166,11 +258,15 @@ fn replicas(state: &State, job: &Job) -> BTreeSet<BTreeSet<String>> {
     if slots.is_empty() {
         slots.insert(Slot(0));
     }
+    let paths: Vec<&VolumeRecord> = specs.iter().flat_map(|spec| mounts::records(state, spec)).collect();
     let names_of = |slot: Slot| {
         let requested =
             specs.iter().flat_map(|spec| spec.volume_requests().map(move |one| one.name(spec, slot)));
-        let inherited = image_volumes::of_slot(state, newest, slot);
-        requested.chain(inherited.into_iter().map(|record| record.spec().name.clone())).collect()
+        let requested = requested.map(|name| {
+            state.volume(job.namespace.as_str(), &name).map_or(name, |record| member_name(state, record))
+        });
+        let undeclared = image_volumes::of_slot(state, newest, slot).into_iter().chain(paths.iter().copied());
+        requested.chain(undeclared.map(|record| member_name(state, record))).collect()
     };
     slots.into_iter().map(names_of).collect()
 }
@@ -225,7 +321,8 @@ fn by_node<'a>(
     let mut absent = BTreeSet::new();
     for name in names {
         match state.volume(namespace, &name) {
-            Some(record) if record.spec().copy.is_some() || !record.spec().location.is_empty() => {}
+            Some(record)
+                if record.spec().copy.is_some() || locations::unprotected(state, record).is_some() => {}
             Some(record) if !record.nodes.is_empty() => homes.entry(record.home()).or_default().push(record),
             _ => drop(absent.insert(name)),
         }
@@ -235,6 +332,6 @@ fn by_node<'a>(
     }
     homes
         .into_values()
-        .map(|volumes| Group { volumes, absent: absent.clone(), jobs: jobs.to_vec() })
+        .map(|volumes| Group { volumes, absent: absent.clone(), jobs: jobs.to_vec(), ..Group::default() })
         .collect()
 }

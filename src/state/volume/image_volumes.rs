@@ -3,6 +3,8 @@
 //! Only a node knows an image. Its engine creates the volume with the first container, the node reports it, and the record
 //! then ties the slot to that node.
 
+use std::collections::BTreeSet;
+
 use quorate_model::{JobSpec, Slot, Task, TaskId, VolumeOptions, image::is_digest, volume::name_part};
 use quorate_proto::agent::ImageVolume;
 
@@ -34,6 +36,14 @@ fn with_prefix<'a>(state: &'a State, spec: &JobSpec, prefix: &str) -> Vec<&'a Vo
 #[must_use]
 pub fn of_job<'a>(state: &'a State, spec: &JobSpec) -> Vec<&'a VolumeRecord> {
     if spec.keeps_image_volumes() { with_prefix(state, spec, &job_prefix(spec)) } else { Vec::new() }
+}
+
+/// How many image volumes a job would add as `spec`, as far as that is known before its tasks have run.
+pub(crate) fn expected(state: &State, spec: &JobSpec) -> u64 {
+    let known = slots(state, spec);
+    let per_slot = known.chunk_by(PartialEq::eq).map(|same| same.len() as u64).max().unwrap_or(0);
+    let with_volumes: BTreeSet<&Slot> = known.iter().filter(|slot| slot.0 < spec.kind.width()).collect();
+    per_slot.saturating_mul(u64::from(spec.kind.width()).saturating_sub(with_volumes.len() as u64))
 }
 
 /// The slots of a job that have image volumes.

@@ -56,8 +56,12 @@ pub(super) fn start(tx: &mut Transaction<'_>, start: &MoveStart) -> Result<Recei
     if source_node == *node {
         return Err(wrong_state(format!("volume {name} is already on node {node}")));
     }
+    let reused = super::standby::reusable(tx.state, &group, node).map(|set| set.names());
     let volumes: Vec<NodeVolume> = group.volumes.iter().map(|record| record.spec().clone()).collect();
-    let names = copies::create(tx, &Vec::from_iter(&volumes), node, CopyRole::Incoming)?;
+    let names = match reused {
+        Some(names) => names,
+        None => copies::create(tx, &Vec::from_iter(&volumes), node, CopyRole::Incoming)?,
+    };
     let pair = |(volume, copy): (NodeVolume, String)| TransferredVolume {
         name: volume.name,
         copy,

@@ -8,7 +8,11 @@ use quorate_model::{
 };
 use quorate_proto::agent::NodeVolume;
 
-use super::{image_volumes, locations, storage_of, transfers};
+use super::{
+    image_volumes,
+    locations::{self, claims, history, mounts},
+    storage_of, transfers,
+};
 use crate::{
     Resource as _, State,
     apply::{Edit, Transaction},
@@ -20,6 +24,10 @@ use crate::{
 pub struct Demand {
     /// By name: the record as it should become, and the bytes that it has yet to reserve.
     volumes: BTreeMap<String, (VolumeRecord, u64)>,
+    /// The locations that are written, each with its node.
+    paths: Vec<(String, String)>,
+    /// The node on which the slot has such locations of its own, whatever the records say.
+    own_node: Option<NodeId>,
     /// Why no node can do.
     conflict: Option<String>,
 }
@@ -33,21 +41,41 @@ impl Demand {
             let name = request.name(spec, slot);
             demand.add(state, (spec.namespace.as_str(), &name), request.options, &spec.job_options.stack);
         }
+        let of_image = image_volumes::of_slot(state, spec, slot);
+        let paths = mounts::records(state, spec);
         // Elsewhere, the task would start on an empty directory.
-        let mut undeclared =
-            image_volumes::of_slot(state, spec, slot).into_iter().chain(locations::of_spec(state, spec));
-        let orphaned = undeclared.find_map(|record| {
+        let undeclared = || of_image.iter().chain(&paths).copied().chain(locations::of_spec(state, spec));
+        let orphaned = undeclared().find_map(|record| {
             let home = record.home().filter(|home| super::node(state, home).is_none())?;
             let name = &record.spec().name;
             Some(format!(
                 "volume {name} is on {home}, which was removed: let that machine join again under its name"
             ))
         });
+        let held = undeclared().find_map(|record| crate::stack::awaited_restore(state, record));
         let requested = demand.volumes.values().map(|(record, _)| record);
-        let frozen = requested.chain(image_volumes::of_slot(state, spec, slot)).find(|record| record.frozen);
+        let frozen = requested.chain(of_image.iter().chain(&paths).copied()).find(|record| record.frozen);
         let moving = frozen.map(|record| format!("volume {} is being moved", record.spec().name));
-        demand.conflict = demand.conflict.or(orphaned).or(moving);
+        demand.conflict = held.or(demand.conflict).or(orphaned).or(moving);
+        demand.add_paths(state, spec, slot);
         demand
+    }
+
+    fn add_paths(&mut self, state: &State, spec: &JobSpec, slot: Slot) {
+        let namespace = spec.namespace.as_str();
+        for mounted in mounts::written(state, spec) {
+            let name = locations::name_of(&mounted.location);
+            let has_no_data = state.volume(namespace, &name).is_none_or(|record| record.nodes.is_empty());
+            if has_no_data && transfers::active(state, namespace, &name).is_some() {
+                self.conflict.get_or_insert_with(|| format!("{} is being restored", mounted.location));
+            }
+        }
+        let placed =
+            |record: &VolumeRecord| Some((record.spec().location.clone(), record.home()?.to_owned()));
+        self.paths = mounts::written_records(state, spec).into_iter().filter_map(placed).collect();
+        if !self.paths.is_empty() {
+            self.own_node = history::node_of_slot(state, spec, slot);
+        }
     }
 
     /// Volumes that are about to be created.
@@ -56,7 +84,7 @@ impl Demand {
             let size = record.spec().size_bytes;
             (record.spec().name.clone(), (record, size))
         };
-        Self { volumes: records.into_iter().map(entry).collect(), conflict: None }
+        Self { volumes: records.into_iter().map(entry).collect(), ..Self::default() }
     }
 
     pub(super) fn add(&mut self, state: &State, id: (&str, &str), options: &VolumeOptions, stack: &str) {
@@ -66,6 +94,8 @@ impl Demand {
         if old.is_none_or(|old| old.nodes.is_empty()) && transfers::active(state, id.0, id.1).is_some() {
             self.conflict = Some(format!("volume {} is being restored", id.1));
         }
+        self.conflict =
+            old.and_then(|old| crate::stack::awaited_restore(state, old)).or(self.conflict.take());
         let mut record = old.cloned().unwrap_or_else(|| new_record(state, id, options, stack));
         let reserved = if record.home().is_some() { record.spec().size_bytes } else { 0 };
         let volume = record.volume.get_or_insert_default();
@@ -87,6 +117,10 @@ impl Demand {
     /// Why the volumes cannot be on this node.
     pub fn room(&self, state: &State, node: &Node) -> Result<u64, String> {
         self.conflict.clone().map_or(Ok(()), Err)?;
+        let elsewhere = self.paths.iter().find(|(_, home)| home != node.name.as_str());
+        if let Some((location, home)) = elsewhere.filter(|_| self.own_node != Some(node.id)) {
+            return Err(format!("{location} is on {home}"));
+        }
         let storage = state.get::<NodeStorage>(node.name.as_str());
         let mut needed = BTreeMap::<&str, u64>::new();
         let mut room = u64::MAX;
@@ -200,11 +234,11 @@ pub(super) fn epoch_tag(state: &State) -> String {
 }
 
 /// Never repeated, even after a restore, so that an old deletion cannot hit new data.
-pub(super) fn new_id(state: &State, name: &str) -> String {
+pub(crate) fn new_id(state: &State, name: &str) -> String {
     format!("{name}.{}-{}", epoch_tag(state), state.applied().index.0)
 }
 
-pub(super) fn new_record(
+pub(crate) fn new_record(
     state: &State,
     (namespace, name): (&str, &str),
     options: &VolumeOptions,
@@ -246,7 +280,14 @@ impl Trial {
         change(&mut self.0, &mut Vec::new(), |tx| {
             for record in volumes {
                 let nodes = [(node.name.to_string(), Default::default())].into();
-                tx.put(VolumeRecord { nodes, frozen: false, ..(*record).clone() });
+                let mut moved = VolumeRecord { nodes, frozen: false, ..(*record).clone() };
+                // As after a swap, the record counts for more than where the tasks have run.
+                moved
+                    .volume
+                    .iter_mut()
+                    .for_each(|volume| volume.role_changed_ms = volume.role_changed_ms.max(1));
+                tx.put(moved.clone());
+                claims::gather(tx, &moved, record.home());
             }
         });
     }
@@ -264,6 +305,7 @@ pub fn has_demand(state: &State, spec: &JobSpec) -> bool {
     spec.volume_requests().next().is_some()
         || !spec.data_neighbors().is_empty()
         || !image_volumes::of_job(state, spec).is_empty()
+        || !mounts::written(state, spec).is_empty()
 }
 
 /// Whether the task's volumes can be on the node.
@@ -273,12 +315,13 @@ pub(crate) fn fits(state: &State, node: &Node, task: &Task, spec: &JobSpec) -> b
 
 /// Creates, binds or grows the volumes of a task that is being assigned to `node`.
 pub(crate) fn bind(state: &mut State, task: &Task, node: NodeId, events: &mut Vec<crate::Event>) {
-    let Some(spec) = state.spec_of(task).filter(|spec| has_demand(state, spec)).cloned() else { return };
+    let matters = |spec: &JobSpec| has_demand(state, spec) || !spec.volumes.is_empty();
+    let Some(spec) = state.spec_of(task).filter(|spec| matters(spec)).cloned() else { return };
     let Some(node) = state.node(node).cloned() else { return };
     let demand = Demand::of(state, &spec, task.slot);
     change(state, events, |tx| {
         demand.commit(tx, Some(node.name.as_str()));
-        locations::bind(tx, &spec, node.name.as_str());
+        claims::bind(tx, &spec, node.name.as_str());
     });
 }
 

@@ -9,7 +9,11 @@ use quorate_proto::{
     common::CopyRole,
 };
 
-use super::{image_volumes, storage_of};
+use super::{
+    image_volumes,
+    locations::{self, claims},
+    storage_of,
+};
 use crate::{
     State,
     apply::Transaction,
@@ -19,13 +23,25 @@ use crate::{
 /// The volumes that a node must keep and delete.
 #[must_use]
 pub fn orders(state: &State, node: &str) -> VolumeOrders {
+    // An older agent would take a location for a volume of its own.
+    let takes_locations = locations::is_understood(state, node);
+    let is_ordered = |record: &VolumeRecord| {
+        record.spec().location.is_empty() || (takes_locations && is_kept_by_agent(state, record))
+    };
     let keep = state.list::<VolumeRecord>("").filter_map(|record| {
-        record.nodes.get(node).filter(|_| record.spec().location.is_empty())?;
+        record.nodes.get(node).filter(|_| is_ordered(record))?;
         // A node that does not see the data of a shared volume must not start an empty copy.
         let created = record.nodes.values().any(|copy| copy.created);
         Some(VolumeStatus { volume: record.volume.clone(), created, ..VolumeStatus::default() })
     });
-    VolumeOrders { keep: keep.collect(), delete: storage_of(state, node).deleting }
+    let mut delete = storage_of(state, node).deleting;
+    delete.retain(|volume| volume.location.is_empty() || takes_locations);
+    VolumeOrders { keep: keep.collect(), delete }
+}
+
+/// Whether an agent watches or fills this location. A nested one is part of the path around it.
+pub(super) fn is_kept_by_agent(state: &State, record: &VolumeRecord) -> bool {
+    record.spec().copy.is_some() || (record.written && locations::holder(state, record).is_none())
 }
 
 /// The part of a report that would change the state, if any.
@@ -37,7 +53,8 @@ pub fn changes(state: &State, mut report: StorageReport) -> Option<StorageReport
     report.found.retain(|found| image_volumes::adopted(state, &report.node, found).is_some());
     report.inventory = report.inventory.filter(|inventory| storage.inventory != Some(*inventory));
     let has_volumes = !report.volumes.is_empty() || !report.deleted.is_empty() || !report.found.is_empty();
-    (storage.classes != report.classes || has_volumes || report.inventory.is_some()).then_some(report)
+    let has_news = storage.classes != report.classes || has_volumes || report.inventory.is_some();
+    (has_news || !claims::unsettled(state, &report.node).is_empty()).then_some(report)
 }
 
 pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
@@ -46,6 +63,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
     storage.inventory = report.inventory.or(storage.inventory);
     for status in &report.volumes {
         if let Some(record) = updated(tx.state, &storage, status) {
+            super::standby::emptied::note(tx, &record);
             tx.put(record);
         }
     }
@@ -65,6 +83,10 @@ pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
     }
     if tx.state.get(&report.node) != Some(&storage) {
         tx.put(storage);
+    }
+    // This may order deletions, so it follows the write of the node's storage.
+    for spec in claims::unsettled(tx.state, &report.node) {
+        claims::settle(tx, &spec, &report.node);
     }
 }
 
@@ -98,6 +120,10 @@ fn updated(state: &State, storage: &NodeStorage, status: &VolumeStatus) -> Optio
         created: copy.created || status.created,
         path: clip(&status.path),
         error: clip(&status.error),
+        // Managers of earlier releases would drop these fields.
+        lost: status.lost && state.has_stacks(),
+        emptied: status.emptied && state.has_stacks(),
+        occupied: status.occupied && state.has_stacks(),
     };
     (old != Some(&record)).then_some(record)
 }
@@ -122,6 +148,9 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
     if !state.has_safeguards() {
         // Managers of earlier releases would drop these fields.
         volume = NodeVolume { copy: None, role_changed_ms: 0, ..volume };
+    }
+    if !state.has_stacks() {
+        volume.accepted_ms = 0;
     }
     Some(VolumeRecord {
         volume: Some(volume),

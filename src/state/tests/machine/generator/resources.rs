@@ -66,7 +66,12 @@ impl Generator<'_> {
                 })
             }
             3 => Volume::CreateImage(pb::ImageRecord { reference: image, ..Default::default() }),
-            4 => Volume::Locate(pb::VolumeLocate { namespace, location: format!("/srv/{name}"), node }),
+            4 => Volume::Locate(pb::VolumeLocate {
+                namespace,
+                location: format!("/srv/{name}"),
+                node,
+                ..Default::default()
+            }),
             5 => Volume::Bind(pb::VolumeBind { namespace, name, node: self.text(&["", &node]) }),
             _ => Volume::DeleteImage(image),
         }

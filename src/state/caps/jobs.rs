@@ -86,7 +86,11 @@ impl State {
         }
         let mut more = wanted.minus(held);
         let (promised, new) = self.missing_volumes(spec, old.and_then(Job::spec).map(AsRef::as_ref));
-        more[Cap::Volumes] = new;
+        more[Cap::Volumes] = new.saturating_add(self.new_image_volumes(
+            spec,
+            old.and_then(Job::spec).map(AsRef::as_ref),
+            author,
+        ));
         let promised = Usage::of(Cap::Volumes, promised);
         let upper = self.cap_bound(namespace).plus(promised);
         match self.broken_cap(namespace, author, upper, upper.plus(more)) {
@@ -99,6 +103,23 @@ impl State {
         }
         let before = self.cap_usage(&spec.namespace).plus(promised);
         self.check_caps(namespace, author, before, before.plus(more))
+    }
+
+    /// The volumes that the images of a job's further replicas will add.
+    ///
+    /// Only a node knows an image, and data that it finds is always recorded. So a first deployment can exceed the cap, after
+    /// which every further replica counts.
+    fn new_image_volumes(&self, spec: &JobSpec, stored: Option<&JobSpec>, author: Author) -> u64 {
+        let is_known =
+            stored.is_some_and(|old| old.keeps_image_volumes() && old.kind.width() >= spec.kind.width());
+        if !self.has_stacks() || !spec.keeps_image_volumes() || is_known {
+            return 0;
+        }
+        let namespace = spec.namespace.as_str();
+        let limit = self.cap_for(namespace, Cap::Volumes, author);
+        let is_exceeded = limit.is_some_and(|limit| self.cap_bound(namespace)[Cap::Volumes] > limit);
+        let is_unknown = crate::volume::image_volumes::of_job(self, spec).is_empty();
+        crate::volume::image_volumes::expected(self, spec).max((is_exceeded && is_unknown).into())
     }
 
     /// The cluster volumes that the namespace's active jobs have yet to create, and those that `spec` would add. Both are 0

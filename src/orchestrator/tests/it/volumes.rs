@@ -274,12 +274,37 @@ fn a_replica_follows_the_volume_of_its_image_unless_it_discards_it() {
 }
 
 #[test]
+fn the_volumes_of_images_count_against_the_cap() {
+    let keeping = |name: &str, replicas| {
+        let mut spec = JobSpec { name: name.parse().unwrap(), ..service(replicas) };
+        spec.job_options.image_volumes = "keep".into();
+        apply(spec)
+    };
+    let cap = |limit| {
+        let limits = [("volumes".to_owned(), limit)].into();
+        pb::quota_operation::Action::Set(pb::QuotaSet {
+            namespace: "default".into(),
+            limits,
+            ..Default::default()
+        })
+    };
+    let mut s = scenario(&[1]);
+    s.run(cap(2), 0);
+    s.run(keeping("web", 1), 20);
+    s.run(found(0, s.ids()[0]), 0);
+    has(&s.refused(keeping("web", 3)), "cap on volumes");
+    s.run(keeping("web", 2), 20);
+    s.run(cap(0), 0);
+    has(&s.refused(keeping("other", 1)), "cap on volumes");
+}
+
+#[test]
 fn a_path_keeps_its_node_when_its_job_is_gone_and_no_node_hears_of_it() {
     let mut s = scenario(&[1, 1, 1]);
     let locate = |location: &str, node: &str| {
         let location = location.into();
         let node = node.into();
-        Action::Locate(pb::VolumeLocate { namespace: "default".into(), location, node })
+        Action::Locate(pb::VolumeLocate { namespace: "default".into(), location, node, ..Default::default() })
     };
     let following = |path: &str| {
         let mut spec = service(2);

@@ -14,6 +14,7 @@ mod machine;
 mod mounts;
 mod neighbors;
 mod networks;
+mod paths;
 mod ports;
 mod protection;
 mod proxies;
@@ -35,6 +36,8 @@ use crate::{Cluster, Edition, Form, Options, Project, Service, job_name, names};
 
 /// The paths that every node has, on a network file system.
 const SHARED_PATHS: &str = "sharedPaths";
+/// The paths whose content is not worth keeping.
+const SCRATCH_PATHS: &str = "scratchPaths";
 /// Whether every route from Traefik's labels is served over HTTPS.
 const HTTPS_ROUTES: &str = "httpsRoutes";
 /// The rules that stand for Traefik middlewares, by name.

@@ -120,6 +120,13 @@ fn keep_previous(service: &mut Service, old: &Service) -> Option<Diagnostic> {
         return None;
     }
     service.clone_from(old);
+    // Its paths are tracked all the same.
+    let options = &mut service.spec.job_options;
+    options.shared_paths.clone_from(&latest.job_options.shared_paths);
+    options.scratch_paths.clone_from(&latest.job_options.scratch_paths);
+    if !latest.data_neighbors().is_empty() {
+        options.placement.get_or_insert_default().with_data = latest.data_neighbors().to_vec();
+    }
     differs.then(|| withheld(service, "what this release adds, such as hooks and sharing a node,"))
 }
 
@@ -214,6 +221,21 @@ mod tests {
             assert_eq!(keep_previous(service, &old.services[0]).is_some(), warns);
             assert_eq!(service.spec, old.services[0].spec);
             assert!(is_previous(&service.spec) && service.spec.placement_group().is_none());
+        }
+    }
+
+    #[test]
+    fn a_path_below_etc_becomes_data_without_new_tasks() {
+        let tool = ", tool: {image: a, volumes: ['/var/run/docker.sock:/var/run/docker.sock']}";
+        for other in ["", tool] {
+            let mut project = load(&format!("db: {{image: a, volumes: ['/etc/myapp/:/config']}}{other}"));
+            let old =
+                project.for_cluster(&Cluster { edition: Edition::Previous, ..Cluster::default() }).unwrap();
+            assert!(old.services[0].spec.data_neighbors().is_empty());
+            let service = &mut project.services[0];
+            keep_previous(service, &old.services[0]);
+            assert!(service.spec.runs_like(&old.services[0].spec));
+            assert_eq!(service.spec.data_neighbors(), ["/etc/myapp"]);
         }
     }
 

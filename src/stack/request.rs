@@ -101,6 +101,12 @@ pub fn locate_violations(project: &Project, violations: &InvalidList) -> Vec<Pro
 
 /// The position of a path such as `jobs[2].ports.http`.
 fn locate(project: &Project, path: &str, reason: &str) -> Option<Problem> {
+    let mut external = project.volumes.iter().filter(|volume| volume.external);
+    if let Some(volume) =
+        external.find(|volume| reason.ends_with(&crate::missing_volume_reason(&volume.name)))
+    {
+        return Some(crate::missing_volume(volume));
+    }
     let (list, rest) = path.split_once('[')?;
     let (index, field) = rest.split_once(']')?;
     let index: usize = index.parse().ok()?;

@@ -9,13 +9,27 @@ use quorate_model::{JobSpec, Volume};
 use quorate_wire::api::{JobStatus, PlanStackResponse, StackAction, StackChange};
 use quorate_wire::common::NetworkSettings;
 
-use crate::service_of;
+use crate::{is_previous, is_released, service_of};
 
 /// The error for an external volume that the cluster lacks. A node would otherwise create an empty one.
 #[must_use]
 pub fn missing_volume(volume: &quorate_compose::Volume) -> Problem {
-    let name = &volume.name;
-    volume.origin.problem(format!("external volume {name} does not exist: run quorate volume create {name}"))
+    volume.origin.problem(missing_volume_reason(&volume.name))
+}
+
+/// The text of [`missing_volume`], which the leader also uses when no node has the volume.
+#[must_use]
+pub fn missing_volume_reason(name: &str) -> String {
+    format!("external volume {name} does not exist: run quorate volume create {name}")
+}
+
+/// Whether the leader asks the nodes for this external volume, and refuses the stack if none has it.
+#[must_use]
+pub fn is_surveyed(project: &Project, name: &str) -> bool {
+    project.services.iter().map(|service| &service.spec).any(|spec| {
+        let is_latest = !is_released(spec) && !is_previous(spec);
+        is_latest && spec.data_neighbors().iter().any(|one| one == name)
+    })
 }
 
 /// An error if the project asks for an encrypted network, and traffic between nodes is not encrypted.

@@ -7,8 +7,8 @@ use quorate_jobfile::{LoadOptions, is_container_field, load_sources};
 use quorate_model::{Name, RestartCondition};
 
 use super::{
-    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SHARED_PATHS, container, copy, data, deploy, hooks,
-    machine, mounts, neighbors, networks, ports, protection, proxies, traefik,
+    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SCRATCH_PATHS, SHARED_PATHS, container, copy, data,
+    deploy, hooks, machine, mounts, neighbors, networks, paths, ports, protection, proxies, traefik,
 };
 use crate::keys::{KEYS, Support};
 use crate::load::merge;
@@ -57,11 +57,7 @@ pub(super) fn all(cx: &mut Context<'_>) {
 }
 
 fn check_settings(cx: &mut Context<'_>) {
-    let paths = cx.setting(SHARED_PATHS);
-    let are_absolute = paths.is_list() && paths.items().iter().all(|path| path.text().starts_with('/'));
-    if !paths.is_null() && !are_absolute {
-        cx.report.error(paths, "expected a list of absolute paths, such as [/mnt/nfs]");
-    }
+    paths::check_settings(cx);
     let https = cx.setting(HTTPS_ROUTES);
     if !https.is_null() && !https.is(true) && !https.is(false) {
         cx.report.error(https, "expected true or false");
@@ -150,13 +146,14 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
         *job.slot("labels").slot(FORM_LABEL) = service.with(cx.cluster.edition.label());
     }
     extend(cx, &mut job, &model.root);
-    job.retain(&|key, _| ![SHARED_PATHS, HTTPS_ROUTES, MIDDLEWARES].contains(&key));
+    job.retain(&|key, _| ![SHARED_PATHS, SCRATCH_PATHS, HTTPS_ROUTES, MIDDLEWARES].contains(&key));
     // Defaults for all services must not make the one-shot ones invalid.
     if job.at("type").text().ends_with("batch") {
         job.retain(&|key, _| !matches!(key, "update" | "migrate"));
     }
     protection::lift(cx, &mut job);
     extend(cx, &mut job, service);
+    paths::declare(cx, &mut job);
     protection::name_secrets(cx, &mut job);
     for (key, expected) in [("stack", &cx.project.name), ("name", &job_name)] {
         if job.at(key).text() != expected.as_str() {

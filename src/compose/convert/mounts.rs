@@ -1,20 +1,16 @@
 //! Volumes, bind mounts of the node, and tmpfs mounts.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use quorate_model::machine::is_engine_socket;
 
 use super::{
-    Context, Draft, SHARED_PATHS, as_configs, copy, deploy, job, literal, local, machine, protection, swarm,
+    Context, Draft, as_configs, copy, deploy, job, literal, local, machine, paths, protection, swarm,
 };
 use crate::load::scalar;
 use crate::tree::Node;
 use crate::{Form, Volume, names};
 
-/// What is mounted from here describes the node. It is not a service's data.
-const SYSTEM_PATHS: [&str; 10] =
-    ["/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/tmp", "/var/lib/docker", "/var/log", "/var/run"];
 const MAX_MOUNTS: usize = 256;
 
 /// A service's mounts by target, each with the service that declares it.
@@ -119,19 +115,22 @@ pub(super) fn bind(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, cr
     // Release 0.2.0 left a path alone unless the short syntax named it.
     let is_declared = create || (cx.is_current() && !mount.at("source").relative);
     let is_written = !mount.at("read_only").is(true);
-    if is_declared && is_written && is_data_path(cx, source) && !deploy::is_global(draft.service) {
-        options.put("holdsData", true);
-        cx.report
-            .note(mount, format!("{source} is a path on the task's node, so the task stays on that node"));
+    if is_declared && is_written && !deploy::is_global(draft.service) {
+        let is_tracked = cx.is_latest() && paths::tracked(cx, draft.service, source).is_some();
+        let is_spread = deploy::is_spread(draft.service);
+        // A spread service follows no record, so only this keeps each replica with its data.
+        let holds_data = paths::holds_data(cx, draft.service, source) || (is_tracked && is_spread);
+        if holds_data {
+            options.put("holdsData", true);
+        }
+        let note = format!("{source} is a path on the task's node, so the task stays on that node");
+        if is_tracked && !is_spread {
+            cx.report.note(mount, format!("{note}; it is part of the service's moves and standby copies"));
+        } else if holds_data {
+            cx.report.note(mount, note);
+        }
     }
     attach(draft, mount, source, volume, options);
-}
-
-/// Whether an absolute path may hold data that only one node has.
-pub(super) fn is_data_path(cx: &Context<'_>, source: &str) -> bool {
-    let is_below = |outer: &str| Path::new(source).starts_with(outer);
-    let is_system = source == "/" || source.ends_with(".sock") || SYSTEM_PATHS.into_iter().any(is_below);
-    !is_system && !cx.setting(SHARED_PATHS).items().iter().any(|shared| is_below(shared.text()))
 }
 
 /// A volume of the cluster if it is `managed`, or else of each node's engine.

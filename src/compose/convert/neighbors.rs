@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use quorate_model::volume::overlaps;
+use quorate_model::volume::{bind_device, overlaps};
 
-use super::{Context, Draft, deploy, literal, local, mounts};
+use super::{Context, Draft, deploy, literal, local, paths};
 use crate::tree::Node;
 
 /// The longest list of a job file.
@@ -67,12 +67,15 @@ fn add(cx: &Context<'_>, data: &mut Data, service: &Node, mount: &Node) {
             let paths = local::owner(cx, service, mount).into_iter().chain(inner);
             data.kept.extend(paths.map(|path| local::object_name(cx, &path)));
         }
-        "bind" if mounts::is_data_path(cx, source.text()) => {
-            let list = if mount.at("read_only").is(true) { &mut data.read } else { &mut data.kept };
-            list.insert(source.text().to_owned());
-        }
+        "bind" => add_path(cx, data, service, mount, source.text()),
         "volume" => {
             let declared = cx.model.find("volumes", source.text());
+            let is_on_one_node =
+                declared.get("x-quorate.shared").is_none() && !cx.uses.per_node.contains(source.text());
+            let device = bind_device(declared.at("driver").text(), &declared.at("driver_opts").pairs());
+            if let Some(device) = device.filter(|_| is_on_one_node && cx.is_latest()) {
+                add_path(cx, data, service, mount, &device);
+            }
             let has_own_rules = ["driver", "driver_opts", "x-quorate.perSlot", "x-quorate.shared"]
                 .iter()
                 .any(|key| declared.get(key).is_some_and(|value| value.text() != "local"));
@@ -85,6 +88,11 @@ fn add(cx: &Context<'_>, data: &mut Data, service: &Node, mount: &Node) {
         }
         _ => {}
     }
+}
+
+fn add_path(cx: &Context<'_>, data: &mut Data, service: &Node, mount: &Node, path: &str) {
+    let list = if mount.at("read_only").is(true) { &mut data.read } else { &mut data.kept };
+    list.extend(paths::tracked(cx, service, path));
 }
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {

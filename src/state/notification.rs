@@ -181,6 +181,24 @@ fn transition(tx: &mut Transaction<'_>, transition: &AlertTransition) {
     queue::push(tx, AlertEvent { alert: Some(alert), resolved: transition.resolved, ..Default::default() });
 }
 
+/// Opens an alert for what the current command does, also if one of that kind and subject is open.
+pub(crate) fn fire(tx: &mut Transaction<'_>, kind: AlertKind, namespace: &str, subject: &str, message: &str) {
+    if !tx.state.has_webhooks() {
+        return;
+    }
+    let alert = Alert {
+        kind: kind.as_str().to_owned(),
+        namespace: namespace.to_owned(),
+        subject: subject.to_owned(),
+        message: message.replace(char::is_control, " "),
+        start_time: None,
+    };
+    // No other event has this number.
+    let occurrence = queue::last_number(tx.state).to_string();
+    transition(tx, &AlertTransition { alert: Some(alert), occurrence, resolved: false });
+    queue::trim(tx);
+}
+
 fn record_attempt(tx: &mut Transaction<'_>, attempt: &WebhookAttempt) -> Result<(), Rejection> {
     let mut webhook = find(tx.state, &attempt.name)?.clone();
     let now = tx.state.now().as_millis();

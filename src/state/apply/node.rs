@@ -56,6 +56,7 @@ pub(super) fn register(
         changed: at,
         ..(*old).clone()
     });
+    crate::volume::standby::shutdown::note_registration(state, &node);
     events.push(event(at, Change::Updated, Object::Node(node)));
     if replaced {
         lose_tasks(state, at, old.id, events);

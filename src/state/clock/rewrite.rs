@@ -188,13 +188,20 @@ fn shift_credentials(state: &mut State, shift: &Shift) {
 
 fn shift_volumes(state: &mut State, shift: &Shift) {
     let shift_backup = |status: &mut BackupStatus| {
-        let BackupStatus { backup_time, verify_time, attempt_time, prune_time, .. } = status;
-        for time in [backup_time, verify_time, attempt_time, prune_time].into_iter().flatten() {
+        let BackupStatus { backup_time, verify_time, attempt_time, prune_time, check, .. } = status;
+        let check_time = check.as_mut().and_then(|check| check.check_time.as_mut());
+        for time in
+            [backup_time, verify_time, attempt_time, prune_time].into_iter().flatten().chain(check_time)
+        {
             *time = timestamp(past(shift, moment(time)));
         }
     };
     edit_all(state, |volume: &mut pb::VolumeRecord| {
         volume.copied_ms = shift.past(volume.copied_ms);
+        volume.emptied_ms = shift.past(volume.emptied_ms);
+        if let Some(promotion) = &mut volume.promotion {
+            promotion.time_ms = shift.past(promotion.time_ms);
+        }
         if let Some(status) = &mut volume.backup {
             shift_backup(status);
         }

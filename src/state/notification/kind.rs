@@ -23,11 +23,17 @@ pub enum AlertKind {
     TunnelFailed,
     /// A stack stays down or degraded, and no other alert says why.
     StackUnhealthy,
+    /// A volume lacks the standby copy or the automatic promotion that its settings ask for.
+    StandbyFailed,
+    /// The data of a volume has vanished on a node that is up.
+    VolumeLost,
+    /// A copy has taken the place of a volume.
+    VolumePromoted,
 }
 
 impl AlertKind {
     /// Every kind.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 13] = [
         Self::DeploymentFailed,
         Self::CrashLoop,
         Self::RunFailed,
@@ -38,6 +44,9 @@ impl AlertKind {
         Self::DiskFilling,
         Self::TunnelFailed,
         Self::StackUnhealthy,
+        Self::StandbyFailed,
+        Self::VolumeLost,
+        Self::VolumePromoted,
     ];
 
     /// Its name in messages and filters.
@@ -54,6 +63,9 @@ impl AlertKind {
             Self::DiskFilling => "disk-filling",
             Self::TunnelFailed => "tunnel-failed",
             Self::StackUnhealthy => "stack-unhealthy",
+            Self::StandbyFailed => "standby-failed",
+            Self::VolumeLost => "volume-lost",
+            Self::VolumePromoted => "volume-promoted",
         }
     }
 

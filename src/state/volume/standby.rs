@@ -1,25 +1,37 @@
 //! Standby copies, and the promotion of a copy.
 
+pub mod emptied;
+mod promotion;
+pub mod shutdown;
+mod summary;
+
 use std::collections::BTreeMap;
 
-use quorate_model::{
-    NodeStatus,
-    volume::{MAX_NAME, check_name},
+use quorate_model::ClusterVersion;
+use quorate_proto::{
+    agent::NodeVolume,
+    common::{CopyRole, VolumeTransferKind},
 };
-use quorate_proto::{agent::NodeVolume, common::CopyRole};
 
+pub(super) use self::promotion::promote;
+pub use self::promotion::{automatic_cause, is_lossless, plan};
 use super::{
     copies,
     groups::Group,
-    moves, not_found,
+    moves,
     transfers::{self, clip, stale},
-    unavailable, users, wrong_state,
+    unavailable, wrong_state,
 };
 use crate::{
-    ErrorKind, Rejection, State,
+    Rejection, State,
     apply::Transaction,
-    pb::{StandbyCreate, StandbyRelease, StandbyReport, VolumePromote, VolumeRecord},
+    pb::{StandbyCreate, StandbyRelease, StandbyReport, VolumeRecord},
 };
+
+/// After this many updates in a row that its own node has failed, a copy is replaced.
+const MAX_RECEIVER_ERRORS: u32 = 2;
+/// Bounds the failed nodes that a record lists.
+const MAX_FAILED_NODES: usize = 16;
 
 /// Standby copies that are updated together, and so show one moment.
 #[derive(Debug, Clone, Default)]
@@ -63,6 +75,28 @@ impl<'a> Set<'a> {
             .find(|name| self.copy_of(name).is_none())
     }
 
+    /// Whether their node is ready, and has all of them.
+    #[must_use]
+    pub fn is_available(&self, state: &State) -> bool {
+        self.copies.iter().all(|copy| unavailable(state, copy).is_none())
+    }
+
+    /// Whether their node has reported that the data of one is gone.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.copies.iter().any(|copy| is_lost(copy))
+    }
+
+    /// Why their node cannot keep them, if it has reported that or keeps failing their updates.
+    #[must_use]
+    pub fn fault(&self) -> Option<&'a str> {
+        self.copies.iter().copied().find_map(|copy| {
+            let reported = copy.nodes.values().map(|one| &one.error).find(|error| !error.is_empty());
+            let repeated = (copy.receiver_errors >= MAX_RECEIVER_ERRORS).then_some(&copy.copy_error);
+            reported.or(repeated).map(String::as_str)
+        })
+    }
+
     /// Whether there is a copy of the same size for each volume of the group.
     #[must_use]
     pub fn matches(&self, group: &Group<'_>) -> bool {
@@ -100,20 +134,91 @@ pub fn promotable<'a>(state: &'a State, group: &Group<'a>, name: &str) -> Result
     obstacle(&best).map_or(Ok(best), |why| Err(format!("the standby copy cannot be used: {why}")))
 }
 
+/// Whether the node of a volume or a copy has reported that its data is gone.
+#[must_use]
+pub fn is_lost(record: &VolumeRecord) -> bool {
+    record.nodes.values().any(|one| one.lost)
+}
+
+/// The set that a move to `node` updates and switches to, instead of copying everything again.
+#[must_use]
+pub fn reusable<'a>(state: &'a State, group: &Group<'a>, node: &str) -> Option<Set<'a>> {
+    // Older agents do not report whether a container could still write during the last update.
+    let is_current =
+        |name| super::node(state, name).is_some_and(|one| one.facts.supports(ClusterVersion::V4));
+    let takes_tasks = super::node(state, node).is_some_and(|one| one.takes_tasks());
+    if !state.has_stacks() || !takes_tasks || !is_current(node) || !group.node().is_some_and(is_current) {
+        return None;
+    }
+    sets(state, group).into_iter().rfind(|set| {
+        let is_intact = set.copied_ms().is_some() && set.fault().is_none() && set.emptied_ms().is_none();
+        // A move's own passes need no pause, and so succeed where updates do not.
+        let is_updated = set.copies.iter().all(|copy| copy.copy_error.is_empty());
+        set.node() == node && set.matches(group) && is_intact && is_updated
+    })
+}
+
+/// The nodes on which the copies in `sets` and their predecessors have failed, oldest first.
+#[must_use]
+pub fn failed_nodes<'a>(sets: &[Set<'a>]) -> Vec<&'a str> {
+    let newest = sets.last().and_then(|set| set.copies.first().copied());
+    let mut nodes: Vec<&str> =
+        newest.iter().flat_map(|copy| &copy.failed_nodes).map(String::as_str).collect();
+    for set in sets.iter().filter(|set| set.fault().is_some()) {
+        nodes.retain(|node| *node != set.node());
+        nodes.push(set.node());
+    }
+    nodes.split_off(nodes.len().saturating_sub(MAX_FAILED_NODES))
+}
+
+/// The group of a volume, if it can get new copies.
+fn copyable_group<'a>(state: &'a State, namespace: &str, name: &str) -> Result<Group<'a>, Rejection> {
+    let backup =
+        transfers::active(state, namespace, name).filter(|one| one.kind() == VolumeTransferKind::Backup);
+    if backup.is_none() || !state.has_stacks() {
+        return moves::movable_group(state, namespace, name);
+    }
+    // A backup can take hours, and replaces no volume.
+    let group = Group::containing(state, namespace, name);
+    let unreadable = || group.volumes.iter().find_map(|record| unavailable(state, record));
+    let obstacle = group.immovable(state).or_else(unreadable);
+    obstacle.map_or(Ok(group), |why| Err(wrong_state(why)))
+}
+
 pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result<(), Rejection> {
-    let group = moves::movable_group(tx.state, &create.namespace, &create.name)?;
+    let group = copyable_group(tx.state, &create.namespace, &create.name)?;
     if group.node() == Some(&create.node) {
         return Err(stale());
     }
     let volumes: Vec<NodeVolume> = group.volumes.iter().map(|record| record.spec().clone()).collect();
+    let existing = sets(tx.state, &group);
+    let failed: Vec<String> = failed_nodes(&existing).into_iter().map(str::to_owned).collect();
     // A complete set stays until the new one is. Without this, failed attempts would pile up.
-    let unfinished = sets(tx.state, &group).into_iter().filter(|set| set.copied_ms().is_none());
+    let unfinished = existing.into_iter().filter(|set| set.copied_ms().is_none());
+    // One that has found other data in its place marks its node as unfit.
+    let unfinished = unfinished.filter(|set| !set.copies.iter().any(|copy| copies::is_occupied(copy)));
     let unfinished: Vec<VolumeRecord> = unfinished.flat_map(|set| set.copies).cloned().collect();
-    copies::create(tx, &Vec::from_iter(&volumes), &create.node, CopyRole::Standby)?;
+    let names = copies::create(tx, &Vec::from_iter(&volumes), &create.node, CopyRole::Standby)?;
+    if tx.state.has_stacks() && !failed.is_empty() {
+        for copy in named(tx.state, &create.namespace, &names)? {
+            tx.put(VolumeRecord { failed_nodes: failed.clone(), ..copy });
+        }
+    }
     for copy in unfinished {
-        copies::release(tx, copy);
+        discard(tx, copy);
     }
     Ok(())
+}
+
+/// Deletes a standby copy, unless it may be the best data there is.
+fn discard(tx: &mut Transaction<'_>, copy: VolumeRecord) {
+    if copy.emptied_ms > 0 {
+        copies::keep(tx, copy);
+    } else if is_lost(&copy) {
+        copies::erase(tx, &copy);
+    } else {
+        copies::release(tx, copy);
+    }
 }
 
 fn named(state: &State, namespace: &str, names: &[String]) -> Result<Vec<VolumeRecord>, Rejection> {
@@ -125,140 +230,31 @@ fn named(state: &State, namespace: &str, names: &[String]) -> Result<Vec<VolumeR
 }
 
 pub(super) fn report(tx: &mut Transaction<'_>, report: &StandbyReport) -> Result<(), Rejection> {
-    for copy in named(tx.state, &report.namespace, &report.copies)? {
-        let copied_ms = report.copied_ms.map_or(copy.copied_ms, |at| tx.state.limit_past(at));
-        tx.put(VolumeRecord { copied_ms, copy_error: clip(&report.error), ..copy });
+    for mut copy in named(tx.state, &report.namespace, &report.copies)? {
+        copy.copied_ms = report.copied_ms.map_or(copy.copied_ms, |at| tx.state.limit_past(at));
+        copy.copy_error = clip(&report.error);
+        if tx.state.has_stacks() {
+            record_details(&mut copy, report);
+        }
+        tx.put(copy);
     }
     Ok(())
+}
+
+fn record_details(copy: &mut VolumeRecord, report: &StandbyReport) {
+    copy.last_update = shutdown::last_update(copy, report);
+    if report.error.is_empty() {
+        copy.pause_ms = report.pause_ms;
+        copy.copy_warnings.clone_from(&report.warnings);
+        copy.receiver_errors = 0;
+    } else if report.is_receiver_error {
+        copy.receiver_errors = copy.receiver_errors.saturating_add(1);
+    }
 }
 
 pub(super) fn release(tx: &mut Transaction<'_>, release: &StandbyRelease) -> Result<(), Rejection> {
     for copy in named(tx.state, &release.namespace, &release.copies)? {
-        copies::release(tx, copy);
-    }
-    Ok(())
-}
-
-/// The copies that a promotion would use, each with the name of the volume whose place it takes.
-///
-/// # Errors
-/// Why the promotion is refused.
-pub fn plan<'a>(
-    state: &'a State,
-    promote: &VolumePromote,
-) -> Result<Vec<(String, &'a VolumeRecord)>, Rejection> {
-    let VolumePromote { namespace, name, force, .. } = promote;
-    if !promote.copy.is_empty() {
-        return chosen_copies(state, promote);
-    }
-    let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?;
-    let group = Group::containing(state, namespace, name);
-    let set = promotable(state, &group, name).map_err(wrong_state)?;
-    let home = record.home().and_then(|home| super::node(state, home));
-    if promote.automatic && home.is_none_or(|node| node.status != NodeStatus::Down) {
-        return Err(stale());
-    }
-    let is_available = group.volumes.iter().all(|member| unavailable(state, member).is_none());
-    let doubt = if is_available {
-        Some(format!("volume {name} is available, and quorate volume move would lose no writes"))
-    } else if let Some(other) = set.lacks(&group) {
-        Some(format!("the tasks also mount volume {other}, which has no standby copy"))
-    } else {
-        group.immovable(state)
-    };
-    if let Some(doubt) = doubt.filter(|_| !force) {
-        return Err(wrong_state(format!("{doubt}: pass --force to promote the copy anyway")));
-    }
-    Ok(set.copies.into_iter().map(|copy| (original(copy).to_owned(), copy)).collect())
-}
-
-/// The copy that a user has named, and those that were set aside together with it.
-fn chosen_copies<'a>(
-    state: &'a State,
-    promote: &VolumePromote,
-) -> Result<Vec<(String, &'a VolumeRecord)>, Rejection> {
-    let chosen = chosen_copy(state, promote)?;
-    let origin = |record: &VolumeRecord| record.spec().copy.as_ref().map(|of| (of.role, of.set));
-    let is_own_copy = original(chosen) == promote.name;
-    let mut planned = vec![(promote.name.clone(), chosen)];
-    let group = Group::containing(state, &promote.namespace, &promote.name);
-    for name in group.volumes.iter().map(|record| &record.spec().name).filter(|name| **name != promote.name) {
-        let is_sibling = |other: &&VolumeRecord| {
-            is_own_copy
-                && original(other) == name
-                && origin(other) == origin(chosen)
-                && other.home() == chosen.home()
-        };
-        if let Some(sibling) = state.list::<VolumeRecord>(&format!("{}/", promote.namespace)).find(is_sibling)
-        {
-            let for_sibling =
-                VolumePromote { name: name.clone(), copy: sibling.spec().name.clone(), ..promote.clone() };
-            planned.push((name.clone(), chosen_copy(state, &for_sibling)?));
-        } else if !promote.force {
-            let place = if group.node() == chosen.home() { "" } else { ", on another node" };
-            return Err(wrong_state(format!(
-                "the tasks also mount volume {name}, which would stay as it is{place}: pass --force to promote the copy anyway"
-            )));
-        }
-    }
-    Ok(planned)
-}
-
-fn chosen_copy<'a>(state: &'a State, promote: &VolumePromote) -> Result<&'a VolumeRecord, Rejection> {
-    let VolumePromote { namespace, name, copy: copy_name, force, .. } = promote;
-    check_name("name", name, MAX_NAME).map_err(|invalid| Rejection::Invalid(invalid.into()))?;
-    let record = state.volume(namespace, copy_name).ok_or_else(|| not_found(namespace, copy_name))?;
-    let copy = record.spec();
-    let replaced = state.volume(namespace, name).map(VolumeRecord::spec);
-    let is_plain =
-        |volume: &NodeVolume| !volume.shared && volume.driver.is_empty() && volume.location.is_empty();
-    let image_path = |volume: &NodeVolume| volume.image.as_ref().map(|image| image.path.clone());
-    let fits = |volume: &NodeVolume| {
-        is_plain(volume) && volume.copy.is_none() && image_path(volume) == image_path(copy)
-    };
-    if name == copy_name || !is_plain(copy) || record.nodes.is_empty() || !replaced.is_none_or(fits) {
-        let why = "it needs two different local volumes of the same kind, of which the copy has data";
-        return Err(wrong_state(format!("volume {copy_name} cannot take the place of {name}: {why}")));
-    }
-    replaced.map_or(Ok(()), copies::require_replaceable)?;
-    if users(state, namespace).iter().any(|(mounted, _)| mounted == copy_name) {
-        return Err(Rejection::new(
-            ErrorKind::InUse,
-            format!("volume {copy_name} is in use: stop its job first"),
-        ));
-    }
-    // A move that has switched is ended by the promotion, and leaves its source behind.
-    if copy.role() != Some(CopyRole::Retired) {
-        transfers::require_idle(state, namespace, copy_name)?;
-    }
-    let is_incomplete = copy.copy.is_some() && record.copied_ms == 0;
-    let incomplete = is_incomplete.then(|| format!("volume {copy_name} may be incomplete"));
-    let doubt = incomplete.or_else(|| unavailable(state, record)).filter(|_| !force);
-    doubt.map_or(Ok(record), |doubt| Err(wrong_state(format!("{doubt}: pass --force to promote it anyway"))))
-}
-
-pub(super) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromote) -> Result<(), Rejection> {
-    let namespace = &promote.namespace;
-    let planned = plan(tx.state, promote)?;
-    let planned: Vec<(String, String)> =
-        planned.into_iter().map(|(name, copy)| (name, copy.spec().name.clone())).collect();
-    for (name, _) in &planned {
-        if let Some(transfer) = transfers::active(tx.state, namespace, name).cloned() {
-            transfers::fail(tx, transfer, "a copy was promoted");
-        }
-        copies::stop_tasks(tx, namespace, name)?;
-    }
-    for (name, copy) in planned {
-        let Some(copy) = tx.state.volume(namespace, &copy).cloned() else { continue };
-        let replaced = tx.state.volume(namespace, &name).map(|record| record.spec().clone());
-        // The other standby copies follow data that no longer counts.
-        let others = [replaced.as_ref(), Some(copy.spec())].into_iter().flatten();
-        let others = others.flat_map(|volume| copies::of(tx.state, volume, CopyRole::Standby));
-        let others: Vec<VolumeRecord> = others.filter(|other| **other != copy).cloned().collect();
-        for other in others {
-            copies::release(tx, other);
-        }
-        copies::swap(tx, &name, copy, CopyRole::Kept);
+        discard(tx, copy);
     }
     Ok(())
 }

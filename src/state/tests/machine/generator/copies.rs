@@ -41,7 +41,7 @@ impl Generator<'_> {
                 namespace,
                 copies,
                 copied_ms: Some(1),
-                error: String::new(),
+                ..Default::default()
             }),
             20 => Action::ReleaseStandby(pb::StandbyRelease { namespace, copies }),
             21 => {

@@ -1,0 +1,79 @@
+//! Describes a promotion: why it happens, which writes it loses, and where the replaced data stays.
+
+use std::time::Duration;
+
+use quorate_base::time::{Timestamp, format_duration};
+use quorate_model::NodeStatus;
+
+use super::{Set, automatic_cause, is_lost, shutdown};
+use crate::{
+    State,
+    pb::{Promotion, PromotionCause, VolumePromote, VolumeRecord},
+    volume::{self, groups::Group},
+};
+
+/// The record of each planned promotion, from the state before any of them. `by` is who asked for them.
+pub(super) fn of<'a>(
+    state: &'a State,
+    promote: &VolumePromote,
+    planned: &[(String, &'a VolumeRecord)],
+    by: &str,
+) -> Vec<Promotion> {
+    let group = Group::containing(state, &promote.namespace, &promote.name);
+    let set = Set { copies: planned.iter().map(|(_, copy)| *copy).collect() };
+    let cause = automatic_cause(state, &group).filter(|_| promote.automatic).unwrap_or(PromotionCause::User);
+    let lossless = shutdown::is_lossless(state, &group, &set);
+    let home = group.node().unwrap_or_default();
+    let why = match cause {
+        PromotionCause::NodeDown => format!("automatically, because node {home} is down"),
+        PromotionCause::DataLost => format!("automatically, because data has vanished on node {home}"),
+        PromotionCause::Emptied => {
+            "automatically, because a task failed after its data was emptied".to_owned()
+        }
+        PromotionCause::User | PromotionCause::Unspecified => format!("by {by}"),
+    };
+    let record = |(name, copy): &(String, &VolumeRecord)| {
+        let replaced = state.volume(&promote.namespace, name).filter(|old| !old.nodes.is_empty());
+        let loss = match replaced {
+            None => "it has replaced no data".to_owned(),
+            Some(_) if lossless => "no write was lost".to_owned(),
+            Some(_) if shutdown::is_final(state, &group, &set) => {
+                format!(
+                    "no write was lost, unless {home} has started its tasks again without reaching a manager"
+                )
+            }
+            Some(old) => format!("{} are lost", lost_writes(state, old, copy)),
+        };
+        let node = copy.home().unwrap_or_default();
+        let whereabouts = replaced.map(whereabouts).unwrap_or_default();
+        Promotion {
+            time_ms: state.now().as_millis(),
+            cause: cause.into(),
+            lossless,
+            kept: replaced.map(|old| old.spec().id.clone()).unwrap_or_default(),
+            message: format!("its copy on {node} was promoted {why}; {loss}{whereabouts}"),
+        }
+    };
+    planned.iter().map(record).collect()
+}
+
+/// The writes that `old` has and `copy` lacks.
+fn lost_writes(state: &State, old: &VolumeRecord, copy: &VolumeRecord) -> String {
+    if copy.copied_ms == 0 {
+        return "the copy's age is unknown, so any writes that it lacks".to_owned();
+    }
+    let from = Timestamp::from_millis(copy.copied_ms);
+    let home = old.home().and_then(|home| volume::node(state, home));
+    let down_since = home.filter(|node| node.status == NodeStatus::Down).map(|node| node.status_since);
+    let until = down_since.unwrap_or(state.now()).max(from);
+    let span =
+        format_duration(Duration::from_secs(until.as_millis().abs_diff(copy.copied_ms).div_ceil(1000)));
+    format!("the writes of the {span} from {from} to {until}")
+}
+
+fn whereabouts(old: &VolumeRecord) -> String {
+    let Some((node, report)) = old.nodes.first_key_value() else { return String::new() };
+    let data = if is_lost(old) { "what is left of the old data" } else { "the old data" };
+    let path = if report.path.is_empty() { String::new() } else { format!(", in {}", report.path) };
+    format!("; {data} is kept as volume {} on {node}{path}", old.spec().id)
+}

@@ -10,6 +10,7 @@ mod jobs;
 mod machines;
 mod stacks;
 mod survey;
+mod volumes;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -99,6 +100,7 @@ pub fn transitions(view: &State, seen: &Observations) -> Vec<AlertTransition> {
     machines::judge(&mut survey, view, seen);
     certificates::judge(&mut survey, view, seen);
     backups::judge(&mut survey, view, seen);
+    volumes::judge(&mut survey, view, seen.now);
     jobs::judge(&mut survey, view, seen.now);
     stacks::judge(&mut survey, seen);
     let mut all = survey.finish();

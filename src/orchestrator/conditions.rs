@@ -31,11 +31,13 @@ pub use self::{
     certificates::{ReadCertificate, SecretCertificate},
     condition::Condition,
 };
+use crate::volumes::standby::warnings::with_bare_jobs;
 
 type Check = fn(&Stack<'_>) -> Vec<Condition>;
 
 /// The kinds of conditions. Among equally severe ones, causes come before their effects.
 const CHECKS: &[(&str, Check)] = &[
+    ("data", standby::check_data),
     ("tasks", tasks::check),
     ("deployment", deployments::check),
     ("route", routes::check),
@@ -80,6 +82,8 @@ struct Stack<'a> {
     guests: Vec<Service<'a>>,
     /// The volumes that the services mount, as far as they have data.
     volumes: Vec<Group<'a>>,
+    /// Those that have none yet, and the services that ask for a standby copy without having a volume.
+    groups_without_data: Vec<Group<'a>>,
 }
 
 struct Service<'a> {
@@ -148,11 +152,19 @@ pub fn report(view: &State, namespace: &Name, name: &str, inputs: Inputs<'_>) ->
     }
     let observed: Vec<_> = jobs.iter().map(|job| observation::of(view, job, inputs.now)).collect();
     let verdicts = verdict::services(&observed, 0, inputs.now);
-    let mut volumes = groups::of_jobs(view, namespace.as_str(), &jobs);
-    volumes.retain(|group| !group.volumes.is_empty());
+    let groups = with_bare_jobs(groups::of_jobs(view, namespace.as_str(), &jobs), &jobs);
+    let (groups_without_data, volumes) = groups.into_iter().partition(|group| group.volumes.is_empty());
 
-    let mut stack =
-        Stack { view, namespace, name, inputs, services: Vec::new(), guests: Vec::new(), volumes };
+    let mut stack = Stack {
+        view,
+        namespace,
+        name,
+        inputs,
+        services: Vec::new(),
+        guests: Vec::new(),
+        volumes,
+        groups_without_data,
+    };
     let mut status = StackStatus {
         namespace: namespace.to_string(),
         name: name.to_owned(),

@@ -40,21 +40,28 @@ pub fn protected(view: &State) -> Vec<(&str, Group<'_>)> {
     namespaces.into_iter().flat_map(of_namespace).collect()
 }
 
-/// Those of one namespace. Finding groups is skipped where nothing is protected.
+/// Those of one namespace.
 #[must_use]
 pub fn protected_in<'a>(view: &'a State, namespace: &str) -> Vec<Group<'a>> {
+    let mut groups = configured_in(view, namespace);
+    groups.retain(|group| !group.volumes.is_empty());
+    groups
+}
+
+/// The same, with the groups that have no data yet. Finding groups is skipped where nothing is protected.
+#[must_use]
+pub fn configured_in<'a>(view: &'a State, namespace: &str) -> Vec<Group<'a>> {
     let Ok(name) = namespace.parse::<Name>() else { return Vec::new() };
     let prefix = format!("{namespace}/");
     let is_leftover = |record: &VolumeRecord| {
-        record.spec().copy.is_some() || record.backup.as_ref().is_some_and(|status| status.staged)
+        record.spec().copy.is_some()
+            || record.backup.as_ref().is_some_and(|status| status.staged || status.job_settings.is_some())
     };
     let mut options = view.jobs_by_name(Some(&name), None).filter_map(|job| Some(&job.spec()?.job_options));
     let is_protected = view.list::<VolumePolicy>(&prefix).next().is_some()
         || view.list::<VolumeRecord>(&prefix).any(is_leftover)
         || options.any(|options| options.backup.is_some() || options.standby.is_some());
-    let mut groups = if is_protected { groups::of_namespace(view, namespace) } else { Vec::new() };
-    groups.retain(|group| !group.volumes.is_empty());
-    groups
+    if is_protected { groups::of_namespace(view, namespace) } else { Vec::new() }
 }
 
 /// The name that stands for a group.

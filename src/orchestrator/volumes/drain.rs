@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Node, proto::moment};
+use quorate_model::{Job, Node, protection::standby_interval, proto::moment};
 use quorate_state::{
     State,
     pb::MoveStart,
     volume::{
         self, VolumeTransfer, VolumeTransferKind as Kind, VolumeTransferPhase as Phase, groups::Group, moves,
-        standby, transfers,
+        policies, standby, transfers,
     },
 };
 
@@ -31,22 +31,44 @@ pub enum Progress<'a> {
     Blocked(String),
 }
 
+/// The groups that a drain takes off a node: all with `move_volumes`, and otherwise those that could also fail over.
+fn to_move<'a>(view: &'a State, node: &Node, move_volumes: bool) -> Vec<Group<'a>> {
+    if move_volumes {
+        return moves::to_drain(view, node.name.as_str());
+    }
+    let follows_standby = |group: &Group<'a>| {
+        let has_standby = standby_interval(&policies::standby(view, namespace_of(group), group)).is_some();
+        let is_service =
+            |job: &&Job| job.status.wants_tasks() && job.spec().is_some_and(|spec| !spec.kind.is_batch());
+        has_standby && group.jobs.iter().any(is_service) && group.immovable(view).is_none()
+    };
+    let mut groups = if view.has_stacks() { moves::to_drain(view, node.name.as_str()) } else { Vec::new() };
+    groups.retain(follows_standby);
+    groups
+}
+
 /// The groups that have yet to leave a node.
 #[must_use]
-pub fn report<'a>(view: &'a State, node: &Node, now: Timestamp) -> Vec<(Group<'a>, Progress<'a>)> {
+pub fn report<'a>(
+    view: &'a State,
+    node: &Node,
+    move_volumes: bool,
+    now: Timestamp,
+) -> Vec<(Group<'a>, Progress<'a>)> {
     let with_progress = |group: Group<'a>| {
         let progress = progress(view, node, &group, now);
         (group, progress)
     };
-    moves::to_drain(view, node.name.as_str()).into_iter().map(with_progress).collect()
+    to_move(view, node, move_volumes).into_iter().map(with_progress).collect()
 }
 
 /// The moves that draining nodes start now.
 #[must_use]
 pub fn starts(view: &State, now: Timestamp) -> Vec<MoveStart> {
-    let moves_volumes =
-        |node: &&Node| node.drain.as_ref().is_some_and(|one| one.move_volumes && one.completed_at.is_none());
     let next_of = |node: &Node| {
+        // A drain that has stopped its tasks at the deadline is complete, but those with a standby copy can still follow it.
+        let drain = node.drain.as_ref()?;
+        let move_volumes = drain.move_volumes && drain.completed_at.is_none();
         let is_leaving = |one: &&VolumeTransfer| {
             one.is_active() && one.kind() == Kind::Move && one.source_node == node.name.as_str()
         };
@@ -57,14 +79,14 @@ pub fn starts(view: &State, now: Timestamp) -> Vec<MoveStart> {
         // A stuck move lends its turn only to a group that would not get stuck too, with a copy that takes up space.
         let has_turn = |group: &&Group<'_>| leaving.len() < PARALLELISM || can_stop_tasks(view, group);
         // One at a time, because each changes where the next one fits.
-        moves::to_drain(view, node.name.as_str()).iter().filter(has_turn).find_map(|group| {
+        to_move(view, node, move_volumes).iter().filter(has_turn).find_map(|group| {
             match progress(view, node, group, now) {
                 Progress::Ready(start) => Some(start),
                 Progress::Busy(_) | Progress::Blocked(_) => None,
             }
         })
     };
-    view.nodes().map(AsRef::as_ref).filter(moves_volumes).filter_map(next_of).collect()
+    view.nodes().map(AsRef::as_ref).filter_map(next_of).collect()
 }
 
 /// Whether a move depends on a destination that is out of service, on tasks that may not be stopped, or on tasks that
@@ -105,7 +127,7 @@ fn progress<'a>(view: &'a State, node: &Node, group: &Group<'a>, now: Timestamp)
         return Progress::Blocked(why);
     }
 
-    let began = node.drain.as_ref().filter(|drain| drain.move_volumes).map_or(now, |drain| drain.started_at);
+    let began = node.drain.as_ref().map_or(now, |drain| drain.started_at);
     let ended = |one: &VolumeTransfer| one.phase_time.as_ref().map_or(Timestamp::EPOCH, moment);
     let has_failed = |one: &&VolumeTransfer| {
         one.kind() == Kind::Move
@@ -126,12 +148,24 @@ fn progress<'a>(view: &'a State, node: &Node, group: &Group<'a>, now: Timestamp)
     }
 
     let standby_nodes: Vec<&str> = standby::sets(view, group).iter().map(standby::Set::node).collect();
+    let has_failed_on = |other: &Node| failures.iter().any(|one| one.node == other.name.as_str());
     let rank = |other: &Node| {
-        let has_failed_there = failures.iter().any(|one| one.node == other.name.as_str());
         let has_standby = standby_nodes.contains(&other.name.as_str());
-        (other.id != node.id).then_some(2 * u8::from(has_failed_there) + u8::from(has_standby))
+        (other.id != node.id).then_some(2 * u8::from(has_failed_on(other)) + u8::from(has_standby))
     };
-    match destination::choose(view, group, &destination::specs(group), rank) {
+    // A standby copy needs no more room, and lacks only the latest changes.
+    let has_reusable_copy = |other: &&Node| {
+        other.id != node.id
+            && standby::reusable(view, group, other.name.as_str()).is_some()
+            && destination::obstacle(view, group, other).is_none()
+    };
+    let reused = standby_nodes.iter().filter_map(|name| volume::node(view, name)).find(has_reusable_copy);
+    let chosen = match reused {
+        Some(other) if !has_failed_on(other) => Ok(other),
+        _ => destination::choose(view, group, &destination::specs(group), rank)
+            .or_else(|why| reused.ok_or(why)),
+    };
+    match chosen {
         Ok(chosen) => Progress::Ready(MoveStart {
             namespace: namespace.to_owned(),
             name: name.to_owned(),

@@ -7,7 +7,10 @@ use quorate_model::{Job, Node, NodeStatus, Task, proto::moment};
 use quorate_state::{
     State,
     pb::TransferStepKind as Step,
-    volume::{self, VolumeTransfer, VolumeTransferPhase as Phase, groups::Group, moves, transfers},
+    volume::{
+        self, CopyRole, VolumeTransfer, VolumeTransferPhase as Phase, groups::Group, moves, standby::Set,
+        transfers,
+    },
 };
 
 use super::{Moment, destination};
@@ -36,11 +39,37 @@ pub enum Next {
 #[must_use]
 pub fn next(view: &State, transfer: &VolumeTransfer, at: Moment) -> Next {
     let group = transfers::group(view, transfer);
-    match transfer.phase() {
-        Phase::Finishing => finishing(view, transfer, &group, at),
-        Phase::Starting => starting(view, transfer, &group, at),
-        _ => copying(view, transfer, &group, at),
+    match (transfer.phase(), borrowing_obstacle(view, transfer)) {
+        (Phase::Starting, _) => starting(view, transfer, &group, at),
+        (_, Some(why)) => fail(why),
+        (Phase::Finishing, None) => finishing(view, transfer, &group, at),
+        (_, None) => copying(view, transfer, &group, at),
     }
+}
+
+/// The standby copies that a move updates and switches to, if it has no copies of its own.
+#[must_use]
+pub fn borrowed<'a>(view: &'a State, transfer: &VolumeTransfer) -> Option<Set<'a>> {
+    let copy_of = |name: &str| {
+        view.volume(&transfer.namespace, name).filter(|copy| copy.spec().role() == Some(CopyRole::Standby))
+    };
+    let copies = transfer.volumes.iter().map(|one| copy_of(&one.copy)).collect::<Option<_>>()?;
+    Some(Set { copies })
+}
+
+/// Why a move must let go of the standby copies that it has borrowed.
+fn borrowing_obstacle(view: &State, transfer: &VolumeTransfer) -> Option<String> {
+    let mut copies = transfer.volumes.iter().filter_map(|one| view.volume(&transfer.namespace, &one.copy));
+    if copies.any(|copy| copy.emptied_ms > 0 || copy.spec().role() == Some(CopyRole::Kept)) {
+        return Some(format!(
+            "the copy on {} must keep the data from before a volume was emptied",
+            transfer.node
+        ));
+    }
+    // Waiting would hold up the copy's replacement.
+    let set = borrowed(view, transfer)?;
+    let why = set.copies.iter().find_map(|copy| volume::unavailable(view, copy))?;
+    Some(format!("the standby copy cannot be used: {why}"))
 }
 
 fn fail(reason: String) -> Next {

@@ -1,29 +1,34 @@
 //! Keeps one standby copy of each group that asks for it, and promotes it when that is safe.
 
+mod placement;
+pub mod problems;
+mod promotion;
+pub mod warnings;
+
 use std::time::Duration;
 
-use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::{
-    ClusterVersion, Node, NodeStatus,
-    options::StandbyOptions,
-    protection::{promotion_limit, standby_interval},
-};
+use quorate_base::time::Timestamp;
+use quorate_model::{ClusterVersion, options::StandbyOptions, protection::standby_interval};
 use quorate_state::{
     State,
-    pb::{StandbyCreate, StandbyRelease, VolumePromote, volume_operation::Action},
+    notification::with_reason,
+    pb::{StandbyKeep, StandbyRelease, volume_operation::Action},
+    stack::awaited_restore,
     volume::{
         self, VolumeTransferKind,
         groups::Group,
         policies,
-        standby::{self, Set},
+        standby::{self, Set, emptied, shutdown},
         transfers,
     },
 };
 
-use super::{Moment, destination, first_name};
+use super::{Moment, protected};
 
-/// How long the node of a copy may be down before another gets one.
-const NODE_PATIENCE: Duration = Duration::from_secs(600);
+/// How long the copy of an emptied volume is held for a promotion, before it is set aside and a new one is made.
+const EMPTIED_HOLD: Duration = Duration::from_secs(60);
+/// How often the last update of a shutdown is attempted. The machine is waiting.
+const MAX_LAST_ATTEMPTS: u32 = 5;
 
 /// What the leader does next.
 #[derive(Debug, Clone)]
@@ -35,96 +40,149 @@ pub enum Next<'a> {
     /// Propose this.
     Propose(Box<Action>),
     /// Bring these copies up to date.
-    Update(Set<'a>, StandbyOptions),
+    Update(Set<'a>),
+}
+
+/// A group whose settings ask for a standby copy.
+struct Protected<'a, 'b> {
+    view: &'a State,
+    namespace: &'b str,
+    group: &'b Group<'a>,
+    options: StandbyOptions,
+    interval: Duration,
 }
 
 /// The next step for a group.
 #[must_use]
 pub fn next<'a>(view: &'a State, namespace: &str, group: &Group<'a>, at: Moment) -> Next<'a> {
-    let options = policies::standby(view, namespace, group);
-    let mut sets = standby::sets(view, group);
-    let is_available = group.volumes.iter().all(|record| volume::unavailable(view, record).is_none());
-    let Some(interval) = standby_interval(&options) else {
-        // A stack that is down takes its settings with it, which is no order to delete anything.
-        let is_unwanted = options.disabled || !group.jobs.is_empty();
-        return if is_unwanted && is_available { release(namespace, &sets) } else { Next::Rest };
-    };
-    if let Some(why) = group.immovable(view) {
-        return Next::Blocked(why);
+    if let Some(protected) = Protected::new(view, namespace, group) {
+        return protected.next(at);
     }
-    if !is_available {
-        return promotion(view, namespace, group, &options, at);
+    // A stack that is down takes its settings with it, which is no order to delete anything.
+    let is_unwanted = policies::standby(view, namespace, group).disabled || !group.jobs.is_empty();
+    if is_unwanted && is_available(view, group) && !is_moving(view, namespace, group) {
+        release(namespace, &standby::sets(view, group))
+    } else {
+        Next::Rest
     }
-    if group
-        .node()
-        .and_then(|home| volume::node(view, home))
-        .is_some_and(|node| !node.facts.supports(ClusterVersion::V3))
-    {
-        return Next::Blocked("the volume's node needs a newer agent".to_owned());
-    }
-    let transfer = group.names().find_map(|name| transfers::active(view, namespace, name));
-    let is_frozen = group.volumes.iter().any(|record| record.frozen);
-    if is_frozen {
-        return Next::Rest;
+}
+
+impl<'a, 'b> Protected<'a, 'b> {
+    fn new(view: &'a State, namespace: &'b str, group: &'b Group<'a>) -> Option<Self> {
+        let options = policies::standby(view, namespace, group);
+        let interval = standby_interval(&options)?;
+        Some(Self { view, namespace, group, options, interval })
     }
 
-    let is_placed_well = |set: &Set<'_>| set.matches(group) && suits(view, group, &options, set.node(), at);
-    let current = match sets.iter().rposition(is_placed_well) {
-        Some(position) => sets.remove(position),
-        None => {
-            let replacement =
-                if transfer.is_some() { Next::Rest } else { create(view, namespace, group, &options) };
-            // Until there is a better one, a copy on another node is worth keeping up to date.
-            let is_usable = |set: &Set<'_>| {
-                set.matches(group) && Some(set.node()) != group.node() && volume::is_ready(view, set.node())
-            };
-            return match (replacement, sets.into_iter().rfind(is_usable)) {
-                (Next::Rest | Next::Blocked(_), Some(set)) => update(view, set, options, interval, at),
+    fn next(&self, at: Moment) -> Next<'a> {
+        let (view, group) = (self.view, self.group);
+        if group.volumes.iter().any(|record| awaited_restore(view, record).is_some()) {
+            return Next::Rest;
+        }
+        if let Some(why) = group.immovable(view) {
+            return Next::Blocked(why);
+        }
+        if !is_available(view, group) {
+            return self.fail_over(at);
+        }
+        let home = group.node().and_then(|home| volume::node(view, home));
+        if home.is_some_and(|node| !node.facts.supports(ClusterVersion::V3)) {
+            return Next::Blocked("the volume's node needs a newer agent".to_owned());
+        }
+        if let Some(set) = emptied::held(view, group) {
+            return self.settle_emptied(&set, at);
+        }
+        // A move that a shutdown has overtaken may never finish.
+        if group.volumes.iter().any(|record| record.frozen) && !self.is_shutting_down() {
+            return Next::Rest;
+        }
+        self.maintain(at)
+    }
+
+    /// Whether the tasks have stopped for a shutdown of their machine, which now waits for the last update.
+    fn is_shutting_down(&self) -> bool {
+        self.group.node().and_then(|home| shutdown::of_node(self.view, home)).is_some()
+    }
+
+    /// Creates, updates or releases a set, so that exactly one is current and well placed.
+    fn maintain(&self, at: Moment) -> Next<'a> {
+        let (view, group) = (self.view, self.group);
+        let mut sets = standby::sets(view, group);
+        // Until there is a better one, a copy on another node is worth keeping up to date.
+        let is_usable =
+            |set: &&Set<'a>| set.matches(group) && Some(set.node()) != group.node() && set.is_available(view);
+        let fallback = sets.iter().filter(is_usable).max_by_key(|set| set.copied_ms()).cloned();
+        let is_quickest = |set: &&Set<'a>| set.copied_ms().is_some() && set.fault().is_none();
+        if let Some(set) = fallback.as_ref().filter(is_quickest).filter(|_| self.is_shutting_down()) {
+            return self.update(set.clone(), at);
+        }
+
+        // A complete set whose node has returned wins over its unfinished replacement.
+        let suitable = sets.iter().enumerate().filter(|(_, set)| self.suits(set, at));
+        let best = suitable.max_by_key(|(_, set)| (volume::is_ready(view, set.node()), set.copied_ms()));
+        let Some(position) = best.map(|(position, _)| position) else {
+            return match (self.create(&sets, at), fallback) {
+                (Next::Rest | Next::Blocked(_), Some(set)) => self.update(set, at),
                 (replacement, _) => replacement,
             };
+        };
+        let current = sets.remove(position);
+        let is_proven = current.copied_ms().is_some() && current.is_available(view);
+        if is_proven && !sets.is_empty() && !is_moving(view, self.namespace, group) {
+            return release(self.namespace, &sets);
         }
-    };
-    let is_moving = transfer.is_some_and(|one| one.kind() == VolumeTransferKind::Move);
-    if current.copied_ms().is_some() && !sets.is_empty() && !is_moving {
-        return release(namespace, &sets);
+        self.update(current, at)
     }
-    update(view, current, options, interval, at)
+
+    fn update(&self, set: Set<'a>, at: Moment) -> Next<'a> {
+        if let Some(why) = set.copies.iter().find_map(|copy| volume::unavailable(self.view, copy)) {
+            return Next::Blocked(why);
+        }
+        let is_due = match shutdown::progress(self.view, self.group, &set) {
+            Some(last) if !last.is_final && last.attempts >= MAX_LAST_ATTEMPTS => {
+                let error = set.copies.first().map_or("", |copy| &copy.copy_error);
+                return Next::Blocked(with_reason(
+                    "the last changes before the shutdown were not copied",
+                    error,
+                ));
+            }
+            Some(last) => !last.is_final,
+            None => set
+                .copied_ms()
+                .is_none_or(|copied| at.now.since(Timestamp::from_millis(copied)) >= self.interval),
+        };
+        if is_due { Next::Update(set) } else { Next::Rest }
+    }
+
+    /// Promotes the copies from before a volume was emptied if its tasks fail, and otherwise sets them aside.
+    fn settle_emptied(&self, set: &Set<'a>, at: Moment) -> Next<'a> {
+        let emptied_at = Timestamp::from_millis(set.emptied_ms().unwrap_or(0));
+        if let Some(promotion) = self.undo_emptying(emptied_at) {
+            return promotion;
+        }
+        if at.now.since(emptied_at) < EMPTIED_HOLD && !self.is_shutting_down() {
+            return Next::Blocked("it is not updated, because a volume was emptied".to_owned());
+        }
+        let keep = StandbyKeep { namespace: self.namespace.to_owned(), copies: set.names() };
+        Next::Propose(Box::new(Action::KeepStandby(keep)))
+    }
 }
 
-/// The node that the options name, unless it has the volumes themselves.
-fn wanted_node<'a>(group: &Group<'_>, options: &'a StandbyOptions) -> Option<&'a str> {
-    Some(options.node.as_str()).filter(|name| !name.is_empty() && Some(*name) != group.node())
+fn is_available(view: &State, group: &Group<'_>) -> bool {
+    group.volumes.iter().all(|record| volume::unavailable(view, record).is_none())
 }
 
-fn suits(view: &State, group: &Group<'_>, options: &StandbyOptions, name: &str, at: Moment) -> bool {
-    let Some(node) = volume::node(view, name) else { return false };
-    let is_lost =
-        node.status == NodeStatus::Down && at.now.since(node.status_since.max(at.takeover)) >= NODE_PATIENCE;
-    let is_wanted =
-        Some(name) != group.node() && wanted_node(group, options).is_none_or(|wanted| wanted == name);
-    is_wanted && !is_lost && node.drain.is_none() && destination::excluded(group, node).is_none()
+fn is_moving(view: &State, namespace: &str, group: &Group<'_>) -> bool {
+    let transfer = group.names().find_map(|name| transfers::active(view, namespace, name));
+    transfer.is_some_and(|one| one.kind() == VolumeTransferKind::Move)
 }
 
-fn create<'a>(view: &State, namespace: &str, group: &Group<'_>, options: &StandbyOptions) -> Next<'a> {
-    let wanted = wanted_node(group, options);
-    if let Some(name) = wanted.filter(|name| volume::node(view, name).is_none()) {
-        return Next::Blocked(format!("there is no node {name}"));
-    }
-    let zone = group.node().and_then(|home| volume::node(view, home)?.label("zone"));
-    let rank = |node: &Node| {
-        let name = node.name.as_str();
-        let shares_zone = zone.is_some() && node.label("zone") == zone;
-        (Some(name) != group.node() && wanted.is_none_or(|wanted| wanted == name))
-            .then_some(u8::from(shares_zone))
-    };
-    match destination::choose(view, group, &destination::specs(group), rank) {
-        Ok(node) => Next::Propose(Box::new(Action::CreateStandby(StandbyCreate {
-            namespace: namespace.to_owned(),
-            name: first_name(group).to_owned(),
-            node: node.name.to_string(),
-        }))),
-        Err(why) => Next::Blocked(format!("no node can take a copy: {why}")),
-    }
+/// A new copy is unavailable until its node has created it, which is no fault.
+fn is_being_created(view: &State, group: &Group<'_>) -> bool {
+    standby::sets(view, group).last().is_some_and(|set| {
+        let mut reports = set.copies.iter().flat_map(|copy| copy.nodes.values());
+        volume::is_ready(view, set.node()) && set.fault().is_none() && reports.any(|report| !report.created)
+    })
 }
 
 fn release<'a>(namespace: &str, sets: &[Set<'_>]) -> Next<'a> {
@@ -138,79 +196,30 @@ fn release<'a>(namespace: &str, sets: &[Set<'_>]) -> Next<'a> {
     })))
 }
 
-fn update<'a>(
-    view: &State,
-    set: Set<'a>,
-    options: StandbyOptions,
-    interval: Duration,
-    at: Moment,
-) -> Next<'a> {
-    if let Some(why) = set.copies.iter().find_map(|copy| volume::unavailable(view, copy)) {
-        return Next::Blocked(why);
-    }
-    let is_due =
-        set.copied_ms().is_none_or(|copied| at.now.since(Timestamp::from_millis(copied)) >= interval);
-    if is_due { Next::Update(set, options) } else { Next::Rest }
+/// The volumes of a node that is shutting down whose standby copies are not final.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LastChanges {
+    /// How many the leader is working on.
+    pub pending: usize,
+    /// How many it can do nothing about.
+    pub unsent: usize,
 }
 
-/// Whether the copy of a group that is unavailable is promoted without a user.
-fn promotion<'a>(
-    view: &'a State,
-    namespace: &str,
-    group: &Group<'a>,
-    options: &StandbyOptions,
-    at: Moment,
-) -> Next<'a> {
-    let home =
-        group.node().and_then(|home| volume::node(view, home)).filter(|node| node.status == NodeStatus::Down);
-    let Some((home, limit)) = home.zip(promotion_limit(options)) else { return Next::Rest };
-    match promotion_obstacle(view, group, home, limit, at) {
-        Some(why) => Next::Blocked(format!("not promoted automatically: {why}")),
-        None => Next::Propose(Box::new(Action::Promote(VolumePromote {
-            namespace: namespace.to_owned(),
-            name: first_name(group).to_owned(),
-            automatic: true,
-            ..VolumePromote::default()
-        }))),
-    }
-}
-
-fn promotion_obstacle<'a>(
-    view: &'a State,
-    group: &Group<'a>,
-    home: &Node,
-    limit: Duration,
-    at: Moment,
-) -> Option<String> {
-    let set = match standby::promotable(view, group, first_name(group)) {
-        Ok(set) => set,
-        Err(why) => return Some(why),
-    };
-    if let Some(name) = set.lacks(group) {
-        return Some(format!("volume {name} has no copy"));
-    }
-    let age = home.status_since.since(Timestamp::from_millis(set.copied_ms().unwrap_or(0)));
-    if age > limit {
-        let age = format_duration(Duration::from_secs(age.as_secs()));
-        return Some(format!("the copy was {age} old when {} went down", home.name));
-    }
-    let tasks = group.tasks(view);
-    if !tasks.iter().any(|task| task.is_live()) {
-        return Some("no task is waiting for it".to_owned());
-    }
-    for task in tasks {
-        let Some(delay) = view.fencing_delay(task) else {
-            return Some(format!(
-                "task {} may still run, because its job does not set onNodeLoss.singleInstance",
-                task.id
-            ));
-        };
-        let replace_after = view.spec_of(task).map_or(Duration::ZERO, |spec| spec.replace_after());
-        if at.now.since(home.status_since.max(at.takeover)) < delay.max(replace_after) {
-            return Some(format!("waiting until task {} has certainly stopped", task.id));
+/// What a node that has stopped its tasks for a shutdown must wait for.
+#[must_use]
+pub fn last_changes(view: &State, node: &str, at: Moment) -> LastChanges {
+    let mut changes = LastChanges::default();
+    for (namespace, group) in protected(view).iter().filter(|(_, group)| group.node() == Some(node)) {
+        let Some(protected) = Protected::new(view, namespace, group) else { continue };
+        if standby::sets(view, group).iter().any(|set| shutdown::is_final(view, group, set)) {
+            continue;
         }
+        let is_pending = match protected.next(at) {
+            Next::Update(_) | Next::Propose(_) => true,
+            Next::Rest | Next::Blocked(_) => is_available(view, group) && is_being_created(view, group),
+        };
+        let count = if is_pending { &mut changes.pending } else { &mut changes.unsent };
+        *count += group.volumes.len();
     }
-    // Giving up writes is pointless if the tasks cannot start.
-    let node = volume::node(view, set.node())?;
-    destination::obstacle(view, group, node).map(|why| format!("node {} {why}", node.name))
+    changes
 }

@@ -26,7 +26,7 @@ use crate::{
 const DAY: Duration = Duration::from_secs(86_400);
 const NOTHING: [&str; 0] = [];
 
-fn add_webhook(cluster: &mut Cluster) {
+pub(crate) fn add_webhook(cluster: &mut Cluster) {
     let init = SecretKeyringInit { key_id: "k".into(), ..Default::default() };
     cluster.lab.done(secret_operation::Action::InitKeyring(init).into()).unwrap();
     let endpoint = WebhookEndpoint { name: "ops".into(), key_id: "k".into(), ..Default::default() };
@@ -45,7 +45,7 @@ fn pass_with(cluster: &mut Cluster, seen: Observations) -> Vec<String> {
     lines
 }
 
-fn pass(cluster: &mut Cluster) -> Vec<String> {
+pub(crate) fn pass(cluster: &mut Cluster) -> Vec<String> {
     pass_with(cluster, Observations::default())
 }
 

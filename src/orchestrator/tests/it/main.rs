@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod alerts;
+mod backups;
 mod bad_updates;
 mod batch;
 mod cluster;
@@ -22,6 +23,7 @@ mod node_loss;
 mod nodes;
 mod one_machine;
 mod overload;
+mod paths;
 mod periodic;
 mod placement;
 mod preemption;
@@ -36,6 +38,8 @@ mod rollout;
 mod scale;
 mod scenario;
 mod stack_operations;
+mod stack_restores;
+mod standby;
 mod stop;
 mod stuck;
 mod volume_copies;

@@ -10,8 +10,12 @@ use quorate_orchestrator::volumes::{Moment, drain, moves, protected, standby};
 use quorate_state::{
     Command, State,
     pb::{self, TransferStepKind as Step, rollout_operation::Kind, volume_operation::Action},
-    volume::{VolumePolicy, VolumeTransfer, VolumeTransferPhase as Phase, groups::Group, orders, policies},
+    volume::{
+        VolumePolicy, VolumeTransfer, VolumeTransferPhase as Phase, groups::Group, orders, policies,
+        standby::shutdown,
+    },
 };
+use quorate_wire::agent::VolumeStatus;
 
 use crate::{
     conditions::{in_shop, summary},
@@ -19,18 +23,18 @@ use crate::{
     volumes::{database, has, scenario, sized, storage},
 };
 
-const DATA: &str = "web.data.0";
+pub(crate) const DATA: &str = "web.data.0";
 
-fn state(s: &Scenario) -> &State {
+pub(crate) fn state(s: &Scenario) -> &State {
     &s.cluster.lab.state
 }
 
-fn at(s: &Scenario) -> Moment {
+pub(crate) fn at(s: &Scenario) -> Moment {
     Moment { now: s.cluster.lab.now, takeover: Timestamp::EPOCH }
 }
 
 /// Three nodes with 4 GiB each, and the job running on n0.
-fn running(spec: JobSpec) -> Scenario {
+pub(crate) fn running(spec: JobSpec) -> Scenario {
     let mut s = scenario(&[4, 0, 0]);
     s.run(apply(spec), 20);
     obey(&mut s);
@@ -40,6 +44,13 @@ fn running(spec: JobSpec) -> Scenario {
 
 /// Lets each ready node create and delete its volumes.
 fn obey(s: &mut Scenario) {
+    obey_with(s, &|_, _| {});
+}
+
+/// Changes what a node reports about a volume.
+pub(crate) type Fault<'a> = &'a dyn Fn(u32, &mut VolumeStatus);
+
+fn obey_with(s: &mut Scenario, fault: Fault<'_>) {
     for node in 0..3 {
         if state(s).node(NodeId(node)).unwrap().status != NodeStatus::Ready {
             continue;
@@ -48,12 +59,13 @@ fn obey(s: &mut Scenario) {
         let orders = orders(state(s), &report.node);
         report.volumes = orders.keep;
         report.volumes.iter_mut().for_each(|status| status.created = true);
+        report.volumes.iter_mut().for_each(|status| fault(node, status));
         report.deleted = orders.delete;
         s.run(Action::Report(report), 0);
     }
 }
 
-fn last(s: &Scenario) -> VolumeTransfer {
+pub(crate) fn last(s: &Scenario) -> VolumeTransfer {
     state(s).list::<VolumeTransfer>("").max_by_key(|one| one.phase_revision).unwrap().clone()
 }
 
@@ -82,7 +94,11 @@ fn next_step(s: &Scenario, transfer: &VolumeTransfer) -> Option<Action> {
 
 /// One second of the leader's work, with at most one step of each move.
 fn lead_once(s: &mut Scenario) {
-    obey(s);
+    lead_once_with(s, &|_, _| {});
+}
+
+pub(crate) fn lead_once_with(s: &mut Scenario, fault: Fault<'_>) {
+    obey_with(s, fault);
     let view = state(s);
     let active = view.list::<VolumeTransfer>("").filter(|one| one.is_active());
     let mut actions: Vec<Action> = active.filter_map(|one| next_step(s, one)).collect();
@@ -90,12 +106,17 @@ fn lead_once(s: &mut Scenario) {
     for (namespace, group) in protected(view) {
         match standby::next(view, namespace, &group, at(s)) {
             standby::Next::Propose(action) => actions.push(*action),
-            standby::Next::Update(set, _) => actions.push(Action::StandbyReport(pb::StandbyReport {
-                namespace: namespace.into(),
-                copies: set.names(),
-                copied_ms: Some(at(s).now.as_millis()),
-                ..Default::default()
-            })),
+            standby::Next::Update(set) => {
+                let last = shutdown::progress(view, &group, &set);
+                actions.push(Action::StandbyReport(pb::StandbyReport {
+                    namespace: namespace.into(),
+                    copies: set.names(),
+                    copied_ms: Some(at(s).now.as_millis()),
+                    shutdown_revision: last.map_or(0, |last| last.shutdown_revision),
+                    unwritten: last.is_some(),
+                    ..Default::default()
+                }));
+            }
             standby::Next::Rest | standby::Next::Blocked(_) => {}
         }
     }
@@ -103,11 +124,11 @@ fn lead_once(s: &mut Scenario) {
     s.wait(1);
 }
 
-fn lead(s: &mut Scenario, seconds: u64) {
+pub(crate) fn lead(s: &mut Scenario, seconds: u64) {
     (0..seconds).for_each(|_| lead_once(s));
 }
 
-fn lead_to(s: &mut Scenario, phase: Phase) {
+pub(crate) fn lead_to(s: &mut Scenario, phase: Phase) {
     for _ in 0..60 {
         if last(s).phase() == phase {
             return;
@@ -118,7 +139,7 @@ fn lead_to(s: &mut Scenario, phase: Phase) {
 }
 
 /// Each volume with its node. A copy goes by its role.
-fn places(s: &Scenario) -> String {
+pub(crate) fn places(s: &Scenario) -> String {
     let place = |record: &pb::VolumeRecord| {
         let name = record.spec().role().map_or(record.spec().name.clone(), |role| format!("{role:?}"));
         format!("{name}@{}", record.home().unwrap_or(""))
@@ -128,7 +149,7 @@ fn places(s: &Scenario) -> String {
     all.join(" ")
 }
 
-fn move_to(node: &str) -> Action {
+pub(crate) fn move_to(node: &str) -> Action {
     Action::StartMove(pb::MoveStart {
         namespace: "default".into(),
         name: DATA.into(),
@@ -137,11 +158,11 @@ fn move_to(node: &str) -> Action {
     })
 }
 
-fn cancel() -> Action {
+pub(crate) fn cancel() -> Action {
     Action::Cancel(pb::TransferCancel { namespace: "default".into(), name: DATA.into() })
 }
 
-fn promote(force: bool) -> Action {
+pub(crate) fn promote(force: bool) -> Action {
     Action::Promote(pb::VolumePromote {
         namespace: "default".into(),
         name: DATA.into(),
@@ -150,7 +171,7 @@ fn promote(force: bool) -> Action {
     })
 }
 
-fn with_standby(auto_promote: bool) -> JobSpec {
+pub(crate) fn with_standby(auto_promote: bool) -> JobSpec {
     let mut spec = database(1, 1);
     let options =
         StandbyOptions { every: "10s".into(), max_age: "1m".into(), auto_promote, ..Default::default() };
@@ -438,14 +459,4 @@ fn a_stack_is_degraded_while_its_standby_copy_is_stale_or_lost() {
     lead(&mut s, 1);
     s.cluster.judge(NodeId(1), NodeStatus::Down);
     assert_eq!(summary(&s.cluster), "Degraded standby/missing");
-}
-
-#[test]
-fn a_stack_is_degraded_while_its_backup_is_overdue() {
-    let mut spec = in_shop(database(1, 1));
-    spec.job_options.backup = Some(BackupOptions { schedule: "@hourly".into(), ..Default::default() }.into());
-    let mut s = running(spec);
-    assert_eq!(summary(&s.cluster), "Healthy");
-    s.cluster.lab.pass(std::time::Duration::from_secs(3 * 3600));
-    assert_eq!(summary(&s.cluster), "Degraded backup/overdue");
 }

@@ -1,0 +1,101 @@
+//! Decides whether a standby copy stays on its node, and which node gets the next.
+
+use std::time::Duration;
+
+use quorate_base::time::Timestamp;
+use quorate_model::{Node, NodeStatus};
+use quorate_state::{
+    pb::{StandbyCreate, volume_operation::Action},
+    volume::{
+        self, VolumeTransferKind,
+        standby::{self, Set},
+        transfers,
+    },
+};
+
+use super::{Next, Protected};
+use crate::volumes::{Moment, destination, first_name};
+
+/// How long the node of a copy may be down before another gets one. That is enough for its agent to restart.
+const NODE_PATIENCE: Duration = Duration::from_secs(10);
+/// The pause between copies that fail before they are complete, once every node has had its turn.
+const FAILED_NODE_RETRY: Duration = Duration::from_secs(300);
+
+impl<'a> Protected<'a, '_> {
+    /// The node that the options name, unless it has the volumes themselves.
+    pub(super) fn wanted_node(&self) -> Option<&str> {
+        Some(self.options.node.as_str()).filter(|name| !name.is_empty() && Some(*name) != self.group.node())
+    }
+
+    fn is_candidate(&self, name: &str) -> bool {
+        Some(name) != self.group.node() && self.wanted_node().is_none_or(|wanted| wanted == name)
+    }
+
+    /// Whether a set needs no replacement.
+    pub(super) fn suits(&self, set: &Set<'_>, at: Moment) -> bool {
+        let Some(node) = volume::node(self.view, set.node()) else { return false };
+        let is_overdue = self.is_shutting_down() || at.now.since(node.status_since) >= NODE_PATIENCE;
+        let is_lost = node.status == NodeStatus::Down && is_overdue;
+        let is_allowed = node.drain.is_none() && destination::excluded(self.group, node).is_none();
+        set.matches(self.group)
+            && set.fault().is_none()
+            && self.is_candidate(set.node())
+            && is_allowed
+            && !is_lost
+    }
+
+    /// Starts the replacement of `sets`, of which none suits.
+    pub(super) fn create(&self, sets: &[Set<'_>], at: Moment) -> Next<'a> {
+        let transfer = self.group.names().find_map(|name| transfers::active(self.view, self.namespace, name));
+        let may_overlap = |kind| kind == VolumeTransferKind::Backup && self.view.has_stacks();
+        if transfer.is_some_and(|one| !may_overlap(one.kind())) {
+            return Next::Rest;
+        }
+        let fault = sets.iter().rev().find_map(|set| Some((set.node(), set.fault()?)));
+        let fault = fault.map(|(node, fault)| format!("the copy on {node} has failed: {fault}"));
+        let node = match self.choose(sets) {
+            Ok(node) => node.name.as_str(),
+            Err(why) => return Next::Blocked(fault.map_or(why.clone(), |fault| format!("{fault}; {why}"))),
+        };
+        let is_fresh_failure = sets.last().is_some_and(|set| {
+            let created = Timestamp::from_millis(set.copies.first().map_or(0, |copy| copy.created_ms));
+            set.copied_ms().is_none() && at.now.since(created) < FAILED_NODE_RETRY
+        });
+        if let Some(fault) = fault.filter(|_| is_fresh_failure && standby::failed_nodes(sets).contains(&node))
+        {
+            return Next::Blocked(fault);
+        }
+        Next::Propose(Box::new(Action::CreateStandby(StandbyCreate {
+            namespace: self.namespace.to_owned(),
+            name: first_name(self.group).to_owned(),
+            node: node.to_owned(),
+        })))
+    }
+
+    /// The best node for a new copy: one where none has failed, or longest ago, and then one in another zone.
+    pub(super) fn choose(&self, sets: &[Set<'_>]) -> Result<&'a Node, String> {
+        let (view, group) = (self.view, self.group);
+        if let Some(why) = self.unknown_node() {
+            return Err(why);
+        }
+        let zone = group.node().and_then(|home| volume::node(view, home)?.label("zone"));
+        let failed = standby::failed_nodes(sets);
+        let rank = |node: &Node| {
+            let name = node.name.as_str();
+            // The node keeps trying by itself. Only a copy that has vanished is worth making there again.
+            let is_failing =
+                sets.iter().any(|set| set.node() == name && set.fault().is_some() && !set.is_lost());
+            let recency = failed.iter().position(|one| *one == name).map_or(0, |position| position + 1);
+            let shares_zone = zone.is_some() && node.label("zone") == zone;
+            let rank = u8::try_from(2 * recency + usize::from(shares_zone)).unwrap_or(u8::MAX);
+            (self.is_candidate(name) && !is_failing).then_some(rank)
+        };
+        destination::choose(view, group, &destination::specs(group), rank)
+            .map_err(|why| format!("no node can take a copy: {why}"))
+    }
+
+    pub(super) fn unknown_node(&self) -> Option<String> {
+        let name = self.wanted_node().filter(|name| volume::node(self.view, name).is_none())?;
+        Some(format!("there is no node {name}, which standby.node names"))
+    }
+}

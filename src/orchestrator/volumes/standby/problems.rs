@@ -1,0 +1,160 @@
+//! What is wrong with the data of a group or with its standby copy. Conditions and alerts both report this.
+
+use std::time::Duration;
+
+use quorate_base::time::Timestamp;
+use quorate_model::protection::{is_scheduled, promotion_limit};
+use quorate_state::{
+    State,
+    notification::with_reason,
+    pb::VolumeRecord,
+    volume::{
+        self,
+        groups::Group,
+        policies,
+        standby::{self, emptied, shutdown},
+    },
+};
+
+use super::{Next, Protected, is_being_created, promotion::Obstacle};
+use crate::volumes::{Moment, first_name};
+
+/// A copy is stale once it has missed this many updates.
+const MISSED_UPDATES: u32 = 3;
+/// With a short interval, one slow update would otherwise be enough.
+const MIN_STALE_AGE: Duration = Duration::from_secs(300);
+
+/// A kind of problem.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// The copy is being made, which needs nobody's attention.
+    Copying,
+    /// There is no usable copy, and none is being made.
+    Missing,
+    /// The copy has missed its updates.
+    Stale,
+    /// The copy should be promoted now, and cannot be.
+    NotPromoted,
+    /// The copy leaves data out, or could not be promoted automatically.
+    Limited,
+    /// The data of a volume is gone.
+    Lost,
+    /// All files of a volume have vanished under a running task.
+    Emptied,
+}
+
+impl Reason {
+    /// Its stable code.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Copying => "copying",
+            Self::Missing => "missing",
+            Self::Stale => "stale",
+            Self::NotPromoted => "not-promoted",
+            Self::Limited => "limited",
+            Self::Lost => "lost",
+            Self::Emptied => "emptied",
+        }
+    }
+}
+
+/// The worst problem of a group's standby copy, with a message. `None` also if the group asks for no copy.
+#[must_use]
+pub fn of_standby<'a>(
+    view: &'a State,
+    namespace: &str,
+    group: &Group<'a>,
+    now: Timestamp,
+) -> Option<(Reason, String)> {
+    let protected = Protected::new(view, namespace, group)?;
+    // Only the leader knows when it took over, and every manager must come to the same result.
+    let of_copy = if group.volumes.is_empty() {
+        let obstacle = protected.obstacle().filter(|_| !group.absent.is_empty());
+        obstacle.map(|why| (Reason::Missing, format!("it cannot get a standby copy: {why}")))
+    } else {
+        protected.problem(Moment { now, takeover: Timestamp::EPOCH })
+    };
+    let limitations = protected.limitations();
+    match of_copy {
+        None | Some((Reason::Copying, _)) if !limitations.is_empty() => {
+            Some((Reason::Limited, limitations.join("; ")))
+        }
+        problem => problem,
+    }
+}
+
+impl Protected<'_, '_> {
+    fn problem(&self, at: Moment) -> Option<(Reason, String)> {
+        let (view, group) = (self.view, self.group);
+        let obstacle = || match self.next(at) {
+            Next::Blocked(why) => Some(why),
+            _ => {
+                let copies = standby::sets(view, group).into_iter().flat_map(|set| set.copies);
+                copies.map(|copy| copy.copy_error.clone()).find(|text| !text.is_empty())
+            }
+        };
+        let usable =
+            standby::promotable(view, group, first_name(group)).ok().filter(|set| set.lacks(group).is_none());
+        let Some(set) = usable else {
+            let lost_home = group.node().filter(|home| !volume::is_ready(view, home));
+            let lost_home = lost_home.map(|home| format!("its own node {home} is down"));
+            let has_error = |record: &&&VolumeRecord| record.nodes.values().any(|one| !one.error.is_empty());
+            let unreadable = || volume::unavailable(view, group.volumes.iter().find(has_error)?);
+            let blocked = || obstacle().filter(|_| !is_being_created(view, group));
+            return Some(match lost_home.or_else(unreadable).or_else(blocked) {
+                Some(why) => (Reason::Missing, with_reason("it has no usable standby copy", &why)),
+                None => (Reason::Copying, "its standby copy is being made".to_owned()),
+            });
+        };
+        if let Some(Err(Obstacle::Refusal(why))) = self.judge_failover(at) {
+            return Some((Reason::NotPromoted, with_reason("its standby copy is not promoted", &why)));
+        }
+        if let Some(why) = group.immovable(view).or_else(|| self.unknown_node()) {
+            return Some((Reason::Limited, with_reason("its standby settings cannot be followed", &why)));
+        }
+        let copied = Timestamp::from_millis(set.copied_ms()?);
+        // Beyond maxAge, the copy would not be promoted.
+        let floor = promotion_limit(&self.options).map_or(MIN_STALE_AGE, |limit| limit.min(MIN_STALE_AGE));
+        let is_old = at.now.since(copied) > self.interval.saturating_mul(MISSED_UPDATES).max(floor);
+        (is_old && !shutdown::is_final(view, group, &set)).then(|| {
+            let message = format!("its standby copy has not been updated since {copied}");
+            (Reason::Stale, with_reason(&message, &obstacle().unwrap_or_default()))
+        })
+    }
+}
+
+/// Says that the data of a volume is gone.
+#[must_use]
+pub fn of_lost(record: &VolumeRecord) -> Option<(Reason, String)> {
+    let (node, report) = record.nodes.iter().find(|(_, report)| report.lost)?;
+    Some((Reason::Lost, with_reason(&format!("its data has vanished on {node}"), &report.error)))
+}
+
+/// Says that a volume of a group was emptied. Without a copy or a backup to go back to, that is the application's affair.
+#[must_use]
+pub fn of_emptied<'a>(
+    view: &'a State,
+    namespace: &str,
+    group: &Group<'a>,
+    record: &'a VolumeRecord,
+) -> Option<(Reason, String)> {
+    let is_protected = || {
+        Protected::new(view, namespace, group).is_some()
+            || is_scheduled(&policies::backup(view, namespace, group))
+    };
+    if !emptied::is_emptied(record) || !is_protected() {
+        return None;
+    }
+    let earlier = emptied::earlier_copy(view, record).map(|copy| {
+        format!(
+            "; volume {} on {} keeps the data from before",
+            copy.spec().name,
+            copy.home().unwrap_or_default()
+        )
+    });
+    Some((
+        Reason::Emptied,
+        format!("all its files have vanished under a running task{}", earlier.unwrap_or_default()),
+    ))
+}

@@ -1,0 +1,141 @@
+//! Decides whether a standby copy is promoted without a user.
+
+use std::time::Duration;
+
+use quorate_base::time::{Timestamp, format_duration};
+use quorate_model::{Node, Task, protection::promotion_limit};
+use quorate_state::{
+    pb::{PromotionCause as Cause, VolumePromote, volume_operation::Action},
+    volume::{
+        self,
+        standby::{self, shutdown},
+    },
+};
+
+use super::{Next, Protected};
+use crate::volumes::{Moment, destination, first_name};
+
+/// How long a node may take to return from a shutdown that did not send the last changes. That is enough for a reboot.
+const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(180);
+
+/// Why a promotion does not happen now.
+pub(super) enum Obstacle {
+    /// It will once this has passed.
+    Wait(String),
+    /// It will not, unless something changes.
+    Refusal(String),
+}
+
+impl<'a> Protected<'a, '_> {
+    /// The next step for a group that is unavailable.
+    pub(super) fn fail_over(&self, at: Moment) -> Next<'a> {
+        match self.judge_failover(at) {
+            None => Next::Rest,
+            Some(Ok(())) => self.promote(),
+            Some(Err(Obstacle::Wait(why) | Obstacle::Refusal(why))) => {
+                Next::Blocked(format!("not promoted automatically: {why}"))
+            }
+        }
+    }
+
+    /// `None` unless the group's node or data is lost, and the options ask for a promotion.
+    pub(super) fn judge_failover(&self, at: Moment) -> Option<Result<(), Obstacle>> {
+        promotion_limit(&self.options)?;
+        let home = volume::node(self.view, self.group.node()?)?;
+        match standby::automatic_cause(self.view, self.group)? {
+            Cause::NodeDown => Some(self.judge_lost_node(home, at)),
+            // The node is up and stops the tasks, for which their successors wait.
+            Cause::DataLost => Some(self.judge_copy(Some(at.now)).map_err(Obstacle::Refusal)),
+            Cause::Emptied | Cause::User | Cause::Unspecified => None,
+        }
+    }
+
+    /// The promotion of the copies from before a volume was emptied, if a task has failed since.
+    pub(super) fn undo_emptying(&self, emptied_at: Timestamp) -> Option<Next<'a>> {
+        promotion_limit(&self.options)?;
+        // An application that empties its volume and then fails would do so on every copy.
+        let mut promotions = self.group.volumes.iter().filter_map(|record| record.promotion.as_ref());
+        let is_repeated = promotions.any(|promotion| promotion.cause() == Cause::Emptied);
+        let mut tasks = self.group.jobs.iter().flat_map(|job| self.view.tasks_of(job.id));
+        let has_failed = tasks.any(|task| has_failed_since(task, emptied_at));
+        (has_failed && !is_repeated && self.judge_copy(Some(emptied_at)).is_ok()).then(|| self.promote())
+    }
+
+    fn promote(&self) -> Next<'a> {
+        Next::Propose(Box::new(Action::Promote(VolumePromote {
+            namespace: self.namespace.to_owned(),
+            name: first_name(self.group).to_owned(),
+            automatic: true,
+            ..VolumePromote::default()
+        })))
+    }
+
+    fn judge_lost_node(&self, home: &Node, at: Moment) -> Result<(), Obstacle> {
+        let (view, group) = (self.view, self.group);
+        let set = standby::promotable(view, group, first_name(group)).map_err(Obstacle::Refusal)?;
+        let is_lossless = shutdown::is_lossless(view, group, &set);
+        self.judge_copy(Some(home.status_since).filter(|_| !is_lossless)).map_err(Obstacle::Refusal)?;
+        let down_for = at.now.since(home.status_since.max(at.takeover));
+        let tasks = group.tasks(view);
+        if !tasks.iter().any(|task| task.is_live()) {
+            return Err(Obstacle::Wait("no task is waiting for it".to_owned()));
+        }
+        for task in tasks {
+            let fence = if is_lossless { Some(Duration::ZERO) } else { view.fencing_delay(task) };
+            let Some(fence) = fence else {
+                return Err(Obstacle::Refusal(format!(
+                    "task {} may still run, because its job does not set onNodeLoss.singleInstance",
+                    task.id
+                )));
+            };
+            if down_for < fence {
+                return Err(Obstacle::Wait(format!("waiting until task {} has certainly stopped", task.id)));
+            }
+            if view.spec_of(task).is_some_and(|spec| down_for < spec.replace_after()) {
+                return Err(Obstacle::Wait(format!(
+                    "waiting for onNodeLoss.replaceAfter of task {}",
+                    task.id
+                )));
+            }
+        }
+        if shutdown::is_announced(home) && !is_lossless && down_for < SHUTDOWN_PATIENCE {
+            return Err(Obstacle::Wait(format!(
+                "{} was shut down without sending its last changes, so it gets {} to return",
+                home.name,
+                format_duration(SHUTDOWN_PATIENCE)
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether the copy is worth promoting. It lacks the writes up to `failed_at`, unless that is `None`.
+    fn judge_copy(&self, failed_at: Option<Timestamp>) -> Result<(), String> {
+        let (view, group) = (self.view, self.group);
+        let set = standby::promotable(view, group, first_name(group))?;
+        if let Some(name) = set.lacks(group) {
+            return Err(format!("volume {name} has no copy"));
+        }
+        let copied_at = Timestamp::from_millis(set.copied_ms().unwrap_or(0));
+        let age = failed_at.map_or(Duration::ZERO, |failed_at| failed_at.since(copied_at));
+        if promotion_limit(&self.options).is_none_or(|limit| age > limit) {
+            let age = format_duration(Duration::from_secs(age.as_secs()));
+            return Err(format!("the copy lacks the writes of {age}, which is more than maxAge"));
+        }
+        // Giving up writes is pointless if the tasks cannot start.
+        if !group.jobs.iter().any(|job| job.status.wants_tasks()) {
+            return Err("no task is waiting for it".to_owned());
+        }
+        let Some(node) = volume::node(view, set.node()) else { return Ok(()) };
+        let stopping = shutdown::is_announced(node).then(|| "is shutting down".to_owned());
+        let obstacle = stopping.or_else(|| destination::obstacle(view, group, node));
+        obstacle.map_or(Ok(()), |why| Err(format!("node {} {why}", node.name)))
+    }
+}
+
+/// Whether a task has ended in a failure, or was restarted after one, since `moment`.
+fn has_failed_since(task: &Task, moment: Timestamp) -> bool {
+    let status = &task.status;
+    let has_crashed = status.restarts > task.restarts_asked;
+    let is_new_run = status.running_since.is_none_or(|since| since >= moment);
+    status.at >= moment && (status.state.is_failure() || (task.is_live() && has_crashed && is_new_run))
+}

@@ -1,5 +1,7 @@
 //! Agent startup, status and shutdown.
 
+mod last_changes;
+
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -83,6 +85,7 @@ pub struct Agent {
     pub(crate) core: Arc<Core>,
     pub(crate) security: quorate_pki::Security,
     worker: Arc<Worker>,
+    storage: Arc<StorageClient>,
     session: watch::Receiver<SessionState>,
     tasks: TaskGroup,
     data_dir: Option<DataDir>,
@@ -178,7 +181,7 @@ impl Agent {
             core.network.retire();
         }
         core.network.start(&config, &identity.agent_id, kept, session.state(), session.channel(), &tasks);
-        spawn_volumes(&tasks, &core, storage, &session);
+        spawn_volumes(&tasks, &core, Arc::clone(&storage), &session);
         worker.resume();
         relays.resume_hooks();
         spawn_loops(&tasks, &core, Arc::clone(&worker), machine);
@@ -188,7 +191,18 @@ impl Agent {
         }
         spawn_session(&tasks, &core, session, session_runtime);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");
-        Ok(Self { node, identity, core, security, worker, session: state, tasks, data_dir, settings })
+        Ok(Self {
+            node,
+            identity,
+            core,
+            security,
+            worker,
+            storage,
+            session: state,
+            tasks,
+            data_dir,
+            settings,
+        })
     }
 
     /// Waits until a session is established and the complete assignment set is applied.
@@ -240,10 +254,10 @@ impl Agent {
         self.worker.withdraw_all().await;
     }
 
-    /// The longest that [`Agent::stop_tasks`] takes.
+    /// The longest that [`Agent::stop_tasks`] and [`Agent::send_last_changes`] take together.
     #[must_use]
     pub fn stop_limit(&self) -> Duration {
-        self.worker.stop_limit()
+        self.worker.stop_limit().saturating_add(last_changes::LIMIT)
     }
 
     /// Stops the tasks after [`Agent::withdraw`]. They resume when an agent starts again. Returns false if time ran out.
@@ -254,6 +268,10 @@ impl Agent {
     /// Stops the agent. Its tasks keep running and are adopted at the next start.
     pub async fn shutdown(self) -> ShutdownReport {
         let report = self.tasks.shutdown(SHUTDOWN).await;
+        // As after the boot, a single instance must not start without the leader, which may have promoted its copy.
+        if self.worker.halting().borrow().is_some() {
+            self.core.lease.renew(self.core.clock.monotonic());
+        }
         self.core.ledger.flush().await;
         // Release the directory lock last.
         drop(self.data_dir);

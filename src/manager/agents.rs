@@ -8,4 +8,5 @@ pub(crate) mod leading;
 pub(crate) mod liveness;
 pub(crate) mod network_map;
 pub(crate) mod proxy;
+mod shutdown;
 pub(crate) mod volumes;

@@ -12,7 +12,7 @@ use super::notify;
 
 /// How long the gateway's and the ingress proxy's open connections get at the very end.
 pub(super) const CONNECTION_GRACE: Duration = Duration::from_secs(10);
-/// Time for everything but stopping the tasks.
+/// Time for everything but stopping the tasks and sending their last changes.
 const OTHER_STEPS: Duration = Duration::from_secs(90);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -33,8 +33,8 @@ async fn is_systemd_stopping() -> bool {
     matches!(output, Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping")
 }
 
-/// Withdraws the node, transfers leadership and stops the tasks. The manager keeps voting meanwhile, because the
-/// withdrawal and the tasks' leases need a quorum.
+/// Withdraws the node, transfers leadership, stops the tasks and sends their last changes. The manager keeps voting
+/// meanwhile, because the withdrawal, the tasks' leases and the copies need a quorum.
 pub(super) async fn evacuate(agent: &Agent, manager: Option<&Manager>) {
     let limit = agent.stop_limit().saturating_add(OTHER_STEPS);
     notify::send(NotifyState::ExtendTimeoutUsec(u32::try_from(limit.as_micros()).unwrap_or(u32::MAX)));
@@ -50,4 +50,6 @@ pub(super) async fn evacuate(agent: &Agent, manager: Option<&Manager>) {
         }
     };
     tokio::join!(OptionFuture::from(manager.map(Manager::drain)), stop_tasks);
+    notify::send(NotifyState::Status("sending the last changes to standby copies"));
+    Box::pin(agent.send_last_changes()).await;
 }

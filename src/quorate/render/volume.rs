@@ -2,12 +2,13 @@
 
 use quorate_base::Timestamp;
 use quorate_model::quantity;
-use quorate_wire::api::{StorageClass, Volume, VolumeStandby, VolumeState};
+use quorate_wire::api::{StorageClass, Volume, VolumePromotion, VolumeStandby, VolumeState};
 use quorate_wire::common::{BackupStatus, StorageOffer, moment};
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, column};
-use super::volume_transfer::{progress, short_id, title};
+use super::volume_backup;
+use super::volume_transfer::{progress, title};
 use super::words::{NONE, ago, job_name, or_none, printable, since, word};
 
 pub(crate) const COLUMNS: &[Column<Volume>] = &[
@@ -81,8 +82,9 @@ pub(crate) fn details(volume: &Volume, now: Timestamp) -> String {
     let optional_rows = [
         ("copy", copy(volume, now)),
         ("transfer", transfer(volume)),
-        ("backup", volume.backup.as_ref().map(|status| last_backup(status, now))),
+        ("backup", volume.backup.as_ref().and_then(|status| volume_backup::details(status, now))),
         ("standby", volume.standby.as_ref().map(|standby| standby_state(standby, now))),
+        ("promoted", volume.promotion.as_ref().map(|one| promotion(one, now))),
     ];
     let rows =
         rows.into_iter().chain(optional_rows.into_iter().filter_map(|(label, value)| Some((label, value?))));
@@ -96,35 +98,30 @@ pub(super) fn backup_age(status: &BackupStatus, now: Timestamp) -> Cell {
     ago(status.backup_time.as_ref(), now).tint(if has_failed { Tint::Bad } else { Tint::None })
 }
 
-fn last_backup(status: &BackupStatus, now: Timestamp) -> String {
-    let ago = |time| since(time, now, moment);
-    let newest = match status.backup_time.as_ref() {
-        Some(time) => {
-            format!("{}, {} ago, in {}", short_id(&status.backup_id), ago(Some(time)), status.location)
-        }
-        None => "none".to_owned(),
-    };
-    let verified = status.verify_time.as_ref().map(|time| format!("last read back {} ago", ago(Some(time))));
-    Vec::from_iter([Some(newest), verified, backup_problem(status)].into_iter().flatten()).join("; ")
-}
-
-fn backup_problem(status: &BackupStatus) -> Option<String> {
-    if !status.error.is_empty() {
-        Some(format!("the last backup failed: {}", status.error))
-    } else if !status.retention_error.is_empty() {
-        Some(format!("old backups were not removed: {}", status.retention_error))
-    } else {
-        None
-    }
-}
-
 fn standby_state(standby: &VolumeStandby, now: Timestamp) -> String {
     let copy = match &standby.copy_time {
-        Some(time) => format!("on {}, {} old", standby.node, since(Some(time), now, moment)),
+        Some(time) => {
+            let age = since(Some(time), now, moment);
+            let update = if standby.is_final {
+                "updated after the tasks had stopped".to_owned()
+            } else {
+                format!("its last update paused the tasks for {} ms", standby.pause_ms)
+            };
+            format!("on {}, {age} old; {update}", standby.node)
+        }
         None if standby.name.is_empty() => "none".to_owned(),
         None => format!("on {}, incomplete", standby.node),
     };
-    if standby.message.is_empty() { copy } else { format!("{copy}; {}", standby.message) }
+    Vec::from_iter(std::iter::once(copy.as_str()).chain(standby_problems(standby))).join("; ")
+}
+
+fn standby_problems(standby: &VolumeStandby) -> impl Iterator<Item = &str> {
+    let all = std::iter::once(&standby.message).chain(&standby.warnings);
+    all.map(String::as_str).filter(|text| !text.is_empty())
+}
+
+fn promotion(promotion: &VolumePromotion, now: Timestamp) -> String {
+    format!("{} ago: {}", since(promotion.promote_time.as_ref(), now, moment), promotion.message)
 }
 
 fn transfer(volume: &Volume) -> Option<String> {
@@ -152,9 +149,8 @@ fn users(volume: &Volume) -> String {
 /// The most urgent thing to say about a volume.
 fn notice(volume: &Volume) -> String {
     let own = Some(volume.message.clone()).filter(|message| !message.is_empty());
-    let backup = || volume.backup.as_ref().and_then(backup_problem);
-    let standby = volume.standby.as_ref().filter(|standby| !standby.message.is_empty());
-    let standby = || standby.map(|standby| format!("standby: {}", standby.message));
+    let backup = || volume.backup.as_ref().and_then(volume_backup::notice);
+    let standby = || Some(format!("standby: {}", standby_problems(volume.standby.as_ref()?).next()?));
     printable(&own.or_else(|| transfer(volume)).or_else(backup).or_else(standby).unwrap_or_default())
 }
 

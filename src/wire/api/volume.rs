@@ -5,7 +5,7 @@ use quorate_state::pb::VolumeRecord;
 
 use crate::{
     common::timestamp,
-    generated::api::{Volume, VolumeState},
+    generated::api::{Volume, VolumePromotion, VolumeState},
 };
 
 /// What a node reports in place of an error while it imports a volume. Agents send this text, so it cannot be reworded.
@@ -50,6 +50,12 @@ pub fn volume(record: &VolumeRecord) -> Volume {
         backup: record.backup.clone(),
         standby: None,
         transfer: None,
+        promotion: record.promotion.as_ref().map(|promotion| VolumePromotion {
+            promote_time: Some(timestamp(Timestamp::from_millis(promotion.time_ms))),
+            lossless: promotion.lossless,
+            kept: promotion.kept.clone(),
+            message: promotion.message.clone(),
+        }),
         create_time: Some(timestamp(Timestamp::from_millis(record.created_ms))),
     }
 }

@@ -128,7 +128,7 @@ impl NodeApi {
         let now = self.core.clock.now();
         let plan = move |view: &State| {
             let mut tasks = drain_report(view, id, ignore_global);
-            let volumes = if move_volumes { volumes::plan(view, id, now, &mut tasks) } else { Vec::new() };
+            let volumes = volumes::plan(view, id, move_volumes, now, &mut tasks);
             (tasks, volumes)
         };
         let (report, mut volumes) = self.core.plans.compute(&view, None, plan).await?;

@@ -18,12 +18,13 @@ const MAX_DETAIL_BYTES: usize = 600;
 pub(super) fn plan(
     view: &State,
     node: NodeId,
+    move_volumes: bool,
     now: Timestamp,
     tasks: &mut [DrainTask],
 ) -> Vec<pb::DrainVolume> {
     let Some(node) = view.node(node) else { return Vec::new() };
     let mut volumes = Vec::new();
-    for (group, progress) in drain::report(view, node, now) {
+    for (group, progress) in drain::report(view, node, move_volumes, now) {
         let blocked = matches!(progress, Progress::Blocked(_));
         let mut detail = match progress {
             Progress::Busy(transfer) => busy(transfer),

@@ -5,13 +5,20 @@ use std::collections::BTreeMap;
 use quorate_base::Timestamp;
 use quorate_model::{Task, protection::standby_interval};
 use quorate_orchestrator::volumes::{
-    Moment, protected_in,
-    standby::{Next, next},
+    Moment, configured_in,
+    standby::{Next, next, warnings},
 };
 use quorate_state::{
     State,
     pb::{NodeStorage, VolumeRecord},
-    volume::{self, VolumeTransfer, groups::Group, is_ready, policies, standby, transfers},
+    stack::awaited_restore,
+    volume::{
+        self, VolumeTransfer,
+        groups::Group,
+        is_ready, policies,
+        standby::{self, emptied::is_emptied, shutdown},
+        transfers,
+    },
 };
 use quorate_wire::api as pb;
 
@@ -24,7 +31,7 @@ struct Namespace<'a> {
 
 impl<'a> Namespace<'a> {
     fn of(view: &'a State, namespace: &str) -> Self {
-        let groups = protected_in(view, namespace);
+        let groups = configured_in(view, namespace);
         Self {
             users: volume::users(view, namespace),
             transfers: transfers::of_namespace(view, namespace).filter(|one| one.is_active()).collect(),
@@ -39,26 +46,32 @@ fn standby_of<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> Vec<(S
     if sets.is_empty() && standby_interval(&policies::standby(view, namespace, group)).is_none() {
         return Vec::new();
     }
-    let obstacle = match next(view, namespace, group, Moment { now: view.now(), takeover: Timestamp::EPOCH })
-    {
-        Next::Blocked(why) => Some(why),
-        _ => None,
+    let obstacle = if group.volumes.is_empty() {
+        warnings::obstacle(view, namespace, group)
+    } else {
+        match next(view, namespace, group, Moment { now: view.now(), takeover: Timestamp::EPOCH }) {
+            Next::Blocked(why) => Some(why),
+            _ => None,
+        }
     };
-    let describe = |record: &&VolumeRecord| {
-        let name = &record.spec().name;
-        let copy = sets.iter().filter_map(|set| set.copy_of(name)).max_by_key(|copy| copy.copied_ms);
-        let standby = pb::VolumeStandby {
-            name: copy.map(|copy| copy.spec().name.clone()).unwrap_or_default(),
-            node: copy.and_then(VolumeRecord::home).unwrap_or_default().to_owned(),
-            copy_time: copy.and_then(pb::copy_time),
-            message: obstacle
-                .clone()
-                .or_else(|| copy.map(|copy| copy.copy_error.clone()))
-                .unwrap_or_default(),
-        };
-        (name.clone(), standby)
+    let limitations = warnings::limitations(view, namespace, group);
+    let describe = |name: &str| {
+        let with_copy = sets.iter().filter_map(|set| Some((set, set.copy_of(name)?)));
+        let best = with_copy.max_by_key(|(_, copy)| copy.copied_ms);
+        let mut standby = best.map_or_else(pb::VolumeStandby::default, |(set, copy)| pb::VolumeStandby {
+            name: copy.spec().name.clone(),
+            node: set.node().to_owned(),
+            copy_time: pb::copy_time(copy),
+            message: copy.copy_error.clone(),
+            pause_ms: copy.pause_ms,
+            is_final: shutdown::is_final(view, group, set),
+            warnings: copy.copy_warnings.clone(),
+        });
+        standby.message = obstacle.clone().unwrap_or(standby.message);
+        standby.warnings.extend(limitations.iter().cloned());
+        (name.to_owned(), standby)
     };
-    group.volumes.iter().map(describe).collect()
+    group.names().map(describe).collect()
 }
 
 /// A function that converts records.
@@ -89,6 +102,10 @@ pub(super) fn describer(view: &State) -> impl FnMut(&VolumeRecord) -> pb::Volume
             let why = if volume::node(view, home).is_some() { "is down" } else { "was removed" };
             one.set_state(pb::VolumeState::Unavailable);
             one.message = format!("node {home} {why}");
+        } else if let Some(why) = awaited_restore(view, record) {
+            one.message = why;
+        } else if is_emptied(record) && one.message.is_empty() {
+            one.message = "all its files have vanished under a running task: if that is intended, run quorate volume accept".to_owned();
         } else if let Some(why) =
             unenforced.filter(|why| !why.is_empty() && one.size_bytes > 0 && one.message.is_empty())
         {

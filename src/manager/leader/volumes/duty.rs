@@ -45,6 +45,7 @@ pub(super) struct Duty {
     running: Mutex<BTreeSet<String>>,
     pub(super) permits: Permits,
     repositories: Mutex<BTreeMap<String, Arc<RwLock<()>>>>,
+    standby_copies: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl Duty {
@@ -57,6 +58,7 @@ impl Duty {
             running: Mutex::default(),
             permits: Permits::default(),
             repositories: Mutex::default(),
+            standby_copies: Mutex::default(),
         }
     }
 
@@ -151,6 +153,11 @@ impl Duty {
     /// The lock of a repository. restic would refuse to prune beside a backup, and must not create one twice.
     pub(super) fn repository(&self, target: &str) -> Arc<RwLock<()>> {
         shared(&self.repositories, target.to_owned(), RwLock::default)
+    }
+
+    /// The lock of a standby copy, which its schedule, a move and a shutdown may all want to update.
+    pub(super) fn standby_copy(&self, namespace: &str, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+        shared(&self.standby_copies, format!("{namespace}/{name}"), tokio::sync::Mutex::default)
     }
 
     /// Runs a copy until it ends, is no longer wanted, or one of its nodes is down. Dropping it closes its relays.

@@ -18,6 +18,7 @@ use tracing::info;
 use super::{
     duty::{Attempts, Duty, begin, engine_names},
     permits::Lane,
+    standby::{Occasion, Update},
 };
 use crate::relay::{
     copies::{End, Progress},
@@ -129,6 +130,45 @@ async fn mirror(
     limit_rate: u64,
     progress: &Progress,
 ) -> Result<Duration, ApiError> {
+    let began = duty.core().clock.monotonic();
+    let borrowed = {
+        let view = duty.view();
+        let group = transfers::group(&view, transfer);
+        let set = moves::borrowed(&view, transfer);
+        set.map(|set| Update::new(&view, &transfer.namespace, &group, &set, Occasion::Handover))
+    };
+    match borrowed {
+        // The copy stays consistent, and so can be promoted if the source is lost during the move.
+        Some(update) => {
+            let done = Box::pin(update.attempt(duty, limit_rate, progress)).await?;
+            if mode == MirrorMode::Stopped && !done.unwritten {
+                let text =
+                    format!("a container on {} still has the volume mounted: stop it", transfer.source_node);
+                return Err(ApiError::new(Reason::ResourceInUse, text));
+            }
+        }
+        None => Box::pin(fill_incoming(duty, transfer, mode, limit_rate, progress)).await?,
+    }
+    let took = duty.core().clock.monotonic().since(began);
+    let bytes = progress.borrow().copied_bytes;
+    info!(
+        namespace = transfer.namespace,
+        transfer = transfer.id,
+        ?mode,
+        bytes,
+        took_ms = took.as_millis() as u64,
+        "copied and verified a pass"
+    );
+    Ok(took)
+}
+
+async fn fill_incoming(
+    duty: &Duty,
+    transfer: &VolumeTransfer,
+    mode: MirrorMode,
+    limit_rate: u64,
+    progress: &Progress,
+) -> Result<(), ApiError> {
     let VolumeTransfer { namespace, source_node, node, .. } = transfer;
     let order =
         |receive, volumes| MirrorOrder { receive, volumes, mode: mode.into(), ..MirrorOrder::default() };
@@ -138,21 +178,10 @@ async fn mirror(
         End { node: source_node, order: order(false, engine_names(&view, namespace, transfer.names())?) };
     let receiver = End { node, order: order(true, engine_names(&view, namespace, copies)?) };
     drop(view);
-    let began = duty.core().clock.monotonic();
     if duty.copies.mirror(sender, receiver, limit_rate, progress).await?.differs {
         return Err(differs(node));
     }
-    let took = duty.core().clock.monotonic().since(began);
-    let bytes = progress.borrow().copied_bytes;
-    info!(
-        namespace,
-        transfer = transfer.id,
-        ?mode,
-        bytes,
-        took_ms = took.as_millis() as u64,
-        "copied and verified a pass"
-    );
-    Ok(took)
+    Ok(())
 }
 
 /// Another pass repairs what something else has changed, so this is tried again.

@@ -4,7 +4,7 @@ use clap::Args;
 use quorate_wire::api::{PromoteVolumeRequest, PromoteVolumeResponse};
 use quorate_wire::common::moment;
 
-use super::qualify;
+use super::{label, qualify};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::print::confirm;
@@ -40,7 +40,7 @@ pub(crate) struct PromoteArgs {
 
 pub(super) async fn run(context: &Context, args: PromoteArgs) -> Result<(), Failure> {
     let (namespace, name) = qualify(context, &args.name);
-    let full = format!("{namespace}/{name}");
+    let full = label(&namespace, &name);
     let request = PromoteVolumeRequest {
         namespace,
         name,
@@ -78,6 +78,8 @@ pub(super) async fn run(context: &Context, args: PromoteArgs) -> Result<(), Fail
 fn describe(context: &Context, promotion: &PromoteVolumeResponse) -> String {
     let node = promotion.volume.as_ref().map_or("", |volume| &volume.node);
     match promotion.copy_time.as_ref().map(moment) {
+        Some(_) if promotion.lossless => format!("replaced by the copy on {node}, which has every write"),
+        _ if promotion.lossless => format!("replaced by the copy on {node}, which has every write"),
         Some(time) => {
             let age = age(context.now().since(time));
             format!("replaced by the copy on {node}, which is {age} old and lacks all writes after {time}")

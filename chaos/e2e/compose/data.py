@@ -133,7 +133,9 @@ def inherited_volume(p: Project) -> None:
     run = ("run", "--rm", "--pull=never", "--network=none", f"--volume={volume}:/data", BUSYBOX)
     host.docker(*run, "sh", "-c", "echo inherited >/data/record")
     p.define({"db": service(volumes=["data:/data"])}, volumes={"data": {}})
-    outcome = p.up()
-    p.observe("the data", p.read("db", "/data/record"), Differs("existing-volume", None))
-    p.observe("up reports the volume", outcome.warns(volume), Differs("existing-volume", True))
+    outcome = p.try_up()
+    data = p.read("db", "/data/record") if outcome.succeeded else None
+    p.observe("the data", data, Differs("existing-volume", None))
+    is_refused = not outcome.succeeded and volume in outcome.output
+    p.observe("up reports the volume", is_refused, Differs("existing-volume", True))
     p.observe("the machine's volume", host.docker(*run, "cat", "/data/record"))

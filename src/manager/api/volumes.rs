@@ -1,6 +1,7 @@
 //! `VolumeService`
 
-mod backups;
+mod accept;
+pub(super) mod backups;
 pub(super) mod deletions;
 mod describe;
 mod policies;
@@ -15,7 +16,11 @@ use quorate_model::{
 use quorate_state::{
     Command, Resource as _, State, Stored,
     pb::{NodeStorage, VolumeCreate, VolumeDelete, VolumeRecord, volume_operation::Action},
-    volume::{self, not_found},
+    volume::{
+        self,
+        locations::{self, mounts},
+        not_found,
+    },
 };
 use quorate_wire::{
     api::{
@@ -59,6 +64,7 @@ pub(super) fn server(context: &Context<'_>) -> VolumeServiceServer<VolumeApi> {
 }
 
 writes!(
+    AcceptVolumeRequest,
     CreateVolumeRequest,
     DeleteVolumeRequest,
     MoveVolumeRequest,
@@ -85,11 +91,19 @@ macro_rules! on_current_leader {
     }};
 }
 
-/// The namespace and the name of a request.
-fn volume_key(space: &str, name: &str) -> Result<(String, String), ApiError> {
+/// The namespace of a request, and the name of the record that has the data of the volume or path that it names.
+fn volume_key(view: &State, space: &str, name: &str) -> Result<(String, String), ApiError> {
     let space = namespace(space)?.to_string();
-    check_name("name", name, MAX_ID).map_err(invalid)?;
-    Ok((space, name.to_owned()))
+    let name = locations::resolve(view, &space, name);
+    check_name("name", &name, MAX_ID).map_err(invalid)?;
+    Ok((space, name))
+}
+
+/// The name of the record of the volume or path that a request names.
+fn record_name(view: &State, namespace: &str, field: &str, name: &str) -> Result<String, ApiError> {
+    let name = locations::record_name(view, namespace, name);
+    check_name(field, &name, MAX_ID).map_err(invalid)?;
+    Ok(name)
 }
 
 /// The start of the keys that a listing covers.
@@ -132,10 +146,17 @@ fn optional_names<const COUNT: usize>(fields: [(&str, &String); COUNT]) -> Resul
     fields.iter().filter(|(_, text)| !text.is_empty()).try_for_each(|(path, text)| name(path, text).map(drop))
 }
 
-/// The volumes of a stack, as they are listed.
+/// The volumes of a stack, as they are listed. A path that other jobs mount too is not the stack's to remove.
 pub(super) fn of_stack(view: &State, namespace: &Name, stack: &Name) -> Vec<pb::Volume> {
     let records = view.list::<VolumeRecord>(&format!("{namespace}/"));
-    records.filter(|record| record.spec().stack == stack.as_str()).map(describer(view)).collect()
+    let is_needed_by_others = |location: &str| {
+        let mut specs = view.jobs_by_name(Some(namespace), None).filter_map(|job| job.spec());
+        !location.is_empty()
+            && specs
+                .any(|spec| spec.job_options.stack != stack.as_str() && mounts::follows(view, spec, location))
+    };
+    let own = records.filter(|record| record.spec().stack == stack.as_str());
+    own.filter(|record| !is_needed_by_others(&record.spec().location)).map(describer(view)).collect()
 }
 
 impl VolumeApi {
@@ -158,8 +179,7 @@ impl VolumeApi {
 
     async fn delete(&self, request: pb::DeleteVolumeRequest) -> Result<pb::DeleteVolumeResponse, ApiError> {
         let namespace = namespace(&request.namespace)?.to_string();
-        let name = request.name;
-        check_name("name", &name, MAX_ID).map_err(invalid)?;
+        let name = record_name(&self.core.node.view(), &namespace, "name", &request.name)?;
         let delete = VolumeDelete { namespace: namespace.clone(), name: name.clone(), force: request.force };
         let revision =
             written::commit(&self.core, &request.request_id, Action::Delete(delete).into()).await?;
@@ -203,9 +223,9 @@ impl VolumeService for VolumeApi {
     ) -> Result<Response<pb::GetVolumeResponse>, Status> {
         let body = request.into_inner();
         let namespace = namespace(&body.namespace)?;
-        check_name("name", &body.name, MAX_ID).map_err(invalid)?;
         let view = self.core.view(body.read.as_ref()).await?;
-        let record = view.volume(namespace.as_str(), &body.name);
+        let record =
+            view.volume(namespace.as_str(), &record_name(&view, namespace.as_str(), "name", &body.name)?);
         let record = record.ok_or_else(|| ApiError::from(not_found(namespace.as_str(), &body.name)))?;
         let volume = Some(describer(&view)(record));
         Ok(Response::new(pb::GetVolumeResponse { meta: Some(self.core.meta(&view)), volume }))
@@ -218,13 +238,14 @@ impl VolumeService for VolumeApi {
         let body = request.into_inner();
         let namespace = namespace(&body.namespace)?;
         optional_names([("stack", &body.stack)])?;
-        if !body.volume.is_empty() {
-            check_name("volume", &body.volume, MAX_ID).map_err(invalid)?;
-        }
         let view = self.core.view(body.read.as_ref()).await?;
+        let wanted = match body.volume.as_str() {
+            "" => String::new(),
+            name => record_name(&view, namespace.as_str(), "volume", name)?,
+        };
         let matches = |filter: &str, value: &str| filter.is_empty() || filter == value;
         let deletions = deletions::list(&view, namespace.as_str(), |volume| {
-            matches(&body.volume, &volume.name) && matches(&body.stack, &volume.stack)
+            matches(&wanted, &volume.name) && matches(&body.stack, &volume.stack)
         });
         Ok(Response::new(pb::ListVolumeDeletionsResponse { meta: Some(self.core.meta(&view)), deletions }))
     }
@@ -302,6 +323,15 @@ impl VolumeService for VolumeApi {
         request: Request<pb::PromoteVolumeRequest>,
     ) -> Result<Response<pb::PromoteVolumeResponse>, Status> {
         on_current_leader!(self.promote(request), promote_volume)
+    }
+
+    async fn accept_volume(
+        &self,
+        request: Request<pb::AcceptVolumeRequest>,
+    ) -> Result<Response<pb::AcceptVolumeResponse>, Status> {
+        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        let forward = async |channel, request| VolumeServiceClient::new(channel).accept_volume(request).await;
+        self.router.write(request, |body| self.accept(body), forward).await
     }
 
     async fn backup_volume(

@@ -48,7 +48,7 @@ impl VolumeApi {
         &self,
         request: pb::MoveVolumeRequest,
     ) -> Result<pb::MoveVolumeResponse, ApiError> {
-        let (namespace, volume) = volume_key(&request.namespace, &request.name)?;
+        let (namespace, volume) = volume_key(&self.core.node.view(), &request.namespace, &request.name)?;
         let node = name("node", &request.node)?.to_string();
         check_rate("limit_rate", request.limit_rate).map_err(invalid)?;
         let start = MoveStart { namespace, name: volume, node, limit_rate: request.limit_rate };
@@ -63,7 +63,7 @@ impl VolumeApi {
         &self,
         request: pb::CancelVolumeTransferRequest,
     ) -> Result<pb::CancelVolumeTransferResponse, ApiError> {
-        let (namespace, name) = volume_key(&request.namespace, &request.name)?;
+        let (namespace, name) = volume_key(&self.core.node.view(), &request.namespace, &request.name)?;
         let command = Action::Cancel(TransferCancel { namespace, name }).into();
         let key = idempotency_key(&request.request_id, &command)?;
         let Committed { meta, transfer, revision } = self.commit_transfer(command, key).await?;
@@ -74,7 +74,7 @@ impl VolumeApi {
         &self,
         request: pb::PromoteVolumeRequest,
     ) -> Result<pb::PromoteVolumeResponse, ApiError> {
-        let (namespace, name) = volume_key(&request.namespace, &request.name)?;
+        let (namespace, name) = volume_key(&self.core.node.view(), &request.namespace, &request.name)?;
         if !request.copy.is_empty() {
             check_name("copy", &request.copy, MAX_ID).map_err(invalid)?;
         }
@@ -161,6 +161,7 @@ fn consequences(view: &State, promote: &VolumePromote) -> pb::PromoteVolumeRespo
             .map(|record| record.spec().id.clone())
             .collect(),
         unfenced_tasks: Group::containing(view, &promote.namespace, &promote.name).unfenced_tasks(view),
+        lossless: standby::is_lossless(view, promote),
         ..pb::PromoteVolumeResponse::default()
     }
 }

@@ -19,6 +19,9 @@ pub use root::Root;
 pub use summary::Summary;
 pub use unpack::{restore, unpack};
 
+/// The name of a directory that holds copies, at the top of a file system. Mirrors and archives leave it out.
+pub const RESERVED_NAME: &str = ".quorate-volumes";
+
 /// The most components in a name. Each level holds a descriptor open.
 const MAX_DEPTH: usize = 256;
 

@@ -5,23 +5,29 @@
 //! copy verifies it. Manifests are files, so that memory does not grow with the tree.
 
 mod apply;
+mod capture;
 mod listing;
 mod manifest;
 mod metadata;
 mod record;
 mod release;
 mod scan;
+mod switch;
 
 use std::io::{Read, Write};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 
 use rustix::fs::{self, AtFlags, FileType};
 
 use self::apply::Applier;
+pub use self::capture::{Capture, LargeFile, capture};
 use self::listing::Listing;
 pub use self::manifest::Manifest;
 use self::record::{Depth, Reader};
 pub use self::release::release;
 pub use self::scan::{Output, Scan, scan};
+pub use self::switch::{install, is_vacant, single_file, withdraw};
 use crate::MAX_DEPTH;
 use crate::error::{Context, Error, Result};
 use crate::node::{Node, sync_file_system};
@@ -29,6 +35,11 @@ use crate::root::{FinalSymlink, Root};
 
 /// The unit in which files are compared and sent. A block of zeros becomes a hole.
 const BLOCK_SIZE: u64 = 64 << 10;
+
+/// A single file is mirrored as a directory with one entry, whose name ends with this. This is a storage format.
+const FILE_SUFFIX: &[u8] = b".quorate-file";
+/// The longest name that Linux allows.
+const MAX_NAME: usize = 255;
 
 /// Applies one patch to a tree that nothing else changes. Repeating an interrupted call completes it.
 pub fn apply(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
@@ -54,13 +65,28 @@ pub fn copy_stream(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), E
 
 /// Writes the tree's file system to disk. A write through a memory mapping then changes its file's ctime again.
 pub fn sync(root: &Root) -> Result<(), Error> {
-    let directory = top(root)?.open_for_reading().context("open", b".")?;
-    sync_file_system(directory).context("sync", b".")
+    let directory = match root.single_file() {
+        Some((directory, _)) => directory.open_for_reading(),
+        None => top(root)?.open_for_reading(),
+    };
+    sync_file_system(directory.context("open", b".")?).context("sync", b".")
+}
+
+/// Writes one regular file of a tree to disk. Opens nothing else, whatever has taken its name.
+pub fn sync_file(root: &Root, path: &Path) -> Result<(), Error> {
+    let path = path.as_os_str().as_bytes();
+    let node = root.resolve(path, FinalSymlink::Keep)?;
+    if !node.status().context("inspect", path)?.file_type.is_file() {
+        return Ok(());
+    }
+    node.open_for_reading().and_then(fs::fsync).context("sync", path)
 }
 
 /// An estimate of the bytes that a tree takes up.
 pub fn disk_usage(root: &Root) -> Result<u64, Error> {
-    usage_below(&top(root)?, 0)
+    let Some((directory, name)) = root.single_file() else { return usage_below(&top(root)?, 0) };
+    let stat = fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW).context("inspect", name)?;
+    Ok(stat.st_blocks as u64 * 512)
 }
 
 fn usage_below(directory: &Node, depth: usize) -> Result<u64> {
@@ -82,6 +108,11 @@ fn usage_below(directory: &Node, depth: usize) -> Result<u64> {
 
 fn top(root: &Root) -> Result<Node> {
     root.resolve(b"", FinalSymlink::Keep)
+}
+
+/// The name of a single file in its copy.
+fn stored_name(name: &[u8]) -> Vec<u8> {
+    [&name[..name.len().min(MAX_NAME - FILE_SUFFIX.len())], FILE_SUFFIX].concat()
 }
 
 /// The path of a child, as messages and hard links name it.

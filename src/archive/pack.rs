@@ -20,7 +20,7 @@ use crate::format::Writer;
 use crate::node::{Node, Status, Version};
 use crate::root::{FinalSymlink, Root, is_normal, split_name};
 use crate::summary::{Report, Summary};
-use crate::{BUFFER_SIZE, MAX_DEPTH};
+use crate::{BUFFER_SIZE, MAX_DEPTH, RESERVED_NAME};
 
 /// Writes `path`, resolved inside `root`, as a pax archive, and flushes the output.
 ///
@@ -75,7 +75,7 @@ impl Packer<'_> {
                 continue;
             };
             let child = child.file_name().to_bytes();
-            if !is_normal(child) {
+            if !is_normal(child) || child == RESERVED_NAME.as_bytes() {
                 continue;
             }
             let name = [&listing.name, b"/".as_slice(), child].concat();

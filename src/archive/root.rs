@@ -15,7 +15,11 @@ const MAX_SYMLINKS: usize = 40;
 
 /// An open directory, inside which paths are resolved as under `chroot`.
 #[derive(Debug)]
-pub struct Root(Node);
+pub struct Root {
+    node: Node,
+    /// If set, the root stands for this entry of the directory alone.
+    file: Option<Vec<u8>>,
+}
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum FinalSymlink {
@@ -26,12 +30,28 @@ pub(crate) enum FinalSymlink {
 impl Root {
     /// Opens a directory. This path is trusted: links in it are followed, so it may be `/proc/PID/root`.
     pub fn open(path: &Path) -> io::Result<Root> {
-        Node::open_root(path).map(Self)
+        Node::open_root(path).map(|node| Self { node, file: None })
+    }
+
+    /// Opens a single file as the source of a mirror, which is all that such a root can be used for.
+    #[cfg(target_os = "linux")]
+    pub fn open_file(path: &Path) -> io::Result<Root> {
+        let (directory, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(Self { node: Node::open_root(directory)?, file: Some(name.as_encoded_bytes().to_vec()) })
+    }
+
+    /// The directory and the name of a single file.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn single_file(&self) -> Option<(&Node, &[u8])> {
+        Some((&self.node, self.file.as_deref()?))
     }
 
     /// The kernel only ever looks up a single component, and never `..` or the target of a symlink.
     pub(crate) fn resolve(&self, path: &[u8], final_symlink: FinalSymlink) -> Result<Node> {
-        refuse_kernel_file_system(&self.0, path)?;
+        if self.file.is_some() {
+            return Err(Error::system("open", path, Errno::NOTDIR));
+        }
+        refuse_kernel_file_system(&self.node, path)?;
         let mut remaining = reversed_components(path);
         let mut ancestors: Vec<Node> = Vec::new();
         let mut symlinks = 0;
@@ -42,7 +62,7 @@ impl Root {
             if !is_normal(&name) {
                 continue;
             }
-            let node = Node::open(ancestors.last().unwrap_or(&self.0), &name).context("open", path)?;
+            let node = Node::open(ancestors.last().unwrap_or(&self.node), &name).context("open", path)?;
             refuse_kernel_file_system(&node, path)?;
             let file_type = node.status().context("inspect", path)?.file_type;
             // A trailing slash leaves an empty component, and so requires a directory.
@@ -70,7 +90,7 @@ impl Root {
         }
         match ancestors.pop() {
             Some(directory) => Ok(directory),
-            None => self.0.as_fd().try_clone_to_owned().map(Node::from_fd).context("open", path),
+            None => self.node.as_fd().try_clone_to_owned().map(Node::from_fd).context("open", path),
         }
     }
 }

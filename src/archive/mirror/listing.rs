@@ -5,6 +5,7 @@ use std::collections::BinaryHeap;
 use rustix::fs::Dir;
 use rustix::io::Errno;
 
+use crate::RESERVED_NAME;
 use crate::error::{Context, Result};
 use crate::node::Node;
 use crate::root::is_normal;
@@ -55,7 +56,7 @@ impl Listing {
                 result => result.context("list", &self.path)?,
             };
             let name = child.file_name().to_bytes();
-            if !is_normal(name) || name <= after {
+            if !is_normal(name) || name <= after || name == RESERVED_NAME.as_bytes() {
                 continue;
             }
             if smallest.len() == self.batch_size {

@@ -44,15 +44,10 @@ impl Manifest {
     pub fn read_from(input: &mut dyn Read, storage: File) -> Result<Self, Error> {
         let mut reader = Reader::new(input);
         let mut builder = Builder::new(storage);
-        let mut depth = Depth::default();
-        loop {
-            let record = reader.next_record()?;
-            let is_last = depth.follow(&record)?;
-            builder.push(record)?;
-            if is_last {
-                return Ok(Self { is_own: false, ..builder.finish()? });
-            }
+        while !builder.is_complete() {
+            builder.push(reader.next_record()?)?;
         }
+        Ok(Self { is_own: false, ..builder.finish()? })
     }
 
     /// Like [`Self::read_from`], for the scan of another tree on this machine.
@@ -73,15 +68,31 @@ pub(super) struct Builder {
     buffer: Vec<u8>,
     file_size: u64,
     data_bytes: u64,
+    depth: Depth,
+    is_complete: bool,
 }
 
 impl Builder {
     pub(super) fn new(storage: File) -> Self {
         let output = BufWriter::with_capacity(BUFFER_SIZE, storage);
-        Self { output, hasher: Xxh3::new(), buffer: Vec::new(), file_size: 0, data_bytes: 0 }
+        Self {
+            output,
+            hasher: Xxh3::new(),
+            buffer: Vec::new(),
+            file_size: 0,
+            data_bytes: 0,
+            depth: Depth::default(),
+            is_complete: false,
+        }
+    }
+
+    /// Whether the root directory has been closed.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     pub(super) fn push(&mut self, mut record: Record) -> Result<()> {
+        self.is_complete = self.depth.follow(&record)?;
         record::encode(&record, &mut self.buffer);
         self.output.write_all(&self.buffer).context("write", NAME)?;
         match &mut record {
@@ -118,16 +129,19 @@ pub(super) struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     /// Starts inside the root directory.
     pub(super) fn open(manifest: &'a Manifest) -> Result<Self> {
-        let mut reader = Reader::new(manifest.open()?);
-        match reader.next_record()? {
-            Record::Entry(root) if root.file_type().is_dir() => {
-                Ok(Self { reader, peeked: None, is_own: manifest.is_own })
-            }
+        let mut cursor = Self::at_start(manifest)?;
+        match cursor.take()? {
+            Record::Entry(root) if root.file_type().is_dir() => Ok(cursor),
             _ => Err(malformed()),
         }
     }
 
-    fn take(&mut self) -> Result<Record> {
+    /// Starts before the root directory.
+    pub(super) fn at_start(manifest: &'a Manifest) -> Result<Self> {
+        Ok(Self { reader: Reader::new(manifest.open()?), peeked: None, is_own: manifest.is_own })
+    }
+
+    pub(super) fn take(&mut self) -> Result<Record> {
         self.peeked.take().map_or_else(|| self.reader.next_record(), Ok)
     }
 

@@ -65,6 +65,9 @@ pub(super) struct Entry {
     /// In a patch, whether the blocks change an existing file instead of filling a new one.
     #[prost(bool, tag = "12")]
     pub(super) in_place: bool,
+    /// In a capture, whether the blocks are still to be read from a clone. It never leaves the machine.
+    #[prost(bool, tag = "13")]
+    pub(super) is_deferred: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -9,13 +9,15 @@ use std::os::unix::fs::FileExt as _;
 
 use rustix::fs::{FileType, SeekFrom, seek};
 use rustix::io::Errno;
+use rustix::process::{getegid, geteuid};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::apply::Applier;
+use super::capture::Clones;
 use super::listing::Listing;
 use super::manifest::{Builder, Cursor, Manifest};
-use super::record::{self, Block, END, Entry, Record, Stamp};
-use super::{BLOCK_SIZE, join, metadata, top};
+use super::record::{self, Block, END, Entry, Record, Stamp, malformed};
+use super::{BLOCK_SIZE, join, metadata, stored_name, top};
 use crate::error::{Context, Error, ErrorKind, Result};
 use crate::node::{Node, Status};
 use crate::pack::links::Links;
@@ -50,34 +52,24 @@ pub enum Output<'a> {
 
 /// Describes a tree, and sends what differs from the previous manifest to `output`. Sockets are left out.
 pub fn scan(scan: Scan<'_>, output: Output<'_>) -> Result<Manifest, Error> {
-    let sink = match output {
-        Output::None => Sink::None,
-        Output::Patch(stream) => Sink::Stream(stream, Vec::new()),
-        Output::Tree(root) => Sink::Tree(Applier::new(root)?),
-    };
-    let mut scanner = Scanner {
-        old: scan.previous.map(Cursor::open).transpose()?,
-        new: Builder::new(scan.storage),
-        sink,
-        links: Links::default(),
-        buffer: vec![0; BUFFER_SIZE],
-        settled_before: scan.settled_before,
-        progress: scan.progress,
-    };
-    let root = top(scan.root)?;
-    let status = root.status().context("inspect", b".")?;
-    let entry = metadata::read(&root, &status, b".", &mut scanner.buffer)?;
-    scanner.directory(&root, entry, b".", Place { depth: 0, is_known: scan.previous.is_some() })?;
-    scanner.new.finish()
+    Scanner::run(scan, output, None)
 }
 
-enum Sink<'a, 'b> {
+enum Sink<'a> {
     None,
-    Stream(&'b mut dyn Write, Vec<u8>),
+    Stream(&'a mut dyn Write, Vec<u8>),
     Tree(Applier<'a>),
 }
 
-impl Sink<'_, '_> {
+impl<'a> Sink<'a> {
+    fn new<'b: 'a>(output: Output<'b>) -> Result<Self> {
+        Ok(match output {
+            Output::None => Self::None,
+            Output::Patch(stream) => Self::Stream(stream, Vec::new()),
+            Output::Tree(root) => Self::Tree(Applier::new(root)?),
+        })
+    }
+
     /// Builds the record only if it is needed.
     fn push(&mut self, record: impl FnOnce() -> Record) -> Result<()> {
         match self {
@@ -95,17 +87,90 @@ struct Place {
     is_known: bool,
 }
 
-struct Scanner<'a, 'b> {
+pub(super) struct Scanner<'a> {
     old: Option<Cursor<'a>>,
     new: Builder,
-    sink: Sink<'b, 'b>,
+    sink: Sink<'a>,
+    /// Set for a capture.
+    clones: Option<&'a mut Clones>,
     links: Links,
     buffer: Vec<u8>,
     settled_before: i64,
     progress: &'a mut dyn FnMut(u64) -> io::Result<()>,
 }
 
-impl<'a> Scanner<'a, '_> {
+impl<'a> Scanner<'a> {
+    fn new<'b: 'a>(
+        old: Option<Cursor<'a>>,
+        storage: File,
+        output: Output<'b>,
+        progress: &'a mut dyn FnMut(u64) -> io::Result<()>,
+    ) -> Result<Self> {
+        Ok(Self {
+            old,
+            new: Builder::new(storage),
+            sink: Sink::new(output)?,
+            clones: None,
+            links: Links::default(),
+            buffer: vec![0; BUFFER_SIZE],
+            settled_before: 0,
+            progress,
+        })
+    }
+
+    pub(super) fn run(scan: Scan<'_>, output: Output<'_>, clones: Option<&mut Clones>) -> Result<Manifest> {
+        let old = scan.previous.map(Cursor::open).transpose()?;
+        let is_known = old.is_some();
+        let mut scanner = Scanner::new(old, scan.storage, output, &mut *scan.progress)?;
+        scanner.clones = clones;
+        scanner.settled_before = scan.settled_before;
+        if let Some((directory, name)) = scan.root.single_file() {
+            scanner.single_file(directory, name, is_known)?;
+        } else {
+            let root = top(scan.root)?;
+            let status = root.status().context("inspect", b".")?;
+            let entry = metadata::read(&root, &status, b".", &mut scanner.buffer)?;
+            scanner.directory(&root, entry, b".", Place { depth: 0, is_known })?;
+        }
+        scanner.finish()
+    }
+
+    /// A scanner that completes the manifest of a capture.
+    pub(super) fn resume<'b: 'a>(
+        captured: &'a Manifest,
+        storage: File,
+        output: Output<'b>,
+        progress: &'a mut dyn FnMut(u64) -> io::Result<()>,
+    ) -> Result<Self> {
+        Self::new(Some(Cursor::at_start(captured)?), storage, output, progress)
+    }
+
+    pub(super) fn finish(self) -> Result<Manifest> {
+        self.new.finish()
+    }
+
+    /// Passes on a record of a capture's patch.
+    pub(super) fn send(&mut self, record: Record) -> Result<()> {
+        let bytes = if let Record::Block(block) = &record { block.bytes.len() as u64 } else { 0 };
+        (self.progress)(bytes).map_err(Error::stream)?;
+        self.sink.push(|| record)
+    }
+
+    /// Copies a capture's manifest up to its end, or into the next deferred file, whose size is then returned.
+    pub(super) fn copy_manifest(&mut self) -> Result<Option<u64>> {
+        while !self.new.is_complete() {
+            match self.old.as_mut().ok_or_else(malformed)?.take()? {
+                Record::Entry(entry) if entry.is_deferred => {
+                    let size = entry.size;
+                    self.new.push(Record::Entry(Entry { is_deferred: false, ..entry }))?;
+                    return Ok(Some(size));
+                }
+                record => self.new.push(record)?,
+            }
+        }
+        Ok(None)
+    }
+
     fn cursor(&mut self, is_known: bool) -> Option<&mut Cursor<'a>> {
         self.old.as_mut().filter(|_| is_known)
     }
@@ -149,15 +214,31 @@ impl<'a> Scanner<'a, '_> {
                 let problem = format!("is over {MAX_DEPTH} levels deep; move it higher");
                 return Err(Error::about(ErrorKind::Conflict, &path, problem));
             }
-            self.child(node, name, &path, old, place.depth + 1)?;
+            self.child(node, &name, name.clone(), &path, old, place.depth + 1)?;
         }
         self.catch_up(None, place.is_known)?;
         self.end(place.is_known)
     }
 
+    /// Describes a file as the only entry of a directory that never changes.
+    fn single_file(&mut self, directory: &Node, name: &[u8], is_known: bool) -> Result<()> {
+        refuse_kernel_file_system(directory, name)?;
+        let mode = FileType::Directory.as_raw_mode() | 0o700;
+        let top = Entry { mode, uid: geteuid().as_raw(), gid: getegid().as_raw(), ..Entry::default() };
+        self.sink.push(|| Record::Entry(top.clone()))?;
+        self.new.push(Record::Entry(top))?;
+        let stored = stored_name(name);
+        let old = self.catch_up(Some(&stored), is_known)?;
+        self.child(directory, name, stored, &join(b".", name), old, 1)?;
+        self.catch_up(None, is_known)?;
+        self.end(is_known)
+    }
+
+    /// Describes the entry `source` of `parent` under `name`.
     fn child(
         &mut self,
         parent: &Node,
+        source: &[u8],
         name: Vec<u8>,
         path: &[u8],
         old: Option<Entry>,
@@ -165,13 +246,13 @@ impl<'a> Scanner<'a, '_> {
     ) -> Result<()> {
         // Most files are unchanged and have one name, which a single call shows.
         if let Some(known) = old.as_ref().filter(|old| old.stamp.is_some())
-            && let Some(status) = Status::find(parent, &name).context("inspect", path)?
+            && let Some(status) = Status::find(parent, source).context("inspect", path)?
             && status.links == 1
             && known.stamp == Some(stamp(&status))
         {
             return self.carry_over(known.clone());
         }
-        let node = match Node::open(parent, &name) {
+        let node = match Node::open(parent, source) {
             Err(Errno::NOENT) => return self.remove(old),
             result => result.context("open", path)?,
         };
@@ -197,7 +278,7 @@ impl<'a> Scanner<'a, '_> {
         }
         match status.file_type {
             FileType::Directory => self.directory(&node, entry, path, Place { depth, is_known }),
-            FileType::RegularFile => self.file(&node, &status, entry, path, is_known),
+            FileType::RegularFile => self.file(parent, &node, &status, entry, path, is_known),
             _ => {
                 if old.as_ref() != Some(&entry) {
                     self.sink.push(|| Record::Entry(entry.clone()))?;
@@ -210,11 +291,16 @@ impl<'a> Scanner<'a, '_> {
     /// Takes a regular file from the previous manifest.
     fn carry_over(&mut self, entry: Entry) -> Result<()> {
         self.new.push(Record::Entry(entry))?;
-        while let Some(block) = self.old_block(true, u64::MAX)? {
-            self.new.push(Record::Block(block))?;
-        }
+        self.carry_over_blocks(true)?;
         self.cursor(true).map_or(Ok(()), Cursor::close)?;
         self.new.push(END)
+    }
+
+    fn carry_over_blocks(&mut self, is_known: bool) -> Result<()> {
+        while let Some(block) = self.old_block(is_known, u64::MAX)? {
+            self.new.push(Record::Block(block))?;
+        }
+        Ok(())
     }
 
     fn old_block(&mut self, is_known: bool, up_to: u64) -> Result<Option<Block>> {
@@ -223,6 +309,7 @@ impl<'a> Scanner<'a, '_> {
 
     fn file(
         &mut self,
+        parent: &Node,
         node: &Node,
         status: &Status,
         entry: Entry,
@@ -230,21 +317,32 @@ impl<'a> Scanner<'a, '_> {
         is_known: bool,
     ) -> Result<()> {
         let size = entry.size;
+        let file = File::from(node.open_for_reading().context("open", path)?);
+        let is_deferred = self.clones.as_mut().is_some_and(|clones| clones.defer(parent, &file, path, size));
+        let entry = Entry { is_deferred, ..entry };
         let is_settled = status.ctime.tv_sec < self.settled_before;
         self.sink.push(|| Record::Entry(Entry { in_place: is_known, ..entry.clone() }))?;
         self.new.push(Record::Entry(Entry { stamp: is_settled.then(|| stamp(status)), ..entry }))?;
+        if is_deferred {
+            self.carry_over_blocks(is_known)?;
+        } else {
+            self.content(&file, size, path, is_known)?;
+        }
+        self.end(is_known)
+    }
 
-        let file = File::from(node.open_for_reading().context("open", path)?);
+    /// Compares a file's blocks with those at the cursor, and leaves that at the end of the file.
+    pub(super) fn content(&mut self, file: &File, size: u64, path: &[u8], is_known: bool) -> Result<()> {
         let mut index = 0;
         // Whether `index` may lie in a hole.
         let mut may_skip = size > BLOCK_SIZE;
         while index * BLOCK_SIZE < size {
             if std::mem::take(&mut may_skip) {
-                index = next_data(&file, index * BLOCK_SIZE, size).context("read", path)?;
+                index = next_data(file, index * BLOCK_SIZE, size).context("read", path)?;
                 continue;
             }
             let length = (size - index * BLOCK_SIZE).min(BLOCK_SIZE) as usize;
-            read_block(&file, &mut self.buffer[..length], index * BLOCK_SIZE).context("read", path)?;
+            read_block(file, &mut self.buffer[..length], index * BLOCK_SIZE).context("read", path)?;
             (self.progress)(length as u64).map_err(Error::stream)?;
             may_skip = is_zero(&self.buffer[..length]);
             if !may_skip {
@@ -252,9 +350,10 @@ impl<'a> Scanner<'a, '_> {
             }
             index += 1;
         }
-        // The rest lies beyond the new end.
         self.zero_before(size.div_ceil(BLOCK_SIZE), is_known)?;
-        self.end(is_known)
+        // The rest lies beyond the new end.
+        while self.old_block(is_known, u64::MAX)?.is_some() {}
+        Ok(())
     }
 
     /// Handles the block in the buffer, which is not all zeros.

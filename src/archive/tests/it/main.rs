@@ -2,10 +2,12 @@
 
 #![cfg(test)]
 
+mod capture;
 mod invalid;
 mod mirror;
 mod mounts;
 mod pack;
 mod round_trip;
 mod support;
+mod switch;
 mod unpack;

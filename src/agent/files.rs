@@ -168,6 +168,7 @@ impl Files {
         let job = format!("{}/{owner}", work.unit.namespace);
         let source = self.store.source(&files.version);
         let earlier_records = self.earlier_records.clone();
+        let name = volume;
         let volume = volume.clone();
         let directory = data.clone();
         let conflicts = blocking(&turn, move || {
@@ -177,7 +178,11 @@ impl Files {
             let copied = volume.map(|volume| copied_paths(&earlier_records, &volume)).unwrap_or_default();
             deliver::once(&directory, &job, delivery, &copied, || source.open(&sealed))
         });
-        Ok((data, conflicts.await?))
+        let conflicts = conflicts.await?;
+        if let Some(name) = name {
+            volumes.after_delivery(&turn, name);
+        }
+        Ok((data, conflicts))
     }
 }
 

@@ -14,6 +14,8 @@ mod inventory;
 mod journal;
 mod kept;
 mod locate;
+mod location;
+mod loss;
 pub(crate) mod mirror;
 mod mounts;
 mod offers;
@@ -22,6 +24,7 @@ pub(crate) mod restore;
 pub(crate) mod staging;
 mod sync;
 mod transfers;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,6 +40,7 @@ use quorate_runtime::docker::DockerRuntime;
 use quorate_runtime::{Fault, Unit, Work};
 use quorate_wire::agent::NodeVolume;
 use quorate_wire::api::IMPORTING;
+use quorate_wire::common::CopyRole;
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use self::class_dir::ClassDir;
@@ -44,11 +48,14 @@ use self::classes::Classes;
 use self::disk::Disk;
 use self::inventory::Held;
 pub use self::kept::{Kept, kept, leave_shared, release};
+pub(crate) use self::loss::Run;
+use self::loss::Runs;
 use self::mirror::Manifests;
+pub(crate) use self::mounts::is_on_this_machine;
 pub use self::mounts::require_mounted;
 use self::offers::Offers;
 pub use self::offers::check_classes;
-pub(crate) use self::pause::Pauses;
+pub(crate) use self::pause::{Paused, Pauses};
 pub(crate) use self::transfers::Opened;
 use crate::config::{AgentConfig, Storage};
 
@@ -66,6 +73,8 @@ pub(crate) type Turn = Arc<OwnedMutexGuard<()>>;
 #[derive(Debug)]
 pub(crate) struct Volumes {
     root: PathBuf,
+    /// The directories of the node's own data, which are never copied as part of a path.
+    own_dirs: Vec<PathBuf>,
     classes: Classes,
     offers: watch::Sender<Offers>,
     engine: DockerRuntime,
@@ -78,6 +87,7 @@ pub(crate) struct Volumes {
     /// The last of those requests that the leader has responded to, with its orders carried out.
     reports_done: watch::Sender<u64>,
     manifests: Manifests,
+    runs: Runs,
     pub(crate) pauses: Pauses,
     clock: Clock,
 }
@@ -101,24 +111,18 @@ pub(crate) async fn blocking<T: Send + 'static>(
         .map_err(|error| Fault::transient(quorate_base::durable::error_text(&error)))
 }
 
-/// The fault for a volume whose data is not where it was. It is usually intact on a file system that is absent.
-fn missing(place: impl std::fmt::Display) -> Fault {
-    Fault::permanent(format!(
-        "its data is not in {place} on this node: mount the file system that has it, or restore it"
-    ))
-}
-
 /// Creates or mounts a volume's directory, unless that would put it on the wrong file system. Blocks.
-fn provide_disk(disk: &Disk, parent: &ClassDir, held: &Held) -> io::Result<Result<(), Fault>> {
+fn provide_disk(disk: &Disk, parent: &ClassDir, held: &mut Held) -> io::Result<Result<(), Fault>> {
     // Local data is right wherever it is found. Below an unused mount point, shared data is a stray copy.
     if (parent.shared || !disk.exists())
         && let Err(why) = parent.check()
     {
+        held.lost = held.created && !parent.shared;
         // A task with a shared volume can run on another node, and one with a local volume has to wait.
         return Ok(Err(if parent.shared { Fault::permanent(why) } else { Fault::unavailable(why) }));
     }
     if held.created && !disk.exists() {
-        return Ok(Err(missing(disk.0.display())));
+        return Ok(Err(held.lose(disk.0.display())));
     }
     disk.provide(held.image_bytes).map(Ok)
 }
@@ -133,6 +137,10 @@ impl Volumes {
         let docker = docker.in_data_dir(data_dir);
         let root = docker.volumes_dir.clone()?;
         let held = inventory::load(&root).into_iter().map(|held| (held.volume.engine_name(), held));
+        // A daemon keeps the manager's data and its keys beside the agent's.
+        let mut own_dirs = vec![root.clone(), data_dir.clone()];
+        own_dirs.extend(["manager", "tls"].map(|name| data_dir.with_file_name(name)));
+        own_dirs.extend(docker.storage.values().filter_map(|class| class.path.clone()));
         let volumes = Self {
             classes: Classes::new(root.clone(), data_dir, docker.storage.clone()),
             offers: watch::Sender::default(),
@@ -143,6 +151,8 @@ impl Volumes {
             reports_asked: watch::Sender::new(0),
             reports_done: watch::Sender::new(0),
             manifests: Manifests::default(),
+            runs: Runs::default(),
+            own_dirs,
             pauses: Pauses::default(),
             clock: clock.clone(),
             root,
@@ -180,10 +190,23 @@ impl Volumes {
         self.held.borrow().values().cloned().collect()
     }
 
+    /// Whether the node has no volume.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.held.borrow().is_empty()
+    }
+
     pub(crate) async fn turn(&self, name: &str) -> Turn {
-        lock(&self.turns).retain(|_, turn| Arc::strong_count(turn) > 1);
-        let turn = Arc::clone(lock(&self.turns).entry(name.to_owned()).or_default());
-        Arc::new(turn.lock_owned().await)
+        Arc::new(self.turn_lock(name).lock_owned().await)
+    }
+
+    fn try_turn(&self, name: &str) -> Option<Turn> {
+        self.turn_lock(name).try_lock_owned().ok().map(Arc::new)
+    }
+
+    fn turn_lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut turns = lock(&self.turns);
+        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+        Arc::clone(turns.entry(name.to_owned()).or_default())
     }
 
     /// Makes a container's cluster volumes mountable. Needs no manager once the node has them.
@@ -210,11 +233,14 @@ impl Volumes {
 
     /// The directory with the data of a volume that [`Self::prepare`] has provided. A volume of the engine is created first.
     pub(crate) async fn data_dir(&self, name: &str) -> Result<PathBuf, Fault> {
-        let Some(held) = self.get(name) else {
-            let path = self.engine.create_volume(name, ("local", &BTreeMap::new()), BTreeMap::new()).await?;
-            return Ok(PathBuf::from(path));
-        };
+        let Some(held) = self.get(name) else { return self.create_plain_volume(name).await };
         held.data_dir().ok_or_else(|| Fault::permanent("a volume with a driver cannot hold project files"))
+    }
+
+    /// Returns its directory. A volume that exists stays as it is.
+    async fn create_plain_volume(&self, name: &str) -> Result<PathBuf, Fault> {
+        let path = self.engine.create_volume(name, ("local", &BTreeMap::new()), BTreeMap::new()).await?;
+        Ok(PathBuf::from(path))
     }
 
     /// Waits briefly until the leader's order for a volume has been carried out, and has made it what `is_ready` expects.
@@ -261,49 +287,120 @@ impl Volumes {
     /// Creates or updates a volume as ordered. A failure becomes its status.
     async fn accept(&self, volume: &NodeVolume, created: bool) {
         let turn = self.turn(&volume.engine_name()).await;
-        let held = self.get(&volume.engine_name()).unwrap_or_default();
+        let known = self.get(&volume.engine_name());
+        let is_accepted = known.as_ref().is_some_and(|held| volume.accepted_ms > held.volume.accepted_ms);
+        // After a user has accepted that a location is gone, it is absent until a task creates it.
+        let created = created && known.as_ref().is_none_or(|held| !held.is_location());
+        let held = known.unwrap_or_default();
         // Following it could start a task on stale data, or overwrite the newest with that.
         let is_outdated =
             volume.role_changed_ms < held.volume.role_changed_ms && volume.role() != held.volume.role();
         let volume = if is_outdated { held.volume.clone() } else { volume.clone() };
-        let held = Held {
+        let mut held = Held {
             volume,
             created: created || held.created,
             dormant: false,
             is_disputed: is_outdated,
             ..held
         };
+        if is_accepted {
+            let mut accepted = held.clone();
+            let accept = move || {
+                accepted.accept_content();
+                Ok(accepted)
+            };
+            held = blocking(&turn, accept).await.unwrap_or(held);
+        }
         let _reported = self.settle(&turn, held).await;
     }
 
     /// Provides a volume and publishes the outcome.
     async fn settle(&self, turn: &Turn, mut held: Held) -> Result<(), Fault> {
-        let name = held.volume.engine_name();
         let result = Box::pin(self.provide(turn, &mut held)).await;
         if let Err(fault) = &result {
             held.error = fault.to_string();
+            // A restarted agent must not report it as intact.
+            if held.lost {
+                let _found_again_at_worst = self.record(turn, &held).await;
+            }
         }
-        self.held.send_if_modified(|all| all.insert(name, held.clone()) != Some(held));
+        self.announce(held);
         result
+    }
+
+    /// Replaces a volume in memory. Only a change that the leader would see causes a report.
+    fn announce(&self, held: Held) {
+        let shown = |held: &Held| (held.status(), held.dormant);
+        let new = shown(&held);
+        self.held.send_if_modified(|all| {
+            all.insert(held.volume.engine_name(), held).as_ref().map(shown) != Some(new)
+        });
+    }
+
+    /// Saves and announces a volume, if it has changed.
+    async fn record(&self, turn: &Turn, held: &Held) -> Result<(), Fault> {
+        if self.get(&held.volume.engine_name()).as_ref() != Some(held) {
+            let saved = held.clone();
+            let root = self.root.clone();
+            blocking(turn, move || saved.save(&root)).await?;
+            self.announce(held.clone());
+        }
+        Ok(())
     }
 
     async fn provide(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
         if held.is_disputed {
             return Err(Fault::unavailable(OUTDATED_ROLE));
         }
+        if held.is_location() {
+            Box::pin(self.provide_location(turn, held)).await?;
+        } else {
+            Box::pin(self.provide_storage(turn, held)).await?;
+        }
+        let name = held.volume.engine_name();
+        let is_importing = self.is_importing(&name);
+        if let Some(data) = held.data_dir().filter(|_| !is_importing && !held.at_location) {
+            let journals = self.journals();
+            let examine =
+                move || journal::complete(&journals, &name, &data).map(|()| import::is_unfinished(&data));
+            if blocking(turn, examine).await? {
+                return Err(Fault::unavailable(import::UNFINISHED));
+            }
+        }
+        Box::pin(self.examine(turn, held)).await?;
+        if held.awaits_location() && held.volume.copy.is_none() {
+            Box::pin(self.switch(turn, held)).await?;
+            Box::pin(self.examine(turn, held)).await?;
+        }
+        // The leader knows when it fills a copy.
+        let is_importing = is_importing && held.volume.is_writable();
+        // This is saved too, because a restarted agent provides only the volumes whose record has an error.
+        held.error = if is_importing { IMPORTING.to_owned() } else { String::new() };
+        self.record(turn, held).await
+    }
+
+    /// Creates or mounts a volume's directory, and its volume in the engine.
+    async fn provide_storage(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
         if held.driver.is_empty() {
             *held =
                 Held { created: held.created, ..self.classes.plan(&held.volume).map_err(Fault::permanent)? };
         }
         let name = held.volume.engine_name();
         if let Some((disk, parent)) = self.classes.dirs_of(held) {
-            let held = held.clone();
-            blocking(turn, move || provide_disk(&disk, &parent, &held)).await??;
+            if !held.created && held.image_bytes > 0 && held.volume.role() == Some(CopyRole::Incoming) {
+                self.make_room(parent.path.clone(), held.image_bytes).await;
+            }
+            let mut provided = held.clone();
+            let provide =
+                move || provide_disk(&disk, &parent, &mut provided).map(|result| (result, provided));
+            let (result, provided) = blocking(turn, provide).await?;
+            *held = provided;
+            result?;
         }
         let mount_point = match self.engine.find_volume(&name).await? {
             Some(found) => found,
             None if held.created && held.driver == "local" && held.options.is_empty() => {
-                return Err(missing("Docker's data directory"));
+                return Err(held.lose("Docker's data directory"));
             }
             None => {
                 let mut labels = held.volume.labels.clone();
@@ -318,25 +415,6 @@ impl Volumes {
             held.path = mount_point;
         }
         held.created = true;
-        let is_importing = self.is_importing(&name);
-        if let Some(data) = held.data_dir().filter(|_| !is_importing) {
-            let journals = self.journals();
-            let name = name.clone();
-            let examine =
-                move || journal::complete(&journals, &name, &data).map(|()| import::is_unfinished(&data));
-            if blocking(turn, examine).await? {
-                return Err(Fault::unavailable(import::UNFINISHED));
-            }
-        }
-        // The leader knows when it fills a copy.
-        let is_importing = is_importing && held.volume.is_writable();
-        // This is saved too, because a restarted agent examines only the volumes whose record has an error.
-        held.error = if is_importing { IMPORTING.to_owned() } else { String::new() };
-        if self.get(&name).as_ref() != Some(&*held) {
-            let held = held.clone();
-            let root = self.root.clone();
-            blocking(turn, move || held.save(&root)).await?;
-        }
         Ok(())
     }
 
@@ -348,12 +426,19 @@ impl Volumes {
         if self.has_transfer(&name) {
             return Err(Fault::unavailable("waiting for a file transfer to end"));
         }
-        self.engine.remove_volume(&name).await?;
+        let known = self.get(&name);
+        match &known {
+            _ if volume.location.is_empty() => self.engine.remove_volume(&name).await?,
+            Some(held) => Box::pin(self.release_location(&turn, held)).await?,
+            None => {}
+        }
         self.manifests.forget(&name);
         let journals = self.journals();
         let journaled = name.clone();
         blocking(&turn, move || journal::discard(&journals, &journaled)).await?;
-        if let Some(held) = self.get(&name).or_else(|| self.classes.plan(volume).ok()) {
+        if let Some(held) =
+            known.or_else(|| self.classes.plan(volume).ok().filter(|planned| !planned.is_location()))
+        {
             let dirs = self.classes.dirs_of(&held);
             let erase = move || {
                 // Data on a file system that is absent has not been deleted.

@@ -69,23 +69,26 @@ impl Relays {
         let clock = &self.core.clock;
         let sender = Shared::new(Sender::open(volumes, order, peer).await?);
         progress.begin("", sender.run(Sender::greet).await?);
-        let mut shown_moment = clock.monotonic();
+        let began = clock.monotonic();
+        let mut paused = None;
         match order.mode() {
             MirrorMode::Live => sender.run(Sender::send_live).await?,
             MirrorMode::Stopped => {
-                volumes.require_unwritten(&order.volumes).await?;
+                Box::pin(volumes.require_at_rest(&order.volumes)).await?;
                 sender.run(Sender::send_at_rest).await?;
-                volumes.require_unwritten(&order.volumes).await?;
+                Box::pin(volumes.require_at_rest(&order.volumes)).await?;
             }
             MirrorMode::Paused => {
                 sender.run(Sender::send_live).await?;
-                if clock.monotonic().since(shown_moment) > LONG_PASS {
+                if clock.monotonic().since(began) > LONG_PASS {
                     sender.run(Sender::send_live).await?;
                 }
-                // The changes wait in a file, so that the pause never depends on the network.
-                let pause = order.pause.clone().unwrap_or_default();
-                shown_moment = volumes.while_paused(&order.volumes, &pause, &sender, Sender::spool).await?;
-                sender.run(Sender::send_spool).await?;
+                let mut pause = order.pause.clone().unwrap_or_default();
+                // An incomplete copy has nothing to lose.
+                if !order.atomic {
+                    pause.allow_emptied.clone_from(&order.volumes);
+                }
+                paused = Some(Box::pin(volumes.while_paused(&order.volumes, &pause, &sender)).await?);
             }
             MirrorMode::Unspecified => {
                 return Err(ApiError::new(
@@ -95,7 +98,13 @@ impl Relays {
             }
         }
         let is_equal = sender.run(Sender::commit).await?;
-        let age_ms = clock.monotonic().since(shown_moment).as_millis() as u64;
-        Ok(CopyResult { age_ms, differs: !is_equal, ..CopyResult::default() })
+        let result = match paused {
+            Some(paused) => paused.into_result(clock),
+            None => CopyResult {
+                age_ms: clock.monotonic().since(began).as_millis() as u64,
+                ..CopyResult::default()
+            },
+        };
+        Ok(CopyResult { differs: !is_equal, ..result })
     }
 }

@@ -57,6 +57,12 @@ impl Relays {
         link: &mut Link<'_>,
     ) -> Result<Summary, Ended> {
         let tree = Box::pin(self.open_tree(place, order.kind() == TransferKind::Import)).await?;
+        let is_export =
+            order.kind() == TransferKind::Download && matches!(&*order.path, "" | "." | "/" | "/.");
+        if tree.single_file.is_some() && !is_export {
+            let text = "the volume is a single file: export it, or use quorate cp on a task that mounts it";
+            return Err(ApiError::new(Reason::WrongState, text).into());
+        }
         let path = tree.path.clone();
         let opened = TransferOpened { compose_project: tree.compose_project.clone() };
         link.outbound.send(relay_request::Body::Opened(opened)).await?;
@@ -75,7 +81,8 @@ impl Relays {
 async fn download(tree: Tree, path: String, link: &mut Link<'_>) -> Result<Summary, Ended> {
     let (mut writer, mut chunks) = pipe::writer();
     let packing = spawn_blocking(move || {
-        let packed = quorate_archive::pack(&tree.root, Path::new(&path), &mut writer);
+        let path = tree.single_file.as_deref().unwrap_or(Path::new(&path));
+        let packed = quorate_archive::pack(&tree.root, path, &mut writer);
         // Moves the whole tree into this closure, with its claim on the volume.
         drop(tree);
         // This fails only if nobody waits for the result.

@@ -25,6 +25,7 @@ use crate::task::ledger::{Change, Contents};
 use crate::task::start::Start;
 use crate::task::step::group::{copy_events, restart_policy};
 use crate::task::step::{Action, Goal, Halt, Outage, Step, View, needs_report, step};
+use crate::volumes::Run;
 pub(crate) use group::GroupRunner;
 pub(crate) use sandbox::WITHDRAWAL;
 
@@ -91,6 +92,8 @@ pub(crate) struct Runner {
     group: Option<Arc<group::Shared>>,
     /// Whether it has a holder to remove. A group removes its own.
     holds: bool,
+    /// Set while the container may be changing volumes.
+    volume_run: Option<Box<Run>>,
 }
 
 impl Runner {
@@ -143,6 +146,7 @@ impl Runner {
             role,
             group: None,
             holds,
+            volume_run: None,
         }
     }
 

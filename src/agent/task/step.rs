@@ -550,8 +550,9 @@ impl Transition<'_> {
             );
             return Action::Rest;
         }
-        // Work that runs to completion may have been done on another node meanwhile.
-        if view.unconfirmed && runs_to_completion {
+        let is_single_instance = view.lease_lapsed.is_some();
+        // Work that runs to completion may have been done on another node meanwhile, and a single instance may run there.
+        if view.unconfirmed && (runs_to_completion || is_single_instance) {
             self.reason("waiting for the leader, because the machine was shut down");
             return Action::Rest;
         }

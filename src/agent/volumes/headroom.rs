@@ -49,6 +49,12 @@ pub(crate) fn check(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether a directory's disk can take `bytes` without becoming nearly full.
+pub(super) fn fits(directory: &Path, bytes: u64) -> io::Result<bool> {
+    let (free_bytes, total_bytes) = space(directory)?;
+    Ok(!is_nearly_full(free_bytes.saturating_sub(bytes), total_bytes))
+}
+
 /// Reads a stream while there is room for it.
 pub(crate) struct WithHeadroom<R> {
     stream: R,

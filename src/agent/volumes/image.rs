@@ -53,12 +53,19 @@ impl Volumes {
     /// Reports the image volumes of a new container, and waits until those that the leader keeps are recorded here. Until
     /// then they would be removed with the container.
     pub(crate) async fn record_image_volumes(&self) -> Result<(), Fault> {
+        if self.refresh_orders().await {
+            return Ok(());
+        }
+        Err(Fault::unavailable("waiting for the managers to record the volumes of the image"))
+    }
+
+    /// Reports at once. Returns whether the leader has responded in time, and its orders have been carried out.
+    pub(super) async fn refresh_orders(&self) -> bool {
         self.report_image_volumes();
         let request = *self.reports_asked.borrow();
         let mut done = self.reports_done.subscribe();
         let recorded = async { done.wait_for(|done| *done >= request).await.map(drop) };
-        let late = |_| Fault::unavailable("waiting for the managers to record the volumes of the image");
-        tokio::time::timeout(super::ORDER_WAIT, recorded).await.map(drop).map_err(late)
+        tokio::time::timeout(super::ORDER_WAIT, recorded).await.is_ok()
     }
 
     /// The anonymous volumes of the node's containers that are no cluster volumes.

@@ -11,6 +11,7 @@ use quorate_runtime::docker::{VOLUME_RECORD_EXTENSION, volume_record};
 use quorate_wire::agent::{NodeVolume, VolumeStatus};
 
 use super::disk::{Disk, private_dir};
+use super::witness::Witness;
 
 /// A volume and how it is stored. This is a file format.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -42,6 +43,30 @@ pub(super) struct Held {
     /// Whether the leader has ordered an earlier role than `volume` has. Nothing may use it then.
     #[prost(bool, tag = "10")]
     pub(super) is_disputed: bool,
+    #[prost(message, optional, tag = "11")]
+    pub(super) witness: Option<Witness>,
+    /// This and the next two fields are as in [`VolumeStatus`].
+    #[prost(bool, tag = "12")]
+    pub(super) lost: bool,
+    #[prost(bool, tag = "13")]
+    pub(super) emptied: bool,
+    #[prost(bool, tag = "14")]
+    pub(super) occupied: bool,
+    /// Whether `path` is the volume's location.
+    #[prost(bool, tag = "15")]
+    pub(super) at_location: bool,
+    /// Whether it has ever been. The data is then never deleted.
+    #[prost(bool, tag = "16")]
+    pub(super) was_at_location: bool,
+    /// Whether the data is being renamed to its location, or away from it.
+    #[prost(bool, tag = "17")]
+    pub(super) is_moving: bool,
+    /// The directory around `path`, for a copy of a location that is not in the engine.
+    #[prost(string, tag = "18")]
+    pub(super) copy_dir: String,
+    /// See [`Self::work_dir`].
+    #[prost(string, tag = "19")]
+    pub(super) work_dir: String,
 }
 
 impl Held {
@@ -52,11 +77,38 @@ impl Held {
     /// The directory with its data, unless a driver keeps that.
     pub(super) fn data_dir(&self) -> Option<PathBuf> {
         let is_plain = self.driver == "local" && self.options.is_empty();
-        (is_plain || self.disk().is_some()).then(|| PathBuf::from(&self.path))
+        let is_known = !self.path.is_empty();
+        (is_known && (is_plain || self.disk().is_some())).then(|| PathBuf::from(&self.path))
     }
 
-    pub(super) fn into_status(self) -> VolumeStatus {
-        VolumeStatus { volume: Some(self.volume), created: self.created, path: self.path, error: self.error }
+    /// A directory that is deleted with the volume, and lies outside its file system if it has one.
+    pub(super) fn outer_dir(&self, root: &Path) -> Option<PathBuf> {
+        let data = self.data_dir()?;
+        Some(match self.disk() {
+            _ if self.at_location => self.work_dir(root),
+            Some(disk) => disk.0,
+            None => data.with_file_name(""),
+        })
+    }
+
+    /// How messages name it.
+    pub(super) fn title(&self) -> String {
+        if self.is_location() {
+            return self.volume.location.clone();
+        }
+        format!("volume {}/{}", self.volume.namespace, self.volume.name)
+    }
+
+    pub(super) fn status(&self) -> VolumeStatus {
+        VolumeStatus {
+            volume: Some(self.volume.clone()),
+            created: self.created,
+            path: self.path.clone(),
+            error: self.error.clone(),
+            lost: self.lost,
+            emptied: self.emptied,
+            occupied: self.occupied,
+        }
     }
 
     fn file(&self, root: &Path) -> PathBuf {

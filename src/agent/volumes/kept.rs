@@ -25,7 +25,7 @@ pub struct Kept {
 pub fn kept(dir: &Path) -> Vec<Kept> {
     let describe = |held: Held| Kept {
         name: format!("{}/{}", held.volume.namespace, held.volume.name),
-        dir: held.disk().map(|disk| disk.0),
+        dir: if held.is_location() { held.data_dir() } else { held.disk().map(|disk| disk.0) },
         is_reported: !held.dormant,
     };
     let mut all: Vec<Kept> = inventory::load(dir).into_iter().map(describe).collect();

@@ -5,11 +5,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const UNIT_DIR: &str = "/etc/systemd/system";
+/// The types of network and cluster file systems, and of the directories that a hypervisor shares.
+const REMOTE_TYPES: [&str; 14] = [
+    "9p", "afs", "beegfs", "ceph", "cifs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2", "smb3",
+    "vboxsf", "virtiofs",
+];
+/// Most FUSE file systems reach a server. These do not.
+const LOCAL_FUSE_TYPES: [&str; 4] = ["bindfs", "fuse-overlayfs", "gocryptfs", "mergerfs"];
 
 /// The mount points of this machine.
 #[derive(Debug, Default)]
 pub(super) struct Mounts {
     mounted: Vec<PathBuf>,
+    /// Those whose data is on other machines, as far as their type shows.
+    remote: Vec<PathBuf>,
     /// Those of `/etc/fstab`, of mount units and of automounts.
     expected: Vec<PathBuf>,
 }
@@ -27,6 +36,11 @@ impl Mounts {
     pub(super) fn parse(table: &str, fstab: &str, units: &str) -> Self {
         let mut mounts = Self::default();
         for (point, kind) in entries(table) {
+            let is_remote_fuse =
+                kind.strip_prefix("fuse.").is_some_and(|name| !LOCAL_FUSE_TYPES.contains(&name));
+            if is_remote_fuse || REMOTE_TYPES.contains(&kind) {
+                mounts.remote.push(point.clone());
+            }
             if kind == "autofs" { &mut mounts.expected } else { &mut mounts.mounted }.push(point);
         }
         // Without the kernel's table, everything would seem to be missing.
@@ -43,6 +57,15 @@ impl Mounts {
     pub(super) fn point_of<'a>(&self, path: &'a Path) -> &'a Path {
         let is_mounted = |dir: &&Path| self.mounted.iter().any(|point| point == dir);
         path.ancestors().find(is_mounted).unwrap_or(Path::new("/"))
+    }
+
+    /// A mount point inside a resolved path.
+    pub(super) fn below(&self, path: &Path) -> Option<PathBuf> {
+        self.mounted.iter().find(|point| point.starts_with(path) && *point != path).cloned()
+    }
+
+    fn is_remote(&self, path: &Path) -> bool {
+        self.remote.iter().any(|point| point == self.point_of(path))
     }
 
     /// Whether a file system at `point` would hold the resolved `path`, but there is none.
@@ -73,7 +96,14 @@ pub(super) fn resolve(path: &Path) -> PathBuf {
     let _triggered = fs::read_dir(path);
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolved = |dir: &Path| Some(fs::canonicalize(dir).ok()?.join(path.strip_prefix(dir).ok()?));
-    path.ancestors().find_map(resolved).unwrap_or_else(|| path.clone())
+    // Collecting drops the trailing slash, which a file must not have.
+    path.ancestors().find_map(resolved).unwrap_or_else(|| path.clone()).components().collect()
+}
+
+/// Whether a path, which need not exist, is on one of this machine's own disks. Blocks.
+pub(crate) fn is_on_this_machine(path: &Path) -> bool {
+    let resolved = resolve(path);
+    !Mounts::read().is_remote(&resolved)
 }
 
 pub(super) fn has_entries(dir: &Path) -> bool {
@@ -95,6 +125,17 @@ pub fn require_mounted(dir: &Path) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_type_of_its_own_file_system_makes_a_path_remote() {
+        let table = "a / ext4\nh:/ /nas nfs4\nb /nas/disk xfs\nr /cloud fuse.rclone\nm /pool fuse.mergerfs\n";
+        let mounts = Mounts::parse(table, "", "");
+        for (path, is_remote) in
+            [("/srv", false), ("/nas/b", true), ("/nas/disk/b", false), ("/cloud", true), ("/pool/b", false)]
+        {
+            assert_eq!(mounts.is_remote(path.as_ref()), is_remote, "{path}");
+        }
+    }
 
     #[test]
     fn a_path_needs_the_file_systems_that_the_machine_declares_above_it() {

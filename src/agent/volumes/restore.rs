@@ -22,9 +22,14 @@ pub(crate) struct Restore {
 }
 
 impl Restore {
-    pub(crate) async fn open(volumes: &Volumes, name: &str) -> Result<Self, ApiError> {
+    /// `bytes` is the size of what is restored.
+    pub(crate) async fn open(volumes: &Volumes, name: &str, bytes: u64) -> Result<Self, ApiError> {
         let copy = Box::pin(volumes.open_as_copy(name)).await?;
         let lock = lock_out_restic(&copy.outer_dir).await?;
+        if copy.shares_disk {
+            // Small files take up more than their size.
+            volumes.make_room(copy.outer_dir.clone(), bytes.saturating_add(bytes / 4)).await;
+        }
         Ok(Self { parent: copy.data.with_file_name("quorate-restore"), copy, free_at_start: 0, lock })
     }
 

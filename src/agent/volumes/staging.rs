@@ -5,18 +5,20 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_archive::mirror::Output;
+use quorate_archive::mirror::{LargeFile, Manifest, Output};
 use quorate_base::durable::error_text;
 use quorate_model::volume::{MAX_ID, check_name};
 use quorate_wire::agent::BackupSave;
 use quorate_wire::status::{ApiError, Reason};
 
 use super::disk::private_dir;
-use super::headroom::Headroom;
+use super::headroom::{self, Headroom};
 use super::mirror::{Check, Purpose, Trees, failure, require_room};
+use super::pause::Source;
 use super::{Opened, Volumes, delivery_record};
 
 const DIRECTORY: &str = "quorate-backup";
@@ -27,6 +29,7 @@ const LOCK_POLL: Duration = Duration::from_millis(100);
 
 /// Waits until no restic works on a volume, not even one that an earlier agent has started.
 pub(super) async fn lock_out_restic(outer_dir: &Path) -> Result<File, ApiError> {
+    private_dir(outer_dir).map_err(failure)?;
     let file = File::create(outer_dir.join(LOCK)).map_err(failure)?;
     let locked = async {
         loop {
@@ -59,7 +62,7 @@ pub(crate) struct Staging {
     keeps_when_sealed: bool,
     progress: Box<dyn Fn(u64, u64) + Send>,
     lock: File,
-    _volumes: Vec<Opened>,
+    volumes: Vec<Opened>,
 }
 
 /// A staging copy that is ready for restic.
@@ -101,7 +104,7 @@ impl Staging {
             keeps_when_sealed: save.keep_staging,
             progress: Box::new(progress),
             lock,
-            _volumes: opened,
+            volumes: opened,
         })
     }
 
@@ -151,18 +154,18 @@ impl Staging {
         self.copy(check, total)
     }
 
-    pub(crate) fn copy_paused(&mut self, check: Check<'_>) -> Result<(), ApiError> {
-        self.copy(check, 0)?;
-        // Nothing is delivered during the pause, so the records match the data.
-        for (index, volume) in self.names.iter().enumerate() {
-            let name = delivery_record::name_in_backup(volume);
-            if delivery_record::stage(self.sources.path(index), &self.directory.join(&name))
-                .map_err(failure)?
-            {
-                self.records.push(name);
-            }
-        }
-        Ok(())
+    /// The copy that [`Self::copy_live`] has made, which shows no single moment, and the bytes of its data.
+    pub(crate) fn preview(&mut self, _check: Check<'_>) -> Result<(Sealed, u64), ApiError> {
+        let manifests = self.sources.indices().filter_map(|index| self.sources.manifest(index));
+        Ok((self.contents()?, manifests.map(Manifest::data_bytes).sum()))
+    }
+
+    fn contents(&self) -> Result<Sealed, ApiError> {
+        Ok(Sealed {
+            directory: self.directory.clone(),
+            names: self.names.iter().chain(&self.records).cloned().collect(),
+            lock: self.lock.try_clone().map_err(failure)?,
+        })
     }
 
     fn copy(&mut self, check: Check<'_>, total: u64) -> Result<(), ApiError> {
@@ -199,12 +202,68 @@ impl Staging {
             self.sources.keep();
             self.copies.keep();
         }
-        Ok(Sealed {
-            directory: self.directory.clone(),
-            names: self.names.iter().chain(&self.records).cloned().collect(),
-            lock: self.lock.try_clone().map_err(failure)?,
-        })
+        self.contents()
     }
+}
+
+impl Source for Staging {
+    fn volumes(&self) -> &[Opened] {
+        &self.volumes
+    }
+
+    fn capture(&mut self, check: Check<'_>, largest_read: &mut Option<LargeFile>) -> Result<(), ApiError> {
+        self.sources.capture(check, largest_read)?;
+        // Nothing is delivered during the pause, so the records match the data.
+        for (volume, name) in self.volumes.iter().zip(&self.names) {
+            let name = delivery_record::name_in_backup(name);
+            let may_have_record = volume.delivery_records().is_some();
+            if may_have_record
+                && delivery_record::stage(&volume.data, &self.directory.join(&name)).map_err(failure)?
+            {
+                self.records.push(name);
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_captured(&mut self, check: Check<'_>) -> Result<(), ApiError> {
+        self.copy(check, 0)
+    }
+}
+
+impl Volumes {
+    /// Deletes idle staging copies until `directory` has room for `bytes`. They only make the next backup faster.
+    pub(super) async fn make_room(&self, directory: PathBuf, bytes: u64) {
+        let outer_dirs: Vec<PathBuf> =
+            self.all().iter().filter_map(|held| held.outer_dir(&self.root)).collect();
+        let _the_caller_checks_the_room =
+            tokio::task::spawn_blocking(move || give_way(&outer_dirs, &directory, bytes)).await;
+    }
+}
+
+fn give_way(outer_dirs: &[PathBuf], directory: &Path, bytes: u64) {
+    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+    for outer_dir in outer_dirs {
+        if headroom::fits(directory, bytes).unwrap_or(true) {
+            return;
+        }
+        let staging = outer_dir.join(DIRECTORY);
+        if device(&staging) != device(directory) {
+            continue;
+        }
+        let Some(_idle) = File::create(outer_dir.join(LOCK)).ok().filter(|lock| lock.try_lock().is_ok())
+        else {
+            continue;
+        };
+        match remove(&staging) {
+            Ok(()) => tracing::info!(path = %staging.display(), "deleted a staging copy to make room"),
+            Err(error) => warn_of_leftover(&staging, &error),
+        }
+    }
+}
+
+fn warn_of_leftover(directory: &Path, error: &io::Error) {
+    tracing::warn!(path = %directory.display(), error = error_text(error), "cannot remove a staging copy");
 }
 
 impl Drop for Staging {
@@ -218,7 +277,7 @@ impl Drop for Staging {
         let _detached = tokio::task::spawn_blocking(move || {
             let _lock = lock;
             if let Err(error) = remove(&directory) {
-                tracing::warn!(path = %directory.display(), error = error_text(&error), "cannot remove a staging copy");
+                warn_of_leftover(&directory, &error);
             }
         });
     }
@@ -228,5 +287,25 @@ pub(super) fn remove(directory: &Path) -> io::Result<()> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_staging_copy_gives_way_only_if_room_is_short() {
+        let node = tempfile::tempdir().unwrap();
+        let outer_dirs = ["busy", "idle"].map(|name| node.path().join(name));
+        outer_dirs.iter().for_each(|outer_dir| private_dir(&outer_dir.join(DIRECTORY)).unwrap());
+        let restic = File::create(outer_dirs[0].join(LOCK)).unwrap();
+        restic.lock().unwrap();
+        let staged = || outer_dirs.each_ref().map(|outer_dir| outer_dir.join(DIRECTORY).exists());
+
+        give_way(&outer_dirs, node.path(), 0);
+        assert_eq!(staged(), [true, true]);
+        give_way(&outer_dirs, node.path(), u64::MAX);
+        assert_eq!(staged(), [true, false]);
     }
 }

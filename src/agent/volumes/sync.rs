@@ -1,6 +1,6 @@
 //! Reports the node's storage to the leader, and carries out its orders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,11 @@ impl Volumes {
         clock: &Clock,
         rng: Rng,
     ) {
-        tokio::join!(self.follow_mounts(clock), Box::pin(self.report(client, cluster, clock, rng)));
+        tokio::join!(
+            self.follow_mounts(clock),
+            Box::pin(self.follow_content()),
+            Box::pin(self.report(client, cluster, clock, rng))
+        );
     }
 
     async fn report(
@@ -50,12 +54,14 @@ impl Volumes {
         loop {
             let classes = offered(&offers.borrow_and_update());
             let orders = known.orders.clone().unwrap_or_default();
+            if known.orders.is_some() && !known.recorded {
+                Box::pin(self.forget_locations(&orders)).await;
+            }
             let deleted = self.obey(&orders).await;
             self.reports_done.send_replace(answered);
             let asked = *reports_asked.borrow_and_update();
             let mut held = self.held.subscribe();
-            let volumes: Vec<_> =
-                self.all().into_iter().filter(|held| !held.dormant).map(Held::into_status).collect();
+            let volumes: Vec<_> = self.all().iter().filter(|held| !held.dormant).map(Held::status).collect();
             let failing =
                 deleted.len() < orders.delete.len() || volumes.iter().any(|one| !one.error.is_empty());
             let found = match client.node.parse() {
@@ -98,6 +104,17 @@ impl Volumes {
         }
     }
 
+    /// Drops the records of locations that the cluster no longer has on this node. Their data stays.
+    async fn forget_locations(&self, orders: &VolumeOrders) {
+        let ordered = orders.keep.iter().filter_map(|order| order.volume.as_ref());
+        let ordered: BTreeSet<String> = ordered.map(NodeVolume::engine_name).collect();
+        for held in self.all().iter().filter(|held| held.at_location && held.volume.copy.is_none()) {
+            if !ordered.contains(&held.volume.engine_name()) {
+                let _tried_again_later = Box::pin(self.delete(&held.volume)).await;
+            }
+        }
+    }
+
     /// Returns the deletions that are complete.
     async fn obey(&self, orders: &VolumeOrders) -> Vec<NodeVolume> {
         let mut deleted = Vec::new();
@@ -110,14 +127,20 @@ impl Volumes {
             }
         }
         let mut pending = Vec::new();
+        let mut locations = Vec::new();
         for order in &orders.keep {
             let Some(volume) = &order.volume else { continue };
             let is_settled = |held: Held| held.volume == *volume && held.error.is_empty() && !held.dormant;
-            if !self.get(&volume.engine_name()).is_some_and(is_settled) || self.is_withheld(&volume.class) {
-                pending.push(Box::pin(self.accept(volume, order.created)));
+            if self.get(&volume.engine_name()).is_some_and(is_settled) && !self.is_withheld(&volume.class) {
+                continue;
             }
+            let is_location = !volume.location.is_empty() && volume.copy.is_none();
+            if is_location { &mut locations } else { &mut pending }
+                .push(Box::pin(self.accept(volume, order.created)));
         }
         join_all(pending).await;
+        // Only now is it known which data at the locations has been replaced.
+        join_all(locations).await;
         deleted
     }
 }

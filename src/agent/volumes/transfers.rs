@@ -1,6 +1,8 @@
 //! Opens volumes for file transfers, and keeps tasks, deletions and other transfers out of their way.
 
-use std::path::PathBuf;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +16,9 @@ use tempfile::TempDir;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::inventory::Held;
+use super::mirror::failure;
 use super::mounts::has_entries;
-use super::{Turn, Volumes, blocking};
+use super::{Turn, Volumes, blocking, delivery_record};
 
 /// How long a transfer waits for an earlier one that may only be cleaning up.
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
@@ -24,11 +27,17 @@ const CLAIM_POLL: Duration = Duration::from_millis(50);
 /// A volume that is not deleted until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Opened {
+    /// A directory, unless the volume is the path of a single file.
     pub(crate) data: PathBuf,
     /// Whether it has no file system of its own, so that filling it would harm others.
     pub(crate) shares_disk: bool,
-    /// A directory that is deleted with the volume, and lies outside its file system if it has one.
+    /// See [`Held::outer_dir`]. That of a location need not exist.
     pub(super) outer_dir: PathBuf,
+    /// Why an empty directory stands in for the data.
+    pub(super) warning: Option<String>,
+    /// Whether the directory around the data is a user's.
+    at_location: bool,
+    _stand_in: Option<TempDir>,
     _claim: Claim,
 }
 
@@ -39,18 +48,30 @@ enum Claim {
 }
 
 impl Opened {
-    fn new(held: &Held, claim: Claim) -> Result<Self, ApiError> {
-        let data = held.data_dir().ok_or_else(|| {
+    /// The directory with the record of its project files. A location has none.
+    pub(super) fn delivery_records(&self) -> Option<PathBuf> {
+        (!self.at_location).then(|| delivery_record::directory(&self.data))
+    }
+
+    fn new(held: &Held, root: &Path, claim: Claim) -> Result<Self, ApiError> {
+        let (data, outer_dir) = held.data_dir().zip(held.outer_dir(root)).ok_or_else(|| {
             let text = "a driver keeps its data: mount it in a task, and use quorate cp on that task";
             refusal(Reason::WrongState, held, text)
         })?;
-        let outer_dir = held.disk().map_or_else(|| data.with_file_name(""), |disk| disk.0);
-        Ok(Self { data, outer_dir, shares_disk: held.image_bytes == 0, _claim: claim })
+        Ok(Self {
+            data,
+            outer_dir,
+            shares_disk: held.image_bytes == 0,
+            warning: None,
+            at_location: held.at_location,
+            _stand_in: None,
+            _claim: claim,
+        })
     }
 }
 
-fn refusal(reason: Reason, held: &Held, why: &str) -> ApiError {
-    ApiError::new(reason, format!("volume {}/{}: {why}", held.volume.namespace, held.volume.name))
+pub(super) fn refusal(reason: Reason, held: &Held, why: &str) -> ApiError {
+    ApiError::new(reason, format!("{}: {why}", held.title()))
 }
 
 fn unusable(held: &Held, fault: &Fault) -> ApiError {
@@ -90,8 +111,11 @@ impl Volumes {
     pub(crate) async fn open_for_copy(&self, name: &str) -> Result<Opened, ApiError> {
         let shared = tokio::time::timeout(CLAIM_WAIT, self.claims(name).read_owned()).await;
         let claim = Claim::Copy { _shared: shared.map_err(|_| busy("an import or an update"))? };
-        let (_turn, held) = self.provided(name).await?;
-        Opened::new(&held, claim)
+        let (turn, held) = self.provided(name).await?;
+        if held.at_location {
+            Box::pin(self.require_source(&turn, &held)).await.map_err(|fault| unusable(&held, &fault))?;
+        }
+        Opened::new(&held, &self.root, claim)
     }
 
     /// Opens a volume that is mirrored or backed up.
@@ -102,8 +126,26 @@ impl Volumes {
             Some(held) if held.volume.copy.is_some() => {
                 Err(refusal(Reason::WrongState, &held, "it was replaced"))
             }
+            Some(held) if held.at_location => self.with_stand_in(opened, &held).await,
             _ => Ok(opened),
         }
+    }
+
+    /// Lets the volumes beside it be copied if a path has no data to copy.
+    async fn with_stand_in(&self, opened: Opened, held: &Held) -> Result<Opened, ApiError> {
+        let why = match tokio::fs::metadata(&opened.data).await {
+            Ok(found) if found.is_dir() || found.is_file() => return Ok(opened),
+            Ok(_) => "is a socket or a device, which is never copied",
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound && !held.created => {
+                "does not exist yet"
+            }
+            Err(error) => return Err(refusal(Reason::WrongState, held, &error.to_string())),
+        };
+        let empty = self.scratch_dir()?;
+        // As the engine would create it.
+        fs::set_permissions(empty.path(), fs::Permissions::from_mode(0o755)).map_err(failure)?;
+        let warning = Some(format!("{} {why}", held.volume.location));
+        Ok(Opened { data: empty.path().to_owned(), warning, _stand_in: Some(empty), ..opened })
     }
 
     /// Opens a copy that is to be overwritten. Tasks wait until the result is dropped, even if it is promoted meanwhile.
@@ -111,15 +153,16 @@ impl Volumes {
         let exclusive = tokio::time::timeout(CLAIM_WAIT, exclusive(self.claims(name))).await;
         let claim = Claim::Import { _exclusive: exclusive.map_err(|_| busy("another transfer"))? };
         let (_turn, held) = self.provided(name).await?;
-        if !matches!(held.volume.role(), Some(CopyRole::Incoming | CopyRole::Standby)) {
+        let is_filled = matches!(held.volume.role(), Some(CopyRole::Incoming | CopyRole::Standby));
+        if !is_filled || held.was_at_location {
             return Err(refusal(Reason::WrongState, &held, "it is no longer a copy that may be overwritten"));
         }
-        Opened::new(&held, claim)
+        Opened::new(&held, &self.root, claim)
     }
 
     /// An empty directory that is removed when the result is dropped.
     pub(super) fn scratch_dir(&self) -> Result<TempDir, ApiError> {
-        TempDir::with_prefix_in("empty-", &self.root).map_err(super::mirror::failure)
+        TempDir::with_prefix_in("empty-", &self.root).map_err(failure)
     }
 
     /// Opens an empty volume that no container uses. Tasks wait until the result is dropped.
@@ -127,7 +170,11 @@ impl Volumes {
         let exclusive = tokio::time::timeout(CLAIM_WAIT, exclusive(self.claims(name))).await;
         let claim = Claim::Import { _exclusive: exclusive.map_err(|_| busy("another transfer"))? };
         let (turn, held) = self.provided(name).await?;
-        let opened = Opened::new(&held, claim)?;
+        if held.is_location() {
+            let text = "an import cannot replace a path or an external volume: import under another name";
+            return Err(refusal(Reason::WrongState, &held, text));
+        }
+        let opened = Opened::new(&held, &self.root, claim)?;
         if self.is_mounted(name).await? {
             return Err(refusal(
                 Reason::ResourceInUse,

@@ -32,7 +32,8 @@ pub fn volume_record(volumes_dir: &Path, engine_name: &str) -> PathBuf {
 /// A volume as the engine describes it.
 #[derive(Debug)]
 pub struct EngineVolume {
-    mount_point: String,
+    /// Where the engine mounts it, or keeps it if it is a plain volume.
+    pub mount_point: String,
     /// The directory that has its data even while no container runs. `None` if a driver has to mount it first.
     pub data: Option<PathBuf>,
     /// The Compose project that created it, or nothing.
@@ -61,6 +62,12 @@ fn fault(error: &Error) -> Fault {
 }
 
 impl DockerRuntime {
+    /// The directories in which the engine keeps its images, containers and volumes.
+    pub async fn directories(&self) -> Result<Vec<PathBuf>, Fault> {
+        self.engine().await?;
+        Ok(self.host().roots)
+    }
+
     /// The mount point of a volume, if it exists.
     pub async fn find_volume(&self, name: &str) -> Result<Option<String>, Fault> {
         Ok(self.describe_volume(name).await?.map(|volume| volume.mount_point))

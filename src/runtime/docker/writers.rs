@@ -1,6 +1,6 @@
 //! Finds the running containers that can write some volumes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bollard::models::MountPoint;
 use bollard::query_parameters::ListContainersOptions;
@@ -11,11 +11,13 @@ use super::fault::{Operation, is_status};
 use super::volumes::unit;
 use crate::fault::Fault;
 
-/// Some volumes, and the other way in which containers reach them.
+/// Some volumes, and the other ways in which containers reach them.
 #[derive(Debug, Clone, Copy)]
 pub struct Written<'a> {
     /// Their names in the engine.
     pub volumes: &'a [String],
+    /// The paths of the node that are volumes. Mounting a path below one counts too.
+    pub paths: &'a [PathBuf],
     /// The IDs of the tasks that mount them.
     pub tasks: &'a [u64],
     /// Where the agent binds parts of volumes. The engine sees only such a path.
@@ -44,9 +46,13 @@ impl DockerRuntime {
             let is_user = task.is_some_and(|task| written.tasks.contains(&task.0));
             let writes = |mount: &MountPoint| {
                 let is_volume = mount.name.as_ref().is_some_and(|name| written.volumes.contains(name));
-                let is_part =
-                    mount.source.as_ref().is_some_and(|path| Path::new(path).starts_with(written.parts_dir));
-                mount.rw != Some(false) && (is_volume || (is_user && is_part))
+                let is_below = |outer: &Path| {
+                    mount.source.as_ref().is_some_and(|path| Path::new(path).starts_with(outer))
+                };
+                let is_path = written.paths.iter().any(|path| is_below(path));
+                // A task may also reach a path from above, through a link, or as the device of a volume.
+                let is_indirect = is_below(written.parts_dir) || !written.paths.is_empty();
+                mount.rw != Some(false) && (is_volume || is_path || (is_user && is_indirect))
             };
             let is_writer = container.mounts.iter().flatten().any(writes);
             let Some(container_id) = container.id.filter(|_| is_writer) else { continue };

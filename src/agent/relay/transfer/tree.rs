@@ -15,6 +15,8 @@ pub(super) struct Tree {
     pub(super) root: Root,
     pub(super) path: PathBuf,
     pub(super) compose_project: String,
+    /// If the volume is a single file, its name in `root`. Nothing else there may be used.
+    pub(super) single_file: Option<PathBuf>,
     /// The cluster volume, which is protected for as long as the tree is used.
     volume: Option<Opened>,
 }
@@ -43,8 +45,11 @@ impl Relays {
                 } else {
                     volumes.open_for_copy(name).await?
                 };
-                let tree = self.open_path(volume.data.clone()).await?;
-                Ok(Tree { volume: Some(volume), ..tree })
+                let is_file = tokio::fs::metadata(&volume.data).await.is_ok_and(|found| found.is_file());
+                let single_file = volume.data.file_name().filter(|_| is_file).map(PathBuf::from);
+                let directory = if is_file { volume.data.with_file_name("") } else { volume.data.clone() };
+                let tree = self.open_path(directory).await?;
+                Ok(Tree { volume: Some(volume), single_file, ..tree })
             }
             Place::DockerVolume(name) => {
                 let found = self.volumes()?.idle_engine_volume(name).await?;
@@ -89,6 +94,6 @@ impl Relays {
             let text = format!("node {} cannot open {} ({error}): {advice}", self.node, path.display());
             ApiError::new(Reason::TransferFailed, text)
         })?;
-        Ok(Tree { root, path, compose_project: String::new(), volume: None })
+        Ok(Tree { root, path, compose_project: String::new(), single_file: None, volume: None })
     }
 }

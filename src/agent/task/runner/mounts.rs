@@ -6,7 +6,7 @@ use quorate_runtime::{Fault, Work};
 
 use super::Core;
 use crate::files::{Files, Staged};
-use crate::volumes::Volumes;
+use crate::volumes::{Run, Volumes};
 
 /// A task keeps few events. The agent's log has every conflict.
 const MAX_CONFLICT_EVENTS: usize = 4;
@@ -23,6 +23,19 @@ impl Core {
         self.volumes.as_ref().zip(self.files.as_ref()).filter(|_| work.spec.runtime == RuntimeKind::Docker)
     }
 
+    fn has_run(&self, task: TaskId) -> bool {
+        self.ledger
+            .read()
+            .tasks
+            .get(&task)
+            .is_some_and(|entry| entry.record.status.state >= TaskState::Running)
+    }
+
+    /// Marks the container's volumes as in use, for as long as the result lives.
+    pub(super) fn begin_run(&self, work: &Work) -> Option<Box<Run>> {
+        self.storage_for(work)?.0.begin_run(work)
+    }
+
     /// Fetches a container's project files ahead of its creation. Cancel safe.
     pub(crate) async fn fetch_files(&self, work: &Work) -> Result<(), Fault> {
         match self.storage_for(work) {
@@ -34,6 +47,7 @@ impl Core {
     /// Makes the container's mounts usable, and adds to `work` those that only the node can name.
     pub(super) async fn mount(&self, work: &mut Work) -> Result<Mounted, Fault> {
         let Some((volumes, files)) = self.storage_for(work) else { return Ok(Mounted::default()) };
+        Box::pin(volumes.prepare_locations(work, !self.has_run(work.unit.task))).await?;
         volumes.prepare(work).await?;
         let has_new_image_volume = volumes.inherit(work).await?;
         let task = work.unit.task;
@@ -46,8 +60,7 @@ impl Core {
         let Some(volumes) = self.volumes.as_ref().filter(|_| mounted.has_new_image_volume) else {
             return Ok(());
         };
-        let state = self.ledger.read().tasks.get(&task).map(|entry| entry.record.status.state);
-        if state >= Some(TaskState::Running) {
+        if self.has_run(task) {
             // A restart must not depend on the managers.
             volumes.report_image_volumes();
             return Ok(());

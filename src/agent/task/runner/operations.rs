@@ -53,6 +53,13 @@ impl Runner {
                 Err(fault) => self.record_result("inspect", Err(Fault::unavailable(fault.message))),
             },
         }
+        match self.view.seen {
+            Some(Observed::Running { .. }) if self.volume_run.is_none() && self.core.volumes.is_some() => {
+                self.volume_run = self.core.begin_run(&self.work());
+            }
+            Some(Observed::Running { .. }) | None => {}
+            Some(_) => self.volume_run = None,
+        }
     }
 
     /// Whether this is a task of one container that has not come as far as creating it.
@@ -103,6 +110,7 @@ impl Runner {
         if self.workload.spec.single_instance && self.core.lease.is_lapsed() {
             return;
         }
+        self.volume_run = self.core.begin_run(&work);
         let part = self.start.as_ref().map(|start| start.begin("start"));
         let seen = self.call("starting", self.runtime.start(&work)).await;
         self.phase(part, "started", &seen);

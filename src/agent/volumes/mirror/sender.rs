@@ -1,24 +1,20 @@
 //! The end of a mirror that has the volumes. Every method but `open` blocks.
 
-use std::fs::File;
-use std::io::{self, BufWriter, Seek as _, Write};
-
-use quorate_archive::mirror::{Manifest, Output};
+use quorate_archive::mirror::{LargeFile, Manifest, Output};
 use quorate_wire::agent::{MirrorMode, MirrorOrder};
 use quorate_wire::status::ApiError;
 use tempfile::TempDir;
 
 use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure};
-use crate::volumes::headroom::Headroom;
-use crate::volumes::{Opened, Volumes, delivery_record};
+use crate::volumes::pause::Source;
+use crate::volumes::{Opened, Volumes};
 
 pub(crate) struct Sender {
     trees: Trees,
     peer: Peer,
-    spool: Option<File>,
     /// Stands in for the delivery records of a volume that has none.
-    empty: TempDir,
-    _volumes: Vec<Opened>,
+    _empty: TempDir,
+    volumes: Vec<Opened>,
 }
 
 impl Sender {
@@ -28,19 +24,13 @@ impl Sender {
         let mut paths = Vec::new();
         for name in &order.volumes {
             let volume = Box::pin(volumes.open_as_source(name)).await?;
-            let records = Some(delivery_record::directory(&volume.data)).filter(|records| records.exists());
+            let records = volume.delivery_records().filter(|records| records.exists());
             paths.extend([volume.data.clone(), records.unwrap_or_else(|| empty.path().to_owned())]);
             opened.push(volume);
         }
         let purpose = if order.mode() == MirrorMode::Paused { Purpose::Standby } else { Purpose::Move };
         let first = order.volumes.first().map_or("", String::as_str);
-        Ok(Self {
-            trees: Trees::new(volumes, first, purpose, paths),
-            peer,
-            spool: None,
-            empty,
-            _volumes: opened,
-        })
+        Ok(Self { trees: Trees::new(volumes, first, purpose, paths), peer, _empty: empty, volumes: opened })
     }
 
     /// Learns what the receiver has. Returns about how many bytes it lacks, or 0 if it is nearly up to date.
@@ -78,21 +68,11 @@ impl Sender {
 
     /// Sends a pass without waiting for the disk first.
     pub(crate) fn send_at_rest(&mut self, check: Check<'_>) -> Result<(), ApiError> {
-        pass(&mut self.trees, &mut self.peer.output, &mut |_| check())
-    }
-
-    /// Writes a pass to a file.
-    pub(crate) fn spool(&mut self, check: Check<'_>) -> Result<(), ApiError> {
-        let mut file = BufWriter::new(self.trees.scratch_file()?);
-        let mut headroom = Headroom::new(Some(self.empty.path().to_owned()));
-        pass(&mut self.trees, &mut file, &mut |bytes| check().and_then(|()| headroom.take(bytes as usize)))?;
-        self.spool = Some(file.into_inner().map_err(failure)?);
+        self.peer.write(&[PASS])?;
+        for index in self.trees.indices() {
+            self.trees.pass(index, Output::Patch(&mut self.peer.output), &mut |_| check())?;
+        }
         Ok(())
-    }
-
-    pub(crate) fn send_spool(&mut self, _check: Check<'_>) -> Result<(), ApiError> {
-        let Some(mut file) = self.spool.take() else { return Ok(()) };
-        file.rewind().and_then(|()| io::copy(&mut file, &mut self.peer.output)).map(drop).map_err(failure)
     }
 
     /// Has the receiver store the passes. Returns whether it has read back what was sent.
@@ -108,11 +88,16 @@ impl Sender {
     }
 }
 
-fn pass(
-    trees: &mut Trees,
-    output: &mut dyn Write,
-    progress: &mut dyn FnMut(u64) -> io::Result<()>,
-) -> Result<(), ApiError> {
-    output.write_all(&[PASS]).map_err(failure)?;
-    trees.indices().try_for_each(|index| trees.pass(index, Output::Patch(output), progress))
+impl Source for Sender {
+    fn volumes(&self) -> &[Opened] {
+        &self.volumes
+    }
+
+    fn capture(&mut self, check: Check<'_>, largest_read: &mut Option<LargeFile>) -> Result<(), ApiError> {
+        self.trees.capture(check, largest_read)
+    }
+
+    fn copy_captured(&mut self, check: Check<'_>) -> Result<(), ApiError> {
+        self.send_at_rest(check)
+    }
 }

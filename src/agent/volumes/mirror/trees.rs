@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_archive::Root;
-use quorate_archive::mirror::{self, Manifest, Output, Scan};
+use quorate_archive::mirror::{self, Capture, LargeFile, Manifest, Output, Scan};
 use quorate_base::sync::lock;
 use quorate_base::{Clock, Timestamp};
 use quorate_model::quantity::memory;
@@ -17,6 +17,7 @@ use quorate_wire::status::ApiError;
 use super::failure;
 use crate::volumes::Volumes;
 use crate::volumes::classes::spare;
+use crate::volumes::headroom::Headroom;
 
 /// Covers the tick of the kernel's clock, and file systems that store only seconds.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
@@ -54,6 +55,8 @@ impl Manifests {
 struct Tree {
     path: PathBuf,
     manifest: Option<Manifest>,
+    /// Takes the place of the manifest between a pause and the pass that follows it.
+    capture: Option<Capture>,
 }
 
 pub(in crate::volumes) struct Trees {
@@ -77,7 +80,10 @@ impl Trees {
         let kept = lock(&volumes.manifests.0).remove(&key).filter(|kept| kept.len() == paths.len());
         let mut kept = kept.into_iter().flatten();
         Self {
-            trees: paths.into_iter().map(|path| Tree { path, manifest: kept.next() }).collect(),
+            trees: paths
+                .into_iter()
+                .map(|path| Tree { path, manifest: kept.next(), capture: None })
+                .collect(),
             key,
             cache: volumes.manifests.clone(),
             work_dir: volumes.root.clone(),
@@ -102,7 +108,8 @@ impl Trees {
 
     pub(in crate::volumes) fn root(&self, index: usize) -> Result<Root, ApiError> {
         let path = self.path(index);
-        Root::open(path).map_err(|error| failure(format_args!("cannot open {}: {error}", path.display())))
+        let root = if path.is_file() { Root::open_file(path) } else { Root::open(path) };
+        root.map_err(|error| failure(format_args!("cannot open {}: {error}", path.display())))
     }
 
     pub(in crate::volumes) fn manifest(&self, index: usize) -> Option<&Manifest> {
@@ -142,16 +149,46 @@ impl Trees {
         if self.clock.now().since(self.synced_at) < SYNC_INTERVAL { Ok(()) } else { self.sync() }
     }
 
-    /// Scans a tree, and sends what has changed since its manifest.
+    fn settled_before(&self) -> i64 {
+        (self.synced_at.saturating_sub(CLOCK_MARGIN).as_millis() / 1000) as i64
+    }
+
+    /// Fixes the moment that the next pass shows. `largest_read` gets the largest file that could not be cloned.
+    pub(in crate::volumes) fn capture(
+        &mut self,
+        check: super::Check<'_>,
+        largest_read: &mut Option<LargeFile>,
+    ) -> Result<(), ApiError> {
+        let mut headroom = Headroom::new(Some(self.work_dir.clone()));
+        let progress = &mut |bytes| check().and_then(|()| headroom.take(bytes as usize));
+        for index in self.indices() {
+            let root = self.root(index)?;
+            let storage = self.scratch_file()?;
+            let previous = self.trees[index].manifest.take();
+            let settled_before = self.settled_before();
+            let scan = Scan { root: &root, previous: previous.as_ref(), storage, settled_before, progress };
+            let mut largest = None;
+            let captured = mirror::capture(scan, self.scratch_file()?, &mut largest);
+            *largest_read = largest_read.take().into_iter().chain(largest).max_by_key(|file| file.bytes);
+            self.trees[index].capture = Some(captured.map_err(failure)?);
+        }
+        Ok(())
+    }
+
+    /// Sends what has changed since a tree's manifest, up to its capture or else up to now.
     pub(in crate::volumes) fn pass(
         &mut self,
         index: usize,
         output: Output<'_>,
         progress: &mut dyn FnMut(u64) -> io::Result<()>,
     ) -> Result<(), ApiError> {
-        let settled_before = (self.synced_at.saturating_sub(CLOCK_MARGIN).as_millis() / 1000) as i64;
-        let root = self.root(index)?;
         let storage = self.scratch_file()?;
+        if let Some(capture) = self.trees[index].capture.take() {
+            self.trees[index].manifest = Some(capture.finish(storage, output, progress).map_err(failure)?);
+            return Ok(());
+        }
+        let settled_before = self.settled_before();
+        let root = self.root(index)?;
         let previous = self.trees[index].manifest.take();
         let scan = Scan { root: &root, previous: previous.as_ref(), storage, settled_before, progress };
         self.trees[index].manifest = Some(mirror::scan(scan, output).map_err(failure)?);

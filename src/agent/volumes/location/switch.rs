@@ -1,0 +1,179 @@
+//! Puts a copy that has become the volume at its location, and sets aside the node's own earlier data.
+//!
+//! `Held::is_moving` is on disk during each rename, so that the next attempt completes an interrupted one.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate_archive::mirror;
+use quorate_runtime::Fault;
+
+use super::{Site, place};
+use crate::volumes::inventory::Held;
+use crate::volumes::mounts::Mounts;
+use crate::volumes::{Turn, Volumes, blocking};
+
+impl Volumes {
+    /// The other records whose data is at the same location.
+    pub(in crate::volumes) fn rivals(&self, held: &Held) -> Vec<Held> {
+        let is_rival = |other: &&Held| {
+            let is_same_location = other.volume.namespace == held.volume.namespace
+                && other.volume.location == held.volume.location;
+            is_same_location && other.volume.id != held.volume.id && (other.at_location || other.is_moving)
+        };
+        self.held.borrow().values().filter(is_rival).cloned().collect()
+    }
+
+    pub(in crate::volumes) async fn switch(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        let name = held.volume.engine_name();
+        if self.is_importing(&name) {
+            return Err(Fault::unavailable("waiting for the last update of the copy to end"));
+        }
+        let path = self.destination(turn, held).await?;
+        // It would go on writing to what is set aside.
+        if let Some(writer) = self.location_writers(held, &path).await?.pop() {
+            let container = writer.container_id;
+            return Err(Fault::unavailable(format!(
+                "waiting for the container {container:.12} to stop, which has {} mounted",
+                held.volume.location
+            )));
+        }
+        let mut rivals = self.rivals(held);
+        // Of several records, the one that was the volume last has written the data.
+        rivals.sort_by_key(|rival| std::cmp::Reverse(rival.volume.role_changed_ms));
+        for rival in rivals {
+            Box::pin(self.displace(&rival)).await?;
+        }
+        self.require_vacant(turn, held, &path).await?;
+        self.bring_near(turn, held, &path).await?;
+        held.is_moving = true;
+        held.was_at_location = true;
+        self.record(turn, held).await?;
+        self.install(turn, held).await
+    }
+
+    /// The directory or file that a copy becomes. An engine volume is created first.
+    async fn destination(&self, turn: &Turn, held: &Held) -> Result<PathBuf, Fault> {
+        let location = &held.volume.location;
+        if self.site(turn, location).await? == Site::Absent {
+            self.create_plain_volume(location).await?;
+        }
+        match self.site(turn, location).await? {
+            Site::Path(path) | Site::Engine(path) => Ok(path),
+            Site::Driver(_) | Site::Absent => Err(super::kept_by_driver(location)),
+        }
+    }
+
+    async fn displace(&self, rival: &Held) -> Result<(), Fault> {
+        let name = rival.volume.engine_name();
+        // Checked before its turn is taken, which a volume could hold while it waits for this one's.
+        if rival.volume.copy.is_none() || !rival.at_location || self.has_transfer(&name) {
+            return Err(Fault::unavailable("waiting until the data that it replaces can be set aside"));
+        }
+        let turn = self.turn(&name).await;
+        let Some(mut rival) = self.get(&name).filter(|now| now.at_location && now.volume.copy.is_some())
+        else {
+            return Ok(());
+        };
+        self.set_aside(&turn, &mut rival).await
+    }
+
+    /// Renames the data at a location to a copy.
+    pub(super) async fn set_aside(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        let name = held.volume.engine_name();
+        let path = self.destination(turn, held).await?;
+        if let Some(point) = Mounts::read().below(&path) {
+            let text = format!("cannot set {} aside: unmount {} first", path.display(), point.display());
+            return Err(Fault::unavailable(text));
+        }
+        let (copy_dir, data) = if matches!(self.site(turn, &held.volume.location).await?, Site::Engine(_)) {
+            let data = self.create_plain_volume(&name).await?;
+            (PathBuf::new(), data)
+        } else {
+            let root = self.root.clone();
+            let path = path.clone();
+            let name = name.clone();
+            let create = move || {
+                let copy_dir = place::copy_dir(&root, &path, &name);
+                place::create(&copy_dir).map(|()| (copy_dir.clone(), place::data_in(&copy_dir)))
+            };
+            blocking(turn, create).await?
+        };
+        held.is_moving = true;
+        self.record(turn, held).await?;
+
+        let work_dirs = held.work_dirs(&self.root);
+        let target = data.clone();
+        let withdraw = move || {
+            let is_top = place::is_top(&path);
+            let withdrawn = mirror::withdraw(&path, &target, is_top).map_err(cannot_rename(&path, &target));
+            let is_untouched = withdrawn.is_err() && !is_top && path.exists();
+            Ok((withdrawn, is_untouched))
+        };
+        let (withdrawn, is_untouched) = blocking(turn, withdraw).await?;
+        if let Err(error) = withdrawn {
+            held.is_moving = !is_untouched;
+            self.record(turn, held).await?;
+            return Err(Fault::unavailable(error.to_string()));
+        }
+        blocking(turn, move || work_dirs.iter().try_for_each(|directory| place::remove(directory))).await?;
+        held.copy_dir = copy_dir.to_string_lossy().into_owned();
+        held.path = data.to_string_lossy().into_owned();
+        held.work_dir.clear();
+        held.error.clear();
+        held.created = true;
+        held.at_location = false;
+        held.is_moving = false;
+        held.forget_content();
+        tracing::info!(location = held.volume.location, path = held.path, "set replaced data aside");
+        self.record(turn, held).await
+    }
+
+    /// Copies the data to the location's file system, if that was mounted after the copy was made.
+    async fn bring_near(&self, turn: &Turn, held: &mut Held, path: &Path) -> Result<(), Fault> {
+        let root = self.root.clone();
+        let name = held.volume.engine_name();
+        let data = PathBuf::from(&held.path);
+        let path = path.to_owned();
+        let duplicate = move || {
+            let copy_dir = place::copy_dir(&root, &path, &name);
+            if place::top_of(&data) == place::top_of(&path) || data.starts_with(&copy_dir) {
+                return Ok(None);
+            }
+            place::duplicate(&data, &copy_dir).map(|()| Some(copy_dir))
+        };
+        let Some(copy_dir) = blocking(turn, duplicate).await? else { return Ok(()) };
+        let earlier = held.clone();
+        held.path = place::data_in(&copy_dir).to_string_lossy().into_owned();
+        held.copy_dir = copy_dir.to_string_lossy().into_owned();
+        held.forget_content();
+        self.record(turn, held).await?;
+        self.remove_copy(turn, &earlier).await
+    }
+
+    /// Renames a copy to its location.
+    pub(super) async fn install(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        let path = self.destination(turn, held).await?;
+        let data = PathBuf::from(&held.path);
+        let target = path.clone();
+        let install = move || {
+            // Neither exists while their file system is not mounted.
+            mirror::install(&data, &target, place::is_top(&target))
+                .and_then(|()| target.metadata().map(drop))
+                .map_err(cannot_rename(&data, &target))
+        };
+        blocking(turn, install).await?;
+        self.remove_copy(turn, held).await?;
+        held.path = path.to_string_lossy().into_owned();
+        held.copy_dir.clear();
+        held.at_location = true;
+        held.is_moving = false;
+        held.forget_content();
+        tracing::info!(location = held.volume.location, "a copy has become the data at its location");
+        self.record(turn, held).await
+    }
+}
+
+fn cannot_rename(from: &Path, to: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::other(format!("cannot rename {} to {}: {error}", from.display(), to.display()))
+}

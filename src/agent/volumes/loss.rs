@@ -1,0 +1,236 @@
+//! Notices that the data of a local volume has vanished, and whether a task may have deleted it.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_base::sync::lock;
+use quorate_model::Volume;
+use quorate_model::volume::is_system_path;
+use quorate_runtime::{Fault, Work, within};
+use tokio::sync::Notify;
+
+use super::inventory::Held;
+use super::location::mounts_location;
+use super::mounts::has_entries;
+use super::witness::{Finding, Verdict};
+use super::{Turn, Volumes, blocking};
+
+/// The time between two looks at each volume.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The volumes on which a container runs, or has run since the last look.
+#[derive(Debug, Default)]
+pub(super) struct Runs {
+    /// Each [`Run`] shares the entries of its volumes.
+    by_volume: Mutex<BTreeMap<String, Arc<()>>>,
+    ended: Arc<Notify>,
+}
+
+/// Lives for as long as a container may change its volumes.
+#[derive(Debug)]
+pub(crate) struct Run {
+    volumes: Vec<Arc<()>>,
+    ended: Arc<Notify>,
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.volumes.clear();
+        // What vanishes after the next look was not the container's doing.
+        self.ended.notify_one();
+    }
+}
+
+impl Runs {
+    fn includes(&self, name: &str) -> bool {
+        lock(&self.by_volume).contains_key(name)
+    }
+
+    fn has_ended(&self, name: &str) -> bool {
+        lock(&self.by_volume).get(name).is_some_and(|runs| Arc::strong_count(runs) == 1)
+    }
+}
+
+impl Held {
+    /// The data that can vanish. Tasks on other nodes write shared volumes, and the system cleans its own paths.
+    pub(super) fn watched_data(&self) -> Option<PathBuf> {
+        let location = &self.volume.location;
+        let is_system = location.starts_with('/') && is_system_path(location);
+        self.data_dir().filter(|_| !self.volume.shared && !is_system)
+    }
+
+    fn verdict(&self) -> Verdict {
+        match (self.lost, self.emptied) {
+            (true, _) => Verdict::Lost,
+            (false, true) => Verdict::Emptied,
+            (false, false) => Verdict::Intact,
+        }
+    }
+
+    /// Makes whatever it has at the next look its data.
+    pub(super) fn forget_content(&mut self) {
+        self.witness.iter_mut().for_each(|witness| witness.forget());
+        self.lost = false;
+        self.emptied = false;
+    }
+
+    /// Marks it as lost. The data is often intact on a file system that is absent.
+    pub(super) fn lose(&mut self, place: impl std::fmt::Display) -> Fault {
+        self.lost = !self.volume.shared;
+        Fault::permanent(format!(
+            "its data is not in {place} on this node: mount the file system that has it, restore it, or go on without \
+             it with quorate volume accept {}",
+            self.volume.name
+        ))
+    }
+
+    /// Carries out `quorate volume accept`. Blocks.
+    pub(super) fn accept_content(&mut self) {
+        if self.emptied {
+            self.witness.get_or_insert_default().expect_spool();
+        }
+        if self.lost {
+            self.created = false;
+            let is_in_engine = self.dir.is_empty() && !self.volume.location.starts_with('/');
+            if let Some(data) = self.data_dir().filter(|_| is_in_engine) {
+                // The engine does not repair a volume whose directory is gone.
+                let _usually_not_needed = std::fs::create_dir(data);
+            }
+        }
+        self.forget_content();
+    }
+}
+
+impl Volumes {
+    /// `None` if the container mounts no volume of this node.
+    pub(crate) fn begin_run(&self, work: &Work) -> Option<Box<Run>> {
+        let is_named = |name: &String| {
+            work.volumes.values().any(|one| matches!(one, Volume::Named { source, .. } if source == name))
+        };
+        let is_of_image = |name: &String, held: &Held| {
+            let is_inherited =
+                work.sandbox.image_volumes.as_ref().is_some_and(|all| all.names.contains(name));
+            is_inherited || held.volume.image.as_ref().is_some_and(|image| image.task_id == work.unit.task.0)
+        };
+        let all = self.held.borrow();
+        let mounted = all
+            .iter()
+            .filter(|(name, held)| is_named(name) || is_of_image(name, held) || mounts_location(work, held));
+        let mut runs = lock(&self.runs.by_volume);
+        let volumes: Vec<_> =
+            mounted.map(|(name, _)| Arc::clone(runs.entry(name.clone()).or_default())).collect();
+        (!volumes.is_empty()).then(|| Box::new(Run { volumes, ended: Arc::clone(&self.runs.ended) }))
+    }
+
+    /// Keeps the files that a delivery has replaced from counting as vanished. `_turn` is that of the delivery.
+    pub(crate) fn after_delivery(&self, _turn: &Turn, name: &str) {
+        if let Some(mut held) = self.get(name).filter(|held| held.verdict() == Verdict::Intact) {
+            held.forget_content();
+            self.announce(held);
+        }
+    }
+
+    /// Looks at the volumes until cancelled.
+    pub(super) async fn follow_content(&self) {
+        loop {
+            let names: Vec<String> = self.held.borrow().keys().cloned().collect();
+            let reviews = names.iter().map(|name| async move {
+                // A look that hangs on a network file system keeps its turn, and so is not repeated.
+                if let Some(turn) = self.try_turn(name) {
+                    Box::pin(self.review(&turn, name)).await;
+                }
+            });
+            // One blocking thread serves any number of volumes that respond.
+            let mut slow = Vec::new();
+            for review in reviews {
+                let mut review = Box::pin(review);
+                if within(&self.clock, INTERVAL, &mut review).await.is_none() {
+                    slow.push(review);
+                }
+            }
+            within(&self.clock, INTERVAL, join_all(slow)).await;
+            tokio::select! {
+                () = self.clock.sleep(INTERVAL) => {}
+                () = self.runs.ended.notified() => {}
+            }
+        }
+    }
+
+    /// Brings a volume's status up to date. Needs the engine only if something has changed.
+    pub(super) async fn review(&self, turn: &Turn, name: &str) {
+        let Some(held) = self.get(name).filter(|held| !held.dormant && !self.is_importing(name)) else {
+            return;
+        };
+        let has_ended = self.runs.has_ended(name);
+        let must_stay_vacant = held.awaits_location() && self.rivals(&held).is_empty();
+        let now = self.clock.now();
+        let known = held.clone();
+        let has_changed = move || {
+            let has_new_content = known.watched_data().is_some_and(|data| {
+                let witness = known.witness.clone().unwrap_or_default();
+                match witness.look(&data, known.verdict(), now) {
+                    (Finding::Present, next) => next != witness || known.verdict() != Verdict::Intact,
+                    (Finding::Gone { is_replaced: false, .. }, _) => known.verdict() != Verdict::Emptied,
+                    _ => true,
+                }
+            });
+            let location = Path::new(&known.volume.location);
+            let is_occupied = || location.is_absolute() && !super::location::is_vacant(location);
+            Ok(has_new_content || known.is_moving || (must_stay_vacant && is_occupied()))
+        };
+        if blocking(turn, has_changed).await == Ok(true) {
+            let _reported = self.settle(turn, held).await;
+        }
+        if has_ended {
+            lock(&self.runs.by_volume).retain(|volume, runs| volume != name || Arc::strong_count(runs) > 1);
+        }
+    }
+
+    /// Compares a volume with what it had, and fails if it is lost.
+    pub(super) async fn examine(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        let name = held.volume.engine_name();
+        let Some(data) = held.watched_data() else {
+            held.lost = false;
+            return Ok(());
+        };
+        if self.is_importing(&name) {
+            // An import into a volume with content is about to be refused.
+            if !held.volume.is_writable() || !blocking(turn, move || Ok(has_entries(&data))).await? {
+                held.forget_content();
+            }
+            return Ok(());
+        }
+        let before = held.verdict();
+        let now = self.clock.now();
+        let witness = held.witness.clone().unwrap_or_default();
+        let look = move || {
+            let (finding, next) = witness.look(&data, before, now);
+            next.secure(&data, &witness);
+            Ok((finding, next))
+        };
+        let (finding, next) = blocking(turn, look).await?;
+        let is_gone = matches!(finding, Finding::Gone { .. });
+        // The engine also knows the containers that this agent has not adopted yet.
+        let was_used = self.runs.includes(&name) || (is_gone && self.is_written(held).await?);
+        let verdict = finding.verdict(before, was_used);
+        if verdict != before {
+            tracing::warn!(
+                volume = name,
+                path = held.path,
+                ?verdict,
+                "the state of a volume's data has changed"
+            );
+        }
+        held.lost = false;
+        held.emptied = verdict == Verdict::Emptied;
+        match verdict {
+            Verdict::Intact => held.witness = Some(next),
+            Verdict::Emptied => {}
+            Verdict::Lost => return Err(held.lose(held.path.clone())),
+        }
+        Ok(())
+    }
+}

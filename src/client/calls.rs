@@ -144,6 +144,28 @@ macro_rules! calls {
             }
         }
     };
+    (@request Write RestoreStackRequest) => {
+        impl ApiRequest for api::RestoreStackRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn asks_registry(&self) -> bool {
+                self.spec.is_some() && !self.validate_only
+            }
+
+            fn reads_backups(&self) -> bool {
+                true
+            }
+        }
+    };
+    (@request Ask ListStackBackupsRequest) => {
+        impl ApiRequest for api::ListStackBackupsRequest {
+            fn reads_backups(&self) -> bool {
+                true
+            }
+        }
+    };
     (@request Write $request:ident) => {
         impl ApiRequest for api::$request {
             fn request_id(&self) -> Option<&str> {
@@ -241,6 +263,12 @@ calls! {
     Write remove_stack_services(RemoveStackServicesRequest) -> RemoveStackServicesResponse, StackServiceClient;
     /// Returns an operation on a stack. Its `wait` lasts at most as long as one attempt, so repeat the call while it runs.
     Read get_stack_operation(GetStackOperationRequest) -> GetStackOperationResponse, StackServiceClient;
+    /// Starts to back up the volumes and paths of a stack. An empty `request_id` is filled in.
+    Write backup_stack(BackupStackRequest) -> BackupStackResponse, StackServiceClient;
+    /// Lists the backups of a stack in its targets.
+    Ask list_stack_backups(ListStackBackupsRequest) -> ListStackBackupsResponse, StackServiceClient;
+    /// Starts to restore the volumes and paths of a stack, and can deploy it. An empty `request_id` is filled in.
+    Write restore_stack(RestoreStackRequest) -> RestoreStackResponse, StackServiceClient;
     /// Returns one task.
     Read get_task(GetTaskRequest) -> GetTaskResponse, TaskServiceClient;
     /// Returns a page of tasks.
@@ -429,6 +457,8 @@ calls! {
     Ask list_volume_backups(ListVolumeBackupsRequest) -> ListVolumeBackupsResponse, VolumeServiceClient;
     /// Starts to restore a backup.
     Write restore_volume(RestoreVolumeRequest) -> RestoreVolumeResponse, VolumeServiceClient;
+    /// Accepts the present content of a volume whose data has vanished. An empty `request_id` is filled in.
+    Write accept_volume(AcceptVolumeRequest) -> AcceptVolumeResponse, VolumeServiceClient;
     /// Lists moves, backups and restores.
     Read list_volume_transfers(ListVolumeTransfersRequest) -> ListVolumeTransfersResponse, VolumeServiceClient;
     /// Cancels the move, backup or restore of a volume.

@@ -71,13 +71,9 @@ const BACKUP_TARGET: Duration = Duration::from_secs(10);
 
 /// How much longer than usual a manager may take, because it waits for a server outside the cluster.
 fn extra_time(request: &impl ApiRequest) -> Duration {
-    if request.asks_registry() {
-        REGISTRY
-    } else if request.reads_backups() {
-        BACKUP_TARGET
-    } else {
-        Duration::ZERO
-    }
+    let registry = if request.asks_registry() { REGISTRY } else { Duration::ZERO };
+    let target = if request.reads_backups() { BACKUP_TARGET } else { Duration::ZERO };
+    registry + target
 }
 /// A client older than this tracks membership changes.
 const LONG_LIVED: Duration = Duration::from_secs(1);

@@ -86,6 +86,11 @@ struct Placed {
 }
 
 impl Relays {
+    /// Gives orders to copy volumes.
+    pub(crate) fn copies(&self) -> copies::Copies {
+        copies::Copies { core: self.core.clone(), dispatcher: self.dispatcher.clone() }
+    }
+
     /// `group` ends with the manager.
     pub(crate) fn new(core: Core, router: Router, dispatcher: Dispatcher, group: TaskGroup) -> Self {
         Self {

@@ -7,6 +7,7 @@ mod history;
 mod index;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 use quorate_model::ClusterVersion;
 
@@ -16,6 +17,7 @@ pub use self::{
     contents::{decode_spec, is_recorded, route_secrets, versions},
     health::{has_exited, was_healthy},
     history::{MAX_REVISIONS, rollback_target},
+    transfers::{awaited_restore, transfers_started_at},
 };
 pub use crate::network::handover::handovers;
 use crate::{
@@ -52,6 +54,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &StackOperation) -> Res
             let has_changed = dependencies::skip(tx.state, &job, &skip.dependencies);
             Ok(crate::apply::job::receipt(&job, false, !has_changed))
         }
+        Some(Action::StartTransfers(start)) => transfers::start(tx, start),
         None => Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
 }
@@ -66,6 +69,10 @@ pub(crate) fn summary(operation: &StackOperation) -> String {
         Some(Action::HandOver(given)) => format!("release ports and routes of job #{}", given.job),
         Some(Action::SkipDependencies(skip)) => {
             format!("start job {}/{} without its dependencies", skip.namespace, skip.job)
+        }
+        Some(Action::StartTransfers(start)) => {
+            let verb = if start.restores.is_empty() { "back up" } else { "restore" };
+            format!("{verb} stack {}/{}", start.namespace, start.stack)
         }
         None => String::new(),
     }

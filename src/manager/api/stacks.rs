@@ -1,5 +1,6 @@
 //! `StackService`.
 
+mod backups;
 mod commit;
 mod draft;
 mod images;
@@ -45,8 +46,14 @@ pub(super) fn server(context: &Context<'_>) -> StackServiceServer<JobApi> {
     StackServiceServer::new(api).max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip)
 }
 
-writes!(ApplyStackRequest, RollbackStackRequest);
+writes!(ApplyStackRequest, RollbackStackRequest, BackupStackRequest, RestoreStackRequest);
 impl LeaderRequest for pb::PlanStackRequest {}
+
+impl LeaderRequest for pb::ListStackBackupsRequest {
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+}
 
 impl JobApi {
     /// The checks that must pass before a stack is forwarded to the leader.
@@ -200,6 +207,58 @@ impl StackService for JobApi {
         let id = request.get_ref().request_id.clone();
         self.router
             .write(request, |body| self.roll_back(body).boxed(), forward)
+            .await
+            .map_err(with_request_id(id))
+    }
+
+    async fn backup_stack(
+        &self,
+        request: Request<pb::BackupStackRequest>,
+    ) -> Result<Response<pb::BackupStackResponse>, Status> {
+        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        let forward = async |channel, request| {
+            StackServiceClient::new(channel)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .backup_stack(request)
+                .await
+        };
+        let id = request.get_ref().request_id.clone();
+        self.router
+            .write(request, |body| self.back_up_whole(body).boxed(), forward)
+            .await
+            .map_err(with_request_id(id))
+    }
+
+    async fn list_stack_backups(
+        &self,
+        request: Request<pb::ListStackBackupsRequest>,
+    ) -> Result<Response<pb::ListStackBackupsResponse>, Status> {
+        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        let forward = async |channel, request| {
+            StackServiceClient::new(channel)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .list_stack_backups(request)
+                .await
+        };
+        self.router.write(request, |body| self.backups_of_whole(body).boxed(), forward).await
+    }
+
+    async fn restore_stack(
+        &self,
+        request: Request<pb::RestoreStackRequest>,
+    ) -> Result<Response<pb::RestoreStackResponse>, Status> {
+        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        let forward = async |channel, request| {
+            StackServiceClient::new(channel)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .restore_stack(request)
+                .await
+        };
+        let id = request.get_ref().request_id.clone();
+        self.router
+            .write(request, |body| self.restore_whole(body).boxed(), forward)
             .await
             .map_err(with_request_id(id))
     }

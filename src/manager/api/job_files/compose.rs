@@ -74,7 +74,7 @@ impl JobFileApi {
         };
         let view = self.core.view(None).await?;
         // The file may name a namespace that the request does not.
-        let asked = pb::PlanStackRequest { spec: Some(empty.clone()), read: None };
+        let asked = pb::PlanStackRequest { spec: Some(empty.clone()), ..Default::default() };
         authorize_step(&view, "StackService/PlanStack", asked.encode_to_vec(), "")?;
         let deployed = deployed(&view, &loaded);
         let capabilities = self.plan_project(&loaded, empty).await?.capabilities;
@@ -144,7 +144,7 @@ impl JobFileApi {
     }
 
     async fn plan(&self, spec: pb::StackSpec) -> Result<Result<pb::PlanStackResponse, InvalidList>, Failure> {
-        let request = Request::new(pb::PlanStackRequest { spec: Some(spec), read: None });
+        let request = Request::new(pb::PlanStackRequest { spec: Some(spec), ..Default::default() });
         let status = match self.stacks.plan_stack(request).await {
             Ok(response) => return Ok(Ok(response.into_inner())),
             Err(status) => status,
@@ -201,8 +201,9 @@ fn unmet_needs(view: &State, project: &Project) -> Vec<Problem> {
         view.volume(project.namespace.as_str(), name).is_some()
             || view.list::<VolumeRecord>(&prefix).any(|record| record.spec().location == name)
     };
-    let missing = project.volumes.iter().filter(|volume| volume.external && !exists(&volume.name));
-    missing
+    let external = project.volumes.iter().filter(|volume| volume.external);
+    external
+        .filter(|volume| !quorate_stack::is_surveyed(project, &volume.name) && !exists(&volume.name))
         .map(quorate_stack::missing_volume)
         .chain(quorate_stack::unencrypted_network(project, view.network_settings()))
         .chain(quorate_stack::oversized_data(project))

@@ -67,7 +67,7 @@ impl JobApi {
     }
 
     /// The hash is stored, so it must not allow guessing a secret or the sources.
-    fn request_hash(&self, stack: &Stack) -> u64 {
+    pub(super) fn request_hash(&self, stack: &Stack) -> u64 {
         let jobs = stack.jobs.iter().map(Into::into).collect();
         let mut hashed = pb::StackSpec { jobs, sources: None, ..stack.rest.clone() };
         let key = keys::data_key(&self.core).ok();
@@ -96,13 +96,13 @@ impl JobApi {
             // Resolving images can take seconds, and permissions depend on jobs outside the stack too.
             prepared.view = self.core.node.view();
         }
-        let Writes { steps, follow_up, is_needed } = prepared.writes(self.core.clock.now())?;
+        let Writes { steps, follow_up, is_needed, .. } = prepared.writes(self.core.clock.now())?;
         let stack = &prepared.stack;
         if !prepared.view.has_stacks() {
             return stepwise::commit(&self.core, &stack.namespace, steps, request_id).await.map(Some);
         }
         let images = (prepared.images != ImageOperation::default()).then(|| prepared.images.into());
-        if !is_needed && images.is_none() {
+        if !is_needed && images.is_none() && stack.restore.is_none() {
             return Ok(Some(self.unchanged(&prepared.view, stack, steps)));
         }
         let changed = steps.iter().filter(|step| step.writes()).filter_map(|step| step.spec.as_deref());
@@ -113,7 +113,7 @@ impl JobApi {
             namespace: stack.namespace.to_string(),
             stack: stack.name.to_string(),
             basis: Some(prepared.basis),
-            writes: in_order(images.as_ref(), &steps, follow_up.as_ref())?,
+            writes: in_order(images.as_ref(), &steps, follow_up.iter().chain(&stack.restore))?,
             sources,
             restores: stack.restores,
         };
@@ -187,17 +187,17 @@ impl JobApi {
     }
 }
 
-/// The jobs are checked against the platforms of their images, and the follow-up refers to the jobs.
-fn in_order(
+/// The jobs are checked against the platforms of their images, and the `last` commands refer to the jobs.
+fn in_order<'a>(
     images: Option<&Command>,
     steps: &[Step],
-    follow_up: Option<&Command>,
+    last: impl Iterator<Item = &'a Command>,
 ) -> Result<Vec<StackWrite>, ApiError> {
     let mut writes = Vec::from_iter(images.map(|command| write_of(command, None)));
     for step in steps {
         writes.extend(step.commands.iter().map(|(_, command)| write_of(command, step.audit.clone())));
     }
-    writes.extend(follow_up.map(|command| write_of(command, None)));
+    writes.extend(last.map(|command| write_of(command, None)));
     let all: Option<Vec<StackWrite>> = writes.into_iter().collect();
     all.ok_or_else(|| ApiError::new(Reason::Internal, "a step of the stack is not a write of a user"))
 }

@@ -8,7 +8,7 @@ use quorate_model::{
     secret::{DataKind, MAX_VALUE_BYTES, check_object},
     stack::STACK_LABEL,
 };
-use quorate_state::secret::DataId;
+use quorate_state::{Command, secret::DataId};
 use quorate_wire::{
     api::{self as pb, namespace, parse_etag},
     status::{ApiError, Reason},
@@ -33,6 +33,10 @@ pub(super) struct Stack {
     pub(super) stopped: BTreeSet<Name>,
     /// The last edit that the caller has seen of each job.
     pub(super) seen: BTreeMap<String, Revision>,
+    /// Whether its data is about to be restored, and so need not exist.
+    pub(super) is_restore: bool,
+    /// The restores that start in the same write.
+    pub(super) restore: Option<Command>,
     /// The rest of the request, with the stack's label added.
     pub(super) rest: pb::StackSpec,
 }
@@ -77,6 +81,8 @@ impl Stack {
             restores: 0,
             stopped: BTreeSet::new(),
             seen,
+            is_restore: false,
+            restore: None,
             rest,
         };
         let mut errors = Errors::default();

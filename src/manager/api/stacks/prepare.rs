@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
 use quorate_model::JobSpec;
+use quorate_orchestrator::volumes::standby;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Command, State,
@@ -38,7 +39,7 @@ pub(super) struct Prepared {
     pub(super) images: ImageOperation,
     /// The warnings of each job.
     warnings: BTreeMap<String, Vec<String>>,
-    survey: Survey,
+    pub(super) survey: Survey,
     /// The steps of a stack in which no object changes. They need not be worked out a second time.
     unchanged: Option<Vec<Step>>,
 }
@@ -50,6 +51,8 @@ pub(super) struct Writes {
     pub(super) follow_up: Option<Command>,
     /// Whether anything is written, be it only a revision.
     pub(super) is_needed: bool,
+    /// The state after the steps.
+    pub(super) after: State,
 }
 
 impl Prepared {
@@ -72,6 +75,7 @@ impl Prepared {
             change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
         }
         name_renewed_volumes(&after, stack, &mut steps);
+        warn_of_void_standby(&after, stack, &mut steps);
         let follow_up = if after.has_stacks() { follow_up(&self.view, &after, stack)? } else { None };
         let lacks_revision = || {
             after.has_stacks()
@@ -79,7 +83,7 @@ impl Prepared {
                 && !quorate_state::stack::is_recorded(&after, &stack.namespace, stack.name.as_str())
         };
         let is_needed = steps.iter().any(Step::writes) || follow_up.is_some() || lacks_revision();
-        Ok(Writes { steps, follow_up, is_needed })
+        Ok(Writes { steps, follow_up, is_needed, after })
     }
 }
 
@@ -91,6 +95,12 @@ fn name_renewed_volumes(after: &State, stack: &Stack, steps: &mut [Step]) {
     for volume in anonymous_volumes::of_jobs(after, &stack.namespace, &stack.name, &renewed) {
         step.change.warnings.push(format!("renewing anonymous volumes deletes volume {volume}"));
     }
+}
+
+/// Jobs can share a standby copy, so the first job reports all.
+fn warn_of_void_standby(after: &State, stack: &Stack, steps: &mut [Step]) {
+    let Some(step) = steps.iter_mut().find(|step| step.spec.is_some()) else { return };
+    step.change.warnings.extend(standby::warnings::of_stack(after, &stack.namespace, stack.name.as_str()));
 }
 
 fn follow_up(before: &State, after: &State, stack: &Stack) -> Result<Option<Command>, ApiError> {

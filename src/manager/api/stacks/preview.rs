@@ -15,7 +15,8 @@ impl JobApi {
         &self,
         request: pb::PlanStackRequest,
     ) -> Result<pb::PlanStackResponse, ApiError> {
-        let stack = Stack::accept(request.spec, &Default::default())?;
+        let stack =
+            Stack { is_restore: request.for_restore, ..Stack::accept(request.spec, &Default::default())? };
         let view = self.core.view(request.read.as_ref()).await?;
         self.preview(stack, view).await
     }

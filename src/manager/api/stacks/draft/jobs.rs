@@ -48,6 +48,7 @@ impl Draft<'_> {
             let step = self.try_kept(name);
             self.record(&format!("keepJobs[{index}]"), step, &mut errors);
         }
+        survey::warn_of_gaps(&self.state, &mut self.steps);
         errors.into_result(stack)
     }
 
@@ -181,7 +182,7 @@ impl Draft<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<(), ApiError> {
         self.survey.check_room(&before, spec).map_err(invalid)?;
-        for locate in self.survey.locate(&before, spec, warnings) {
+        for locate in self.survey.locate(&before, spec, self.stack.is_restore, warnings).map_err(invalid)? {
             let mut step = Step::new("location", &locate.location, StackAction::Create);
             step.hash = pb::fingerprint("ApplyStack", &locate.location);
             step.bytes = locate.encoded_len();

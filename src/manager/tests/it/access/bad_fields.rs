@@ -20,7 +20,7 @@ fn good(method: &str, field: &str) -> Option<Value> {
     Some(match field {
         "name" | "job" => json!("web"),
         "id" => json!("0123456789abcdef"),
-        "spec" if method.ends_with("Stack") => json!({"name": "web"}),
+        "spec" if method.ends_with("Stack") && method != "RestoreStack" => json!({"name": "web"}),
         "stack" if method == "PlanStackRemoval" => json!("web"),
         "replicas" if method == "ScaleStack" => json!({"web": 1}),
         "value" => json!("eA=="),
@@ -91,6 +91,8 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         // An operation on a stack that does not exist has nothing to do.
         ("StopStack" | "RestartStack" | "KillStack" | "PauseStack" | "UnpauseStack", "name")
         | ("RemoveStack" | "RemoveStackServices", "name") => required,
+        ("RestoreStack", "choice") => vec![(json!({"cluster": long}), InvalidArgument)],
+        ("RestoreStack" | "ListStackBackups", "spec") => vec![(json!({"name": "other"}), InvalidArgument)],
         ("KillStack", "signal") => malformed,
         ("ScaleStack", "replicas") => vec![(json!({}), InvalidArgument), (json!({"gone": 1}), NotFound)],
         (_, "wait") => all(&["-1s"], InvalidArgument),

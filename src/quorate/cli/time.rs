@@ -9,7 +9,8 @@ const MIN_UNIX_SECONDS: u64 = 100_000_000;
 /// Parses an age, a date or time in UTC, an RFC 3339 time, or a Unix time.
 pub(crate) fn time_arg(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
-    let ago = parse_duration(text).ok().map(|age| Clock::system().now().saturating_sub(age));
+    let age = text.strip_suffix(" ago").unwrap_or(text);
+    let ago = parse_duration(age).ok().map(|age| Clock::system().now().saturating_sub(age));
     ago.or_else(|| unix_time(text))
         .or_else(|| calendar_time(text))
         .ok_or_else(|| "expected 2h, 2026-01-31, 2026-01-31T08:00:00Z or a Unix time".to_owned())
@@ -35,7 +36,7 @@ mod tests {
             assert_eq!(time_arg(text), Ok(Timestamp::from_millis(86_400_000)), "{text}");
         }
         assert_eq!(time_arg("1800000000.25"), Ok(Timestamp::from_millis(1_800_000_000_250)));
-        assert!(time_arg("2h").unwrap() < time_arg("1h").unwrap());
+        assert!(time_arg("2h ago").unwrap() < time_arg("1h").unwrap());
         for text in ["", "yesterday", "2026-02-30", "5", "-1", "inf", "NaN"] {
             assert!(time_arg(text).is_err(), "{text}");
         }

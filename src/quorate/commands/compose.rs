@@ -1,6 +1,7 @@
 //! `compose`
 
 mod attach;
+mod backup;
 mod build;
 mod config;
 mod containers;
@@ -32,12 +33,14 @@ pub(super) mod project;
 mod pull;
 mod pulled;
 mod released;
+mod restore;
 mod rollback;
 mod run;
 mod selection;
 mod shutdown;
 mod stats;
 mod top;
+mod transfers;
 pub(super) mod up;
 mod version;
 mod volume_list;
@@ -76,6 +79,12 @@ enum ComposeCommand {
     History(history::HistoryArgs),
     /// Restore an earlier revision of a stack, but not its data
     Rollback(rollback::RollbackArgs),
+    /// Back up the volumes and paths of a stack
+    Backup(backup::BackupArgs),
+    /// List the backups of a stack
+    Backups(backup::BackupsArgs),
+    /// Restore the data of a stack, and deploy the stack if it is gone
+    Restore(restore::RestoreArgs),
     /// List the services of a stack
     Ps(list::PsArgs),
     /// Show the logs of a stack
@@ -135,6 +144,18 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
         ComposeCommand::Rollback(mut args) => {
             args.change.inherit(outer, dry_run);
             with_client(global, args, rollback::run)
+        }
+        ComposeCommand::Backup(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, backup::start)
+        }
+        ComposeCommand::Backups(mut args) => {
+            args.project = outer.merge(args.project);
+            with_client(global, args, backup::list)
+        }
+        ComposeCommand::Restore(mut args) => {
+            args.change.inherit(outer, dry_run);
+            with_client(global, args, restore::run)
         }
         ComposeCommand::Cp(mut args) => {
             args.change.inherit(outer, dry_run);

@@ -1,5 +1,6 @@
 //! Stacks: their plans, services and addresses.
 
+pub(crate) mod backup;
 pub(crate) mod container;
 pub(crate) mod contents;
 pub(crate) mod event;
@@ -150,8 +151,10 @@ pub(crate) fn published(service: &Service, gateway: GatewayPorts) -> Vec<String>
 }
 
 pub(crate) fn volume_location(volume: &Volume) -> String {
-    let Volume { name, node, path, .. } = volume;
+    let Volume { name, node, path, location, .. } = volume;
     printable(&match (node.as_str(), path.as_str()) {
+        ("", _) if !location.is_empty() => location.clone(),
+        _ if !location.is_empty() => format!("{location} on {node}"),
         ("", _) => format!("volume {name}"),
         (_, "") => format!("volume {name} on {node}"),
         _ => format!("volume {name} on {node} at {path}"),

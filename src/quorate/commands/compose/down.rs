@@ -121,6 +121,9 @@ fn describe(stack: &Stack, outcome: &str, operation: &StackOperation) -> String 
     lines.extend(operation.removed.iter().map(removed_line));
     lines.extend(operation.kept_volumes.iter().filter_map(|kept| {
         let volume = kept.volume.as_ref()?;
+        if !volume.location.is_empty() {
+            return Some(format!("kept {}, which Quorate never deletes", volume_location(volume)));
+        }
         let flags = match kept.directory {
             true if is_known_directory(volume) => "--directories",
             true => "--volumes with --directories",

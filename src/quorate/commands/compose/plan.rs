@@ -52,7 +52,8 @@ pub(super) fn check_size(project: &Project) -> Result<(), Failure> {
 /// The checks that the stack request does not cover.
 pub(super) async fn check(context: &Context, project: &Project) -> Result<(), Failure> {
     let mut problems = Vec::new();
-    for volume in project.volumes.iter().filter(|volume| volume.external) {
+    let external = project.volumes.iter().filter(|volume| volume.external);
+    for volume in external.filter(|volume| !quorate_stack::is_surveyed(project, &volume.name)) {
         if !external_volume_exists(context, project, &volume.name).await? {
             problems.push(quorate_stack::missing_volume(volume));
         }
@@ -103,8 +104,9 @@ pub(super) async fn request(
     context: &Context,
     project: &Project,
     spec: StackSpec,
+    for_restore: bool,
 ) -> Result<PlanStackResponse, Failure> {
-    let request = api::PlanStackRequest { spec: Some(spec), read: context.read() };
+    let request = api::PlanStackRequest { spec: Some(spec), read: context.read(), for_restore };
     context.client.plan_stack(request).await.map_err(|error| refused(project, error))
 }
 

@@ -111,11 +111,11 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         skip_pull_jobs: skip_pull_jobs.clone(),
         ..plan::stack_spec(&project)
     };
-    let mut plan = plan::request(context, &project, spec(&recreate)).await?;
+    let mut plan = plan::request(context, &project, spec(&recreate), args.is_for_restore).await?;
     let due = one_shots_due(&project, &plan);
     if !due.is_empty() && !args.no_start {
         recreate.extend(due);
-        plan = plan::request(context, &project, spec(&recreate)).await?;
+        plan = plan::request(context, &project, spec(&recreate), args.is_for_restore).await?;
     }
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan })
 }
@@ -169,7 +169,7 @@ fn pulled_jobs(
 async fn capabilities(context: &Context, project: &Project) -> Result<Vec<String>, Failure> {
     let Stack { namespace, name } = Stack::of(project);
     let empty = StackSpec { namespace, name, ..StackSpec::default() };
-    Ok(plan::request(context, project, empty).await?.capabilities)
+    Ok(plan::request(context, project, empty, false).await?.capabilities)
 }
 
 /// What the conversion must know about the cluster.

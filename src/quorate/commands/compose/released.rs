@@ -27,7 +27,11 @@ pub(super) async fn keep(
 /// `None` if the cluster refuses the stack's objects.
 async fn changes(context: &Context, spec: StackSpec) -> Result<Option<Vec<StackChange>>, Failure> {
     let is_refusal = |error: &ClientError| error.api().is_some_and(|api| !api.violations.0.is_empty());
-    match context.client.plan_stack(PlanStackRequest { spec: Some(spec), read: context.read() }).await {
+    match context
+        .client
+        .plan_stack(PlanStackRequest { spec: Some(spec), read: context.read(), for_restore: false })
+        .await
+    {
         Ok(plan) => Ok(Some(plan.changes)),
         Err(error) if is_refusal(&error) => Ok(None),
         Err(error) => Err(error.into()),

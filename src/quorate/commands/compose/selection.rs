@@ -109,7 +109,7 @@ impl Selection {
 }
 
 /// As for Docker Compose, `-p` without `-f` means that no file is read.
-fn has_file(project: &ProjectArgs) -> bool {
+pub(super) fn has_file(project: &ProjectArgs) -> bool {
     project.project_name.is_none() || !project.files.is_empty()
 }
 

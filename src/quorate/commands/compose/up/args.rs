@@ -108,6 +108,9 @@ pub(crate) struct UpArgs {
     /// Whether deployed dependencies are left as they are, so that their tags need no lookup.
     #[arg(skip)]
     pub(crate) is_for_run: bool,
+    /// Whether the data of the stack is about to be restored, and so need not exist.
+    #[arg(skip)]
+    pub(crate) is_for_restore: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

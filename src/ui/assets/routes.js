@@ -13,7 +13,7 @@ import { stackPage, stacksPage } from "./pages/stacks.js";
 import { submitPage } from "./pages/submit.js";
 import { taskPage, tasksPage } from "./pages/tasks.js";
 import { topologyPage } from "./pages/topology.js";
-import { volumesPage } from "./pages/volumes.js";
+import { volumePage, volumesPage } from "./pages/volumes.js";
 
 /** The navigation. `g` followed by `key` opens a section. @type {{path: string, title: string, key: string, list: () => Child, item?: (...parts: string[]) => Child}[]} */
 export const SECTIONS = [
@@ -24,7 +24,7 @@ export const SECTIONS = [
   { path: "tasks", title: "Tasks", key: "t", list: tasksPage, item: taskPage },
   { path: "nodes", title: "Nodes", key: "n", list: nodesPage, item: nodePage },
   { path: "services", title: "Services", key: "r", list: servicesPage },
-  { path: "volumes", title: "Volumes", key: "v", list: volumesPage },
+  { path: "volumes", title: "Volumes", key: "v", list: volumesPage, item: volumePage },
   { path: "secrets", title: "Secrets", key: "c", list: secretsPage },
   { path: "quotas", title: "Quotas", key: "q", list: quotasPage, item: quotaPage },
   { path: "audit", title: "Audit", key: "a", list: auditPage },

@@ -261,6 +261,7 @@ interface Service extends Named {
   routes?: Route[];
 }
 interface Volume extends Named {
+  location?: string;
   labels?: Record<string, string>;
   state: string;
   sizeBytes?: string;
@@ -275,7 +276,37 @@ interface Volume extends Named {
   standby?: { node?: string; copyTime?: string; message?: string };
   transfer?: VolumeTransfer;
 }
+interface VolumeBackup {
+  id: string;
+  time: string;
+  volumes?: string[];
+  cluster?: string;
+  ofOtherCluster?: boolean;
+  ofEarlierVolume?: boolean;
+  unverified?: boolean;
+  emptyVolumes?: string[];
+}
+interface StackBackup {
+  backup: VolumeBackup;
+  data?: string[];
+}
+interface OmittedData {
+  name: string;
+  reason: string;
+  failed?: boolean;
+}
+/** What a backup or a restore has started. */
+interface Started {
+  transfers?: VolumeTransfer[];
+  omitted?: OmittedData[];
+  paths?: Record<string, string>;
+}
 interface VolumeTransfer {
+  namespace: string;
+  id: string;
+  volumes?: { name: string }[];
+  pauseMs?: string;
+  warnings?: string[];
   kind: string;
   phase: string;
   node?: string;
@@ -382,10 +413,13 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   };
   "SecretService/ListSecrets": { secrets?: DataObject[] };
   "StackService/ApplyStack": { changes?: StackChange[]; warnings?: string[] };
+  "StackService/BackupStack": Started;
   "StackService/GetStack": { stack: Stack };
   "StackService/GetStackOperation": { operation: StackOperation };
+  "StackService/ListStackBackups": { backups?: StackBackup[] };
   "StackService/ListStackRevisions": { revisions?: StackRevision[] };
   "StackService/ListStacks": { stacks?: Stack[] };
+  "StackService/RestoreStack": Started & { restores?: { source: StackBackup; node: string; warnings?: string[] }[] };
   "StackService/RollbackStack": { changes?: StackChange[]; warnings?: string[]; restored: number };
   "StackService/PlanStackRemoval": {
     waves?: { jobs: string[] }[];
@@ -402,7 +436,12 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   };
   "TaskService/RestartTask": object;
   "TaskService/StopTask": object;
+  "VolumeService/BackupVolume": { transfer: VolumeTransfer };
+  "VolumeService/GetVolume": { volume: Volume };
+  "VolumeService/ListVolumeBackups": { backups?: VolumeBackup[] };
+  "VolumeService/ListVolumeTransfers": { transfers?: VolumeTransfer[] };
   "VolumeService/ListVolumes": { volumes?: Volume[] };
+  "VolumeService/RestoreVolume": { transfer: VolumeTransfer };
   "WatchService/Watch": { revision?: string; changes?: Change[]; partial?: boolean; bookmark?: boolean };
 }
 type Method = keyof Responses;

@@ -11,7 +11,7 @@ import { h } from "../lib/dom.js";
 import { shortName, word } from "../lib/format.js";
 
 /** @param {Named} stack @param {...string} args */
-const compose = ({ namespace, name }, ...args) => ["compose", "-p", name, "-n", namespace, ...args];
+export const compose = ({ namespace, name }, ...args) => ["compose", "-p", name, "-n", namespace, ...args];
 
 /** @param {string} message */
 const refusal = (message) => new ApiError({ code: "invalid_argument", message });

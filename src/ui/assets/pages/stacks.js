@@ -1,5 +1,6 @@
 // Stacks: the jobs that share a `stack` name, as those of a Compose project do.
 
+import { stackBackups } from "../actions/backups.js";
 import { rollBack, stackActions } from "../actions/stack.js";
 import { ago, badge, bind, card, cli, heading, select } from "../components/basics.js";
 import { submitLink } from "../components/jobs.js";
@@ -116,6 +117,7 @@ export function stackPage(namespace, name) {
       mergedLogs(stack, jobs),
       historyCard(stack),
       Boolean(volumes.data?.length) && volumeTable(volumes),
+      stackBackups(stack),
       services,
     ];
   });

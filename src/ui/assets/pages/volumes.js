@@ -1,13 +1,24 @@
-import { ago, badge, cli, heading, jobLinks, muted, nodeLink } from "../components/basics.js";
-import { empty } from "../components/states.js";
+import { volumeBackups } from "../actions/backups.js";
+import { ago, badge, cli, facts, heading, href, jobLinks, muted, nodeLink } from "../components/basics.js";
+import { empty, loaded, notFound } from "../components/states.js";
 import { listing } from "../components/table.js";
-import { list } from "../data/api.js";
+import { STALE, list, query } from "../data/api.js";
 import { namespace } from "../data/session.js";
+import { progress } from "../data/transfers.js";
 import { h } from "../lib/dom.js";
 import { bytes, fullName, shortName, word } from "../lib/format.js";
 
 /** @type {Record<string, Tone>} */
 const TONES = { ready: "good", creating: "busy", failed: "bad", unavailable: "bad" };
+
+/** @param {Volume} volume */
+const condition = ({ state }) => ({ word: word(state), tone: TONES[word(state)] ?? "idle" });
+
+/** A path is known by itself, and not by the name of its record. @param {Volume} volume */
+const title = (volume) => (volume.location && !volume.copy ? volume.location : shortName(volume));
+
+/** @param {Volume} volume */
+const volumeLink = (volume) => h("a.name", { href: href("volumes", volume.namespace, volume.name) }, title(volume));
 
 /** @param {Volume} volume */
 function users({ namespace, jobs, copy }) {
@@ -29,15 +40,6 @@ function standbyCopy({ standby }) {
   return [nodeLink(standby.node), " ", ago(standby.copyTime)];
 }
 
-/** @param {VolumeTransfer} transfer */
-function progress({ kind, phase, node, message, copiedBytes, totalBytes }) {
-  const title = word(kind, 3) + (node ? ` to ${node}` : "");
-  const copied = Number(copiedBytes ?? 0);
-  const total = Number(totalBytes ?? 0);
-  const amount = total >= copied ? `${bytes(copied)} of ${bytes(total)}` : bytes(copied);
-  return `${title}: ${message ?? word(phase, 3)}${copied ? `, ${amount}` : ""}`;
-}
-
 /** The most urgent thing to say. @param {Volume} volume */
 const note = ({ message, transfer, backup, standby }) =>
   message ?? (transfer && progress(transfer)) ?? backup?.error ?? backup?.retentionError ?? standby?.message;
@@ -50,15 +52,32 @@ export const volumesPage = () => [
   volumeTable(listVolumes({ namespace: namespace() })),
 ];
 
+/** @param {string} namespace @param {string} name */
+export function volumePage(namespace, name) {
+  const response = query("VolumeService/GetVolume", { namespace, name, ...STALE });
+  if (response.error?.code === "not_found") return notFound(`Volume ${name}`);
+  return loaded(response, ({ volume }) => [
+    heading(title(volume), { about: `Volume in namespace ${namespace}`, status: condition(volume) }),
+    facts({
+      Node: nodeLink(volume.node),
+      "Used by": users(volume),
+      "Last backup": lastBackup(volume),
+      Standby: standbyCopy(volume),
+      Note: note(volume),
+    }),
+    !volume.copy && volumeBackups(volume),
+  ]);
+}
+
 /** @param {Loadable<Volume[]>} volumes */
 export const volumeTable = (volumes) =>
   listing("Volumes", volumes, {
     key: fullName,
-    search: (volume) => [word(volume.state), volume.node, volume.jobs],
+    search: (volume) => [word(volume.state), volume.location, volume.node, volume.jobs],
     none: empty("No volumes", "A volume keeps data when its tasks are replaced.", cli("volume", "create", "data")),
     columns: [
-      ["Volume", (volume) => h("span.name", {}, shortName(volume)), shortName],
-      ["State", ({ state }) => badge({ word: word(state), tone: TONES[word(state)] ?? "idle" }), ({ state }) => state],
+      ["Volume", volumeLink, title],
+      ["State", (volume) => badge(condition(volume)), ({ state }) => state],
       [
         "Size",
         ({ sizeBytes }) => (sizeBytes ? bytes(Number(sizeBytes)) : muted("unlimited")),

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds test images from Debian's packages: images.sh [--force] [busybox|web|redis|postgres|nginx]…
+# Builds test images from Debian's packages: images.sh [--force] [busybox|web|redis|postgres|sqlite|nginx]…
 # Each is named quorate-test/NAME:1 and includes busybox, the default. Needs a running engine. An image that was built
 # from the current scripts is kept, unless --force is given.
 set -euo pipefail
@@ -75,6 +75,12 @@ add_postgres() {
     settings=("ENV PATH=$home/bin:/usr/bin:/bin PGUSER=postgres PGDATA=/var/lib/postgresql/data/pgdata" 'CMD ["start-postgres"]')
 }
 
+add_sqlite() {
+    [[ -x /usr/bin/sqlite3 ]] || apt_install sqlite3
+    copy /usr/bin/sqlite3
+    settings=('ENV PATH=/usr/bin:/bin' 'CMD ["sqlite3"]')
+}
+
 add_nginx() {
     need_balancers
     copy /usr/sbin/nginx
@@ -90,7 +96,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 sources=$(cat "$ROOT"/chaos/images.sh "$ROOT"/chaos/images/*.* | cksum)
 for name in "${@:-busybox}"; do
-    declare -F "add_$name" >/dev/null || fail "unknown image '$name'; use busybox, web, redis, postgres or nginx"
+    declare -F "add_$name" >/dev/null || fail "unknown image '$name'; use busybox, web, redis, postgres, sqlite or nginx"
     image=quorate-test/$name:1
     if [[ -z $force ]] && built=$(docker image inspect --format '{{.Comment}}' "$image" 2>/dev/null); then
         [[ $name != busybox && $built != "$sources" ]] || continue

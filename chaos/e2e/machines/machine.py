@@ -142,6 +142,12 @@ class Machine:
     def reboot(self) -> None:
         self.await_boot(self.begin_reboot())
 
+    def power_off(self) -> None:
+        """Asks systemd to shut down, and waits until it has."""
+        self.attempt("systemctl poweroff")
+        self.disconnect()
+        until(f"{self.name} has powered off", lambda: not self.processes(), self.boot_seconds)
+
     def start(self, binds: Sequence[Path] = ()) -> None:
         options = [f"--bind-ro={path}" for path in binds]
         command = ["unshare", "--mount", str(HERE / "boot.sh"), str(self.directory), self.namespace, self.name]

@@ -83,23 +83,35 @@ def check_access() -> str:
     return "access: reading data needs its own permission, and everything is audited"
 
 
+def backup_ids() -> set[str]:
+    return {backup["id"] for backup in document("volume", "backups", VOLUME)["backups"]}
+
+
+def add_old_backup() -> str:
+    """Adds a backup of two days ago to the volume's series, because retention spares the last 24 hours."""
+    newest = inspect()["backup"]["backupId"]
+    [tags] = [one["tags"] for one in target.snapshots("quorate") if one["id"].startswith(newest)]
+    moment = time.strftime("%F %T", time.localtime(time.time() - 48 * 3600))
+    before = backup_ids()
+    restic("backup", "--time", moment, "--tag", ",".join(tags), database.COMPOSE_FILE)
+    [added] = backup_ids() - before
+    return added
+
+
 def check_schedule() -> str:
-    began = time.time()
     quorate("volume", "backup", VOLUME)
+    recent = backup_ids()
+    old = add_old_backup()
     quorate("volume", "policy", "set", "--schedule", "* * * * *", "--cluster-state")
     manual = inspect()["backup"]["backupId"]
     until("a scheduled backup", lambda: inspect()["backup"]["backupId"] != manual)
-
-    def is_retained() -> bool:
-        backups = document("volume", "backups", VOLUME)["backups"]
-        return all(seconds(backup["time"]) > began for backup in backups)
-
-    until("the oldest backup to be removed", is_retained, interval=1)
+    until("the old backup to be removed", lambda: old not in backup_ids(), interval=1)
+    expect_equal("the removed backups of today", recent - backup_ids(), set())
     until("a backup of the cluster state", lambda: target.snapshots("cluster-state"), interval=1)
     metrics = run("on", leader(), "curl", "--silent", "--fail", "http://127.0.0.1:7480/metrics")
     series = f'quorate_volume_backup_age_seconds{{namespace="default",volume="{VOLUME}"}}'
     expect(series in metrics, f"the leader lacks the metric {series}")
-    return "schedule: backups of the volume and the cluster state are made, and old ones removed"
+    return "schedule: backups of the volume and the cluster state are made, and only old ones removed"
 
 
 def start_node(host: str, *words: str) -> None:

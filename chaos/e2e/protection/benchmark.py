@@ -1,4 +1,4 @@
-"""Times backups beside restic and moves beside rsync, on a PostgreSQL database, and watches the agents' memory."""
+"""Times backups beside restic and moves beside rsync, measures the pauses of a task, and watches the agents' memory."""
 
 import argparse
 import json
@@ -16,9 +16,9 @@ from e2e.harness.cli import cli, leader, quorate
 from e2e.harness.commands import run_command
 from e2e.protection import database, target
 from e2e.protection.database import VOLUME, WORKERS, inspect, other_worker, writing
+from e2e.protection.pauses import LONG, measure_pauses
 from e2e.protection.target import BUCKET, SECRET_FLAGS, restic
 
-LONG = 1800
 OURS = f"{BUCKET}/quorate"
 THEIRS = f"{BUCKET}/restic"
 SSH_PORT = 2222
@@ -141,9 +141,9 @@ def measure_memory(files: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="chaos/drill.sh volume-bench", description=__doc__)
-    parser.add_argument("--mebibytes", type=int, default=2048, help="the size of the database")
+    parser.add_argument("--mebibytes", type=int, default=2048, help="the size of the database, and of the large file")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--parts", default="backups,moves,memory")
+    parser.add_argument("--parts", default="backups,moves,pauses,memory")
     options = parser.parse_args()
     parts = options.parts.split(",")
 
@@ -161,6 +161,8 @@ def main() -> None:
         measure_backups(options.rounds)
     if "moves" in parts:
         measure_moves(options.rounds)
+    if "pauses" in parts:
+        measure_pauses(options.mebibytes, options.rounds)
     if "memory" in parts:
         measure_memory(100_000)
         measure_memory(1_000_000)

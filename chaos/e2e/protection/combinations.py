@@ -41,15 +41,18 @@ def check_constraints() -> str:
 
 
 def check_recreated_volume() -> str:
+    shell("pinned", "echo earlier | tee /data/note")
+    quorate("volume", "backup", "pinned")
     quorate("stop", "pinned", "--purge", "--yes")
     quorate("volume", "rm", "pinned", "--yes")
     quorate("run", keeper("pinned", "n1"))
     quorate("volume", "backup", "pinned")
     backups = document("volume", "backups", "pinned")["backups"]
-    expect_equal("the marks", [backup.get("ofEarlierVolume", False) for backup in backups], [True, False])
+    expect_equal("the marks", [backup.get("ofEarlierVolume", False) for backup in backups], [True, True, False])
     restore = run_command([*cli(), "volume", "restore", "pinned", "--yes"], 60).checked()
-    expect(restore.warns(backups[0]["id"][:8]), f"the earlier backup is not named:\n{restore.output}")
-    return "a restore names the backups of a deleted volume with the same name"
+    expect(restore.warns(backups[-1]["id"][:8]), f"the skipped backup is not named:\n{restore.output}")
+    expect_equal("the restored note", shell("pinned", "cat /data/note"), "earlier\n")
+    return "a restore prefers the data of a deleted volume to the emptiness of its successor, and says so"
 
 
 def check_override_permission() -> str:

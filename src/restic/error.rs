@@ -2,6 +2,15 @@
 
 use std::fmt;
 
+const FULL: &[&str] =
+    &["no space left", "quota exceeded", "storage backend has reached", "insufficient storage"];
+const DENIED: &[&str] = &["access denied", "access key", "signature", "forbidden", "token has expired"];
+const READ_ONLY: &[&str] = &["read-only file system", "permission denied", "operation not permitted"];
+const UNREACHABLE: &[&str] =
+    &["connection refused", "no such host", "no route to host", "unreachable", "timeout"];
+const DAMAGED: &[&str] =
+    &["ciphertext", "not found in", "does not exist", "no such file", "invalid data", "damaged"];
+
 /// A failure of restic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
@@ -33,14 +42,14 @@ impl Error {
         let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
         // Old versions ask whether there is a repository after any failure to read its configuration.
         let is_absent = has(&["no such file or directory", "key does not exist", "bucket does not exist"]);
-        if is_absent && has(&["is there a repository"]) {
+        if is_absent && has(&["is there a repository", "stat(<config"]) {
             let message = format!("there is no repository at {target}");
             return Self { kind: ErrorKind::Missing, message };
         }
         if has(&["already locked"]) {
             let message = format!(
                 "another process has locked the repository {target}: try again later; the lock of a lost machine \
-                 expires after half an hour"
+                 outside this cluster expires after half an hour"
             );
             return Self { kind: ErrorKind::Locked, message };
         }
@@ -49,24 +58,14 @@ impl Error {
                 "the password does not open the repository {target}: check its secret, and undo any rotation of it"
             ));
         }
-        let advice = if has(&["no space left", "quota exceeded", "storage backend has reached"]) {
-            "; free some space"
-        } else if has(&["connection refused", "no such host", "no route to host", "unreachable", "timeout"]) {
-            "; check that the node can reach the target"
-        } else if has(&["access denied", "access key", "signature", "forbidden"]) {
-            "; check the credentials"
-        } else if has(&[
-            "ciphertext",
-            "not found in",
-            "does not exist",
-            "no such file",
-            "invalid data",
-            "damaged",
-        ]) {
-            "; the repository may be damaged: run restic check --read-data"
-        } else {
-            ""
-        };
+        let remedies = [
+            (FULL, "; free some space"),
+            (UNREACHABLE, "; check that the node can reach the target"),
+            (DENIED, "; check the credentials"),
+            (READ_ONLY, "; make the target writable"),
+            (DAMAGED, "; the repository may be damaged: run restic check --read-data"),
+        ];
+        let advice = remedies.iter().find(|(words, _)| has(words)).map_or("", |(_, advice)| advice);
         Self::other(format!("restic {command} failed on {target}: {}{advice}", cause(lines)))
     }
 }
@@ -81,7 +80,20 @@ fn cause(lines: &[String]) -> &str {
     let telling =
         || lines.iter().map(|line| line.trim()).filter(|line| !line.is_empty() && !is_summary(line));
     let fatal = telling().find_map(|line| line.strip_prefix("Fatal: "));
-    fatal.or_else(|| telling().next()).unwrap_or("it printed no reason")
+    let line = fatal.or_else(|| telling().next()).unwrap_or("it printed no reason");
+    retried_failure(line).unwrap_or(line)
+}
+
+/// The reason in a line such as `Stat(<config/>) returned error, retrying after 1.2s: REASON`.
+pub(crate) fn retried_failure(line: &str) -> Option<&str> {
+    let (_, rest) = line.split_once("returned error, retrying after ")?;
+    rest.split_once(": ").map(|(_, reason)| reason)
+}
+
+/// Whether the target has responded, and would respond to a retry in the same way.
+pub(crate) fn is_refusal(reason: &str) -> bool {
+    let reason = reason.to_lowercase();
+    [FULL, DENIED, READ_ONLY].concat().iter().any(|words| reason.contains(words))
 }
 
 impl fmt::Display for Error {

@@ -7,6 +7,8 @@ mod error;
 mod listing;
 mod process;
 mod repository;
+mod retention;
+pub mod tags;
 
 pub use error::{Error, ErrorKind};
 pub use listing::Contents;

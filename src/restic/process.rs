@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -11,17 +11,45 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::Error;
+use crate::error::{is_refusal, retried_failure};
 
 /// The first lines of standard error usually have the cause, and the last ones the verdict.
 const KEPT_LINES: usize = 8;
 const MAX_ERROR_LINE_BYTES: u64 = 600;
 /// The listing of snapshots is one line.
 const MAX_LINE_BYTES: u64 = 64 << 20;
+/// restic makes this many attempts within about four seconds.
+const SHORT_ATTEMPTS: usize = 3;
+/// How long a retry may take. The S3 library repeats some requests itself, and silently.
+const SHORT_RETRY: Duration = Duration::from_secs(5);
+
+/// How long restic may retry a request. Left alone, version 0.17 and later go on for 15 minutes, even with a wrong key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// For a few seconds.
+    Short,
+    /// Unless the target refuses it.
+    Long,
+}
 
 /// What a run has left behind.
 pub(crate) struct Ended {
-    pub(crate) status: ExitStatus,
+    /// `None` if it was interrupted.
+    pub(crate) code: Option<i32>,
     pub(crate) errors: Vec<String>,
+}
+
+impl Ended {
+    pub(crate) fn succeeded(&self) -> bool {
+        self.code == Some(0)
+    }
+}
+
+/// Why a run is interrupted.
+enum Stop {
+    Failed(Error),
+    /// The line with which restic announced a retry that is not worth waiting for.
+    Retrying(String),
 }
 
 /// Unlike a kill, an interrupt leaves no lock in the repository.
@@ -39,6 +67,7 @@ impl Drop for Interruptible {
 /// Runs a command to its end, while `read` consumes its standard output.
 pub(crate) async fn run(
     mut command: Command,
+    patience: Patience,
     read: impl AsyncFnOnce(BufReader<ChildStdout>) -> Result<(), Error>,
 ) -> Result<Ended, Error> {
     let spawned = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -51,23 +80,50 @@ pub(crate) async fn run(
     let (Some(output), Some(errors)) = (child.0.stdout.take(), child.0.stderr.take()) else {
         return Err(Error::other("restic was started without pipes"));
     };
-    let ((), errors) = tokio::try_join!(read(BufReader::with_capacity(64 << 10, output)), collect(errors))?;
-    Ok(Ended { status: child.0.wait().await.map_err(broken)?, errors })
+    let reading = async { read(BufReader::with_capacity(64 << 10, output)).await.map_err(Stop::Failed) };
+    match tokio::try_join!(reading, collect(errors, patience)) {
+        Ok(((), errors)) => Ok(Ended { code: child.0.wait().await.map_err(broken)?.code(), errors }),
+        Err(Stop::Retrying(line)) => Ok(Ended { code: None, errors: vec![line] }),
+        Err(Stop::Failed(error)) => Err(error),
+    }
 }
 
-async fn collect(errors: impl AsyncRead + Unpin) -> Result<Vec<String>, Error> {
+async fn collect(errors: impl AsyncRead + Unpin, patience: Patience) -> Result<Vec<String>, Stop> {
     let mut errors = BufReader::new(errors);
     let mut kept = VecDeque::new();
+    let mut attempts = 0;
+    let mut awaited_retry = None;
     loop {
         let mut line = Vec::new();
-        if (&mut errors).take(MAX_ERROR_LINE_BYTES).read_until(b'\n', &mut line).await.map_err(broken)? == 0 {
+        let mut limited = (&mut errors).take(MAX_ERROR_LINE_BYTES);
+        let reading = limited.read_until(b'\n', &mut line);
+        let length = match awaited_retry.take() {
+            Some(retry) => {
+                tokio::time::timeout(SHORT_RETRY, reading).await.map_err(|_| Stop::Retrying(retry))?
+            }
+            None => reading.await,
+        };
+        if length.map_err(|error| Stop::Failed(broken(error)))? == 0 {
             return Ok(kept.into());
+        }
+        let line = String::from_utf8_lossy(&line).trim_end().to_owned();
+        if let Some(failure) = retried_failure(&line) {
+            attempts += 1;
+            if is_refusal(failure) || (patience == Patience::Short && attempts >= SHORT_ATTEMPTS) {
+                return Err(Stop::Retrying(line));
+            }
+            awaited_retry = (patience == Patience::Short).then(|| line.clone());
         }
         if kept.len() == 2 * KEPT_LINES {
             kept.remove(KEPT_LINES);
         }
-        kept.push_back(String::from_utf8_lossy(&line).trim_end().to_owned());
+        kept.push_back(line);
     }
+}
+
+/// Appends the whole output to `text`.
+pub(crate) async fn read_all(output: BufReader<ChildStdout>, text: &mut Vec<u8>) -> Result<(), Error> {
+    output.take(MAX_LINE_BYTES).read_to_end(text).await.map(drop).map_err(broken)
 }
 
 /// The next line of the output, if there is one.
@@ -93,4 +149,23 @@ pub(crate) fn stalled(limit: Duration) -> Error {
 
 pub(crate) fn broken(error: io::Error) -> Error {
     Error::other(format!("cannot run restic: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_failure_that_may_pass_is_retried_for_long() {
+        let stops = async |failure: &str, count, patience| {
+            let text =
+                format!("Stat(<config/>) returned error, retrying after 1.2s: {failure}\n").repeat(count);
+            matches!(collect(text.as_bytes(), patience).await, Err(Stop::Retrying(_)))
+        };
+        assert!(stops("The request signature we calculated does not match", 1, Patience::Long).await);
+        assert!(stops("write /mnt/data/1: no space left on device", 1, Patience::Long).await);
+        assert!(!stops("connection refused", 20, Patience::Long).await);
+        assert!(!stops("connection refused", 1, Patience::Short).await);
+        assert!(stops("connection refused", SHORT_ATTEMPTS, Patience::Short).await);
+    }
 }

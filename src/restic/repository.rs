@@ -1,5 +1,8 @@
 //! The commands on a repository.
 
+mod locks;
+mod saving;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -10,20 +13,19 @@ use quorate_base::{Clock, Timestamp};
 use quorate_model::options::RetentionOptions;
 use quorate_model::protection::is_directory;
 use serde::Deserialize;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::io::BufReader;
 use tokio::process::{ChildStdout, Command};
 use tokio::time::timeout;
 
+pub use self::saving::Save;
 use crate::listing::{Checker, Contents};
-use crate::process::{self, broken, discard, line, stalled};
-use crate::{Error, ErrorKind, credentials};
+use crate::process::{self, Patience, broken, discard, line, stalled};
+use crate::{Error, ErrorKind, credentials, retention, tags};
 
-/// How long a target may take to show that it has a repository.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a backup may take to print anything, before the target is checked.
-const SILENT_START: Duration = Duration::from_secs(5);
-/// How long a backup or a verification may make no progress. At the lowest rate, a pack file takes 17 minutes.
-const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How long a command may take that transfers next to nothing.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Bounds a command line.
+const MAX_IDS_PER_RUN: usize = 1000;
 /// What restic may take from the node's environment. The rest could point it at other credentials.
 const INHERITED: [&str; 10] = [
     "PATH",
@@ -37,10 +39,6 @@ const INHERITED: [&str; 10] = [
     "https_proxy",
     "no_proxy",
 ];
-/// The host of every snapshot. Volumes move between nodes.
-const HOST: &str = "quorate";
-/// The status of a backup that has saved a snapshot without some of its files.
-const INCOMPLETE: i32 = 3;
 
 /// How to reach a repository.
 #[derive(Clone, Copy)]
@@ -66,18 +64,6 @@ pub struct Repository {
     clock: Clock,
 }
 
-/// What a snapshot is made of.
-pub struct Save<'a> {
-    /// A directory that nothing changes meanwhile.
-    pub directory: &'a Path,
-    /// The entries of it that become the top of the snapshot.
-    pub names: &'a [String],
-    /// None may contain a comma.
-    pub tags: &'a [String],
-    /// A locked file that restic keeps open. The lock then lasts as long as restic does, even if the caller dies.
-    pub lock: Option<&'a File>,
-}
-
 /// A snapshot in a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
@@ -87,16 +73,6 @@ pub struct Snapshot {
     pub time: Timestamp,
     /// Its tags.
     pub tags: Vec<String>,
-}
-
-/// A line of `restic backup --json`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct BackupLine {
-    bytes_done: u64,
-    files_done: u64,
-    total_bytes: u64,
-    snapshot_id: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -117,6 +93,8 @@ impl Repository {
             ("RESTIC_REPOSITORY", access.target.to_owned()),
             ("RESTIC_PASSWORD", credentials::password(access.password)?),
             ("RESTIC_PROGRESS_FPS", "1".to_owned()),
+            // `--time` is read in the local zone.
+            ("TZ", "UTC".to_owned()),
         ];
         if !is_directory(access.target) {
             variables.extend(credentials::variables(access.credentials)?);
@@ -150,128 +128,82 @@ impl Repository {
         command: Command,
         read: impl AsyncFnOnce(BufReader<ChildStdout>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let name = command.as_std().get_args().next().unwrap_or_default().to_string_lossy().into_owned();
-        let ended = process::run(command, read).await?;
-        if ended.status.success() {
-            Ok(())
-        } else {
-            Err(Error::of_output(&name, &self.target, &ended.errors))
-        }
+        self.run_with(command, Patience::Long, read).await
     }
 
-    /// Checks that the repository can be read, and creates it if it is missing and `may_create` is set.
+    /// Runs a command that should end within seconds.
+    async fn probe(
+        &self,
+        command: Command,
+        read: impl AsyncFnOnce(BufReader<ChildStdout>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let running = self.run_with(command, Patience::Short, read);
+        timeout(PROBE_TIMEOUT, running).await.unwrap_or_else(|_| Err(stalled(PROBE_TIMEOUT)))
+    }
+
+    async fn run_with(
+        &self,
+        command: Command,
+        patience: Patience,
+        read: impl AsyncFnOnce(BufReader<ChildStdout>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let name = command.as_std().get_args().next().unwrap_or_default().to_string_lossy().into_owned();
+        let ended = process::run(command, patience, read).await?;
+        if ended.succeeded() { Ok(()) } else { Err(Error::of_output(&name, &self.target, &ended.errors)) }
+    }
+
+    /// All that a short command prints.
+    async fn output(&self, command: Command) -> Result<Vec<u8>, Error> {
+        let mut text = Vec::new();
+        self.probe(command, async |output| process::read_all(output, &mut text).await).await?;
+        Ok(text)
+    }
+
+    /// Checks that the repository can be read. Writes nothing.
     ///
     /// # Errors
     /// The target cannot be reached, the password is wrong, or there is no repository.
-    pub async fn open(&self, may_create: bool) -> Result<(), Error> {
-        let opening = async {
-            let mut command = self.command("cat", false);
-            command.args(["--no-lock", "config"]);
-            match self.run(command, discard).await {
-                Err(error) if error.kind == ErrorKind::Missing && may_create => {
-                    self.run(self.command("init", false), discard).await
-                }
-                result => result,
-            }
-        };
-        timeout(OPEN_TIMEOUT, opening).await.unwrap_or_else(|_| Err(stalled(OPEN_TIMEOUT)))
+    pub async fn open(&self) -> Result<(), Error> {
+        let mut command = self.command("cat", false);
+        command.args(["--no-lock", "config"]);
+        self.probe(command, discard).await
     }
 
-    /// Removes the locks of processes that have died. Those of other machines count as such after half an hour.
-    async fn unlock(&self) -> Result<(), Error> {
-        self.run(self.command("unlock", false), discard).await
-    }
-
-    /// Makes a snapshot, and returns its ID. `progress` gets the bytes that are done, and their total.
+    /// Checks that a backup could begin, and creates the repository if it is missing and `may_create` is set.
     ///
     /// # Errors
-    /// No complete snapshot was made.
-    pub async fn save(&self, save: &Save<'_>, progress: &(dyn Fn(u64, u64) + Sync)) -> Result<String, Error> {
-        match self.save_once(save, progress).await {
-            Err(error) if error.kind == ErrorKind::Locked => self.unlock().await?,
-            result => return result,
-        }
-        self.save_once(save, progress).await
-    }
-
-    async fn save_once(
-        &self,
-        save: &Save<'_>,
-        progress: &(dyn Fn(u64, u64) + Sync),
-    ) -> Result<String, Error> {
-        let mut command = self.command("backup", true);
-        command.current_dir(save.directory).args(["--json", "--host", HOST, "--tag", &save.tags.join(",")]);
-        command.arg("--").args(save.names);
-        hold(&mut command, save.lock)?;
-        let mut id = None;
-        let follow = async |mut output: BufReader<ChildStdout>| {
-            // restic is silent while it loads a large index, but also while it retries a target that does not respond.
-            if timeout(SILENT_START, output.fill_buf()).await.is_err() {
-                Box::pin(self.open(false)).await?;
+    /// As [`Self::open`], or the repository is locked or cannot be written.
+    pub async fn open_for_writing(&self, may_create: bool) -> Result<(), Error> {
+        match self.try_lock().await {
+            Err(error) if error.kind == ErrorKind::Missing && may_create => {
+                self.probe(self.command("init", false), discard).await
             }
-            let mut done = (0, 0);
-            let mut advanced = self.clock.monotonic();
-            loop {
-                let patience = STALL_TIMEOUT.saturating_sub(self.clock.monotonic().since(advanced));
-                let next = timeout(patience, line(&mut output)).await.map_err(|_| stalled(STALL_TIMEOUT))?;
-                let Some(text) = next? else { return Ok(()) };
-                let status: BackupLine = serde_json::from_slice(&text).unwrap_or_default();
-                id = status.snapshot_id.or(id.take());
-                if (status.bytes_done, status.files_done) > done {
-                    done = (status.bytes_done, status.files_done);
-                    advanced = self.clock.monotonic();
-                    progress(status.bytes_done, status.total_bytes);
-                }
+            Err(error) if error.kind == ErrorKind::Locked => {
+                self.unlock().await?;
+                self.try_lock().await
             }
-        };
-        let ended = process::run(command, follow).await?;
-        let failure = || Error::of_output("backup", &self.target, &ended.errors);
-        match id {
-            Some(id) if ended.status.success() => Ok(id),
-            // It would be listed like a complete one.
-            Some(id) if ended.status.code() == Some(INCOMPLETE) => {
-                let mut command = self.command("forget", true);
-                command.arg("--").arg(&id);
-                let left = self
-                    .run(command, discard)
-                    .await
-                    .err()
-                    .map(|_| format!("; its snapshot {id} is incomplete"));
-                Err(Error::other(format!("{}{}", failure(), left.unwrap_or_default())))
-            }
-            _ => Err(failure()),
+            result => result,
         }
     }
 
-    /// Reads all of a snapshot from the target, which checks every hash. `progress` gets the bytes that are done.
-    ///
-    /// # Errors
-    /// Something is missing or damaged.
-    pub async fn verify(&self, id: &str, progress: &(dyn Fn(u64) + Sync)) -> Result<(), Error> {
-        let mut command = self.command("dump", false);
-        command.args(["--no-lock", "--", id, "/"]);
-        let count = async |mut output: BufReader<ChildStdout>| {
-            let mut total = 0;
-            loop {
-                let filled =
-                    timeout(STALL_TIMEOUT, output.fill_buf()).await.map_err(|_| stalled(STALL_TIMEOUT))?;
-                let length = filled.map_err(broken)?.len();
-                if length == 0 {
-                    return Ok(());
-                }
-                output.consume(length);
-                total += length as u64;
-                progress(total);
-            }
-        };
-        self.run(command, count).await
+    /// Takes the lock that a backup takes, which is a write, and releases it.
+    async fn try_lock(&self) -> Result<(), Error> {
+        let mut command = self.command("cat", false);
+        command.arg("config");
+        self.probe(command, discard).await
     }
 
-    /// The snapshots that have all these tags, oldest first.
+    /// The snapshots that have all of `tags` and one of `any_tags`, unless that is empty. The oldest comes first.
     ///
     /// # Errors
     /// The repository cannot be read.
-    pub async fn snapshots(&self, tags: &[String]) -> Result<Vec<Snapshot>, Error> {
+    pub async fn snapshots(&self, tags: &[String], any_tags: &[String]) -> Result<Vec<Snapshot>, Error> {
+        let (_duplicates, mut snapshots) = retention::split_confirmed(self.list(tags).await?);
+        snapshots.retain(|one| any_tags.is_empty() || any_tags.iter().any(|tag| one.tags.contains(tag)));
+        Ok(snapshots)
+    }
+
+    async fn list(&self, tags: &[String]) -> Result<Vec<Snapshot>, Error> {
         let mut command = self.command("snapshots", true);
         command.args(["--no-lock", "--json", "--tag", &tags.join(",")]);
         let mut text = Vec::new();
@@ -279,15 +211,13 @@ impl Repository {
             text = line(&mut output).await?.unwrap_or_default();
             discard(output).await
         };
-        self.run(command, read).await?;
+        self.run_with(command, Patience::Short, read).await?;
         let unreadable = |why: String| Error::other(format!("cannot read restic's list of snapshots: {why}"));
         let listed: Option<Vec<Listed>> =
             serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))?;
         let mut snapshots = Vec::new();
         for Listed { id, time, tags } in listed.into_iter().flatten() {
-            let time: jiff::Timestamp =
-                time.parse().map_err(|error: jiff::Error| unreadable(error.to_string()))?;
-            let time = Timestamp::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
+            let time = parse_time(&time).map_err(|error| unreadable(error.to_string()))?;
             snapshots.push(Snapshot { id, time, tags });
         }
         snapshots.sort_by_key(|snapshot| snapshot.time);
@@ -342,34 +272,23 @@ impl Repository {
         self.run(command, discard).await
     }
 
-    /// Removes the snapshots that have all these tags and that no rule keeps. Without a rule, it removes none.
+    /// Applies retention to the snapshots that have all these tags, except those that name another cluster.
     ///
     /// # Errors
     /// The repository is locked or cannot be changed.
-    pub async fn forget(&self, tags: &[String], keep: RetentionOptions) -> Result<(), Error> {
-        let RetentionOptions { last, hourly, daily, weekly, monthly, yearly } = keep;
-        let rules = [
-            ("last", last),
-            ("hourly", hourly),
-            ("daily", daily),
-            ("weekly", weekly),
-            ("monthly", monthly),
-            ("yearly", yearly),
-        ];
-        let rules: Vec<_> = rules.into_iter().filter(|(_, count)| *count > 0).collect();
-        if rules.is_empty() || tags.is_empty() {
+    pub async fn forget(&self, tags: &[String], keep: RetentionOptions, cluster: &str) -> Result<(), Error> {
+        if tags.is_empty() {
             return Ok(());
         }
-        // restic counts from the latest date, so those that a wrong clock dated ahead would push out the new ones.
-        let snapshots = self.snapshots(tags).await?;
-        let now = self.clock.now();
-        let ahead = snapshots.iter().filter(|snapshot| snapshot.time > now).count() as u64;
-        let rules: Vec<String> = rules
-            .into_iter()
-            .map(|(rule, count)| format!("--keep-{rule}={}", u64::from(count) + ahead))
-            .collect();
-        let selection = ["--group-by", "", "--tag", &tags.join(",")].map(str::to_owned);
-        self.exclusively("forget", &[&selection[..], &rules].concat()).await
+        let mut own = self.list(tags).await?;
+        own.retain(|one| tags::cluster_id(&one.tags).is_none_or(|id| id == cluster));
+        let (duplicates, series) = retention::split_confirmed(own);
+        let expired = retention::expired(&series, keep, self.clock.now());
+        let ids: Vec<String> = duplicates.iter().chain(expired).map(|one| one.id.clone()).collect();
+        for some in ids.chunks(MAX_IDS_PER_RUN) {
+            self.exclusively("forget", &[&["--".to_owned()], some].concat()).await?;
+        }
+        Ok(())
     }
 
     /// Frees the space of removed snapshots.
@@ -392,6 +311,11 @@ impl Repository {
         }
         self.run(command(), discard).await
     }
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, jiff::Error> {
+    let time: jiff::Timestamp = text.parse()?;
+    Ok(Timestamp::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0)))
 }
 
 fn hold(command: &mut Command, lock: Option<&File>) -> Result<(), Error> {

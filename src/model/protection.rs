@@ -1,5 +1,7 @@
 //! The rules and defaults of backups and standby copies, which jobs and volume policies share.
 
+pub mod endpoint;
+
 use std::time::Duration;
 
 use quorate_base::time::format_duration;

@@ -1,25 +1,25 @@
 //! The relay that works on a backup repository.
 
-use std::path::Path;
+mod save;
+mod target;
+
 use std::time::Duration;
 
-use quorate_base::Mono;
-use quorate_model::protection::is_directory;
-use quorate_restic::{Access, ErrorKind, Repository, Save};
+use quorate_restic::{Access, ErrorKind, Repository};
 use quorate_wire::agent::backup_order::Action;
 use quorate_wire::agent::{
-    BackupOrder, BackupRepository, BackupRestore, BackupSave, BackupSnapshot, CopyResult,
+    BackupCheck, BackupList, BackupOrder, BackupRepository, BackupRestore, BackupSnapshot, BackupUnlock,
+    CopyResult,
 };
-use quorate_wire::common::timestamp;
+use quorate_wire::common::{moment, timestamp};
 use quorate_wire::status::{ApiError, Reason};
 
 use super::link::{Link, Progress};
-use super::mirror::LONG_PASS;
 use super::{Ended, Relays};
+use crate::volumes::delivery_record;
 use crate::volumes::mirror::{Shared, failure};
 use crate::volumes::restore::Restore;
-use crate::volumes::staging::{Sealed, Staging};
-use crate::volumes::{delivery_record, require_mounted};
+use crate::volumes::staging::Staging;
 
 /// Bounds the message with a listing.
 const MAX_LISTED: usize = 1000;
@@ -43,13 +43,8 @@ impl Relays {
     }
 
     async fn repository(&self, access: &BackupRepository) -> Result<Repository, ApiError> {
-        let BackupRepository { target, password, credentials, region, limit_rate } = access;
-        if is_directory(target) {
-            // Below an unused mount point, backups would land on the disk that they are meant to outlive.
-            let directory = target.clone();
-            let checked = tokio::task::spawn_blocking(move || require_mounted(Path::new(&directory))).await;
-            checked.map_err(failure)?.map_err(failure)?;
-        }
+        target::admit(access).await?;
+        let BackupRepository { target, password, credentials, region, limit_rate, confined: _ } = access;
         let access = Access { target, password, credentials, region, limit_rate: *limit_rate };
         Repository::new(access, Some(self.volumes()?.restic_cache()), self.core.clock.clone())
             .map_err(failure)
@@ -63,7 +58,9 @@ impl Relays {
     ) -> Result<CopyResult, ApiError> {
         match action {
             Action::Discard(volume) => Staging::discard(self.volumes()?, &volume).await?,
-            Action::List(list) => return listed(&self.repository(access).await?, &list.tags).await,
+            Action::List(list) => return listed(&self.repository(access).await?, &list).await,
+            Action::Check(check) => return self.check_target(access, check).await,
+            Action::Unlock(unlock) => return unlocked(&self.repository(access).await?, unlock).await,
             Action::Restore(restore) => {
                 self.restore(&self.repository(access).await?, &restore, progress).await?
             }
@@ -74,9 +71,10 @@ impl Relays {
             }
             Action::Forget(forget) => {
                 let repository = self.repository(access).await?;
-                repository.forget(&forget.tags, forget.keep.unwrap_or_default()).await.map_err(failure)?;
+                let keep = forget.keep.unwrap_or_default();
+                repository.forget(&forget.tags, keep, &forget.cluster).await.map_err(restic_failure)?;
                 if forget.prune {
-                    repository.prune().await.map_err(failure)?;
+                    repository.prune().await.map_err(restic_failure)?;
                 }
             }
             // The caller handles it, because its hooks must outlast the relay.
@@ -85,76 +83,19 @@ impl Relays {
         Ok(CopyResult::default())
     }
 
-    async fn save(
+    async fn check_target(
         &self,
         access: &BackupRepository,
-        save: &BackupSave,
-        link: &mut Link<'_>,
-        progress: &Progress,
-    ) -> Result<CopyResult, Ended> {
-        let repository = self.repository(access).await?;
-        let counter = progress.clone();
-        let count = move |copied, total| counter.advance(copied, Some(total));
-        let staging = Shared::new(Staging::open(self.volumes()?, save, count).await?);
-        progress.begin("staging a copy", 0);
-        let began = self.core.clock.monotonic();
-        // No hook runs for a repository that cannot be opened. Other backups save that run of restic, which takes half a
-        // second just to derive the key.
-        let opens_first = save.init || !save.hooks.is_empty();
-        let opening =
-            async { if opens_first { repository.open(save.init).await.map_err(unsaved) } else { Ok(()) } };
-        let staged = async {
-            staging.run(Staging::copy_live).await.map(|()| self.core.clock.monotonic().since(began))
-        };
-        let ((), took) = link.attend(progress, async { tokio::try_join!(Box::pin(opening), staged) }).await?;
-
-        let mut begun = 0;
-        let frozen = match Box::pin(self.run_before(&save.hooks, &mut begun, link, progress)).await {
-            Ok(()) => link.attend(progress, Box::pin(self.freeze(save, &staging, took, progress))).await,
-            Err(end) => Err(end),
-        };
-        // Whatever has happened, a task is not left in the state that its first hook has put it in.
-        let mut released = Ok(());
-        for hooks in &save.hooks[..begun] {
-            released = released.and(Box::pin(self.run_after(hooks)).await);
+        check: BackupCheck,
+    ) -> Result<CopyResult, ApiError> {
+        match self.repository(access).await?.open().await {
+            Err(error) if error.kind == ErrorKind::Missing && check.may_be_missing => {}
+            opened => opened.map_err(unsaved)?,
         }
-        let shown_moment = frozen?;
-        released?;
-
-        let upload = async {
-            let Sealed { directory, names, lock } = staging.run(Staging::seal).await?;
-            progress.begin("uploading", 0);
-            let contents = Save { directory: &directory, names: &names, tags: &save.tags, lock: Some(&lock) };
-            repository
-                .save(&contents, &|done, total| progress.advance(done, Some(total)))
-                .await
-                .map_err(unsaved)
-        };
-        let id = link.attend(progress, Box::pin(upload)).await?;
-        let age_ms = self.core.clock.monotonic().since(shown_moment).as_millis() as u64;
         Ok(CopyResult {
-            age_ms,
-            snapshots: vec![BackupSnapshot { id, ..BackupSnapshot::default() }],
-            differs: false,
+            warnings: Vec::from_iter(target::warning(&access.target).await),
             ..CopyResult::default()
         })
-    }
-
-    /// Brings the staging copy to one moment, and returns that.
-    async fn freeze(
-        &self,
-        save: &BackupSave,
-        staging: &Shared<Staging>,
-        first_pass: Duration,
-        progress: &Progress,
-    ) -> Result<Mono, ApiError> {
-        progress.begin("staging the changes", 0);
-        if first_pass > LONG_PASS || !save.hooks.is_empty() {
-            staging.run(Staging::copy_live).await?;
-        }
-        let names: Vec<String> = save.volumes.iter().map(|volume| volume.engine_name.clone()).collect();
-        let pause = save.pause.clone().unwrap_or_default();
-        self.volumes()?.while_paused(&names, &pause, staging, Staging::copy_paused).await
     }
 
     async fn restore(
@@ -178,7 +119,8 @@ impl Relays {
                 names.push(&record);
                 largest_bytes = largest_bytes.max(of_record.largest_bytes);
             }
-            let restore = Shared::new(Restore::open(self.volumes()?, &volume.engine_name).await?);
+            let restore =
+                Shared::new(Restore::open(self.volumes()?, &volume.engine_name, sizes.total_bytes).await?);
             let at_once = if fills_holes { largest_bytes } else { 0 };
             let (parent, lock) = restore.run(move |restore, _| restore.prepare(at_once)).await?;
             progress.begin(&format!("restoring {name}"), sizes.total_bytes);
@@ -206,20 +148,44 @@ fn unsaved(error: quorate_restic::Error) -> ApiError {
         ErrorKind::Missing => failure(format_args!(
             "{error}, although earlier backups went there: bring it back, or start a new one with quorate volume backup --init"
         )),
+        _ => restic_failure(error),
+    }
+}
+
+/// A lock has a reason of its own, because the leader may know that its process is dead.
+fn restic_failure(error: quorate_restic::Error) -> ApiError {
+    match error.kind {
+        ErrorKind::Locked => ApiError::new(Reason::ResourceInUse, error.message),
         _ => failure(error),
     }
 }
 
-async fn listed(repository: &Repository, tags: &[String]) -> Result<CopyResult, ApiError> {
-    let all = repository.snapshots(tags).await.map_err(failure)?;
+async fn unlocked(repository: &Repository, order: BackupUnlock) -> Result<CopyResult, ApiError> {
+    let lost_hosts = order.lost_hosts.into_iter().map(|(host, time)| (host, moment(&time))).collect();
+    let remaining = Box::pin(repository.remove_dead_locks(&lost_hosts)).await.map_err(failure)?;
+    Ok(CopyResult { lock_hosts: remaining.into_iter().collect(), ..CopyResult::default() })
+}
+
+async fn listed(repository: &Repository, order: &BackupList) -> Result<CopyResult, ApiError> {
+    let unlisted = |error: quorate_restic::Error| match error.kind {
+        ErrorKind::Missing => ApiError::new(Reason::ResourceNotFound, error.message),
+        _ => failure(error),
+    };
+    let all = repository.snapshots(&order.tags, &order.any_tags).await.map_err(unlisted)?;
+    let until = order.until.as_ref().map(moment);
+    let (earlier, later): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|snapshot| until.is_none_or(|until| snapshot.time <= until));
     let mut bytes = 0;
-    let newest = all.into_iter().rev().take(MAX_LISTED).take_while(|snapshot| {
+    let fitting = earlier.into_iter().rev().chain(later).take(MAX_LISTED).take_while(|snapshot| {
         bytes += snapshot.tags.iter().map(String::len).sum::<usize>();
         bytes <= MAX_LISTED_BYTES
     });
-    let mut snapshots: Vec<BackupSnapshot> = newest
-        .map(|one| BackupSnapshot { id: one.id, time: Some(timestamp(one.time)), tags: one.tags })
-        .collect();
-    snapshots.reverse();
-    Ok(CopyResult { snapshots, ..CopyResult::default() })
+    let mut fitting = Vec::from_iter(fitting);
+    fitting.sort_by_key(|snapshot| snapshot.time);
+    let snapshots = fitting.into_iter().map(|one| BackupSnapshot {
+        id: one.id,
+        time: Some(timestamp(one.time)),
+        tags: one.tags,
+    });
+    Ok(CopyResult { snapshots: snapshots.collect(), ..CopyResult::default() })
 }

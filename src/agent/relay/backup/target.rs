@@ -1,0 +1,143 @@
+//! What a node can find out about a backup target before restic uses it.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use nix::sys::statvfs::statvfs;
+use quorate_model::protection::{endpoint, is_directory};
+use quorate_model::quantity::memory;
+use quorate_restic::{Repository, Save};
+use quorate_wire::agent::BackupRepository;
+use quorate_wire::status::ApiError;
+
+use crate::volumes::mirror::failure;
+use crate::volumes::{is_on_this_machine, require_mounted};
+
+/// A network file system or a name server may hang.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(8);
+/// What a snapshot takes besides the content of its files, at the least.
+const OVERHEAD_BYTES: u64 = 64 << 10;
+
+/// Refuses a target that must not be used.
+pub(super) async fn admit(access: &BackupRepository) -> Result<(), ApiError> {
+    let target = &access.target;
+    if is_directory(target) {
+        // Below an unused mount point, backups would land on the disk that they are meant to outlive.
+        return on_directory(target, require_mounted).await?.map_err(failure);
+    }
+    if !access.confined {
+        return Ok(());
+    }
+    let own = own_addresses()?;
+    let is_forbidden = |address: &IpAddr| endpoint::is_node_local(*address) || own.contains(address);
+    if resolve(target).await?.iter().any(is_forbidden) {
+        return Err(failure(format_args!(
+            "the target {target} leads to the node itself or to a link-local address: use another one, or let an admin \
+             set such a target"
+        )));
+    }
+    Ok(())
+}
+
+/// A warning if the target would be lost with this machine.
+pub(super) async fn warning(target: &str) -> Option<String> {
+    let is_here = if is_directory(target) {
+        on_directory(target, is_on_this_machine).await.ok()?
+    } else {
+        let own = own_addresses().ok()?;
+        resolve(target)
+            .await
+            .ok()?
+            .iter()
+            .any(|address| endpoint::is_loopback(*address) || own.contains(address))
+    };
+    is_here.then(|| {
+        format!(
+            "the target {target} is on the same machine as the data, so the backups would be lost with it"
+        )
+    })
+}
+
+/// Fails if a directory lacks the room for a snapshot of `data_bytes`.
+pub(super) async fn require_room(
+    target: &str,
+    free: u64,
+    repository: &Repository,
+    contents: &Save<'_>,
+    data_bytes: u64,
+) -> Result<(), ApiError> {
+    if free >= data_bytes.saturating_add(OVERHEAD_BYTES) {
+        return Ok(());
+    }
+    // Only restic knows what the repository already has, and how well the rest compresses.
+    let added = repository.estimate(contents).await.map_err(failure)?.unwrap_or(0);
+    let needed = added.saturating_add(OVERHEAD_BYTES);
+    if free >= needed {
+        return Ok(());
+    }
+    Err(failure(format_args!(
+        "no space left in {target}: the backup needs {}, and {} are free; free some space",
+        memory(needed.next_multiple_of(1 << 10)),
+        memory(free)
+    )))
+}
+
+/// `None` if the target is no directory, or its file system reports no size.
+pub(super) async fn free_bytes(target: &str) -> Result<Option<u64>, ApiError> {
+    if !is_directory(target) {
+        return Ok(None);
+    }
+    let space = on_directory(target, |path: &Path| statvfs(path).ok()).await?;
+    Ok(space
+        .filter(|space| space.blocks() > 0)
+        .map(|space| space.blocks_free().saturating_mul(space.fragment_size())))
+}
+
+async fn on_directory<T: Send + 'static>(target: &str, inspect: fn(&Path) -> T) -> Result<T, ApiError> {
+    let path = PathBuf::from(target);
+    let inspected =
+        tokio::time::timeout(INSPECTION_TIMEOUT, tokio::task::spawn_blocking(move || inspect(&path)));
+    let hangs = |_| failure(format_args!("the file system of {target} does not respond: check its server"));
+    inspected.await.map_err(hangs)?.map_err(failure)
+}
+
+/// The addresses of an S3 target. There are none if its name is unknown here, which restic reports, or a proxy resolves.
+async fn resolve(target: &str) -> Result<Vec<IpAddr>, ApiError> {
+    let host = endpoint::host(target).unwrap_or_default();
+    let found = tokio::time::timeout(INSPECTION_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
+    let found =
+        found.map_err(|_| failure(format_args!("cannot resolve {host}: check the node's name servers")))?;
+    Ok(found.into_iter().flatten().map(|address| address.ip().to_canonical()).collect())
+}
+
+fn own_addresses() -> Result<Vec<IpAddr>, ApiError> {
+    let interfaces = nix::ifaddrs::getifaddrs().map_err(failure)?;
+    let addresses = interfaces.filter_map(|interface| interface.address).filter_map(|address| {
+        let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
+    });
+    Ok(addresses.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_that_leads_to_the_node_is_reported_and_refused_to_a_confined_caller() {
+        let access = |target: &str, confined| BackupRepository {
+            target: target.into(),
+            confined,
+            ..Default::default()
+        };
+        let here = "s3:http://localhost:9000/backups";
+        assert!(admit(&access(here, false)).await.is_ok());
+        assert!(admit(&access(here, true)).await.unwrap_err().message.contains("the node itself"));
+        assert!(warning(here).await.is_some());
+
+        let elsewhere = "s3:http://[2001:db8::7]:9000/backups";
+        assert!(admit(&access(elsewhere, true)).await.is_ok());
+        assert_eq!(warning(elsewhere).await, None);
+    }
+}

@@ -1,6 +1,7 @@
 //! Access tokens, policies and the audit log.
 
 pub mod audit_log;
+pub mod backups;
 pub mod change;
 mod permission;
 pub mod policy;

@@ -3,9 +3,10 @@
 use quorate_model::{Job, JobSpec, JobVersion, Name, secret::DataKind};
 use quorate_state::{
     State,
-    access::{Grants, Permission, audit_log::clip, change, spec},
+    access::{Grants, Permission, audit_log::clip, backups, change, spec},
     pb::AuditContext,
     secret::DataId,
+    volume::reach,
 };
 use quorate_wire::{
     api::namespace,
@@ -157,6 +158,13 @@ impl<'a> Check<'a> {
         self.require(Err(denied(caller, permission, Some(space.as_str()), &why)))
     }
 
+    /// Requires `use host-mount` if the volume `name`, or one that is copied with it, stands for a path.
+    pub(super) fn reaches_paths(&mut self, name: &str) -> &mut Self {
+        let is_path =
+            !name.is_empty() && reach::involves_paths(self.view, &self.verdict.context.namespace, name);
+        if is_path { self.needs(Permission::UseHostMount) } else { self }
+    }
+
     /// Requires a permission in the namespace of a task. Unless it only reads, the task's spec is checked too.
     pub(super) fn task(&mut self, reference: &str, permission: Permission) -> &mut Self {
         let view = self.view;
@@ -217,12 +225,15 @@ pub(super) enum Rules {
 /// Checks a spec that the caller submits.
 pub(super) fn check_submission(view: &State, caller: &Caller, spec: &JobSpec) -> Result<(), ApiError> {
     check_spec(view, caller, spec, Rules::All).or_else(|error| {
-        if change::keeps_tasks(view, spec) {
-            check_spec(view, caller, spec, Rules::Stored)
-        } else {
-            Err(error)
-        }
-    })
+        // A hook is a command in the tasks that stay.
+        let rules = if backups::changes_hooks(view, spec) { Rules::Inputs } else { Rules::Stored };
+        if change::keeps_tasks(view, spec) { check_spec(view, caller, spec, rules) } else { Err(error) }
+    })?;
+    if caller.grants.is_admin() {
+        return Ok(());
+    }
+    let missing = backups::missing(view, spec, |permission, space| caller.grants.allows(permission, space));
+    missing.map_or(Ok(()), |missing| Err(lacking(caller, spec, &missing)))
 }
 
 /// A secret or config can be a script, so writing it needs the root-equivalent permissions of the jobs that use it, in any
@@ -281,7 +292,10 @@ fn check_spec_with(
     let missing = spec::missing(view, spec, &allows)
         .or_else(|| (rules == Rules::All).then(|| change::missing(view, spec, &allows))?)
         .or_else(|| (rules != Rules::Stored).then(|| change::missing_for_volumes(view, spec, &allows))?);
-    let Some(missing) = missing else { return Ok(()) };
+    missing.map_or(Ok(()), |missing| Err(lacking(caller, spec, &missing)))
+}
+
+fn lacking(caller: &Caller, spec: &JobSpec, missing: &spec::Requirement<'_>) -> ApiError {
     let mut why = format!(", which {} of job {}/{} needs", missing.field, spec.namespace, spec.name);
     if missing.permission == Permission::UseHostPort {
         why.push_str(
@@ -295,7 +309,7 @@ fn check_spec_with(
             spec.namespace
         ));
     }
-    Err(denied(caller, missing.permission, missing.namespace, &why))
+    denied(caller, missing.permission, missing.namespace, &why)
 }
 
 fn denied(caller: &Caller, permission: Permission, space: Option<&str>, why: &str) -> ApiError {

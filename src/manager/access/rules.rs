@@ -5,7 +5,7 @@ use prost::{DecodeError, Message as _};
 use quorate_model::secret::DataKind::{Config, Secret};
 use quorate_state::{
     State,
-    access::{Grants, Permission::*, policy, spec},
+    access::{Grants, Permission::*, backups, policy},
     volume::{VolumePolicy, groups::Group, policies},
 };
 use quorate_wire::{
@@ -130,6 +130,12 @@ rules! { |c, r|
         No ExportJob(ExportJobRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
     }
     StackService {
+        // The handlers of these three check each volume against the rule of the call for that volume.
+        Once BackupStack(BackupStackRequest) => c.object(&r.namespace, &r.name).needs(ExportVolume).needs(ReadJob)
+            .detail(flag("init", r.init)).dry_run(r.validate_only);
+        No ListStackBackups(ListStackBackupsRequest) => c.object(&r.namespace, &r.name).needs(ReadVolume).needs(ReadJob);
+        Once RestoreStack(RestoreStackRequest) => c.object(&r.namespace, &r.name).needs(ExportVolume).needs(ImportVolume)
+            .needs(WriteVolume).needs(WriteTask).needs(ReadJob).dry_run(r.validate_only);
         // The handlers hide the details that need further permissions.
         No GetStack(GetStackRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
         No ListStacks(ListStacksRequest) => c.listing(&r.namespace, "").needs(ReadJob);
@@ -240,13 +246,15 @@ rules! { |c, r|
         No ListVolumeDeletions(ListVolumeDeletionsRequest) => c.object(&r.namespace, &r.volume).needs(ReadVolume);
         No ListVolumes(ListVolumesRequest) => c.listing(&r.namespace, "").needs(ReadVolume);
         Once DeleteVolume(DeleteVolumeRequest) => c.object(&r.namespace, &r.name).needs(DeleteVolume)
-            .detail(flag("force", r.force));
+            .reaches_paths(&r.name).detail(flag("force", r.force));
         No ListStorageClasses(ListStorageClassesRequest) => c.needs(ReadNode);
         Once MoveVolume(MoveVolumeRequest) => c.object(&r.namespace, &r.name).needs(WriteVolume).needs(WriteTask)
-            .detail(format!("to {}", r.node));
+            .reaches_paths(&r.name).detail(format!("to {}", r.node));
         Once PromoteVolume(PromoteVolumeRequest) => promote_volume(c, &r);
+        Once AcceptVolume(AcceptVolumeRequest) => c.object(&r.namespace, &r.name).needs(WriteVolume).needs(WriteTask)
+            .reaches_paths(&r.name);
         Once BackupVolume(BackupVolumeRequest) => c.object(&r.namespace, &r.name).needs(ExportVolume)
-            .detail(flag("init", r.init));
+            .reaches_paths(&r.name).detail(flag("init", r.init));
         No ListVolumeBackups(ListVolumeBackupsRequest) => c.object(&r.namespace, &r.name).needs(ReadVolume);
         Once RestoreVolume(RestoreVolumeRequest) => restore_volume(c, &r);
         No ListVolumeTransfers(ListVolumeTransfersRequest) => c.listing(&r.namespace, "").needs(ReadVolume);
@@ -506,6 +514,8 @@ fn promote_volume(check: &mut Check<'_>, request: &pb::PromoteVolumeRequest) {
         .object(&request.namespace, &request.name)
         .needs(WriteVolume)
         .needs(WriteTask)
+        .reaches_paths(&request.name)
+        .reaches_paths(&request.copy)
         .dry_run(request.validate_only);
     if !request.copy.is_empty() {
         // The copy loses its own name.
@@ -516,7 +526,7 @@ fn promote_volume(check: &mut Check<'_>, request: &pb::PromoteVolumeRequest) {
 }
 
 fn restore_volume(check: &mut Check<'_>, request: &pb::RestoreVolumeRequest) {
-    check.object(&request.namespace, &request.name).needs(ExportVolume);
+    check.object(&request.namespace, &request.name).needs(ExportVolume).reaches_paths(&request.name);
     let backup = if request.backup_id.is_empty() { "newest" } else { &request.backup_id };
     let (name, place) = match request.new_name.as_str() {
         "" => (request.name.as_str(), "in place".to_owned()),
@@ -530,7 +540,9 @@ fn restore_volume(check: &mut Check<'_>, request: &pb::RestoreVolumeRequest) {
 fn volume_policy(check: &mut Check<'_>, policy: &VolumePolicy) {
     let VolumePolicy { namespace, stack, volume, backup, cluster_state, .. } = policy;
     check.object(namespace, &[stack.as_str(), volume].concat()).needs(WriteVolume).needs(ExportVolume);
-    for (permission, _) in backup.iter().flat_map(spec::of_backup) {
+    for (permission, _) in
+        backup.as_ref().map(|options| backups::of_options(check.view, options)).unwrap_or_default()
+    {
         check.needs(permission);
     }
     let replaced = policies::of_namespace(check.view, &check.verdict.context.namespace)
@@ -552,7 +564,7 @@ fn download(check: &mut Check<'_>, source: &pb::FileLocation) {
         check.object(&source.namespace, &source.docker_volume).needs(ExportVolume).needs(UseHostMount);
         check.detail(format!("Docker volume {}", source.path).trim_end());
     } else {
-        check.object(&source.namespace, &source.volume).needs(ExportVolume);
+        check.object(&source.namespace, &source.volume).needs(ExportVolume).reaches_paths(&source.volume);
         check.detail(format!("volume {}", source.path).trim_end());
     }
 }
@@ -564,7 +576,7 @@ fn upload(check: &mut Check<'_>, request: pb::UploadFilesRequest) {
     };
     let pb::FileLocation { task, namespace, volume, path, .. } = start.destination.unwrap_or_default();
     if task.is_empty() {
-        check.object(&namespace, &volume).needs(ImportVolume).writes_volume(&volume);
+        check.object(&namespace, &volume).needs(ImportVolume).reaches_paths(&volume).writes_volume(&volume);
         check.detail(format!("volume {}{path}", flag("import", start.whole_volume)).trim_end());
     } else {
         check.task(&task, ExecTask).detail(path);

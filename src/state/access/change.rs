@@ -171,7 +171,7 @@ pub fn missing_for_upload<'a>(
 }
 
 /// The name of a volume, or the start of the names of one volume per slot.
-struct VolumeName {
+pub(super) struct VolumeName {
     text: String,
     is_stem: bool,
     is_managed: bool,
@@ -182,13 +182,19 @@ impl VolumeName {
         self.is_managed || state.volume(spec.namespace.as_str(), &self.text).is_some()
     }
 
-    fn overlaps(&self, other: &Self) -> bool {
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
         let covers = |stem: &Self, name: &Self| stem.is_stem && name.text.starts_with(&stem.text);
         self.text == other.text || covers(self, other) || covers(other, self)
     }
 }
 
-fn named_volumes(spec: &JobSpec) -> impl Iterator<Item = (&Name, VolumeName)> {
+/// Whether a cluster volume of this name exists in the namespace of `spec`.
+pub(super) fn is_stored(state: &State, spec: &JobSpec, name: &VolumeName) -> bool {
+    let mut alike = state.list::<crate::pb::VolumeRecord>(&format!("{}/{}", spec.namespace, name.text));
+    alike.any(|record| name.is_stem || record.spec().name == name.text)
+}
+
+pub(super) fn named_volumes(spec: &JobSpec) -> impl Iterator<Item = (&Name, VolumeName)> {
     spec.volumes.iter().filter_map(move |(key, volume)| {
         let Volume::Named { source, options } = volume else { return None };
         let is_managed = options.is_managed();

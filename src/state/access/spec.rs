@@ -6,11 +6,9 @@
 use quorate_model::{
     ContainerSpec, JobSpec, RuntimeKind, Volume,
     options::{
-        BackupOptions, ContainerOptions, EngineOptions, Hook, ImagePullOptions, JobOptions, LogOptions,
-        MountOptions, NetworkOptions, Route, RouteTls, SecurityOptions, StopOptions, TaskOptions,
-        VolumeOptions,
+        ContainerOptions, EngineOptions, Hook, ImagePullOptions, JobOptions, LogOptions, MountOptions,
+        NetworkOptions, Route, RouteTls, SecurityOptions, StopOptions, TaskOptions, VolumeOptions,
     },
-    protection::is_directory,
 };
 
 use super::Permission;
@@ -69,10 +67,6 @@ pub fn missing<'a>(
     if let Some((field, _)) = spec.user_secrets().next().filter(|_| lacks(Permission::UseSecret)) {
         return needs(Permission::UseSecret, field);
     }
-    let mut for_backups = job_options.backup.as_deref().into_iter().flat_map(of_backup);
-    if let Some((permission, field)) = for_backups.find(|(permission, _)| lacks(*permission)) {
-        return needs(permission, field.to_owned());
-    }
     for (name, container) in containers {
         if let Some((_, permission, field)) =
             of_container(container).find(|(used, one, _)| *used && lacks(*one))
@@ -106,44 +100,15 @@ pub fn missing<'a>(
     })
 }
 
-/// The permissions that backup options need, each with its field.
-pub fn of_backup(options: &BackupOptions) -> impl Iterator<Item = (Permission, &'static str)> + use<> {
-    let BackupOptions {
-        target,
-        schedule,
-        disabled,
-        keep,
-        // Only a target can have secrets.
-        password_secret: _,
-        credentials_secret: _,
-        region: _,
-        time_zone: _,
-        max_pause: _,
-        // Hooks reach only the task itself.
-        before: _,
-        after: _,
-        hook_timeout: _,
-        verify_every: _,
-        limit_rate: _,
-    } = options;
-    let fields: [Field; 6] = [
-        // Either can override the schedule of a policy.
-        (!schedule.is_empty(), Permission::ExportVolume, "backup.schedule"),
-        (*disabled, Permission::ExportVolume, "backup.disabled"),
-        (!target.is_empty(), Permission::ExportVolume, "backup.target"),
-        (!target.is_empty(), Permission::UseSecret, "backup.passwordSecret"),
-        (is_directory(target), Permission::UseHostMount, "backup.target"),
-        (keep.is_some(), Permission::DeleteVolume, "backup.keep"),
-    ];
-    fields.into_iter().filter(|(is_used, ..)| *is_used).map(|(_, permission, field)| (permission, field))
-}
-
 /// The index of the first route whose certificate is a secret.
 fn route_with_secret(options: &JobOptions) -> Option<usize> {
     let JobOptions {
         routes,
-        // See `of_backup`.
+        // See `super::backups`.
         backup: _,
+        // They describe paths, which need a permission themselves.
+        shared_paths: _,
+        scratch_paths: _,
         // These affect only the job itself and the jobs of its namespace.
         standby: _,
         update: _,

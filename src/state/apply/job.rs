@@ -13,12 +13,29 @@ use crate::{
         version::{self, Cause},
     },
     tables::event,
+    volume::backups::targets,
 };
 
 /// Specifications kept per job, besides those that tasks still run.
 const KEPT_VERSIONS: u32 = 10;
 
 pub(crate) fn apply_job(
+    state: &mut State,
+    edit: &Edit,
+    spec: &Arc<JobSpec>,
+    expect: Option<Revision>,
+    events: &mut Vec<Event>,
+) -> Result<Receipt, Rejection> {
+    let namespace = spec.namespace.as_str();
+    let new_target = targets::introduced(state, namespace, spec.job_options.backup.as_deref());
+    let receipt = store_job(state, edit, spec, expect, events)?;
+    if let Some(target) = new_target {
+        targets::record(&mut Transaction { state, edit, events }, namespace, target);
+    }
+    Ok(receipt)
+}
+
+fn store_job(
     state: &mut State,
     edit: &Edit,
     spec: &Arc<JobSpec>,

@@ -4,7 +4,11 @@ pub(crate) mod tags;
 
 use quorate_base::rate::Limit;
 use quorate_model::{options::BackupOptions, protection::is_directory, secret::DataKind};
-use quorate_state::{State, secret::DataId, volume};
+use quorate_state::{
+    State,
+    secret::DataId,
+    volume::{self, backups::targets},
+};
 use quorate_wire::{
     agent::{
         BackupOrder, BackupRepository, CopyProgress, CopyResult, MirrorOrder, backup_order::Action,
@@ -143,6 +147,7 @@ pub(crate) fn repository(
         credentials: value(&options.credentials_secret)?,
         region: options.region.clone(),
         limit_rate: options.limit_rate,
+        confined: targets::is_confined(view, namespace, &options.target),
     })
 }
 

@@ -1,7 +1,13 @@
 //! The policies of namespaces, stacks and volumes.
 
 use quorate_model::{InvalidList, batch::Schedule, protection};
-use quorate_state::{Resource as _, Stored, pb::volume_operation::Action, volume::VolumePolicy};
+use quorate_orchestrator::volumes::standby;
+use quorate_state::{
+    Resource as _, Stored,
+    access::Permission,
+    pb::volume_operation::Action,
+    volume::{VolumePolicy, locations},
+};
 use quorate_wire::{
     api::{self as pb, Page, namespace, volume_service_client::VolumeServiceClient},
     status::{ApiError, Reason},
@@ -10,6 +16,7 @@ use tonic::{Request, Response, Status};
 
 use super::{VolumeApi, key_prefix};
 use crate::{
+    access,
     api::common::written,
     request::{MAX_RESPONSE_BYTES, invalid},
 };
@@ -29,6 +36,10 @@ impl VolumeApi {
             ..request.policy.unwrap_or_default()
         };
         policy.namespace = namespace(&policy.namespace)?.to_string();
+        let view = self.core.node.view();
+        policy.volume = locations::resolve(&view, &policy.namespace, &policy.volume);
+        policy.covers_paths =
+            view.has_stacks() && access::allows(Permission::UseHostMount, Some(&policy.namespace));
         protection::check_policy(&policy).map_err(refused)?;
         protection::normalize(&mut policy);
         policy
@@ -38,8 +49,11 @@ impl VolumeApi {
             .transpose()
             .map_err(|error| invalid(error.invalid))?;
         let revision =
-            written::commit(&self.core, &request.request_id, Action::SetPolicy(policy).into()).await?;
-        Ok(pb::SetVolumePolicyResponse { meta: Some(self.core.meta(&self.core.node.view())), revision })
+            written::commit(&self.core, &request.request_id, Action::SetPolicy(policy.clone()).into())
+                .await?;
+        let view = self.core.node.view();
+        let warnings = standby::warnings::of_policy(&view, &policy);
+        Ok(pb::SetVolumePolicyResponse { meta: Some(self.core.meta(&view)), revision, warnings })
     }
 
     pub(super) async fn delete_policy(
@@ -47,12 +61,8 @@ impl VolumeApi {
         request: pb::DeleteVolumePolicyRequest,
     ) -> Result<pb::DeleteVolumePolicyResponse, ApiError> {
         let namespace = namespace(&request.namespace)?.to_string();
-        let scope = VolumePolicy {
-            namespace,
-            stack: request.stack,
-            volume: request.volume,
-            ..VolumePolicy::default()
-        };
+        let volume = locations::resolve(&self.core.node.view(), &namespace, &request.volume);
+        let scope = VolumePolicy { namespace, stack: request.stack, volume, ..VolumePolicy::default() };
         let mut problems = InvalidList::default();
         protection::check_scope(&scope, &mut problems);
         problems.into_result().map_err(refused)?;

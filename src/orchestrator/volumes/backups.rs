@@ -1,5 +1,7 @@
 //! When backups are due.
 
+pub mod checks;
+
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;

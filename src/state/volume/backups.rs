@@ -1,5 +1,7 @@
 //! Starts backups and restores, and records their outcome.
 
+pub mod targets;
+
 use std::collections::BTreeSet;
 
 use quorate_base::time::Timestamp;
@@ -13,8 +15,8 @@ use quorate_model::{
 use quorate_proto::{
     agent::NodeVolume,
     common::{
-        BackupStatus, CopyRole, TransferredVolume, VolumePolicy, VolumeTransfer, VolumeTransferKind as Kind,
-        VolumeTransferPhase as Phase,
+        BackupStatus, CopyRole, JobProtection, TargetCheck, TransferredVolume, VolumePolicy, VolumeTransfer,
+        VolumeTransferKind as Kind, VolumeTransferPhase as Phase,
     },
 };
 
@@ -32,6 +34,9 @@ use crate::{
     apply::Transaction,
     pb::{BackupReport, BackupStart, RestoreStart, RestoredVolume, SavedBackup, backup_report::Outcome},
 };
+
+/// Bounds a record.
+const MAX_WARNINGS: usize = 16;
 
 /// The group of a volume, if it can be backed up now.
 ///
@@ -56,6 +61,7 @@ pub(super) fn start(tx: &mut Transaction<'_>, start: &BackupStart) -> Result<Rec
         limit_rate: start.limit_rate,
         verify: start.verify,
         init: start.init,
+        scheduled: start.scheduled,
         ..VolumeTransfer::default()
     };
     Ok(transfers::begin(tx, transfer))
@@ -64,12 +70,35 @@ pub(super) fn start(tx: &mut Transaction<'_>, start: &BackupStart) -> Result<Rec
 pub(super) fn succeed(tx: &mut Transaction<'_>, transfer: VolumeTransfer, saved: &SavedBackup) {
     record(tx, &transfer.namespace, transfer.names(), &Outcome::Saved(saved.clone()));
     let message = if saved.verified { "read back in full" } else { "" };
-    transfers::enter(
-        tx,
-        VolumeTransfer { backup_id: clip(&saved.id), ..transfer },
-        Phase::Succeeded,
-        message,
-    );
+    let transfer = VolumeTransfer {
+        backup_id: clip(&saved.id),
+        pause_ms: saved.pause_ms,
+        warnings: warnings(saved),
+        ..transfer
+    };
+    transfers::enter(tx, transfer, Phase::Succeeded, message);
+}
+
+fn warnings(saved: &SavedBackup) -> Vec<String> {
+    saved.warnings.iter().take(MAX_WARNINGS).map(|text| clip(text)).collect()
+}
+
+/// Whether managers below cluster version 4 would drop a part of it.
+pub(super) fn saved_needs_v4(saved: &SavedBackup) -> bool {
+    saved.pause_ms.is_some() || !saved.warnings.is_empty()
+}
+
+/// See [`saved_needs_v4`].
+pub(super) fn report_needs_v4(report: &BackupReport) -> bool {
+    match &report.outcome {
+        Some(Outcome::Saved(saved)) => saved_needs_v4(saved),
+        outcome => matches!(outcome, Some(Outcome::Checked(_) | Outcome::JobSettings(_))),
+    }
+}
+
+/// See [`saved_needs_v4`].
+pub(super) fn restore_needs_v4(start: &RestoreStart) -> bool {
+    start.source.is_some() || start.volumes.iter().any(|one| !one.location.is_empty() || one.image.is_some())
 }
 
 pub(super) fn record_failure(tx: &mut Transaction<'_>, transfer: &VolumeTransfer, reason: &str) {
@@ -105,7 +134,10 @@ fn update(status: &mut BackupStatus, outcome: &Outcome, state: &State) {
         Outcome::Saved(saved) => {
             // What was verified or pruned in another repository says nothing about this one.
             if status.location != saved.location {
-                *status = BackupStatus { location: clip(&saved.location), ..BackupStatus::default() };
+                status.location = clip(&saved.location);
+                status.verify_time = None;
+                status.prune_time = None;
+                status.retention_error.clear();
             }
             status.backup_id = clip(&saved.id);
             status.backup_time = Some(timestamp(Timestamp::from_millis(state.limit_past(saved.time_ms))));
@@ -113,6 +145,9 @@ fn update(status: &mut BackupStatus, outcome: &Outcome, state: &State) {
             status.attempt_time = now;
             status.error.clear();
             status.staged = saved.staged;
+            status.pause_ms = saved.pause_ms;
+            status.warnings = warnings(saved);
+            status.check.iter_mut().for_each(|check| check.error.clear());
         }
         Outcome::Failed(reason) => {
             status.attempt_time = now;
@@ -127,6 +162,17 @@ fn update(status: &mut BackupStatus, outcome: &Outcome, state: &State) {
         }
         Outcome::RetentionFailed(reason) => status.retention_error = clip(reason),
         Outcome::Discarded(_) => status.staged = false,
+        Outcome::Checked(check) => {
+            status.check = Some(TargetCheck {
+                settings_hash: check.settings_hash,
+                check_time: now,
+                error: clip(&check.error),
+                warning: clip(&check.warning),
+            });
+        }
+        Outcome::JobSettings(settings) => {
+            status.job_settings = Some(settings.clone()).filter(|one| *one != JobProtection::default());
+        }
     }
 }
 
@@ -137,7 +183,8 @@ pub fn model_of(state: &State, namespace: &str, restored: &RestoredVolume) -> No
     let as_saved = || {
         let record = new_record(state, (namespace, &restored.name), &options, &restored.stack);
         // No volume has this ID.
-        NodeVolume { id: String::new(), ..record.spec().clone() }
+        let volume = NodeVolume { id: String::new(), ..record.spec().clone() };
+        copies::as_saved(volume, &restored.location, restored.image.as_ref())
     };
     state.volume(namespace, &restored.name).map_or_else(as_saved, |record| record.spec().clone())
 }
@@ -155,6 +202,7 @@ pub(super) fn start_restore(tx: &mut Transaction<'_>, start: &RestoreStart) -> R
     for volume in volumes {
         out.0.extend(check_name("name", &volume.name, MAX_NAME).err());
         out.0.extend(check_name("name in the backup", &volume.name_in_backup, MAX_NAME).err());
+        out.0.extend(copies::check_saved(&volume.name, &volume.location, volume.image.as_ref()).err());
         check_options("", &volume.options.clone().unwrap_or_default(), &mut out);
     }
     out.into_result().map_err(Rejection::Invalid)?;
@@ -177,6 +225,7 @@ pub(super) fn start_restore(tx: &mut Transaction<'_>, start: &RestoreStart) -> R
         limit_rate: start.limit_rate,
         backup_id: clip(&start.backup_id),
         repository: start.repository.clone(),
+        source: start.source.clone(),
         ..VolumeTransfer::default()
     };
     Ok(transfers::begin(tx, transfer))
@@ -200,7 +249,7 @@ fn check_restorable(
         if existing.copy.is_some()
             || existing.shared
             || !existing.driver.is_empty()
-            || !existing.location.is_empty()
+            || (!existing.location.is_empty() && !state.has_stacks())
         {
             return Err(wrong_state(format!(
                 "volume {name} cannot be restored in place: restore it under another name"
@@ -236,6 +285,11 @@ pub(super) fn finish_restore(
         }
     }
     transfers::swap_all(tx, &mut transfer, restored, CopyRole::Kept);
+    for name in transfer.names().filter(|_| transfer.source.is_some()) {
+        let Some(mut volume) = tx.state.volume(&transfer.namespace, name).cloned() else { continue };
+        volume.backup.get_or_insert_default().restored.clone_from(&transfer.source);
+        tx.put(volume);
+    }
     transfers::enter(tx, transfer, Phase::Succeeded, &message);
     Ok(())
 }

@@ -1,14 +1,14 @@
 //! Stored policies, and the settings that they and the jobs give a group of volumes.
 
 use quorate_model::{
-    options::{BackupOptions, StandbyOptions},
+    options::{BackupOptions, StandbyOptions, if_set},
     protection::{check_policy, inherit_backup, inherit_standby, scope, secrets},
     proto::timestamp,
     secret::DataKind,
 };
-use quorate_proto::common::VolumePolicy;
+use quorate_proto::common::{JobProtection, VolumePolicy};
 
-use super::{groups::Group, wrong_state};
+use super::{backups::targets, groups::Group, reach, wrong_state};
 use crate::{ErrorKind, Rejection, Resource, State, apply::Transaction, secret::DataId};
 
 const MAX_PER_NAMESPACE: usize = 1000;
@@ -39,20 +39,53 @@ type Settings<'a> = (Option<&'a BackupOptions>, Option<&'a StandbyOptions>);
 ///
 /// A level has an entry for each member, also for one without settings.
 fn levels<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> [Vec<Settings<'a>>; 4] {
-    let stored = |key: String| {
-        state
-            .get::<VolumePolicy>(&key)
-            .map_or((None, None), |one| (one.backup.as_ref(), one.standby.as_ref()))
+    let find = |key: String| {
+        let policy = state.get::<VolumePolicy>(&key).filter(|policy| reach::of_policy(policy, group))?;
+        Some((policy.backup.as_ref(), policy.standby.as_ref()))
     };
-    let options = || group.jobs.iter().filter_map(|job| Some(&job.spec()?.job_options));
-    let stacks =
-        group.volumes.iter().map(|record| &record.spec().stack).chain(options().map(|one| &one.stack));
+    let stored = |key: String| find(key).unwrap_or_default();
+    let of_members = group.names().map(|name| stored(key(namespace, "", name)));
+    let of_covered = group.covered.iter().filter_map(|name| find(key(namespace, "", name)));
+    let job_stacks = group.jobs.iter().filter_map(|job| Some(&job.spec()?.job_options.stack));
+    let stacks = group.volumes.iter().map(|record| &record.spec().stack).chain(job_stacks);
     [
-        group.names().map(|name| stored(key(namespace, "", name))).collect(),
-        options().map(|one| (one.backup.as_deref(), one.standby.as_deref())).collect(),
+        of_members.chain(of_covered).collect(),
+        if group.jobs.is_empty() { of_former_jobs(group) } else { of_jobs(state, group) },
         stacks.filter(|stack| !stack.is_empty()).map(|stack| stored(key(namespace, stack, ""))).collect(),
         vec![stored(key(namespace, "", ""))],
     ]
+}
+
+fn of_jobs<'a>(state: &'a State, group: &Group<'a>) -> Vec<Settings<'a>> {
+    let mut all = Vec::new();
+    for spec in group.jobs.iter().copied().filter_map(|job| job.spec()) {
+        let options = &spec.job_options;
+        let settings = (options.backup.as_deref(), options.standby.as_deref());
+        all.push(if reach::of_job(state, spec, group) { settings } else { (None, None) });
+    }
+    all
+}
+
+fn of_former_jobs<'a>(group: &Group<'a>) -> Vec<Settings<'a>> {
+    let kept = group.volumes.iter().copied().map(|record| record.backup.as_ref()?.job_settings.as_ref());
+    kept.map(|kept| kept.map_or((None, None), |one| (one.backup.as_ref(), one.standby.as_ref()))).collect()
+}
+
+/// What must outlive the jobs of a group: without it, a wider policy would copy exempt data, or remove backups early.
+/// `None` if the group has no job.
+#[must_use]
+pub fn job_protection<'a>(state: &'a State, group: &Group<'a>) -> Option<JobProtection> {
+    let level = Some(of_jobs(state, group)).filter(|level| !level.is_empty())?;
+    let backup = BackupOptions {
+        disabled: level.iter().all(|(backup, _)| backup.is_some_and(|backup| backup.disabled)),
+        keep: level.iter().find_map(|(backup, _)| backup.and_then(|backup| backup.keep)),
+        ..BackupOptions::default()
+    };
+    let standby = StandbyOptions {
+        disabled: level.iter().all(|(_, standby)| standby.is_some_and(|standby| standby.disabled)),
+        ..StandbyOptions::default()
+    };
+    Some(JobProtection { backup: if_set(&backup), standby: if_set(&standby) })
 }
 
 /// How a group is backed up, without the hooks. No member can exempt the others.
@@ -115,7 +148,11 @@ pub(super) fn set(tx: &mut Transaction<'_>, policy: &VolumePolicy) -> Result<(),
         old.and_then(|old| old.cluster_state_status.clone()).filter(|_| policy.cluster_state);
     let started = old.and_then(|old| old.cluster_state_start_time).unwrap_or_else(|| timestamp(state.now()));
     let cluster_state_start_time = policy.cluster_state.then_some(started);
+    let new_target = targets::introduced(state, &policy.namespace, policy.backup.as_ref());
     tx.put(VolumePolicy { cluster_state_status, cluster_state_start_time, ..policy.clone() });
+    if let Some(target) = new_target {
+        targets::record(tx, &policy.namespace, target);
+    }
     Ok(())
 }
 

@@ -92,8 +92,8 @@ pub(super) fn readable_group<'a>(
     if let Some(copy) = &record.spec().copy {
         return Err(wrong_state(format!("volume {name} is a copy of volume {}: name that one", copy.volume)));
     }
-    if !record.spec().location.is_empty() {
-        return Err(wrong_state(format!("volume {name} only records where {} is", record.spec().location)));
+    if let Some(why) = super::locations::unprotected(state, record) {
+        return Err(wrong_state(why));
     }
     let group = Group::containing(state, namespace, name);
     group.names().try_for_each(|member| require_idle(state, namespace, member))?;
@@ -223,6 +223,8 @@ pub(super) fn fail(tx: &mut Transaction<'_>, transfer: VolumeTransfer, reason: &
                 false
             }
             Some(CopyRole::Incoming) => copies::release(tx, copy),
+            // A move has only borrowed it.
+            Some(CopyRole::Standby) => false,
             _ => {
                 copies::keep(tx, copy);
                 true

@@ -1,10 +1,13 @@
 //! Starts the backups that are due, and carries out backups and restores.
 
+mod checks;
+pub(super) mod locks;
+
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_model::{
-    Task,
+    ClusterVersion, Task,
     options::BackupOptions,
     protection::{hook_timeout, is_scheduled},
 };
@@ -20,7 +23,8 @@ use quorate_state::{
         backup_report::Outcome, volume_operation::Action,
     },
     volume::{
-        self, VolumeTransfer, VolumeTransferKind, backups::readable_group, groups::Group, policies, transfers,
+        self, VolumeTransfer, VolumeTransferKind, backups::readable_group, coverage, groups::Group, policies,
+        transfers,
     },
 };
 use quorate_wire::{
@@ -61,6 +65,10 @@ pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Grou
     let name = first_name(group);
     let key = format!("backup {namespace}/{name}");
     let options = policies::backup(view, namespace, group);
+    if view.has_stacks() {
+        remember_job_settings(duty, view, namespace, group);
+        checks::plan(duty, view, namespace, group, &options);
+    }
     if !is_scheduled(&options) {
         return discard_staging(duty, view, namespace, group, key);
     }
@@ -74,6 +82,7 @@ pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Grou
             Action::StartBackup(BackupStart {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
+                scheduled: view.has_stacks(),
                 ..Default::default()
             })
         }
@@ -89,6 +98,18 @@ pub(super) fn report(namespace: &str, names: Vec<String>, outcome: Outcome) -> A
 
 fn names(group: &Group<'_>) -> Vec<String> {
     group.volumes.iter().map(|record| record.spec().name.clone()).collect()
+}
+
+/// Stores what must outlive the jobs of a group with its volumes.
+fn remember_job_settings(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Group<'_>) {
+    let Some(settings) = policies::job_protection(view, group) else { return };
+    let is_stored = |record: &&VolumeRecord| {
+        record.backup.as_ref().and_then(|status| status.job_settings.clone()).unwrap_or_default() == settings
+    };
+    if !group.volumes.iter().all(is_stored) {
+        let key = format!("settings {namespace}/{}", first_name(group));
+        duty.propose_once(key, report(namespace, names(group), Outcome::JobSettings(settings)));
+    }
 }
 
 /// Frees the space of a staging copy that no schedule needs.
@@ -194,17 +215,19 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
     let _permit = duty.permits.acquire(Lane::of_backup(node, &options.target)).await;
     let (_lock, init) = lock_for_backup(duty, namespace, (&options.target, &location), transfer.init).await;
 
-    let (order, history) = order(&duty.view(), transfer, &options, init)?;
+    let mut order = order(&duty.view(), transfer, &options, init)?;
+    let history = History::of(&transfers::group(&duty.view(), transfer));
+    order.verify = transfer.verify || history.needs_verification(&options, &location, duty.moment().now);
+    let verified = order.verify;
     let staged = order.keep_staging;
-    let result =
-        duty.copies.backup(node, (namespace, &options), backup_order::Action::Save(order), progress).await?;
-    let now = duty.moment().now;
-    let time_ms = now.as_millis().saturating_sub(result.age_ms);
+    let action = backup_order::Action::Save(order);
+    let result = Box::pin(locks::order(duty, node, (namespace, &options), action, progress)).await?;
+    let time_ms = duty.moment().now.as_millis().saturating_sub(result.age_ms);
     let id = result.snapshots.into_iter().next().map(|snapshot| snapshot.id).unwrap_or_default();
     info!(namespace, transfer = transfer.id, backup = id, "uploaded a backup");
 
-    let verified = transfer.verify || history.needs_verification(&options, &location, now);
-    if verified {
+    // An agent below cluster version 4 needs a separate order.
+    if verified && !result.verified {
         let read = duty.copies.backup(
             node,
             (namespace, &options),
@@ -217,7 +240,17 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
         };
         read.await.map_err(unreadable)?;
     }
-    Ok(SavedBackup { id, time_ms, location, verified, staged })
+    let mut saved = SavedBackup { id, time_ms, location, verified, staged, ..SavedBackup::default() };
+    let view = duty.view();
+    if view.has_stacks() {
+        let reports_pause =
+            volume::node(&view, node).is_some_and(|node| node.facts.supports(ClusterVersion::V4));
+        let left_out = coverage::left_out(&view, namespace, &transfers::group(&view, transfer).jobs);
+        saved.pause_ms = reports_pause.then_some(result.pause_ms);
+        saved.warnings =
+            result.warnings.into_iter().chain(left_out.iter().map(ToString::to_string)).collect();
+    }
+    Ok(saved)
 }
 
 fn options(view: &State, transfer: &VolumeTransfer) -> Result<BackupOptions, ApiError> {
@@ -235,7 +268,7 @@ fn order(
     transfer: &VolumeTransfer,
     options: &BackupOptions,
     init: bool,
-) -> Result<(BackupSave, History), ApiError> {
+) -> Result<BackupSave, ApiError> {
     let group = transfers::group(view, transfer);
     if !names(&group).iter().eq(transfer.names()) {
         return Err(ApiError::new(
@@ -256,17 +289,20 @@ fn order(
         })
     };
     let volumes = group.volumes.iter().map(|record| record.spec());
-    let save = BackupSave {
+    let mut pause = pause(view, &group, &options.max_pause);
+    // The node tags such a backup, so that it never pushes out the data.
+    pause.allow_emptied = volumes.clone().map(|one| one.engine_name()).collect();
+    Ok(BackupSave {
         volumes: volumes
             .map(|one| BackupVolume { engine_name: one.engine_name(), directory: one.name.clone() })
             .collect(),
-        tags: tags::of_backup(&transfer.namespace, &group),
-        pause: Some(pause(view, &group, &options.max_pause)),
+        tags: tags::of_backup(&tags::cluster_id(view), &transfer.namespace, &group, transfer.scheduled),
+        pause: Some(pause),
         hooks: group.placed_tasks(view).iter().filter_map(hooks_of).collect(),
         init,
         keep_staging: is_scheduled(options),
-    };
-    Ok((save, History::of(&group)))
+        verify: false,
+    })
 }
 
 /// Removes old backups in the background, once a new one is recorded.
@@ -280,14 +316,20 @@ fn retain(duty: &Arc<Duty>, transfer: &VolumeTransfer) {
         return;
     }
     let prune = history.needs_pruning(duty.moment().now);
-    let forget = BackupForget { tags: tags::of_series(&namespace, &group), keep: options.keep, prune };
+    let forget = BackupForget {
+        tags: tags::of_series(&namespace, &group),
+        keep: options.keep,
+        prune,
+        cluster: tags::cluster_id(&view),
+    };
     let node = transfer.source_node.clone();
     let names = names(&group);
     duty.spawn(format!("retain {namespace}/{}", first_name(&group)), |duty| {
         async move {
             let _lock = lock_exclusively(&duty, &options.target).await;
             let progress = Progress::default();
-            let work = duty.copies.backup(
+            let work = locks::order(
+                &duty,
                 &node,
                 (&namespace, &options),
                 backup_order::Action::Forget(forget),

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use quorate_model::options::BackupOptions;
 use quorate_orchestrator::volumes::backups::History;
 use quorate_raft::Backup;
-use quorate_restic::{Access, Repository, Save};
+use quorate_restic::{Access, ErrorKind, Repository, Save};
 use quorate_state::{
     pb::{SavedBackup, backup_report::Outcome},
     volume::{VolumePolicy, transfers::clip},
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tracing::{info, warn};
 
 use super::{
-    backups::{lock_exclusively, lock_for_backup, report},
+    backups::{lock_exclusively, lock_for_backup, locks, report},
     duty::Duty,
 };
 use crate::relay::copies::{self, location, tags};
@@ -39,7 +39,8 @@ pub(super) fn plan(duty: &Arc<Duty>, policy: &VolumePolicy) {
 
 async fn run(duty: &Duty, namespace: &str, options: &BackupOptions, history: &History) {
     let record = async |outcome| duty.propose(report(namespace, Vec::new(), outcome)).await;
-    let tags = tags::of_cluster_state(&duty.view().cluster().map(|id| id.to_string()).unwrap_or_default());
+    let cluster = tags::cluster_id(&duty.view());
+    let tags = tags::of_cluster_state(&cluster);
     match Box::pin(save(duty, namespace, options, &tags)).await {
         Ok(saved) => {
             info!(namespace, backup = saved.id, "saved the cluster state to the repository");
@@ -56,7 +57,7 @@ async fn run(duty: &Duty, namespace: &str, options: &BackupOptions, history: &Hi
     let retain = async {
         let _lock = lock_exclusively(duty, &options.target).await;
         let repository = repository(duty, namespace, options)?;
-        repository.forget(&tags, keep).await?;
+        repository.forget(&tags, keep, &cluster).await?;
         if prune {
             repository.prune().await?;
         }
@@ -69,7 +70,7 @@ async fn run(duty: &Duty, namespace: &str, options: &BackupOptions, history: &Hi
 fn repository(duty: &Duty, namespace: &str, options: &BackupOptions) -> Result<Repository> {
     let opened =
         copies::repository(duty.core(), &duty.view(), namespace, options).map_err(|error| error.message)?;
-    let BackupRepository { target, password, credentials, region, limit_rate } = &opened;
+    let BackupRepository { target, password, credentials, region, limit_rate, confined: _ } = &opened;
     let access = Access { target, password, credentials, region, limit_rate: *limit_rate };
     Ok(Repository::new(access, None, duty.core().clock.clone())?)
 }
@@ -79,19 +80,37 @@ async fn save(duty: &Duty, namespace: &str, options: &BackupOptions, tags: &[Str
     let location = location(&options.target, core.name.as_str());
     let repository = repository(duty, namespace, options)?;
     let (_lock, may_create) = lock_for_backup(duty, namespace, (&options.target, &location), false).await;
-    repository.open(may_create).await?;
+    match repository.open_for_writing(may_create).await {
+        Err(error) if error.kind == ErrorKind::Locked => {
+            Box::pin(remove_dead_locks(duty, &repository, namespace, options)).await?;
+            repository.open_for_writing(may_create).await?;
+        }
+        opened => opened?,
+    }
 
     // A leader that has lost its quorum must not push out backups with copies of a stale state.
     core.view(None).await.map_err(|error| error.message)?;
-    let time_ms = duty.moment().now.as_millis();
+    let time = duty.moment().now;
     let backup = core.node.backup();
     let directory = tokio::task::spawn_blocking(move || write(&backup)).await??;
     let names = [FILE.to_owned()];
-    let id = repository
-        .save(&Save { directory: directory.path(), names: &names, tags, lock: None }, &|_, _| {})
-        .await?;
-    repository.verify(&id, &|_| {}).await?;
-    Ok(SavedBackup { id, time_ms, location, verified: true, staged: false })
+    let contents = Save { directory: directory.path(), names: &names, tags, time, lock: None };
+    let id = Box::pin(repository.save_verified(&contents, &|_, _| {}, &|_| {})).await?;
+    Ok(SavedBackup { id, time_ms: time.as_millis(), location, verified: true, ..SavedBackup::default() })
+}
+
+async fn remove_dead_locks(
+    duty: &Duty,
+    repository: &Repository,
+    namespace: &str,
+    options: &BackupOptions,
+) -> Result<()> {
+    let turn = locks::take_turn(duty, &options.target).await;
+    let lost = locks::lost_hosts(&duty.view(), duty.moment().now);
+    let hosts = Vec::from_iter(repository.remove_dead_locks(&lost).await?);
+    drop(turn);
+    locks::unlock_on(duty, &hosts, (namespace, options)).await;
+    Ok(())
 }
 
 /// Writes the backup into a private directory, and checks it. Blocks.

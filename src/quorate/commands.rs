@@ -23,6 +23,9 @@ mod job;
 mod man;
 #[cfg(feature = "server")]
 mod manager;
+#[cfg(test)]
+#[cfg(feature = "server")]
+mod manual;
 mod network;
 mod node;
 mod notify;

@@ -32,6 +32,7 @@ pub(crate) mod task_screen;
 pub(crate) mod terminal;
 pub(crate) mod usage;
 pub(crate) mod volume;
+mod volume_backup;
 pub(crate) mod volume_policy;
 pub(crate) mod volume_transfer;
 pub(crate) mod words;

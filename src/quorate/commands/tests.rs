@@ -60,6 +60,18 @@ fn aliases_select_the_same_command() {
 }
 
 #[test]
+fn a_switch_of_a_policy_takes_its_value_in_every_form() {
+    for flags in [
+        "--auto-promote",
+        "--auto-promote true",
+        "--auto-promote=false",
+        "--no-backups --cluster-state false",
+    ] {
+        parse(&format!("quorate volume policy set {flags} --max-age 5m"));
+    }
+}
+
+#[test]
 fn an_unknown_flag_is_not_advised_to_be_a_value() {
     let told = |line: &str| {
         let error = Cli::try_parse_from(line.split_whitespace()).unwrap_err();

@@ -1,12 +1,13 @@
 //! `volume`
 
+mod accept;
 mod backup;
 pub(super) mod erasure;
 mod export;
 mod import;
 mod policy;
 mod promote;
-mod transfers;
+pub(super) mod transfers;
 
 use std::collections::BTreeMap;
 
@@ -27,6 +28,7 @@ use crate::cli::wait::has_reason;
 use crate::cli::watch::redraw::clear;
 use crate::cli::{pages, watch, with_client};
 use crate::render::volume::{CLASSES, COLUMNS, details, summary};
+use crate::render::words::printable;
 
 const CREATE_EXAMPLES: &str = "\
 Examples:
@@ -64,6 +66,8 @@ pub(crate) enum VolumeCommand {
     Move(transfers::MoveArgs),
     /// Put the standby copy, or another one, in a volume's place
     Promote(promote::PromoteArgs),
+    /// Accept a volume's present content after its data has vanished
+    Accept(accept::AcceptArgs),
     /// Back up a volume now
     Backup(backup::BackupArgs),
     /// List the backups of a volume
@@ -142,6 +146,7 @@ async fn run(context: &Context, command: VolumeCommand) -> Result<(), Failure> {
         VolumeCommand::Import(args) => Box::pin(import::run(context, args)).await,
         VolumeCommand::Move(args) => Box::pin(transfers::start_move(context, args)).await,
         VolumeCommand::Promote(args) => Box::pin(promote::run(context, args)).await,
+        VolumeCommand::Accept(args) => Box::pin(accept::run(context, args)).await,
         VolumeCommand::Backup(args) => Box::pin(backup::start(context, args)).await,
         VolumeCommand::Backups(args) => Box::pin(backup::list(context, args)).await,
         VolumeCommand::Restore(args) => Box::pin(backup::restore(context, args)).await,
@@ -159,6 +164,11 @@ pub(super) fn qualify(context: &Context, text: &str) -> (String, String) {
     let (namespace, name) =
         text.split_once('/').filter(|_| !text.starts_with('/')).unwrap_or((default, text));
     (namespace.to_owned(), name.to_owned())
+}
+
+/// The result of [`qualify`] as it is shown. The name may be an absolute path.
+fn label(namespace: &str, name: &str) -> String {
+    if name.starts_with('/') { name.to_owned() } else { format!("{namespace}/{name}") }
 }
 
 /// A volume that need not exist.
@@ -231,7 +241,17 @@ async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
 async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
     let request_id = context.request_id(args.names.len())?;
     let mut failures = Vec::new();
-    confirm(&context.global, &format!("Delete all data in volume {}?", args.names.join(", ")))?;
+    let mut locations = BTreeMap::new();
+    for text in &args.names {
+        let (namespace, name) = qualify(context, text);
+        // The deletion reports whatever is wrong with the name.
+        let found = find(context, &namespace, &name).await.ok().flatten();
+        let original = found.filter(|volume| !volume.location.is_empty() && volume.copy.is_none());
+        locations.extend(original.map(|volume| (label(&namespace, &name), volume.location)));
+    }
+    let action =
+        if locations.len() == args.names.len() { "Forget the node of" } else { "Delete all data in" };
+    confirm(&context.global, &format!("{action} volume {}?", args.names.join(", ")))?;
     let mut volumes = Vec::new();
     for text in &args.names {
         let (namespace, name) = qualify(context, text);
@@ -244,10 +264,15 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
     }
     failures.extend(erasure::wait(context, &mut volumes).await.err());
     for Deleted { namespace, name, response } in volumes.iter().filter(|volume| !volume.is_pending()) {
-        let full = format!("{namespace}/{name}");
-        context.written(response, &full, || match response.waiting_nodes.join(", ").as_str() {
-            "" => format!("volume {full}: deleted"),
-            nodes => format!("volume {full}: deleted; {nodes} will erase the data on return"),
+        let full = label(namespace, name);
+        context.written(response, &full, || {
+            match (locations.get(&full), response.waiting_nodes.join(", ").as_str()) {
+                (Some(location), _) => {
+                    format!("volume {full}: deleted; the data stays in {}", printable(location))
+                }
+                (None, "") => format!("volume {full}: deleted"),
+                (None, nodes) => format!("volume {full}: deleted; {nodes} will erase the data on return"),
+            }
         })?;
     }
     Failure::of_all(failures).map_or(Ok(()), Err)

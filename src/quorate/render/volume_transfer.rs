@@ -8,7 +8,7 @@ use quorate_wire::common::{
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, column};
-use super::words::{NONE, ago, job_name, or_none, percent, printable, word};
+use super::words::{ago, job_name, or_none, percent, printable, word};
 
 /// As in restic's own listings.
 const SHORT_ID: usize = 8;
@@ -38,10 +38,26 @@ pub(crate) const BACKUPS: &[Column<VolumeBackup>] = &[
     column("volumes", "VOLUMES", Align::Left, Keep::Shorten(12), |one, _| {
         printable(&one.volumes.join(", ")).into()
     }),
-    column("note", "NOTE", Align::Left, Keep::Always, |one, _| {
-        Cell::from(if one.of_earlier_volume { "of an earlier volume" } else { NONE })
-    }),
+    column("note", "NOTE", Align::Left, Keep::Always, |one, _| or_none(&note(one)).into()),
 ];
+
+/// Why a restore would not take a backup by default, if there is a reason.
+pub(crate) fn note(backup: &VolumeBackup) -> String {
+    let notes = [
+        backup
+            .of_other_cluster
+            .then(|| format!("of another cluster {}", backup.cluster).trim_end().to_owned()),
+        backup.of_earlier_volume.then(|| "of an earlier volume".to_owned()),
+        backup.unverified.then(|| "unverified".to_owned()),
+        (!backup.empty_volumes.is_empty()).then(|| format!("empty: {}", backup.empty_volumes.join(", "))),
+    ];
+    printable(&Vec::from_iter(notes.into_iter().flatten()).join("; "))
+}
+
+/// How long a backup has paused containers.
+pub(super) fn pause(pause_ms: u64) -> String {
+    format!("paused for {pause_ms} ms")
+}
 
 pub(crate) fn short_id(id: &str) -> String {
     printable(id).chars().take(SHORT_ID).collect()
@@ -98,7 +114,10 @@ pub(crate) fn outcome(transfer: &VolumeTransfer) -> String {
             let backup = (!transfer.backup_id.is_empty())
                 .then(|| format!(", backup {}", short_id(&transfer.backup_id)));
             let remark = (!transfer.message.is_empty()).then(|| format!("; {}", step(transfer)));
-            format!("{title}: succeeded{}{}", backup.unwrap_or_default(), remark.unwrap_or_default())
+            let pause = transfer.pause_ms.map(|pause_ms| format!("; {}", pause(pause_ms)));
+            let warnings = transfer.warnings.iter().map(|text| format!("\n  warning: {}", printable(text)));
+            let rest = String::from_iter([backup, remark, pause].into_iter().flatten().chain(warnings));
+            format!("{title}: succeeded{rest}")
         }
         Phase::Failed => format!("{title}: {}", step(transfer)),
         _ => format!(

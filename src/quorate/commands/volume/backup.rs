@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use clap::Args;
+use quorate_base::Timestamp;
 use quorate_client::Client;
 use quorate_wire::api;
-use quorate_wire::common::moment;
+use quorate_wire::common::{moment, timestamp};
 
 use super::transfers::{StartArgs, report, settle};
-use super::{find, qualify};
+use super::{find, label, qualify};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
+use crate::cli::time::time_arg;
 use crate::cli::wait::display::Display;
 use crate::render::volume_transfer::{BACKUPS, short_id};
 use crate::render::words::{printable, since};
@@ -29,10 +32,13 @@ Examples:
 
 const RESTORE_EXAMPLES: &str = "\
 A restore in place restarts the volume's tasks once the data is complete, and keeps what it replaces as another volume.
+By default it takes this cluster's newest backup, but none that is unverified, or in which the volume is empty.
 
 Examples:
   # Go back to the newest backup
   quorate volume restore pgdata
+  # Go back to before a mistake
+  quorate volume restore pgdata --at 2h
   # Look at an older one in a new volume
   quorate volume restore pgdata --backup 4f1c9a2e --to pgdata-monday";
 
@@ -72,6 +78,12 @@ pub(crate) struct RestoreArgs {
     /// The backup's ID, or the start of it [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
+    /// Take the newest backup up to this time, such as 2h or 2026-01-31T08:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = time_arg, conflicts_with = "backup")]
+    at: Option<Timestamp>,
+    /// Take a backup of the cluster with this ID, as `volume backups` lists it
+    #[arg(long, value_name = "ID", conflicts_with = "backup")]
+    from_cluster: Option<String>,
     /// Restore to a new volume with this name
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
@@ -105,7 +117,8 @@ pub(super) async fn start(context: &Context, args: BackupArgs) -> Result<(), Fai
 
 pub(super) async fn list(context: &Context, args: BackupsArgs) -> Result<(), Failure> {
     let (namespace, name) = qualify(context, &args.name);
-    let request = api::ListVolumeBackupsRequest { namespace, name, node: args.node.unwrap_or_default() };
+    let request =
+        api::ListVolumeBackupsRequest { namespace, name, node: args.node.unwrap_or_default(), choice: None };
     let all = patient_client(context).list_volume_backups(request).await?;
     let printer = &context.printer;
     let empty = format!("no backups in {}", printable(&all.target));
@@ -115,14 +128,18 @@ pub(super) async fn list(context: &Context, args: BackupsArgs) -> Result<(), Fai
 
 pub(super) async fn restore(context: &Context, args: RestoreArgs) -> Result<(), Failure> {
     let (namespace, name) = qualify(context, &args.name);
-    let backup_id = match args.backup {
-        Some(id) => id,
-        None => Box::pin(newest(context, &namespace, &name, args.node.as_deref())).await?,
+    let (backup_id, warned) = match &args.backup {
+        Some(id) => (id.clone(), Vec::new()),
+        None => Box::pin(choose(context, &namespace, &name, &args)).await?,
     };
     if args.to.is_none() && has_data(context, &namespace, &name).await? {
+        let backup = match backup_id.as_str() {
+            "" => "the newest backup".to_owned(),
+            id => format!("backup {}", short_id(id)),
+        };
         let question = format!(
-            "Restart the tasks of volume {namespace}/{name} on backup {}, with their other volumes? The current data is kept aside.",
-            short_id(&backup_id)
+            "Restart the tasks of volume {} on {backup}, with their other volumes? The current data is kept aside.",
+            label(&namespace, &name)
         );
         confirm(&context.global, &question)?;
     }
@@ -136,40 +153,44 @@ pub(super) async fn restore(context: &Context, args: RestoreArgs) -> Result<(), 
         request_id: context.request_id(1)?,
     };
     let mut response = patient_client(context).restore_volume(request).await?;
+    for warning in response.warnings.iter().filter(|warning| !warned.contains(warning)) {
+        warn(context, warning);
+    }
     context.observe(response.meta.as_ref());
     let transfer = settle(context, &args.start, response.transfer.take()).await?;
     response.transfer = Some(transfer.clone());
     report(context, &response, &transfer)
 }
 
-/// The ID of the newest backup, after saying which that is. Empty if there is none, which the restore then reports.
-async fn newest(
+/// Shows the backup that the managers choose, and returns its ID and the warnings about it. The ID is empty if they are
+/// of a release that chooses only during the restore.
+async fn choose(
     context: &Context,
     namespace: &str,
     name: &str,
-    node: Option<&str>,
-) -> Result<String, Failure> {
+    args: &RestoreArgs,
+) -> Result<(String, Vec<String>), Failure> {
+    let choice = api::VolumeBackupChoice {
+        time: args.at.map(timestamp),
+        cluster: args.from_cluster.clone().unwrap_or_default(),
+    };
+    let is_default = choice == api::VolumeBackupChoice::default();
     let request = api::ListVolumeBackupsRequest {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
-        node: node.unwrap_or_default().to_owned(),
+        node: args.node.clone().unwrap_or_default(),
+        choice: Some(choice),
     };
-    let all = patient_client(context).list_volume_backups(request).await?.backups;
-    let Some(newest) = all.last() else { return Ok(String::new()) };
-    let describe = |backup: &api::VolumeBackup| {
-        format!("{}, {} old", short_id(&backup.id), since(backup.time.as_ref(), context.now(), moment))
+    let response = patient_client(context).list_volume_backups(request).await?;
+    let Some(chosen) = response.chosen else {
+        let unsupported = Failure::new(exit::ERROR, "the managers do not support --at and --from-cluster")
+            .hint("upgrade them, or pass --backup");
+        return if is_default { Ok(Default::default()) } else { Err(unsupported) };
     };
-    Display::new(context).note(context, &format!("the newest backup is {}", describe(newest)));
-    if let Some(earlier) =
-        all.iter().rfind(|backup| backup.of_earlier_volume).filter(|_| !newest.of_earlier_volume)
-    {
-        let text = format!(
-            "volume {name} was created anew; to get its former data, pass --backup with {}",
-            describe(earlier)
-        );
-        warn(context, &text);
-    }
-    Ok(newest.id.clone())
+    let age = since(chosen.time.as_ref(), context.now(), moment);
+    Display::new(context).note(context, &format!("taking backup {}, {age} old", short_id(&chosen.id)));
+    response.warnings.iter().for_each(|warning| warn(context, warning));
+    Ok((chosen.id, response.warnings))
 }
 
 async fn has_data(context: &Context, namespace: &str, name: &str) -> Result<bool, Failure> {

@@ -70,7 +70,7 @@ pub(crate) struct SetArgs {
     #[command(flatten)]
     standby: StandbyFlags,
     /// Back up the cluster state too; only for a namespace
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     cluster_state: Option<bool>,
 }
 
@@ -104,7 +104,7 @@ struct BackupFlags {
     #[arg(long, value_name = "SIZE", value_parser = rate_or_none)]
     limit_rate: Option<u64>,
     /// Make no scheduled backups, whatever a wider policy says
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     no_backups: Option<bool>,
 }
 
@@ -145,13 +145,13 @@ struct StandbyFlags {
     #[arg(long, value_name = "SIZE", value_parser = rate_or_none)]
     standby_limit_rate: Option<u64>,
     /// Promote the copy when the volume's node is down; needs --max-age, and singleInstance in the job
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_promote: Option<bool>,
     /// The most writes, as a time, that an automatic promotion may lose
     #[arg(long, value_name = "TIME")]
     max_age: Option<String>,
     /// Keep no standby copy, whatever a wider policy says
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     no_standby: Option<bool>,
 }
 
@@ -225,7 +225,16 @@ async fn read(context: &Context, namespace: String) -> Result<api::ListVolumePol
 }
 
 async fn change(context: &Context, args: SetArgs) -> Result<(), Failure> {
-    let blank = args.scope.policy(context);
+    let mut blank = args.scope.policy(context);
+    if !blank.volume.is_empty() {
+        match find(context, &blank.namespace, &blank.volume).await {
+            // The policy of a path is stored under the name of its volume.
+            Ok(Some(volume)) => blank.volume = volume.name,
+            // A policy may come before its volume, but the name is more likely mistyped.
+            Ok(None) => warn(context, &format!("there is no {} at present", scope(&blank))),
+            Err(_) => {}
+        }
+    }
     let name = scope(&blank);
     let all = read(context, blank.namespace.clone()).await?.policies;
     let mut policy = all.into_iter().find(|policy| scope(policy) == name).unwrap_or(blank);
@@ -234,13 +243,9 @@ async fn change(context: &Context, args: SetArgs) -> Result<(), Failure> {
     args.keep.apply(backup.keep.get_or_insert_default());
     args.standby.apply(policy.standby.get_or_insert_default());
     set(&mut policy.cluster_state, args.cluster_state);
-    // A policy may come before its volume, but the name is more likely mistyped.
-    if !policy.volume.is_empty() && matches!(find(context, &policy.namespace, &policy.volume).await, Ok(None))
-    {
-        warn(context, &format!("there is no {name} at present"));
-    }
     let request = api::SetVolumePolicyRequest { policy: Some(policy), request_id: context.request_id(1)? };
     let response = context.client.set_volume_policy(request).await?;
+    response.warnings.iter().for_each(|warning| warn(context, warning));
     context.written(&response, &name, || format!("policy of {name}: set"))
 }
 

@@ -8,7 +8,7 @@ use quorate_wire::api;
 use quorate_wire::common::{VolumeTransfer, VolumeTransferPhase as Phase};
 use serde::Serialize;
 
-use super::qualify;
+use super::{find, qualify};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -40,17 +40,17 @@ const MAX_POLL: Duration = Duration::from_millis(200);
 
 /// The flags of every command that starts a transfer.
 #[derive(Debug, Args)]
-pub(super) struct StartArgs {
+pub(crate) struct StartArgs {
     /// Maximum bytes per second, such as 10MiB [default: that of the policy, or unlimited]
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     limit_rate: Option<u64>,
     /// Return without waiting
     #[arg(short, long)]
-    detach: bool,
+    pub(crate) detach: bool,
 }
 
 impl StartArgs {
-    pub(super) fn limit_rate(&self) -> u64 {
+    pub(crate) fn limit_rate(&self) -> u64 {
         self.limit_rate.unwrap_or(0)
     }
 }
@@ -107,11 +107,16 @@ pub(super) fn report<T: Serialize>(
     context.written(response, &transfer.id, || outcome(transfer))
 }
 
+/// Waits until a transfer has succeeded or failed.
+pub(crate) async fn end_of(context: &Context, started: VolumeTransfer) -> Result<VolumeTransfer, Failure> {
+    tokio::select! {
+        ended = Box::pin(follow(context, started.clone())) => ended,
+        Ok(()) = tokio::signal::ctrl_c() => Err(unfinished(exit::INTERRUPTED, &started)),
+    }
+}
+
 async fn wait(context: &Context, started: VolumeTransfer) -> Result<VolumeTransfer, Failure> {
-    let ended = tokio::select! {
-        ended = Box::pin(follow(context, started.clone())) => ended?,
-        Ok(()) = tokio::signal::ctrl_c() => return Err(unfinished(exit::INTERRUPTED, &started)),
-    };
+    let ended = end_of(context, started).await?;
     if ended.phase() == Phase::Failed {
         return Err(Failure::new(
             exit::ERROR,
@@ -184,6 +189,11 @@ pub(super) async fn list(context: &Context, args: TransfersArgs) -> Result<(), F
         let printer = &context.printer;
         let table = || printer.table_or("no transfers", COLUMNS, &all.transfers, &ListArgs::default());
         return printer.list(&all, &all.transfers, |transfer| transfer.id.clone(), table);
+    };
+    let name = if name.starts_with('/') {
+        find(context, &namespace, &name).await?.map_or(name, |volume| volume.name)
+    } else {
+        name
     };
     let has_volume = |transfer: &VolumeTransfer| transfer.volumes.iter().any(|volume| volume.name == name);
     let none =

@@ -29,6 +29,9 @@ pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> 
     }
     let mut trial = Trial(view.clone());
     trial.relocate(&group.volumes, node);
+    if let Some(job) = group.jobs.first() {
+        trial.end_holds(job.namespace.as_str(), group.names());
+    }
     let mut relocation = Relocation::new(&trial.0);
     let tasks = group.tasks(view);
     let mut leaving = tasks.iter().filter(|task| task.is_live() && task.node != Some(node.id));

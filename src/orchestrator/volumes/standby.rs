@@ -25,7 +25,7 @@ use quorate_state::{
 
 use super::{Moment, protected};
 
-/// How long the copy of an emptied volume is held for a promotion, before it is set aside and a new one is made.
+/// How long the copy of an emptied volume is held, in case its files come back, before it is set aside and a new one is made.
 const EMPTIED_HOLD: Duration = Duration::from_secs(60);
 /// How often the last update of a shutdown is attempted. The machine is waiting.
 const MAX_LAST_ATTEMPTS: u32 = 5;
@@ -88,6 +88,9 @@ impl<'a, 'b> Protected<'a, 'b> {
         let home = group.node().and_then(|home| volume::node(view, home));
         if home.is_some_and(|node| !node.facts.supports(ClusterVersion::V3)) {
             return Next::Blocked("the volume's node needs a newer agent".to_owned());
+        }
+        if let Some(promotion) = self.undo_emptying(at) {
+            return promotion;
         }
         if let Some(set) = emptied::held(view, group) {
             return self.settle_emptied(&set, at);
@@ -154,12 +157,9 @@ impl<'a, 'b> Protected<'a, 'b> {
         if is_due { Next::Update(set) } else { Next::Rest }
     }
 
-    /// Promotes the copies from before a volume was emptied if its tasks fail, and otherwise sets them aside.
+    /// Holds the copies from before a volume was emptied, and then sets them aside.
     fn settle_emptied(&self, set: &Set<'a>, at: Moment) -> Next<'a> {
         let emptied_at = Timestamp::from_millis(set.emptied_ms().unwrap_or(0));
-        if let Some(promotion) = self.undo_emptying(emptied_at) {
-            return promotion;
-        }
         if at.now.since(emptied_at) < EMPTIED_HOLD && !self.is_shutting_down() {
             return Next::Blocked("it is not updated, because a volume was emptied".to_owned());
         }

@@ -17,7 +17,7 @@ use crate::{
     scenario::{Scenario, apply, drain},
     volume_copies::{
         DATA, Fault, at, cancel, last, lead, lead_once_with, lead_to, move_to, places, promote, running,
-        state, with_standby,
+        state, with_log, with_standby,
     },
     volumes::{has, scenario},
 };
@@ -317,14 +317,32 @@ fn the_copy_of_an_emptied_volume_is_set_aside_once() {
 }
 
 #[test]
-fn the_copy_of_an_emptied_volume_is_promoted_if_its_task_fails() {
-    let mut s = protected(automatic());
-    lead_with(&mut s, 5, &empty_n0);
+fn the_copy_of_an_emptied_volume_is_promoted_if_its_task_fails_soon() {
+    for (seconds, node) in [(5, 1), (90, 1), (700, 0)] {
+        let mut s = protected(with_node("n1"));
+        let good = sets(&s)[0].names().concat();
+        lead_with(&mut s, seconds, &empty_n0);
+        let task = s.ids()[0];
+        s.cluster.lab.report(task, TaskState::Failed).unwrap();
+        lead_with(&mut s, 40, &empty_n0);
+        let is_promoted = state(&s).volume("default", DATA).unwrap().spec().id == good;
+        assert_eq!((s.nodes(), is_promoted), (vec![node], node == 1), "after {seconds} s");
+    }
+}
+
+#[test]
+fn an_intact_volume_does_not_go_back_because_another_was_emptied() {
+    let mut spec = automatic();
+    spec.volumes = with_log().volumes;
+    let mut s = running(spec);
+    lead(&mut s, 5);
+    let empty_log =
+        |_, status: &mut VolumeStatus| status.emptied = status.volume.as_ref().unwrap().name == "web.log.0";
+    lead_with(&mut s, 5, &empty_log);
     let task = s.ids()[0];
     s.cluster.lab.report(task, TaskState::Failed).unwrap();
-    lead_with(&mut s, 40, &empty_n0);
-    assert_eq!(s.nodes(), [1]);
-    has(&promotions(&s)[0], "a task failed after its data was emptied");
+    lead_with(&mut s, 40, &empty_log);
+    assert_eq!(s.nodes(), [0]);
 }
 
 #[test]

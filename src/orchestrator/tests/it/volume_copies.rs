@@ -196,7 +196,7 @@ fn the_source_of_a_move_is_deleted_only_once_the_task_is_healthy() {
     assert_eq!(places(&s), "web.data.0@n1");
 }
 
-fn with_log() -> JobSpec {
+pub(crate) fn with_log() -> JobSpec {
     let mut spec = database(1, 1);
     let log = Volume::Named { source: "log".into(), options: VolumeOptions { per_slot: true, ..sized(2) } };
     spec.volumes.insert("log".parse().unwrap(), log);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::{Node, Task, protection::promotion_limit};
+use quorate_model::{Node, Task, TaskEventKind, protection::promotion_limit};
 use quorate_state::{
-    pb::{PromotionCause as Cause, VolumePromote, volume_operation::Action},
+    pb::{PromotionCause as Cause, VolumePromote, VolumeRecord, volume_operation::Action},
     volume::{
         self,
-        standby::{self, shutdown},
+        standby::{self, Set, emptied, shutdown},
     },
 };
 
@@ -17,6 +17,10 @@ use crate::volumes::{Moment, destination, first_name};
 
 /// How long a node may take to return from a shutdown that did not send the last changes. That is enough for a reboot.
 const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(180);
+/// How long after a volume was emptied the failure of a task counts as its result. Open files keep a database going for a while.
+const EMPTIED_WATCH: Duration = Duration::from_secs(600);
+/// A task can fail this much sooner than its node notices that its volume was emptied.
+const DETECTION_LAG: Duration = Duration::from_secs(30);
 
 /// Why a promotion does not happen now.
 pub(super) enum Obstacle {
@@ -31,7 +35,7 @@ impl<'a> Protected<'a, '_> {
     pub(super) fn fail_over(&self, at: Moment) -> Next<'a> {
         match self.judge_failover(at) {
             None => Next::Rest,
-            Some(Ok(())) => self.promote(),
+            Some(Ok(())) => Next::Propose(Box::new(Action::Promote(self.promotion(String::new())))),
             Some(Err(Obstacle::Wait(why) | Obstacle::Refusal(why))) => {
                 Next::Blocked(format!("not promoted automatically: {why}"))
             }
@@ -45,36 +49,54 @@ impl<'a> Protected<'a, '_> {
         match standby::automatic_cause(self.view, self.group)? {
             Cause::NodeDown => Some(self.judge_lost_node(home, at)),
             // The node is up and stops the tasks, for which their successors wait.
-            Cause::DataLost => Some(self.judge_copy(Some(at.now)).map_err(Obstacle::Refusal)),
+            Cause::DataLost => {
+                let set = standby::promotable(self.view, self.group, first_name(self.group));
+                Some(set.and_then(|set| self.judge_set(&set, Some(at.now))).map_err(Obstacle::Refusal))
+            }
             Cause::Emptied | Cause::User | Cause::Unspecified => None,
         }
     }
 
-    /// The promotion of the copies from before a volume was emptied, if a task has failed since.
-    pub(super) fn undo_emptying(&self, emptied_at: Timestamp) -> Option<Next<'a>> {
+    /// The promotion of the copies from before the volumes were emptied, if a task has failed soon afterwards.
+    pub(super) fn undo_emptying(&self, at: Moment) -> Option<Next<'a>> {
+        let (view, group) = (self.view, self.group);
         promotion_limit(&self.options)?;
+        // A member that is intact would lose good writes for the sake of what may be a cache.
+        let earlier = |record: &&'a VolumeRecord| {
+            emptied::earlier_copy(view, record).filter(|_| emptied::is_emptied(record))
+        };
+        let set = Set { copies: group.volumes.iter().map(earlier).collect::<Option<_>>()? };
+        let emptied_at = Timestamp::from_millis(set.emptied_ms()?);
         // An application that empties its volume and then fails would do so on every copy.
-        let mut promotions = self.group.volumes.iter().filter_map(|record| record.promotion.as_ref());
+        let mut promotions = group.volumes.iter().filter_map(|record| record.promotion.as_ref());
         let is_repeated = promotions.any(|promotion| promotion.cause() == Cause::Emptied);
-        let mut tasks = self.group.jobs.iter().flat_map(|job| self.view.tasks_of(job.id));
-        let has_failed = tasks.any(|task| has_failed_since(task, emptied_at));
-        (has_failed && !is_repeated && self.judge_copy(Some(emptied_at)).is_ok()).then(|| self.promote())
+        let mut tasks = group.jobs.iter().flat_map(|job| view.tasks_of(job.id));
+        let has_failed = tasks.any(|task| has_failed_after(task, emptied_at));
+        if !has_failed || is_repeated || at.now.since(emptied_at) > EMPTIED_WATCH {
+            return None;
+        }
+        self.judge_set(&set, Some(emptied_at)).ok()?;
+        let promote = self.promotion(set.copy_of(first_name(group))?.spec().name.clone());
+        standby::plan(view, &promote).ok()?;
+        Some(Next::Propose(Box::new(Action::Promote(promote))))
     }
 
-    fn promote(&self) -> Next<'a> {
-        Next::Propose(Box::new(Action::Promote(VolumePromote {
+    /// `copy` is empty for the standby copy.
+    fn promotion(&self, copy: String) -> VolumePromote {
+        VolumePromote {
             namespace: self.namespace.to_owned(),
             name: first_name(self.group).to_owned(),
+            copy,
+            force: false,
             automatic: true,
-            ..VolumePromote::default()
-        })))
+        }
     }
 
     fn judge_lost_node(&self, home: &Node, at: Moment) -> Result<(), Obstacle> {
         let (view, group) = (self.view, self.group);
         let set = standby::promotable(view, group, first_name(group)).map_err(Obstacle::Refusal)?;
         let is_lossless = shutdown::is_lossless(view, group, &set);
-        self.judge_copy(Some(home.status_since).filter(|_| !is_lossless)).map_err(Obstacle::Refusal)?;
+        self.judge_set(&set, Some(home.status_since).filter(|_| !is_lossless)).map_err(Obstacle::Refusal)?;
         let down_for = at.now.since(home.status_since.max(at.takeover));
         let tasks = group.tasks(view);
         if !tasks.iter().any(|task| task.is_live()) {
@@ -108,10 +130,9 @@ impl<'a> Protected<'a, '_> {
         Ok(())
     }
 
-    /// Whether the copy is worth promoting. It lacks the writes up to `failed_at`, unless that is `None`.
-    fn judge_copy(&self, failed_at: Option<Timestamp>) -> Result<(), String> {
+    /// Whether a set is worth promoting. It lacks the writes up to `failed_at`, unless that is `None`.
+    fn judge_set(&self, set: &Set<'_>, failed_at: Option<Timestamp>) -> Result<(), String> {
         let (view, group) = (self.view, self.group);
-        let set = standby::promotable(view, group, first_name(group))?;
         if let Some(name) = set.lacks(group) {
             return Err(format!("volume {name} has no copy"));
         }
@@ -132,10 +153,11 @@ impl<'a> Protected<'a, '_> {
     }
 }
 
-/// Whether a task has ended in a failure, or was restarted after one, since `moment`.
-fn has_failed_since(task: &Task, moment: Timestamp) -> bool {
+/// Whether a task has failed, or was restarted after a crash, since about `moment`.
+fn has_failed_after(task: &Task, moment: Timestamp) -> bool {
     let status = &task.status;
-    let has_crashed = status.restarts > task.restarts_asked;
-    let is_new_run = status.running_since.is_none_or(|since| since >= moment);
-    status.at >= moment && (status.state.is_failure() || (task.is_live() && has_crashed && is_new_run))
+    let is_recent = |at: Timestamp| moment.since(at) <= DETECTION_LAG;
+    let mut restarts = status.events.iter().filter(|event| event.kind == TaskEventKind::Restarting);
+    let has_crashed = status.restarts > task.restarts_asked && restarts.any(|event| is_recent(event.at));
+    has_crashed || (status.state.is_failure() && is_recent(status.at))
 }

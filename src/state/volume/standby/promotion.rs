@@ -6,7 +6,7 @@ use quorate_model::{
 };
 use quorate_proto::{agent::NodeVolume, common::CopyRole};
 
-use super::{discard, is_lost, original, promotable, shutdown, summary};
+use super::{discard, emptied::is_emptied, is_lost, original, promotable, shutdown, summary};
 use crate::{
     ErrorKind, Rejection, State,
     apply::{Transaction, task},
@@ -30,7 +30,7 @@ pub fn automatic_cause<'a>(state: &'a State, group: &Group<'a>) -> Option<Promot
     } else if group.volumes.iter().any(|record| is_lost(record)) {
         Some(PromotionCause::DataLost)
     } else {
-        super::emptied::held(state, group).map(|_| PromotionCause::Emptied)
+        group.volumes.iter().any(|record| is_emptied(record)).then_some(PromotionCause::Emptied)
     }
 }
 
@@ -52,13 +52,19 @@ pub fn plan<'a>(
     promote: &VolumePromote,
 ) -> Result<Vec<(String, &'a VolumeRecord)>, Rejection> {
     let VolumePromote { namespace, name, force, .. } = promote;
+    let group = Group::containing(state, namespace, name);
+    // Only the copy from before a volume was emptied is named by the leader.
+    let applies = |cause| (cause == PromotionCause::Emptied) != promote.copy.is_empty();
+    let is_outdated = promote.automatic && !automatic_cause(state, &group).is_some_and(applies);
     if !promote.copy.is_empty() {
+        if is_outdated && state.has_stacks() {
+            return Err(stale());
+        }
         return chosen_copies(state, promote);
     }
     state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?;
-    let group = Group::containing(state, namespace, name);
     let set = promotable(state, &group, name).map_err(wrong_state)?;
-    if promote.automatic && automatic_cause(state, &group).is_none() {
+    if is_outdated {
         return Err(stale());
     }
     let is_available = group.volumes.iter().all(|member| unavailable(state, member).is_none());

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 pub const UNVERIFIED: &str = "unverified";
 const CONFIRMS: &str = "confirms=";
 const EMPTY: &str = "empty=";
+const REFILLED: &str = "refilled=";
 const CLUSTER: &str = "cluster=";
 
 /// Marks the snapshot that takes the place of an unverified one, which has been read back.
@@ -28,6 +29,12 @@ pub fn empty(directory: &str) -> String {
 #[must_use]
 pub fn empty_directories(tags: &[String]) -> BTreeSet<&str> {
     values(tags, EMPTY).collect()
+}
+
+/// Marks an [`empty`] directory that has new files in place of those that it has lost.
+#[must_use]
+pub fn refilled(directory: &str) -> String {
+    format!("{REFILLED}{directory}")
 }
 
 /// Names the cluster that has made a snapshot.

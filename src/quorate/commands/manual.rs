@@ -54,16 +54,19 @@ fn commands(line: &str) -> Vec<Vec<String>> {
 
 #[test]
 fn the_commands_of_the_manual_parse() {
-    let root = Cli::command();
+    let mut root = Cli::command();
     let mut count = 0;
     let mut wrong = Vec::new();
     for page in pages(DOCS.as_ref()) {
         for words in shell_lines(&fs::read_to_string(&page).unwrap()).iter().flat_map(|line| commands(line)) {
             count += 1;
             let arguments = expand_role(words.iter().map(Into::into).collect());
-            let Err(error) = root.clone().try_get_matches_from(arguments) else { continue };
-            // A value may be a placeholder or a variable.
-            let is_of_value = matches!(error.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue);
+            let Err(error) = root.try_get_matches_from_mut(arguments) else { continue };
+            // A value may be a placeholder or a variable, or come from the environment.
+            let is_of_value = matches!(
+                error.kind(),
+                ErrorKind::ValueValidation | ErrorKind::InvalidValue | ErrorKind::MissingRequiredArgument
+            );
             if error.use_stderr() && !is_of_value {
                 wrong.push(format!("{}: {}: {}", page.display(), words.join(" "), error.kind()));
             }

@@ -15,6 +15,7 @@ use clap::{Args, Subcommand};
 use quorate_model::quantity::parse_memory;
 use quorate_wire::api::change::Object;
 use quorate_wire::api::{self, ObjectKind, StorageClass, Volume, VolumeState};
+use quorate_wire::common::{CopyOf, CopyRole};
 use quorate_wire::status::Reason;
 
 use self::erasure::Deleted;
@@ -241,16 +242,17 @@ async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
 async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
     let request_id = context.request_id(args.names.len())?;
     let mut failures = Vec::new();
-    let mut locations = BTreeMap::new();
+    let mut remainders = BTreeMap::new();
+    let mut are_all_paths = true;
     for text in &args.names {
         let (namespace, name) = qualify(context, text);
         // The deletion reports whatever is wrong with the name.
         let found = find(context, &namespace, &name).await.ok().flatten();
-        let original = found.filter(|volume| !volume.location.is_empty() && volume.copy.is_none());
-        locations.extend(original.map(|volume| (label(&namespace, &name), volume.location)));
+        let remainder = found.as_ref().and_then(remaining_data);
+        remainders.extend(remainder.map(|text| (label(&namespace, &name), text)));
+        are_all_paths &= found.is_some_and(|volume| !volume.location.is_empty() && volume.copy.is_none());
     }
-    let action =
-        if locations.len() == args.names.len() { "Forget the node of" } else { "Delete all data in" };
+    let action = if are_all_paths { "Forget the node of" } else { "Delete all data in" };
     confirm(&context.global, &format!("{action} volume {}?", args.names.join(", ")))?;
     let mut volumes = Vec::new();
     for text in &args.names {
@@ -266,16 +268,28 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
     for Deleted { namespace, name, response } in volumes.iter().filter(|volume| !volume.is_pending()) {
         let full = label(namespace, name);
         context.written(response, &full, || {
-            match (locations.get(&full), response.waiting_nodes.join(", ").as_str()) {
-                (Some(location), _) => {
-                    format!("volume {full}: deleted; the data stays in {}", printable(location))
-                }
+            match (remainders.get(&full), response.waiting_nodes.join(", ").as_str()) {
+                (Some(remainder), _) => format!("volume {full}: deleted; {remainder}"),
                 (None, "") => format!("volume {full}: deleted"),
                 (None, nodes) => format!("volume {full}: deleted; {nodes} will erase the data on return"),
             }
         })?;
     }
     Failure::of_all(failures).map_or(Ok(()), Err)
+}
+
+/// What deleting the record of a path leaves on its node.
+fn remaining_data(volume: &Volume) -> Option<String> {
+    let Volume { location, path, node, .. } = volume;
+    let text = match volume.copy.as_ref().map(CopyOf::role) {
+        _ if location.is_empty() => return None,
+        None => format!("the data stays in {location}"),
+        Some(CopyRole::Kept) => {
+            format!("if its data has ever been at {location}, it stays in {path} on {node}")
+        }
+        Some(_) => return None,
+    };
+    Some(printable(&text))
 }
 
 async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {

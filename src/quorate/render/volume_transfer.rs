@@ -49,7 +49,8 @@ pub(crate) fn note(backup: &VolumeBackup) -> String {
             .then(|| format!("of another cluster {}", backup.cluster).trim_end().to_owned()),
         backup.of_earlier_volume.then(|| "of an earlier volume".to_owned()),
         backup.unverified.then(|| "unverified".to_owned()),
-        (!backup.empty_volumes.is_empty()).then(|| format!("empty: {}", backup.empty_volumes.join(", "))),
+        (!backup.empty_volumes.is_empty())
+            .then(|| format!("empty or emptied: {}", backup.empty_volumes.join(", "))),
     ];
     printable(&Vec::from_iter(notes.into_iter().flatten()).join("; "))
 }

@@ -77,7 +77,13 @@ pub fn missing<'a>(
         needs.push((Permission::ExecTask, "a change of backup.before or backup.after"));
     }
     let changes_standby = stored.is_some_and(|old| old.job_options.standby != spec.job_options.standby);
-    if (replaced.is_some() || changes_standby) && reach::stack_writes_paths(state, spec) {
+    // Settings reach the paths of the stack through any volume that the job mounts, even read-only.
+    let has_settings = wanted != BackupOptions::default() || spec.job_options.standby.is_some();
+    let may_join = stored
+        .is_none_or(|old| old.job_options.stack != spec.job_options.stack || old.volumes != spec.volumes);
+    if (replaced.is_some() || changes_standby || (has_settings && may_join))
+        && reach::stack_writes_paths(state, spec)
+    {
         needs.push((Permission::UseHostMount, "a change of backup or standby"));
     }
     let namespace = Some(spec.namespace.as_str());

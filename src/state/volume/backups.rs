@@ -33,6 +33,7 @@ use crate::{
     ErrorKind, Receipt, Rejection, State,
     apply::Transaction,
     pb::{BackupReport, BackupStart, RestoreStart, RestoredVolume, SavedBackup, backup_report::Outcome},
+    stack::awaited_restore,
 };
 
 /// Bounds a record.
@@ -44,6 +45,11 @@ const MAX_WARNINGS: usize = 16;
 /// Why it cannot.
 pub fn readable_group<'a>(state: &'a State, namespace: &str, name: &str) -> Result<Group<'a>, Rejection> {
     let group = transfers::readable_group(state, namespace, name)?;
+    // A backup of the rest would be the newest, and the next restore would take it.
+    let awaited = group.names().find_map(|member| awaited_restore(state, state.volume(namespace, member)?));
+    if let Some(why) = awaited {
+        return Err(wrong_state(why));
+    }
     require_current_agent(state, &group)?;
     policies::require_target(&policies::backup(state, namespace, &group), name)?;
     Ok(group)

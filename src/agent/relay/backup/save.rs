@@ -120,6 +120,7 @@ async fn upload(
         let has_files = tokio::task::spawn_blocking(move || has_files(&path)).await.map_err(failure)?;
         let is_empty = !has_files || emptied.contains(&volume.engine_name);
         all_tags.extend(is_empty.then(|| tags::empty(&volume.directory)));
+        all_tags.extend((is_empty && has_files).then(|| tags::refilled(&volume.directory)));
     }
     let contents = Save { directory: &directory, names: &names, tags: &all_tags, time, lock: Some(&lock) };
 

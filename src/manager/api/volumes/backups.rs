@@ -150,6 +150,7 @@ fn choose<'a>(
             Refusal::NoneAtThatTime { .. } => (Reason::ResourceNotFound, "give a later time"),
             Refusal::OtherClusters { .. } => (Reason::WrongState, "name one with --from-cluster or --backup"),
             Refusal::OnlyUnverified { .. } => (Reason::WrongState, "name one with --backup to take it anyway"),
+            Refusal::Refilled { .. } => (Reason::WrongState, "name one with --backup or --at"),
             Refusal::DatedAhead => (Reason::ArgumentInvalid, "name one with --backup"),
         };
         let text = format!("cannot choose a backup of volume {name}, because {refusal}: see quorate volume backups, and {advice}");

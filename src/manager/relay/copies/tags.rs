@@ -109,8 +109,10 @@ pub(crate) struct Saved {
     pub(crate) location: String,
     /// Its container and its path there, if an image declared it and the backup says so.
     pub(crate) image: Option<ImageVolume>,
-    /// Whether it had no files, or had lost them.
+    /// Whether it had no files.
     pub(crate) is_empty: bool,
+    /// Whether it had lost all its files, and had new ones.
+    pub(crate) is_refilled: bool,
     /// Whether its data has come from a backup.
     pub(crate) was_restored: bool,
 }
@@ -127,6 +129,7 @@ pub(crate) fn volumes(tags: &[String]) -> Vec<Saved> {
             class: class.to_owned(),
             ..Default::default()
         };
+        let is_refilled = tags.contains(&trust::refilled(name));
         let image = value(tags, "image", name).and_then(|text| text.split_once(':'));
         Some(Saved {
             name: name.to_owned(),
@@ -140,7 +143,8 @@ pub(crate) fn volumes(tags: &[String]) -> Vec<Saved> {
                 path: unescape(path),
                 ..ImageVolume::default()
             }),
-            is_empty: empty.contains(name),
+            is_empty: empty.contains(name) && !is_refilled,
+            is_refilled,
             was_restored: tags.contains(&format!("restored={name}")),
         })
     };

@@ -59,14 +59,7 @@ async fn snapshots_are_saved_retained_restored_and_found_damaged() {
     assert_eq!(fs::read_dir(&restored).unwrap().count(), 1);
 
     repository.verify(&ids[2], &|_| {}).await.unwrap();
-    for pack in
-        fs::read_dir(target.join("data")).unwrap().flat_map(|dir| fs::read_dir(dir.unwrap().path()).unwrap())
-    {
-        let path = pack.unwrap().path();
-        let damaged: Vec<u8> = fs::read(&path).unwrap().into_iter().map(|byte| !byte).collect();
-        fs::remove_file(&path).unwrap();
-        fs::write(path, damaged).unwrap();
-    }
+    damage(&target);
     let damaged = repository.verify(&ids[2], &|_| {}).await.unwrap_err();
     assert!(damaged.message.contains("restic check"), "{damaged}");
 }
@@ -83,7 +76,7 @@ async fn a_snapshot_that_cannot_be_read_back_stays_unverified() {
     let save = Save { directory: temp.path(), names: &names, tags: &names, time: days_ago(1), lock: None };
     repository.save(&save, &|_, _| {}).await.unwrap();
     // The index still lists the data, so the next snapshot does not upload it again. An earlier time gives it no parent.
-    fs::remove_dir_all(target.join("data")).unwrap();
+    damage(&target);
     let save = Save { time: days_ago(2), ..save };
     let error = repository.save_verified(&save, &|_, _| {}, &|_| {}).await.unwrap_err();
     assert!(error.message.starts_with("cannot read backup"), "{error}");
@@ -120,4 +113,16 @@ async fn only_the_locks_of_dead_runs_are_removed() {
 
 fn days_ago(count: u64) -> Timestamp {
     Timestamp::from_millis(Clock::system().now().as_millis() - count * 86_400_000)
+}
+
+/// Inverts every byte of the data of a repository.
+fn damage(target: &Path) {
+    for pack in
+        fs::read_dir(target.join("data")).unwrap().flat_map(|dir| fs::read_dir(dir.unwrap().path()).unwrap())
+    {
+        let path = pack.unwrap().path();
+        let damaged: Vec<u8> = fs::read(&path).unwrap().into_iter().map(|byte| !byte).collect();
+        fs::remove_file(&path).unwrap();
+        fs::write(path, damaged).unwrap();
+    }
 }

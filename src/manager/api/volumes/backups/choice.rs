@@ -19,6 +19,8 @@ use crate::relay::copies::tags::{self, Saved};
 const MAX_LEAD: Duration = Duration::from_secs(900);
 /// For this long, a new volume is assumed to have only what its application has initialized.
 const FRESH: Duration = Duration::from_secs(3600);
+/// An application may replace all its files itself, so a restore gives up no more of the new ones than this unasked.
+const MAX_SKIPPED: Duration = Duration::from_secs(24 * 3600);
 
 /// What the caller asks for.
 #[derive(Debug, Clone, Default)]
@@ -47,6 +49,7 @@ pub(crate) enum Refusal {
     OtherClusters { clusters: Vec<String>, newest_id: String },
     OnlyUnverified { newest_id: String },
     DatedAhead,
+    Refilled { former_id: String, newest_id: String },
 }
 
 impl fmt::Display for Refusal {
@@ -62,6 +65,12 @@ impl fmt::Display for Refusal {
                 write!(f, "none of its backups, up to {}, could be read back", short(newest_id))
             }
             Self::DatedAhead => write!(f, "a backup is dated in the future, so the latest is unknown"),
+            Self::Refilled { former_id, newest_id } => write!(
+                f,
+                "it once lost all its files; backup {} has those, and backup {} has the newest",
+                short(former_id),
+                short(newest_id)
+            ),
         }
     }
 }
@@ -113,7 +122,7 @@ impl<'a> History<'a> {
             cluster: backup.cluster.clone(),
             of_other_cluster: entry.is_some_and(|entry| !self.is_own(entry)),
             unverified: backup.is_unverified,
-            empty_volumes: names(|saved| saved.is_empty),
+            empty_volumes: names(|saved| saved.is_empty || saved.is_refilled),
         }
     }
 
@@ -128,10 +137,24 @@ impl<'a> History<'a> {
         if pool.is_empty() {
             return Err(Refusal::OnlyUnverified { newest_id: newest.backup.id.clone() });
         }
-        let rank = |entry: &Entry<'a>| (entry.saved.is_empty, self.is_of_fresh_successor(*entry));
+        let newest_with_files = pool.iter().copied().rfind(|entry| !entry.saved.is_empty);
+        // A caller who names a time wants the files of that time.
+        let is_doubtful = |entry: Entry<'a>| {
+            wish.at.is_none() && (entry.saved.is_refilled || self.is_of_fresh_successor(entry))
+        };
+        let rank = |entry: &Entry<'a>| (entry.saved.is_empty, is_doubtful(*entry));
         let best = pool.iter().map(rank).min();
         pool.retain(|entry| Some(rank(entry)) == best);
         let chosen = self.latest(&pool)?;
+        if let Some(Entry { backup, saved }) = newest_with_files
+            && saved.is_refilled
+            && backup.time.since(chosen.backup.time) > MAX_SKIPPED
+        {
+            return Err(Refusal::Refilled {
+                former_id: chosen.backup.id.clone(),
+                newest_id: backup.id.clone(),
+            });
+        }
 
         let mut warnings = self.warnings(chosen.backup);
         if let Some(flaw) = self.flaw(newest).filter(|_| newest.backup.id != chosen.backup.id) {
@@ -242,7 +265,9 @@ impl<'a> History<'a> {
         if entry.backup.is_unverified {
             Some("it could not be read back".to_owned())
         } else if entry.saved.is_empty {
-            Some(format!("volume {name} was empty, or had lost its files"))
+            Some(format!("volume {name} was empty"))
+        } else if entry.saved.is_refilled {
+            Some(format!("volume {name} had lost all its earlier files"))
         } else {
             self.is_of_fresh_successor(entry)
                 .then(|| format!("volume {name} had only just been created anew"))

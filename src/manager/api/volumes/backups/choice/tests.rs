@@ -16,6 +16,7 @@ fn backup(at: u64, cluster: &str, created: u64, flags: &str) -> Backup {
         name: "db".into(),
         created_ms: minute(created).as_millis(),
         is_empty: flags.contains("empty"),
+        is_refilled: flags.contains("refilled"),
         was_restored: flags.contains("restored"),
         ..Saved::default()
     };
@@ -113,6 +114,15 @@ fn an_empty_volume_or_a_fresh_successor_yields_to_the_data() {
         assert_eq!(by_default(&backups, Some(&volume(created))), expected, "{flags}");
     }
     assert_eq!(by_default(&[backup(1200, OWN, 1100, "empty")], None), "1200");
+}
+
+#[test]
+fn new_files_in_an_emptied_volume_are_given_up_only_for_a_day() {
+    let backups =
+        [backup(100, OWN, 1, ""), backup(200, OWN, 1, "refilled"), backup(1900, OWN, 1, "refilled")];
+    assert_eq!(by_default(&backups[..2], None), "100");
+    assert_eq!(by_default(&backups, None), "Refilled");
+    assert_eq!(chosen(&backups, None, &Wish { at: Some(minute(300)), ..Wish::default() }), "200");
 }
 
 #[test]

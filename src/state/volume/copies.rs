@@ -267,7 +267,8 @@ pub(super) fn release(tx: &mut Transaction<'_>, copy: VolumeRecord) -> bool {
     let was_at_path = !copy.spec().location.is_empty()
         && copy.spec().role() != Some(CopyRole::Standby)
         && copy.copied_ms > 0;
-    let is_kept = has_data && (!is_redundant || is_disputed || was_at_path);
+    let predates_emptying = copy.emptied_ms > 0;
+    let is_kept = has_data && (!is_redundant || is_disputed || was_at_path || predates_emptying);
     if is_kept {
         keep(tx, copy);
     } else {

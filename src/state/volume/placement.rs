@@ -275,6 +275,16 @@ impl Trial {
         change(&mut self.0, &mut Vec::new(), |tx| demand.commit(tx, Some(node.name.as_str())));
     }
 
+    /// Lets tasks start on these volumes, as the end of their restore would.
+    pub fn end_holds<'a>(&mut self, namespace: &str, names: impl Iterator<Item = &'a str>) {
+        change(&mut self.0, &mut Vec::new(), |tx| {
+            for name in names {
+                let Some(record) = tx.state.volume(namespace, name).cloned() else { continue };
+                tx.put(VolumeRecord { restore_hold: 0, ..record });
+            }
+        });
+    }
+
     /// Puts volumes on another node, as a move would.
     pub fn relocate(&mut self, volumes: &[&VolumeRecord], node: &Node) {
         change(&mut self.0, &mut Vec::new(), |tx| {

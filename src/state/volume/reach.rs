@@ -16,16 +16,22 @@ pub fn of_policy(policy: &VolumePolicy, group: &Group<'_>) -> bool {
     policy.covers_paths || group.locations().next().is_none()
 }
 
-/// Whether the settings of a job may decide about a group: it mounts each location, or another job of its stack does.
+/// Whether the settings of a job may decide about a group.
+///
+/// Whoever may mount one path may mount all. A job shows that by a path of its own, or by one that its stack writes. Volumes
+/// of the engine have permissions of their own, so otherwise the stack must mount each location.
 #[must_use]
 pub fn of_job(state: &State, spec: &JobSpec, group: &Group<'_>) -> bool {
+    if group.locations().next().is_none() {
+        return true;
+    }
     let stack = &spec.job_options.stack;
-    group.locations().all(|location| {
-        let others = group.jobs.iter().filter_map(|job| job.spec());
-        let mut of_stack = others.filter(|other| !stack.is_empty() && other.job_options.stack == *stack);
-        mounts::follows(state, spec, location)
-            || of_stack.any(|other| mounts::follows(state, other, location))
-    })
+    let others = group.jobs.iter().filter_map(|job| job.spec());
+    let of_stack = others.filter(|other| !stack.is_empty() && other.job_options.stack == *stack);
+    let mut proven = mounts::followed(state, spec);
+    proven.extend(of_stack.flat_map(|other| mounts::written(state, other)));
+    proven.iter().any(|one| one.location.starts_with('/'))
+        || group.locations().all(|location| proven.iter().any(|one| one.location == location))
 }
 
 /// Whether the settings of this job could reach a path through another job of its stack.

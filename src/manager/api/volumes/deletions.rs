@@ -15,8 +15,10 @@ pub(in crate::api) fn list(
 ) -> Vec<VolumeDeletion> {
     let mut nodes_by_name: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for storage in view.list::<NodeStorage>("") {
-        for volume in storage.deleting.iter().filter(|volume| volume.namespace == namespace && wanted(volume))
-        {
+        // The data of a location stays, so there is nothing to wait for.
+        let erased =
+            storage.deleting.iter().filter(|volume| volume.location.is_empty() || volume.copy.is_some());
+        for volume in erased.filter(|volume| volume.namespace == namespace && wanted(volume)) {
             nodes_by_name.entry(&volume.name).or_default().insert(&storage.node);
         }
     }

@@ -145,6 +145,27 @@ fn a_mount_that_has_left_the_job_no_longer_binds_it() {
 }
 
 #[test]
+fn a_path_that_is_narrowed_is_no_longer_copied_as_a_whole() {
+    let mut s = running(writing("/srv"));
+    s.run(apply(writing("/srv/a")), 60);
+    assert_eq!(places(&s), format!("{}@n0", name_of("/srv/a")));
+}
+
+#[test]
+fn a_reader_of_two_paths_leaves_their_protection_in_force() {
+    let mut spec = writing("/srv/a");
+    spec.job_options.standby = Some(StandbyOptions { every: "10s".into(), ..Default::default() }.into());
+    let mut s = running(spec);
+    s.run(apply(named("other", only_on("n0", writing("/srv/b")))), 20);
+    s.run(apply(named("reader", following(service(1), "/srv", true))), 20);
+    let group = Group::containing(state(&s), "default", &name_of("/srv/a"));
+    assert_eq!(
+        (group.volumes.len(), policies::standby(state(&s), "default", &group).every.as_str()),
+        (2, "10s")
+    );
+}
+
+#[test]
 fn running_jobs_gain_a_record_and_keep_the_data_that_each_has() {
     let untracked = mount(service(1), Volume::Bind { source: "/etc/myapp".into() }, false);
     let mut s = running(untracked.clone());
@@ -278,8 +299,9 @@ fn a_restored_path_is_used_by_the_next_job() {
 #[test]
 fn an_older_agent_never_hears_of_a_path() {
     let mut s = scenario(&[1]);
-    let facts = state(&s).node(NodeId(0)).unwrap().facts.clone();
-    s.cluster.lab.node_with(1, facts.limited_to(quorate_model::ClusterVersion::V3)).unwrap();
+    let mut facts = state(&s).node(NodeId(0)).unwrap().facts.clone();
+    facts.capabilities.remove(&quorate_model::capability::spec_capability(4));
+    s.cluster.lab.node_with(1, facts).unwrap();
     s.run(locate("/srv/data", "n1", true), 0);
     assert_eq!(orders(state(&s), "n1").keep, []);
     has(&s.refused(move_to("/srv/data", "n0")), "upgrade it");

@@ -6,7 +6,7 @@ use quorate_model::{
     InvalidList, JobSpec, Name, VolumeOptions,
     caps::{Cap, Usage},
     stack::STACK_LABEL,
-    volume::{contains, is_system_path, name_part, normalize},
+    volume::{contains, is_system_path, name_part, normalize, overlaps},
 };
 use quorate_proto::agent::NodeVolume;
 
@@ -209,21 +209,38 @@ fn unclaimed(state: &State, spec: &JobSpec, node: &str) -> Vec<String> {
     mounts::written(state, spec).into_iter().map(|one| one.location).filter(is_unclaimed).collect()
 }
 
-/// The records of the spec's stack that it now declares shared or scratch, and that no job follows any more.
+/// The records of the spec's stack that no job needs any more: those that the spec declares shared or scratch, and those
+/// that it has narrowed to a path within them.
 fn given_up<'a>(state: &'a State, spec: &JobSpec) -> Vec<&'a VolumeRecord> {
     let options = &spec.job_options;
-    if options.shared_paths.is_empty() && options.scratch_paths.is_empty() {
+    let written = mounts::written(state, spec);
+    if written.is_empty() && options.shared_paths.is_empty() && options.scratch_paths.is_empty() {
         return Vec::new();
     }
     let is_given_up = |record: &&VolumeRecord| {
         let NodeVolume { namespace, name, location, stack, .. } = record.spec();
-        let mut specs = state.jobs_by_name(Some(&spec.namespace), None).filter_map(|job| job.spec());
-        spec.exemption(location).is_some()
+        let is_narrowed =
+            written.iter().any(|one| one.location != *location && contains(location, &one.location));
+        (spec.exemption(location).is_some() || (record.written && is_narrowed))
             && (stack.is_empty() || *stack == options.stack)
             && transfers::active(state, namespace, name).is_none()
-            && !specs.any(|other| mounts::follows(state, other, location))
+            && crate::stack::awaited_restore(state, record).is_none()
+            && !is_needed(state, &spec.namespace, location)
     };
     of_namespace(state, spec.namespace.as_str()).filter(is_given_up).collect()
+}
+
+/// Whether a job follows a part of this location that no narrower record covers.
+fn is_needed(state: &State, namespace: &Name, location: &str) -> bool {
+    let has_narrower_record = |mounted: &str| {
+        of_namespace(state, namespace.as_str()).filter(|record| record.written).any(|record| {
+            let inner = &record.spec().location;
+            inner != location && contains(location, inner) && contains(inner, mounted)
+        })
+    };
+    let specs = state.jobs_by_name(Some(namespace), None).filter_map(|job| job.spec());
+    let mut followed = specs.flat_map(|spec| mounts::followed(state, spec));
+    followed.any(|one| overlaps(&one.location, location) && !has_narrower_record(&one.location))
 }
 
 /// Replaces a deleted location by one without a node, so that its tasks do not wait for the node on which they ran last.

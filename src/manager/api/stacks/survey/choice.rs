@@ -88,6 +88,15 @@ impl Survey {
     }
 }
 
+/// Whether a kept copy in this directory is still the location itself. Its node may have set it aside since.
+fn is_in_place(directory: &str, location: &str) -> bool {
+    if location.starts_with('/') {
+        directory == location
+    } else {
+        directory.ends_with(&format!("/{location}/_data"))
+    }
+}
+
 fn refusal(reason: String) -> Invalid {
     Invalid::new("mounts", reason)
 }
@@ -100,11 +109,8 @@ impl<'a> Choice<'a> {
         let kept: Vec<&VolumeRecord> = kept.collect();
         let mut finding = Finding::default();
         for (node, data) in &self.survey.0 {
-            // A copy that has been set aside since no longer lies at the path.
             let is_at_path = |copy: &&VolumeRecord| {
-                copy.nodes
-                    .get(node.as_str())
-                    .is_some_and(|one| !location.starts_with('/') || one.path == location)
+                copy.nodes.get(node.as_str()).is_some_and(|one| is_in_place(&one.path, location))
             };
             match data.as_ref().map(|data| data.found.get(location)) {
                 None => finding.silent.push(node),

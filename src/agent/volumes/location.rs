@@ -20,6 +20,7 @@ use quorate_wire::common::CopyRole;
 pub(super) use self::tasks::mounts_location;
 use super::inventory::Held;
 use super::mounts::{Mounts, require_mounted, resolve};
+use super::witness::Witness;
 use super::{Turn, Volumes, blocking};
 
 /// Stands for any driver that keeps the data out of the agent's reach.
@@ -134,41 +135,43 @@ impl Volumes {
                 held.created = true;
                 return Ok(());
             }
-            Site::Engine(path) => {
-                held.path = path.to_string_lossy().into_owned();
-                held.created = true;
-                return Ok(());
-            }
-            Site::Path(path) => path,
+            Site::Engine(ref path) | Site::Path(ref path) => path.clone(),
         };
         held.path = path.to_string_lossy().into_owned();
         let root = self.root.clone();
         let name = held.volume.engine_name();
+        let is_in_engine = matches!(site, Site::Engine(_));
         let inspect = move || {
             let found = fs::metadata(&path);
             let mounted = if path.is_file() { Ok(()) } else { require_mounted(&path) };
-            Ok((found, mounted, place::work_dir(&root, &path, &name)))
+            let work_dir = (!is_in_engine).then(|| place::work_dir(&root, &path, &name));
+            Ok((found, mounted, is_vacant(&path), work_dir))
         };
-        let (found, mounted, work_dir) = blocking(turn, inspect).await?;
+        let (found, mounted, is_vacant, work_dir) = blocking(turn, inspect).await?;
+        let had_files = held.witness.as_ref().map(Witness::may_have_data);
         if let Err(why) = mounted {
-            held.lost = held.witness.as_ref().is_some_and(|witness| witness.has_files());
+            held.lost = had_files == Some(true);
             return Err(Fault::unavailable(why));
         }
-        let had_data = held.created && held.watched_data().is_some();
-        match found {
-            Err(error) if error.kind() == ErrorKind::NotFound && had_data => {
-                Err(held.lose(held.path.clone()))
-            }
-            // A socket or a device comes and goes.
-            Ok(found) if found.is_dir() || found.is_file() => {
-                held.created = true;
-                if held.work_dir.is_empty() {
-                    held.work_dir = work_dir.to_string_lossy().into_owned();
-                }
-                Ok(())
-            }
-            _ => Ok(()),
+        // Only the managers remember the path of a machine that was reinstalled.
+        let is_forgotten = held.created && had_files.is_none() && held.watched_data().is_some();
+        if is_forgotten && is_vacant && !held.is_temporary() && !is_in_engine {
+            return Err(held.lose(held.path.clone()));
         }
+        match found {
+            Ok(_) => held.created = true,
+            Err(error)
+                if error.kind() == ErrorKind::NotFound && had_files == Some(false) && !is_in_engine =>
+            {
+                held.created = false;
+                held.forget_content();
+            }
+            Err(_) => {}
+        }
+        if let Some(work_dir) = work_dir.filter(|_| held.created && held.work_dir.is_empty()) {
+            held.work_dir = work_dir.to_string_lossy().into_owned();
+        }
+        Ok(())
     }
 
     async fn provide_copy(&self, turn: &Turn, held: &mut Held, site: Site) -> Result<(), Fault> {

@@ -20,6 +20,8 @@ use super::{Turn, Volumes, blocking};
 
 /// The time between two looks at each volume.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// A machine cleans these by itself.
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// The volumes on which a container runs, or has run since the last look.
 #[derive(Debug, Default)]
@@ -62,6 +64,10 @@ impl Held {
         self.data_dir().filter(|_| !self.volume.shared && !is_system)
     }
 
+    pub(super) fn is_temporary(&self) -> bool {
+        TEMPORARY.iter().any(|directory| Path::new(&self.volume.location).starts_with(directory))
+    }
+
     fn verdict(&self) -> Verdict {
         match (self.lost, self.emptied) {
             (true, _) => Verdict::Lost,
@@ -89,8 +95,8 @@ impl Held {
 
     /// Carries out `quorate volume accept`. Blocks.
     pub(super) fn accept_content(&mut self) {
-        if self.emptied {
-            self.witness.get_or_insert_default().expect_spool();
+        if self.emptied || self.lost {
+            self.witness.get_or_insert_default().accept(self.emptied);
         }
         if self.lost {
             self.created = false;
@@ -215,7 +221,12 @@ impl Volumes {
         let is_gone = matches!(finding, Finding::Gone { .. });
         // The engine also knows the containers that this agent has not adopted yet.
         let was_used = self.runs.includes(&name) || (is_gone && self.is_written(held).await?);
-        let verdict = finding.verdict(before, was_used);
+        let is_drained = next.is_spool() && matches!(finding, Finding::Gone { is_replaced: false, .. });
+        let verdict = match finding.verdict(before, was_used) {
+            // This happens in normal operation, and must not keep tasks from starting.
+            Verdict::Lost if is_drained || held.is_temporary() => Verdict::Emptied,
+            verdict => verdict,
+        };
         if verdict != before {
             tracing::warn!(
                 volume = name,

@@ -74,8 +74,7 @@ pub(crate) struct Paused {
     pub(crate) began: Mono,
     /// `None` if no container could write the volumes.
     took: Option<Duration>,
-    /// As in [`CopyResult`].
-    pub(crate) emptied: Vec<String>,
+    emptied: Vec<String>,
     warnings: Vec<String>,
 }
 

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use quorate_base::{Backoff, Clock, Rng};
 use quorate_runtime::Owner;
 use quorate_wire::agent::{NodeVolume, SyncVolumesRequest, SyncVolumesResponse, VolumeOrders, volume_pages};
-use quorate_wire::common::StorageOffer;
+use quorate_wire::common::{CopyRole, StorageOffer};
 use tonic::Status;
 
 use super::Volumes;
@@ -126,21 +126,25 @@ impl Volumes {
                 }
             }
         }
-        let mut pending = Vec::new();
-        let mut locations = Vec::new();
+        let mut phases: [Vec<_>; 3] = Default::default();
         for order in &orders.keep {
             let Some(volume) = &order.volume else { continue };
             let is_settled = |held: Held| held.volume == *volume && held.error.is_empty() && !held.dormant;
             if self.get(&volume.engine_name()).is_some_and(is_settled) && !self.is_withheld(&volume.class) {
                 continue;
             }
-            let is_location = !volume.location.is_empty() && volume.copy.is_none();
-            if is_location { &mut locations } else { &mut pending }
-                .push(Box::pin(self.accept(volume, order.created)));
+            // A location needs to know what it has replaced, and a new copy whether the data at its location is the node's own.
+            let phase = match volume.role() {
+                _ if volume.location.is_empty() => 0,
+                Some(CopyRole::Kept | CopyRole::Retired) => 0,
+                None => 1,
+                Some(_) => 2,
+            };
+            phases[phase].push(Box::pin(self.accept(volume, order.created)));
         }
-        join_all(pending).await;
-        // Only now is it known which data at the locations has been replaced.
-        join_all(locations).await;
+        for phase in phases {
+            join_all(phase).await;
+        }
         deleted
     }
 }

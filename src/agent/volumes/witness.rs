@@ -19,6 +19,10 @@ const MAX_FILES: usize = 16;
 const MAX_VISITED: usize = 256;
 /// An application with so few files may replace all of them at once, by renaming new ones over them.
 const MAX_REWRITTEN: usize = 2;
+/// An application creates less than this when it starts afresh.
+const MIN_REPLACEMENT_BYTES: u64 = 1 << 20;
+/// These come and go with a process.
+const TRANSIENT_EXTENSIONS: [&str; 2] = ["lock", "pid"];
 /// A file of a spool counts once it is this old.
 const SPOOL_AGE: Duration = Duration::from_secs(3600);
 
@@ -33,6 +37,9 @@ pub(super) struct Witness {
     /// Whether a user has accepted that its application empties it.
     #[prost(bool, tag = "3")]
     is_spool: bool,
+    /// Whether a user has ever accepted a loss.
+    #[prost(bool, tag = "4")]
+    was_accepted: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -118,6 +125,13 @@ impl SeenFile {
         Path::new(OsStr::from_bytes(&self.path))
     }
 
+    /// Whether it was in a directory below the top that is still there, which a wipe would have removed.
+    fn has_same_subdirectory(&self, data: &Path) -> bool {
+        let directory = self.relative_path().parent().filter(|parent| !parent.as_os_str().is_empty());
+        let found = directory.and_then(|directory| fs::symlink_metadata(data.join(directory)).ok());
+        found.is_some_and(|found| (1..=self.inode.born_ns).contains(&Inode::of(&found).born_ns))
+    }
+
     /// The file that has its name now, unless that has lost all its content.
     fn namesake(&self, data: &Path) -> Option<Self> {
         let path = if self.path.is_empty() { data.to_owned() } else { data.join(self.relative_path()) };
@@ -129,16 +143,21 @@ impl SeenFile {
 impl Witness {
     /// Makes whatever the volume has at the next look its data.
     pub(super) fn forget(&mut self) {
-        *self = Self { is_spool: self.is_spool, ..Self::default() };
+        *self = Self { top: None, files: Vec::new(), ..*self };
     }
 
-    /// Like [`Self::forget`]. From then on, files that come and go do not count.
-    pub(super) fn expect_spool(&mut self) {
-        *self = Self { is_spool: true, ..Self::default() };
+    /// Notes that the data was meant to go. If a task has deleted it, or if this recurs, files that come and go no longer count.
+    pub(super) fn accept(&mut self, was_emptied: bool) {
+        self.is_spool |= was_emptied || self.was_accepted;
+        self.was_accepted = true;
     }
 
-    pub(super) fn has_files(&self) -> bool {
-        !self.files.is_empty()
+    pub(super) fn is_spool(&self) -> bool {
+        self.is_spool
+    }
+
+    pub(super) fn may_have_data(&self) -> bool {
+        !self.files.is_empty() || (self.is_spool && self.top.is_some())
     }
 
     /// Returns the finding, and the witness for the next look if the data is intact.
@@ -160,16 +179,21 @@ impl Witness {
         }
         let Some(present) = sample(data, &top) else { return (Finding::Present, self.clone()) };
 
-        let may_be_rewritten = before == Verdict::Intact && self.files.len() <= MAX_REWRITTEN;
+        let is_intact = before == Verdict::Intact;
         let is_successor = |(old, new): (&SeenFile, &SeenFile)| {
-            let is_rewritten = may_be_rewritten && (top.is_file() || new.size >= old.size / 2);
-            new.inode == old.inode || is_rewritten
+            let may_be_rewritten = || self.files.len() <= MAX_REWRITTEN || old.has_same_subdirectory(data);
+            let is_similar = top.is_file() || new.size >= old.size / 2;
+            new.inode == old.inode || (is_intact && is_similar && may_be_rewritten())
         };
         let is_renamed = |old: &SeenFile| {
             old.inode.born_ns > 0 && present.iter().any(|new| new.inode == old.inode && new.size > 0)
         };
         let has_survivor = pairs().any(is_successor) || self.files.iter().any(is_renamed);
-        let finding = if has_survivor || self.files.is_empty() {
+        let bytes = |files: &[SeenFile]| files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
+        // As when a new dump has taken the place of the last.
+        let is_superseded =
+            is_intact && is_same_top && bytes(&present) >= MIN_REPLACEMENT_BYTES.max(bytes(&self.files) / 2);
+        let finding = if has_survivor || is_superseded || self.files.is_empty() {
             Finding::Present
         } else {
             Finding::Gone {
@@ -226,8 +250,10 @@ fn sample(data: &Path, top: &Metadata) -> Option<Vec<SeenFile>> {
         for entry in fs::read_dir(data.join(&directory)).into_iter().flatten().flatten().take(budget) {
             budget -= 1;
             let path = directory.join(entry.file_name());
+            let is_transient =
+                path.extension().is_some_and(|end| TRANSIENT_EXTENSIONS.iter().any(|one| end == *one));
             match entry.metadata() {
-                Ok(found) if found.is_file() => files.push(SeenFile::new(&path, &found)),
+                Ok(found) if found.is_file() && !is_transient => files.push(SeenFile::new(&path, &found)),
                 Ok(found) if found.is_dir() && entry.file_name() != RESERVED_NAME => {
                     directories.push_back(path)
                 }
@@ -249,6 +275,7 @@ mod tests {
 
     const DATABASE: &str = "mkdir -p data/base; for f in base/1 base/2 version; do seq 99 >data/$f; done";
     const DUMP: &str = "mkdir data; seq 99 >data/dump; : >data/lock";
+    const JOURNAL: &str = "mkdir -p data/aof; for f in 1 2 list; do seq 99 >data/aof/$f; done";
     const FILE: &str = "seq 99 >data";
 
     fn run(directory: &Path, script: &str) {
@@ -280,6 +307,9 @@ mod tests {
             (DUMP, "seq 90 >data/new; mv data/new data/dump", Intact, Intact),
             (DUMP, "rm data/*; : >data/lock", Emptied, Lost),
             (DUMP, "rm data/*; echo 1 >data/dump", Emptied, Intact),
+            (DUMP, "rm data/*; seq 400000 >data/next", Intact, Intact),
+            (JOURNAL, "cd data/aof; rm 1 2; echo 1 >3; seq 99 >new; mv new list", Intact, Intact),
+            ("mkdir data; echo 1 >data/app.pid", "rm data/*", Intact, Intact),
             (FILE, "echo 1 >new; mv new data", Intact, Intact),
             (FILE, ": >data", Emptied, Lost),
             (FILE, "rm data; mkdir data", Lost, Lost),
@@ -321,7 +351,7 @@ mod tests {
         let data = node.path().join("data");
         run(node.path(), DUMP);
         let mut spool = Witness::default();
-        spool.expect_spool();
+        spool.accept(true);
         let witness = witness_of(&data, &spool);
         run(node.path(), "rm data/*");
         assert_eq!(verdict(&witness, &data, Intact, false), Intact);

@@ -52,7 +52,9 @@ fn prune(survey: &mut Survey<'_>, step: &IntentStep) -> Next {
 fn await_erasure(Survey { view, intent, .. }: &Survey<'_>, step: &IntentStep) -> Next {
     let name = &step.name;
     let has_data = |storage: &&NodeStorage| {
-        storage.deleting.iter().any(|one| one.namespace == intent.namespace && one.name == *name)
+        // The files of a path are never erased.
+        let mut volumes = storage.deleting.iter().filter(|one| one.location.is_empty());
+        volumes.any(|one| one.namespace == intent.namespace && one.name == *name)
     };
     let holders = view.list::<NodeStorage>("").filter(has_data).map(|storage| storage.node.as_str());
     let (erasing, away): (Vec<&str>, Vec<&str>) = holders.partition(|node| is_ready(view, node));

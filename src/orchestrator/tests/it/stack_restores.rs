@@ -1,9 +1,11 @@
 //! The restore of a stack that is deployed in the same write.
 
+use quorate_orchestrator::volumes::destination;
 use quorate_state::{
     Command,
     pb::{self, RestoreHold, TransferStepKind as Step, stack_operation, volume_operation::Action},
     stack::{awaited_restore, write_of},
+    volume::groups::Group,
 };
 
 use crate::{
@@ -114,4 +116,12 @@ fn one_refused_restore_starts_none() {
     let restores = vec![restore_to("n1", DATA), restore_to("n9", "files")];
     has(&s.refused(start(RestoreHold::UntilRestored, restores)), "n9");
     assert_eq!(places(&s), "");
+}
+
+#[test]
+fn a_hold_rules_out_no_node_for_the_next_restore() {
+    let mut s = restoring();
+    end(&mut s, Step::Fail);
+    let group = Group::containing(state(&s), "default", DATA);
+    assert_eq!(destination::obstacle(state(&s), &group, state(&s).nodes().next().unwrap()), None);
 }

@@ -113,7 +113,9 @@ pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> 
 }
 
 pub(super) fn removed_line(RemovedObject { kind, name }: &RemovedObject) -> String {
-    format!("- {kind:<7}  {name}")
+    let is_path = kind == "volume" && name.starts_with("location.");
+    let remark = if is_path { " (only its record; the files stay)" } else { "" };
+    format!("- {kind:<7}  {name}{remark}")
 }
 
 fn describe(stack: &Stack, outcome: &str, operation: &StackOperation) -> String {

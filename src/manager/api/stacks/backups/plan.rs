@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::Timestamp;
+use quorate_model::{JobSpec, volume::contains};
 use quorate_state::{
     State,
     pb::{HeldVolume, StackTransfers, stack_operation::Action},
-    volume::groups::Group,
+    volume::{groups::Group, locations::mounts},
 };
 use quorate_wire::{
     api::OmittedData,
@@ -16,7 +17,7 @@ use quorate_wire::{
 use super::{
     listing::Repository,
     placeholders::placeholders,
-    scope::Scope,
+    scope::{Scope, Uncovered},
     selection::{self, Candidate, Origin},
 };
 use crate::{
@@ -111,11 +112,17 @@ fn choose<'a>(
     let mounted = scope.mounted(state);
     let mut choices = Choices::default();
     for group in scope.groups(state) {
-        let names = own_names(scope, state, &group, &mounted, &mut choices.omitted);
+        let mut names = Vec::new();
+        for name in group.names().filter(|name| mounted.contains(*name)) {
+            match foreign_data(scope, state, &group, name) {
+                Some(omitted) => choices.omitted.push(omitted),
+                None => names.push(name),
+            }
+        }
         let options = match scope.options(state, &group) {
             Ok(options) => options,
-            Err(why) => {
-                choices.omitted.extend(names.iter().map(|name| scope.omit(name, &why, false)));
+            Err(Uncovered { reason, is_gap }) => {
+                choices.omitted.extend(names.iter().map(|name| scope.omit(name, &reason, is_gap)));
                 continue;
             }
         };
@@ -154,25 +161,32 @@ fn choose<'a>(
     Ok(choices)
 }
 
-/// The members of a group that a restore of this stack may replace.
-fn own_names<'a>(
-    scope: &Scope,
-    state: &State,
-    group: &'a Group<'_>,
-    mounted: &BTreeSet<String>,
-    omitted: &mut Vec<OmittedData>,
-) -> Vec<&'a str> {
-    let mut names = Vec::new();
-    for name in group.names().filter(|name| mounted.contains(*name)) {
-        let volume = state.volume(scope.namespace.as_str(), name).map(|record| record.spec());
-        let owner = volume.filter(|volume| volume.location.is_empty()).map_or("", |volume| &volume.stack);
-        if owner.is_empty() || owner == scope.name.as_str() {
-            names.push(name);
-        } else {
-            omitted.push(scope.omit(name, &format!("it belongs to stack {owner}"), false));
-        }
+/// Leaves out a volume whose restore would undo the writes of another stack.
+fn foreign_data(scope: &Scope, state: &State, group: &Group<'_>, name: &str) -> Option<OmittedData> {
+    let volume = state.volume(scope.namespace.as_str(), name)?.spec();
+    if volume.location.is_empty() {
+        let is_foreign = !volume.stack.is_empty() && volume.stack != scope.name.as_str();
+        return is_foreign.then(|| scope.omit(name, &format!("it belongs to stack {}", volume.stack), false));
     }
-    names
+    let written_inside = |spec: &JobSpec| {
+        let locations = mounts::written(state, spec).into_iter().map(|mounted| mounted.location);
+        Vec::from_iter(locations.filter(|location| contains(&volume.location, location)))
+    };
+    let specs = group.jobs.iter().filter_map(|job| job.spec());
+    let (own, others): (Vec<_>, Vec<_>) =
+        specs.partition(|spec| spec.job_options.stack == scope.name.as_str());
+    let own_paths: BTreeSet<String> = own.iter().flat_map(|spec| written_inside(spec)).collect();
+    if own_paths.is_empty() {
+        return Some(scope.omit(name, "the stack only reads it", false));
+    }
+    // A path that both write is the stack's data as much as the other's.
+    let other =
+        others.iter().find(|spec| written_inside(spec).iter().any(|path| !own_paths.contains(path)))?;
+    let reason = format!(
+        "it also has the data of job {}; quorate volume restore {} restores all of it",
+        other.name, volume.location
+    );
+    Some(scope.omit(name, &reason, true))
 }
 
 /// Leaves out a volume that has no backup to take.
@@ -186,6 +200,14 @@ fn do_without(
     wish: &Wish,
     refusal: &Refusal,
 ) -> Result<OmittedData, ApiError> {
+    let path = scope.path_of(name).filter(|_| scope.deployment.is_some() && *refusal == Refusal::NoBackup);
+    let mut all = repository.backups.iter().flat_map(|backup| &backup.volumes).map(|saved| &saved.location);
+    if let Some(path) = path
+        && let Some(outer) = all.find(|outer| outer.starts_with('/') && contains(outer, path))
+    {
+        let text = format!("{path} was saved as a part of {outer}: first restore the stack that mounts that");
+        return Err(ApiError::new(Reason::WrongState, text));
+    }
     let mut saved = repository.backups.iter().filter_map(|backup| backup.volume(name));
     let existed = wish.at.is_none_or(|at| saved.any(|saved| saved.created_ms <= at.as_millis()));
     let (reason, advice) = match refusal {
@@ -197,9 +219,7 @@ fn do_without(
         }
         Refusal::OnlyUnverified { .. } => (Reason::WrongState, "pass --allow-unverified to take one anyway"),
         Refusal::NoneAtThatTime { .. } => (Reason::ResourceNotFound, "see quorate compose backups"),
-        Refusal::DatedAhead => {
-            (Reason::WrongState, "choose a time from quorate compose backups, and pass it with --at")
-        }
+        _ => (Reason::WrongState, "choose a time from quorate compose backups, and pass it with --at"),
     };
     Err(ApiError::new(reason, format!("cannot restore {}: {refusal}; {advice}", scope.shown(name))))
 }

@@ -5,7 +5,7 @@ use quorate_model::protection::check_rate;
 use quorate_state::{
     Resource as _,
     pb::{BackupStart, StackTransfers, stack_operation::Action},
-    stack::transfers_started_at,
+    stack::{awaited_restore, transfers_started_at},
     volume::{VolumeTransfer, backups::readable_group, coverage},
 };
 use quorate_wire::{
@@ -13,7 +13,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::scope::Scope;
+use super::scope::{Scope, Uncovered};
 use crate::{
     access::authorize_step,
     api::{
@@ -86,8 +86,13 @@ fn plan(
     for group in scope.groups(view) {
         let omit_all =
             |why: &str, failed| Vec::from_iter(group.names().map(|name| scope.omit(name, why, failed)));
-        if let Err(why) = scope.options(view, &group) {
-            omitted.extend(omit_all(&why, false));
+        if let Err(Uncovered { reason, is_gap }) = scope.options(view, &group) {
+            omitted.extend(omit_all(&reason, is_gap));
+            continue;
+        }
+        let awaited = group.names().find_map(|name| awaited_restore(view, view.volume(namespace, name)?));
+        if let Some(why) = awaited {
+            omitted.extend(omit_all(&why, true));
             continue;
         }
         let Some(first) = group.volumes.first().map(|record| record.spec().name.clone()) else {

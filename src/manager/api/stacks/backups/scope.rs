@@ -35,6 +35,13 @@ pub(super) struct Scope {
     pub(super) occupied: BTreeSet<(String, String)>,
 }
 
+/// Why the backups of a stack do not cover a group.
+pub(super) struct Uncovered {
+    pub(super) reason: String,
+    /// Whether its jobs ask for backups all the same.
+    pub(super) is_gap: bool,
+}
+
 /// The stack of a request, which must be the one that the request names.
 pub(super) fn accept(
     space: &Name,
@@ -107,19 +114,24 @@ impl Scope {
     }
 
     /// How a group is backed up.
-    ///
-    /// # Errors
-    /// Why the stack's backups do not cover it.
-    pub(super) fn options(&self, state: &State, group: &Group<'_>) -> Result<BackupOptions, String> {
+    pub(super) fn options(&self, state: &State, group: &Group<'_>) -> Result<BackupOptions, Uncovered> {
         let options = policies::backup(state, self.namespace.as_str(), group);
+        let by_design = |reason: String| Err(Uncovered { reason, is_gap: false });
+        let has_target = |job: &&Job| {
+            let own = job.spec().and_then(|spec| spec.job_options.backup.as_ref());
+            own.is_some_and(|own| !own.target.is_empty())
+        };
         if let Some(why) = group.uncopyable() {
-            Err(why)
+            by_design(why)
         } else if options.disabled {
-            Err("its backups are disabled".to_owned())
-        } else if options.target.is_empty() {
-            Err("it has no backup target, which x-quorate.backup sets".to_owned())
-        } else {
+            by_design("its backups are disabled".to_owned())
+        } else if !options.target.is_empty() {
             Ok(options)
+        } else if group.jobs.iter().any(has_target) {
+            let reason = "the backup target of its jobs does not apply to it: see quorate status".to_owned();
+            Err(Uncovered { reason, is_gap: true })
+        } else {
+            by_design("it has no backup target, which x-quorate.backup sets".to_owned())
         }
     }
 

@@ -205,7 +205,7 @@ fn sample(set: &FileDescriptorSet, method: &str) -> Value {
         "start" if method == "Attach" => Some(json!({"namespace": "default", "job": "web"})),
         "start" if method == "ForwardPort" => Some(json!({"task": "t0", "port": 80})),
         "start" => Some(json!({"task": "t0", "command": ["true"]})),
-        "spec" if method.ends_with("Stack") => Some(json!({"name": "web"})),
+        "spec" if method.contains("Stack") => Some(json!({"name": "web"})),
         "spec" => Some(spec("default", "web")),
         "request_id" => Some(json!("not valid")),
         _ => None,

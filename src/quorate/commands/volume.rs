@@ -284,8 +284,9 @@ fn remaining_data(volume: &Volume) -> Option<String> {
     let text = match volume.copy.as_ref().map(CopyOf::role) {
         _ if location.is_empty() => return None,
         None => format!("the data stays in {location}"),
-        Some(CopyRole::Kept) => {
-            format!("if its data has ever been at {location}, it stays in {path} on {node}")
+        // A copy that was set aside lies in a directory that is named after it, and is deleted.
+        Some(CopyRole::Kept) if !path.contains(&volume.name) => {
+            format!("the data stays in {location} on {node}")
         }
         Some(_) => return None,
     };

@@ -31,25 +31,12 @@ def write_project(schedule: str = "") -> None:
     }
     # Like a database, it initializes an empty directory.
     initialize = "[ -e /data/note ] || echo fresh >/data/note; exec sleep 1d"
-    backup = {
-        "target": target.BUCKET,
-        "passwordSecret": "password",
-        "credentialsSecret": "keys",
-    }
+    backup = {"target": target.BUCKET, "passwordSecret": "password", "credentialsSecret": "keys"}
     project = {
         "x-quorate": {"backup": backup | ({"schedule": schedule} if schedule else {})},
         "services": {
-            "db": base
-            | {
-                "command": ["sh", "-c", initialize],
-                "volumes": ["data:/data", f"{PATH}:/uploads"],
-            },
-            "web": base
-            | {
-                "command": "sleep 1d",
-                "volumes": ["./site:/site"],
-                "depends_on": ["db"],
-            },
+            "db": base | {"command": ["sh", "-c", initialize], "volumes": ["data:/data", f"{PATH}:/uploads"]},
+            "web": base | {"command": "sleep 1d", "volumes": ["./site:/site"], "depends_on": ["db"]},
             "cache": base | {"command": "sleep 1d", "image": IMAGE},
         },
         "volumes": {"data": {}},
@@ -58,9 +45,7 @@ def write_project(schedule: str = "") -> None:
     (PROJECT / "site").mkdir(parents=True, exist_ok=True)
     (PROJECT / "site/index.html").write_text("hello\n")
     (PROJECT / "password").write_text(target.PASSWORD)
-    (PROJECT / "keys").write_text(
-        "".join(f"{name}={value}\n" for name, value in target.CREDENTIALS.items())
-    )
+    (PROJECT / "keys").write_text("".join(f"{name}={value}\n" for name, value in target.CREDENTIALS.items()))
     (PROJECT / "compose.yaml").write_text(json.dumps(project))
 
 
@@ -76,14 +61,7 @@ def refused(reason: str, *words: str) -> str:
 
 def write(text: str) -> None:
     for directory, service in PLACES.items():
-        quorate(
-            "exec",
-            f"shop-{service}[0]",
-            "--",
-            "sh",
-            "-c",
-            f"echo {text} >{directory}/note",
-        )
+        quorate("exec", f"shop-{service}[0]", "--", "sh", "-c", f"echo {text} >{directory}/note")
 
 
 def expect_notes(text: str) -> None:
@@ -93,15 +71,11 @@ def expect_notes(text: str) -> None:
 
 
 def backups() -> list[Any]:
-    return [
-        one["backup"] for one in json.loads(compose("backups", "-o", "json"))["backups"]
-    ]
+    return [one["backup"] for one in json.loads(compose("backups", "-o", "json"))["backups"]]
 
 
 def expect_nothing_deployed() -> None:
-    expect(
-        "jobs" not in document("job", "ls"), "a refused restore has deployed the stack"
-    )
+    expect("jobs" not in document("job", "ls"), "a refused restore has deployed the stack")
 
 
 def path_on(host: str) -> Path:
@@ -112,16 +86,8 @@ def rebuild(generation: int) -> None:
     """Wipes all hosts, and makes a cluster whose nodes have new names."""
 
     def start(host: str, *words: str) -> None:
-        flags = (
-            "--foreground",
-            "--advertise",
-            address(host),
-            "--name",
-            f"{host}-{generation}",
-        )
-        (BED / f"{host}.pid").write_text(
-            str(spawn(host, host, "quorate", "cluster", *words, *flags))
-        )
+        flags = ("--foreground", "--advertise", address(host), "--name", f"{host}-{generation}")
+        (BED / f"{host}.pid").write_text(str(spawn(host, host, "quorate", "cluster", *words, *flags)))
 
     for host in ("m1", *WORKERS):
         crash(host)
@@ -129,12 +95,7 @@ def rebuild(generation: int) -> None:
         shutil.rmtree(path_on(host), ignore_errors=True)
     start("m1", "init", "--dedicated")
     for host in WORKERS:
-        token = until(
-            "a join token",
-            partial(
-                attempt, "cluster", "token", "create", "--role", "agent", "--quiet"
-            ),
-        )
+        token = until("a join token", partial(attempt, "cluster", "token", "create", "--role", "agent", "--quiet"))
         start(host, "join", "--token", token.strip(), address("m1"))
 
     def have_storage() -> bool:
@@ -149,10 +110,7 @@ def check_in_place() -> str:
     compose("up")
     write("first")
     report = compose("backup")
-    expect(
-        PATH in report and "paused" in report,
-        f"the report lacks the path or the pause:\n{report}",
-    )
+    expect(PATH in report and "paused" in report, f"the report lacks the path or the pause:\n{report}")
     first = backups()
     expect_equal("the number of backups", len(first), 3)
     write("second")
@@ -186,9 +144,7 @@ def check_failure() -> str:
     packs = target.DIRECTORY / "backups/data"
     hidden = packs.rename(BED / "hidden-packs")
     refused("has failed", "restore", "--yes")
-    running = [
-        task["job"] for task in document("ps").get("tasks", []) if task.get("node")
-    ]
+    running = [task["job"] for task in document("ps").get("tasks", []) if task.get("node")]
     expect_equal("the tasks that were placed without their data", running, [])
     hidden.rename(packs)
     compose("restore", "--yes")
@@ -216,11 +172,7 @@ def check_several_clusters() -> str:
     compose("backup")
     rebuild(4)
     error = refused("--from-cluster", "restore", "--yes")
-    [command] = [
-        line
-        for line in error.splitlines()
-        if line.endswith(f"--from-cluster {original}")
-    ]
+    [command] = [line for line in error.splitlines() if line.endswith(f"--from-cluster {original}")]
     restore = shlex.split(command)[1:]
     for host in WORKERS:
         path_on(host).mkdir(exist_ok=True)
@@ -239,26 +191,9 @@ def main() -> None:
     target.set_up()
     for host in WORKERS:
         dockerfile = "FROM quorate-test/busybox:1\nVOLUME /declared\n"
-        run(
-            "on",
-            host,
-            "DOCKER_BUILDKIT=0",
-            "docker",
-            "build",
-            "-q",
-            "-t",
-            IMAGE,
-            "-",
-            stdin=dockerfile,
-        )
+        run("on", host, "DOCKER_BUILDKIT=0", "docker", "build", "-q", "-t", IMAGE, "-", stdin=dockerfile)
     write_project()
-    for check in (
-        check_in_place,
-        check_after_down,
-        check_failure,
-        check_up_first,
-        check_several_clusters,
-    ):
+    for check in (check_in_place, check_after_down, check_failure, check_up_first, check_several_clusters):
         passed(check())
 
 

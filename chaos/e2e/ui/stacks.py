@@ -57,9 +57,7 @@ def plan(tab: Tab, text: str, variables: str = "") -> None:
 
 
 def release_of_web(cluster: LocalCluster) -> str:
-    return cluster.attempt(
-        "exec shop-web -- wget -qO- http://127.0.0.1:8080/"
-    ).stdout.strip()
+    return cluster.attempt("exec shop-web -- wget -qO- http://127.0.0.1:8080/").stdout.strip()
 
 
 def task_ids(cluster: LocalCluster) -> set[str]:
@@ -71,33 +69,17 @@ def wait_until_deployed(cluster: LocalCluster, release: str) -> None:
     cluster.run("job wait shop-web " + " ".join(f"shop-{name}" for name in WORKERS))
 
 
-def a_file_that_needs_a_machine_is_refused_at_its_line(
-    cluster: LocalCluster, tab: Tab
-) -> None:
+def a_file_that_needs_a_machine_is_refused_at_its_line(cluster: LocalCluster, tab: Tab) -> None:
     head = "name: shop\nservices:\n  web:\n    image: quorate-test/busybox:1\n"
     bomb = f"x-0: &a0 {'x' * 4000}\n"
-    bomb += "".join(
-        f"x-{n}: &a{n} [*a{n - 1}, *a{n - 1}, *a{n - 1}]\n" for n in range(1, 30)
-    )
+    bomb += "".join(f"x-{n}: &a{n} [*a{n - 1}, *a{n - 1}, *a{n - 1}]\n" for n in range(1, 30))
     for text, *errors in (
         (head.removeprefix("name: shop\n"), "enter a stack name"),
         (head + bomb, "32 MiB"),
         (head + "    build: .\n", "compose.yaml:5:5", "builds are not available here"),
-        (
-            head + "    networks: [edge]\nnetworks: {edge: {external: true}}\n",
-            "compose.yaml:5:",
-            "edge",
-        ),
-        (
-            head + "    volumes: [old:/old]\nvolumes: {old: {external: true}}\n",
-            "compose.yaml:6:",
-            "does not exist",
-        ),
-        (
-            head + "    env_file: web.env\n",
-            "compose.yaml:5:5",
-            "local files are not available here",
-        ),
+        (head + "    networks: [edge]\nnetworks: {edge: {external: true}}\n", "compose.yaml:5:", "edge"),
+        (head + "    volumes: [old:/old]\nvolumes: {old: {external: true}}\n", "compose.yaml:6:", "does not exist"),
+        (head + "    env_file: web.env\n", "compose.yaml:5:5", "local files are not available here"),
     ):
         plan(tab, text)
         tab.sees(*errors, within="Errors")
@@ -113,21 +95,14 @@ def a_pasted_stack_is_deployed(cluster: LocalCluster, tab: Tab) -> None:
     tab.sees("Stack in namespace default")
     wait_until_deployed(cluster, "1")
     url = f"http://shop.test:{cluster.port('gateway', 'http')}/"
-    expect(tab.named("Routes").get_by_role("link", name=url)).to_have_attribute(
-        "href", url
-    )
-    until(
-        "the gateway at that port",
-        lambda: terminals.is_listening(cluster.port("gateway", "http")),
-    )
+    expect(tab.named("Routes").get_by_role("link", name=url)).to_have_attribute("href", url)
+    until("the gateway at that port", lambda: terminals.is_listening(cluster.port("gateway", "http")))
     tab.sees("shop_uploads", "shop_cache", within="Volumes")
     tab.sees("exited with 0", within="Status")
     expect(tab.page.locator(".heading")).to_contain_text("healthy")
 
 
-def the_command_line_and_the_page_follow_each_other_without_a_restart(
-    cluster: LocalCluster, tab: Tab
-) -> None:
+def the_command_line_and_the_page_follow_each_other_without_a_restart(cluster: LocalCluster, tab: Tab) -> None:
     before = task_ids(cluster)
     (cluster.home / "compose.yaml").write_text(SHOP)
     (cluster.home / ".env").write_text("RELEASE=1\nKEY=hunter2\n")
@@ -149,15 +124,8 @@ def the_command_line_and_the_page_follow_each_other_without_a_restart(
 
 def check_merged_logs(tab: Tab) -> None:
     tab.go(STACK)
-    tab.sees(
-        "web[0]release 1",
-        "seeded",
-        *(f"{name}[0]{name} 2" for name in WORKERS),
-        within="Output",
-    )
-    times = re.findall(
-        r"^\d\d:\d\d:\d\d", tab.named("Output").inner_text(), re.MULTILINE
-    )
+    tab.sees("web[0]release 1", "seeded", *(f"{name}[0]{name} 2" for name in WORKERS), within="Output")
+    times = re.findall(r"^\d\d:\d\d:\d\d", tab.named("Output").inner_text(), re.MULTILINE)
     assert len(times) > 2 * len(WORKERS)
     is_across_midnight = times[0] > times[-1]
     assert is_across_midnight or times == sorted(times), times
@@ -177,19 +145,12 @@ def open_web_task(cluster: LocalCluster, tab: Tab) -> None:
 
 def a_task_has_a_terminal(cluster: LocalCluster, tab: Tab) -> None:
     open_web_task(cluster, tab)
-    tab.sees(
-        "quorate-test/busybox:1", "shop_uploads → /uploads", "8080", "limit 64 MiB"
-    )
+    tab.sees("quorate-test/busybox:1", "shop_uploads → /uploads", "8080", "limit 64 MiB")
     terminals.use(tab)
-    until(
-        "the audit event",
-        lambda: "exit code 3" in cluster.run("audit --user ops -o json"),
-    )
+    until("the audit event", lambda: "exit code 3" in cluster.run("audit --user ops -o json"))
 
 
-def quorate_ui_has_terminals_and_more_log_streams_than_connections(
-    cluster: LocalCluster, tab: Tab
-) -> None:
+def quorate_ui_has_terminals_and_more_log_streams_than_connections(cluster: LocalCluster, tab: Tab) -> None:
     local = tab.another()
     url = cluster.start("ui", "ui")["url"]
     local.page.goto(url)
@@ -203,9 +164,7 @@ def quorate_ui_has_terminals_and_more_log_streams_than_connections(
     assert not local.faults, local.faults
 
 
-def a_terminal_needs_the_permission_and_ends_with_its_token(
-    cluster: LocalCluster, tab: Tab
-) -> None:
+def a_terminal_needs_the_permission_and_ends_with_its_token(cluster: LocalCluster, tab: Tab) -> None:
     other = tab.another()
     other.page.goto(f"https://{cluster.address('m1')}")
     other.log_in(cluster.run("auth token create guest --policy submitter"))
@@ -223,17 +182,12 @@ def a_terminal_needs_the_permission_and_ends_with_its_token(
     other.page.route(re.compile("/api/quorate"), lambda route: route.abort())
     cluster.run("auth token revoke temporary")
     other.sees("The session has ended", "revoked")
-    until(
-        "the end of the command",
-        lambda: "sleep 4242" not in cluster.run("exec shop-web -- ps"),
-    )
+    until("the end of the command", lambda: "sleep 4242" not in cluster.run("exec shop-web -- ps"))
     assert not any(token in log.read_text() for log in cluster.home.glob("*.log"))
     other.page.close()
 
 
-def a_terminal_works_on_a_follower_and_after_a_failover(
-    cluster: LocalCluster, tab: Tab
-) -> None:
+def a_terminal_works_on_a_follower_and_after_a_failover(cluster: LocalCluster, tab: Tab) -> None:
     follower = next(name for name in cluster.managers if name != cluster.leader())
     other = tab.another()
     other.page.goto(f"https://{cluster.address(follower)}")
@@ -268,11 +222,7 @@ def services_are_scaled_and_restarted(cluster: LocalCluster, tab: Tab) -> None:
     cluster.wait_running("shop-worker1", 2)
     before = {task["id"]: task["runningSince"] for task in cluster.running()}
     act_on_web(tab, "Restart")
-    restarted = [
-        task["job"]
-        for task in cluster.running()
-        if task["runningSince"] != before.get(task["id"])
-    ]
+    restarted = [task["job"] for task in cluster.running() if task["runningSince"] != before.get(task["id"])]
     assert restarted == ["shop-web"], restarted
 
 
@@ -283,9 +233,7 @@ def act_on_web(tab: Tab, action: str) -> None:
     tab.confirm(action, f"{COMPOSE} {action.lower()} web")
 
 
-def a_stopped_service_is_a_condition_until_it_is_started(
-    _: LocalCluster, tab: Tab
-) -> None:
+def a_stopped_service_is_a_condition_until_it_is_started(_: LocalCluster, tab: Tab) -> None:
     act_on_web(tab, "Stop")
     tab.sees("service web", "quorate compose -p shop start web", within="Conditions")
     tab.look("stack-conditions")
@@ -298,40 +246,26 @@ def a_stopped_service_is_a_condition_until_it_is_started(
     expect(tab.page.locator(".heading")).to_contain_text("healthy")
 
 
-def a_stack_and_a_volume_are_backed_up_and_restored(
-    cluster: LocalCluster, tab: Tab
-) -> None:
+def a_stack_and_a_volume_are_backed_up_and_restored(cluster: LocalCluster, tab: Tab) -> None:
     def write(text: str) -> None:
         cluster.run(f"exec shop-web -- sh -c 'echo {text} > /uploads/note'")
 
     def wait_for(text: str) -> None:
-        until(
-            f"the note {text}",
-            lambda: (
-                cluster.attempt("exec shop-web -- cat /uploads/note").stdout.strip()
-                == text
-            ),
-        )
+        until(f"the note {text}", lambda: cluster.attempt("exec shop-web -- cat /uploads/note").stdout.strip() == text)
 
     tab.go(STACK)
     tab.button("List backups").click()
     tab.sees("has no backup target", within="Backups")
     cluster.run("secret create restic -", "hunter2")
-    cluster.run(
-        f"volume policy set --stack shop --target {cluster.home / 'repository'} --password-secret restic"
-    )
+    cluster.run(f"volume policy set --stack shop --target {cluster.home / 'repository'} --password-secret restic")
     write("first")
     tab.act("Back up", f"{COMPOSE} backup")
-    expect(tab.page.locator(".toast")).to_contain_text(
-        "Containers were paused for up to"
-    )
+    expect(tab.page.locator(".toast")).to_contain_text("Containers were paused for up to")
     write("damaged")
     tab.button("Refresh").click()
     tab.sees("shop_cache, shop_uploads", within="Saved backups")
     tab.look("stack-backups")
-    tab.act(
-        "Restore to here", f"{COMPOSE} restore --at", "shop_cache, shop_uploads on n1"
-    )
+    tab.act("Restore to here", f"{COMPOSE} restore --at", "shop_cache, shop_uploads on n1")
     wait_for("first")
 
     write("second")
@@ -355,12 +289,7 @@ def a_stack_and_a_volume_are_backed_up_and_restored(
 
 def a_failing_job_shows_its_output(cluster: LocalCluster, tab: Tab) -> None:
     command = ["sh", "-c", "echo cannot reach the database >&2; exit 1"]
-    fields = {
-        "runtime": "docker",
-        "image": "quorate-test/busybox:1",
-        "imagePull": "never",
-        "command": command,
-    }
+    fields = {"runtime": "docker", "image": "quorate-test/busybox:1", "imagePull": "never", "command": command}
     cluster.submit("mailer", "-d", **fields)
     tab.go("jobs/default/mailer")
     tab.sees("cannot reach the database", within="Output of mailer[0]")
@@ -377,9 +306,7 @@ def removal_deletes_volumes_only_on_request(cluster: LocalCluster, tab: Tab) -> 
         tab.confirm("Remove", f"{COMPOSE} down", "shop_key")
         tab.sees("No stacks yet")
         assert "secrets" not in cluster.json("secret ls")
-        return [
-            volume["name"] for volume in cluster.json("volume ls").get("volumes", [])
-        ]
+        return [volume["name"] for volume in cluster.json("volume ls").get("volumes", [])]
 
     assert remove(with_volumes=False) == ["shop_cache", "shop_uploads"]
     cluster.run("compose up web")
@@ -406,9 +333,7 @@ STEPS = (
 
 
 def run(cluster: LocalCluster, screenshots: Path | None) -> None:
-    cluster.run(
-        f"network configure --mode bridge --http-port {cluster.port('gateway', 'http')}"
-    )
+    cluster.run(f"network configure --mode bridge --http-port {cluster.port('gateway', 'http')}")
     cluster.add_agent("n1", runtime="docker")
     trust(cluster.home, cluster.home / "m1/tls/ca.pem")
     with chromium(cluster.home) as browser:
@@ -419,21 +344,12 @@ def run(cluster: LocalCluster, screenshots: Path | None) -> None:
             start = time.monotonic()
             step(cluster, tab)
             assert not tab.faults, tab.faults
-            passed(
-                f"{step.__name__.replace('_', ' ')} ({time.monotonic() - start:.1f} s)"
-            )
+            passed(f"{step.__name__.replace('_', ' ')} ({time.monotonic() - start:.1f} s)")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        prog="chaos/drill.sh ui-stacks", description=__doc__
-    )
-    parser.add_argument(
-        "--screenshots",
-        type=Path,
-        metavar="DIR",
-        help="save each page in light, dark and narrow",
-    )
+    parser = argparse.ArgumentParser(prog="chaos/drill.sh ui-stacks", description=__doc__)
+    parser.add_argument("--screenshots", type=Path, metavar="DIR", help="save each page in light, dark and narrow")
     args = parser.parse_args()
     isolate_network()
     with local_cluster(3, {"nodes.lease": "30s"}) as cluster:

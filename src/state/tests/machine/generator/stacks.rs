@@ -4,15 +4,40 @@ use std::sync::Arc;
 
 use quorate_state::{
     Command,
-    pb::{StackApply, StackHandover, StackSkip, stack_operation::Action},
+    pb::{
+        BackupStart, HeldVolume, RestoreHold, RestoreStart, RestoredVolume, StackApply, StackHandover,
+        StackSkip, StackTransfers, stack_operation::Action,
+    },
     stack::write_of,
 };
 
 use super::{Generator, namespace};
 
 impl Generator<'_> {
+    fn stack_transfers(&mut self) -> StackTransfers {
+        let mut start = StackTransfers { namespace: namespace(), stack: "shop".into(), ..Default::default() };
+        let name = self.text(&["data", "logs"]);
+        if self.flag() {
+            let hold = self.enum_value::<RestoreHold>();
+            start.holds.push(HeldVolume { name: name.clone(), hold, ..Default::default() });
+        }
+        if self.flag() {
+            let volume = RestoredVolume { name, name_in_backup: "data".into(), ..Default::default() };
+            let node = self.node_name();
+            start.restores.push(RestoreStart {
+                namespace: namespace(),
+                volumes: vec![volume],
+                node,
+                ..Default::default()
+            });
+        } else if self.flag() {
+            start.backups.push(BackupStart { namespace: namespace(), name, ..Default::default() });
+        }
+        start
+    }
+
     pub(super) fn stack(&mut self) -> Action {
-        match self.rng.below(4) {
+        match self.rng.below(5) {
             0 => {
                 Action::HandOver(StackHandover { job: self.job_id(), claims: vec!["ingress/80/tcp".into()] })
             }
@@ -21,6 +46,7 @@ impl Generator<'_> {
                 job: self.job_name(),
                 dependencies: vec!["import".into()],
             }),
+            2 => Action::StartTransfers(self.stack_transfers()),
             _ => {
                 let mut command = self.job_command();
                 if let Command::ApplyJob { spec, .. } = &mut command {

@@ -23,12 +23,12 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, now: Timestamp) {
     for (namespace, jobs) in jobs_by_namespace(view) {
         let groups = warnings::with_bare_jobs(configured_in(view, namespace), &jobs);
         for group in groups.iter().filter(|group| is_in_use(group)) {
-            let verdict = match problems::of_standby(view, namespace, group, now) {
-                None => Verdict::Fine("its standby copy is current, or is no longer asked for"),
-                Some((Reason::Copying, _)) => Verdict::Undecided,
-                Some((reason, message)) => Verdict::failing_as(reason.as_str(), message),
-            };
-            survey.judge(AlertKind::StandbyFailed, namespace, &warnings::subject(group), verdict);
+            judge_standby(
+                survey,
+                namespace,
+                group,
+                problems::of_standby(view, namespace, group, now).as_ref(),
+            );
             for record in group.volumes.iter().copied() {
                 let key = (namespace, record.spec().name.as_str());
                 emptied.extend(
@@ -47,6 +47,27 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, now: Timestamp) {
         };
         survey.judge(AlertKind::VolumeLost, namespace, &subject, verdict);
         survey.judge(AlertKind::VolumePromoted, namespace, &subject, promotion(view, record, now));
+    }
+}
+
+/// Volumes are copied in groups, but a group changes with the jobs that mount it. So each volume has its own alert.
+fn judge_standby(
+    survey: &mut Survey<'_>,
+    namespace: &str,
+    group: &Group<'_>,
+    problem: Option<&(Reason, String)>,
+) {
+    let mut subjects: Vec<String> = group.names().map(|name| format!("volume {name}")).collect();
+    if subjects.is_empty() {
+        subjects.push(warnings::subject(group));
+    }
+    for subject in subjects {
+        let verdict = match problem {
+            None => Verdict::Fine("its standby copy is current, or is no longer asked for"),
+            Some((Reason::Copying, _)) => Verdict::Undecided,
+            Some((reason, message)) => Verdict::failing_as(reason.as_str(), message),
+        };
+        survey.judge(AlertKind::StandbyFailed, namespace, &subject, verdict);
     }
 }
 

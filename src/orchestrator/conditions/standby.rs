@@ -43,7 +43,8 @@ fn condition(
 ) -> Condition {
     let command = |verb: &str| stack.command(&format!("volume {verb} {volume}"));
     let remedy = match reason {
-        Reason::Copying | Reason::Missing | Reason::Stale => {
+        Reason::Copying => format!("wait, or follow it with {}", command("inspect")),
+        Reason::Missing | Reason::Stale => {
             format!("it needs a second ready node that its services may run on; see {}", command("inspect"))
         }
         Reason::NotPromoted => format!("bring its node or data back, or run {}", command("promote")),

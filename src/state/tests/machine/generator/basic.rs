@@ -5,8 +5,8 @@ use std::sync::Arc;
 use quorate_base::{id::ClusterId, time::Timestamp};
 use quorate_model::{
     ClusterVersion, Constraint, Epoch, Explanation, HealthState, JobId, JobKind, JobSpec, JobStatus,
-    JobVersion, Manager, Name, NodeId, NodeStatus, RaftId, Resources, Revision, Settings, Slot, Task,
-    TaskHealth, TaskId, TaskState, TaskStatus, Volume,
+    JobVersion, Manager, Name, NodeCondition, NodeId, NodeStatus, RaftId, Resources, Revision, Settings,
+    Slot, Task, TaskHealth, TaskId, TaskState, TaskStatus, Volume,
     batch::PeriodicOptions,
     capability,
     options::{DataReference, Dependency, NodeLossOptions, UpdateOptions},
@@ -179,6 +179,9 @@ impl Generator<'_> {
                 let mut facts =
                     lab::facts(Resources { cpu_millis: self.rng.between(2, 8) * 100, memory_bytes: 1 << 30 });
                 facts.capabilities = capability::supported();
+                if self.rng.chance(0.05) {
+                    facts.conditions.insert(NodeCondition::ShuttingDown, "script".into());
+                }
                 let agent = self.text(&["agent", "agent", "agent", "wiped"]);
                 Command::RegisterNode {
                     name: name(&self.text(&["n0", "n1", "n2"])),

@@ -3,7 +3,10 @@
 use quorate_model::options::{BackupOptions, StandbyOptions};
 use quorate_state::{
     pb::{self, backup_report::Outcome, volume_operation::Action},
-    volume::{VolumePolicy, VolumeTransfer, orders},
+    volume::{
+        VolumePolicy, VolumeTransfer, orders,
+        standby::{emptied::is_emptied, shutdown},
+    },
 };
 
 use super::{Generator, namespace};
@@ -15,7 +18,7 @@ impl Generator<'_> {
         let node = self.node_name();
         let copies = Vec::from_iter(self.rng.pick(&self.copies()).cloned());
         let saved = pb::SavedBackup { id: "1a".into(), time_ms: 1, ..Default::default() };
-        match self.rng.below(24) {
+        match self.rng.below(26) {
             0..=5 => Action::Report(self.obedient_report(node)),
             6..=7 => Action::Create(pb::VolumeCreate { namespace, name, options: None, node }),
             8..=9 => Action::StartMove(pb::MoveStart { namespace, name, node, limit_rate: 0 }),
@@ -43,6 +46,7 @@ impl Generator<'_> {
                 copied_ms: Some(1),
                 ..Default::default()
             }),
+            20 if self.flag() => Action::KeepStandby(pb::StandbyKeep { namespace, copies }),
             20 => Action::ReleaseStandby(pb::StandbyRelease { namespace, copies }),
             21 => {
                 let copy = self.text(&["", "logs", &copies.concat()]);
@@ -53,6 +57,16 @@ impl Generator<'_> {
                     force: self.flag(),
                     automatic: false,
                 })
+            }
+            22 => {
+                let stopping = self.state.nodes().find(|node| shutdown::is_announced(node));
+                let node = stopping.map_or(node, |node| node.name.to_string());
+                Action::ReportShutdown(pb::ShutdownReport { node, incarnation: self.rng.below(2) })
+            }
+            23 => {
+                let emptied = self.state.list::<pb::VolumeRecord>("").find(|record| is_emptied(record));
+                let name = emptied.map_or(name, |record| record.spec().name.clone());
+                Action::Accept(pb::VolumeAccept { namespace, name })
             }
             _ if self.rng.chance(0.8) => Action::SetPolicy(self.volume_policy()),
             _ => Action::DeletePolicy(self.volume_policy()),
@@ -65,11 +79,14 @@ impl Generator<'_> {
     }
 
     /// The report of a node with local storage that has carried out its orders.
-    fn obedient_report(&self, node: String) -> pb::StorageReport {
+    fn obedient_report(&mut self, node: String) -> pb::StorageReport {
         let orders = orders(self.state, &node);
         let mut report =
             pb::StorageReport { node, volumes: orders.keep, deleted: orders.delete, ..Default::default() };
-        report.volumes.iter_mut().for_each(|status| status.created = true);
+        for status in &mut report.volumes {
+            status.created = true;
+            status.emptied = self.rng.chance(0.2);
+        }
         report.classes.entry("local".into()).or_default().capacity_bytes = 1 << 30;
         report
     }

@@ -126,7 +126,11 @@ impl<'a> Group<'a> {
         mounts::all(state, spec).into_iter().find_map(|mounted| {
             let location = &mounted.location;
             let is_followed = mounts::is_followed(state, spec, &mounted);
-            if is_followed && self.locations().any(|member| contains(member, location)) {
+            // A path without a node has no data yet, and joins the group with its first task.
+            let unbound = self.absent.iter().filter_map(|name| state.volume(spec.namespace.as_str(), name));
+            let unbound =
+                unbound.filter(|record| record.written).map(|record| record.spec().location.as_str());
+            if is_followed && self.locations().chain(unbound).any(|member| contains(member, location)) {
                 return None;
             }
             let has_record =

@@ -117,6 +117,15 @@ fn a_path_that_is_only_read_holds_back_a_move() {
 }
 
 #[test]
+fn a_path_without_a_node_holds_nothing_back() {
+    let mut s = scenario(&[1, 1]);
+    s.run(locate("/srv/old", "n1", true), 0);
+    s.run(locate("/srv/new", "", true), 0);
+    s.cluster.submit(following(writing("/srv/old"), "/srv/new", false));
+    assert_eq!(Group::containing(state(&s), "default", &name_of("/srv/old")).immovable(state(&s)), None);
+}
+
+#[test]
 fn a_task_waits_rather_than_start_away_from_its_path() {
     let mut s = scenario(&[1, 1, 1]);
     s.run(locate("/srv/a", "n1", true), 0);

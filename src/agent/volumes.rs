@@ -429,7 +429,7 @@ impl Volumes {
         let known = self.get(&name);
         match &known {
             _ if volume.location.is_empty() => self.engine.remove_volume(&name).await?,
-            Some(held) => Box::pin(self.release_location(&turn, held)).await?,
+            Some(held) => Box::pin(self.release_location(&turn, held, volume.role())).await?,
             None => {}
         }
         self.manifests.forget(&name);

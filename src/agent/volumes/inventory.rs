@@ -55,7 +55,7 @@ pub(super) struct Held {
     /// Whether `path` is the volume's location.
     #[prost(bool, tag = "15")]
     pub(super) at_location: bool,
-    /// Whether it has ever been. The data is then never deleted.
+    /// Whether it has ever been. The data is then deleted only as a kept copy that was set aside.
     #[prost(bool, tag = "16")]
     pub(super) was_at_location: bool,
     /// Whether the data is being renamed to its location, or away from it.

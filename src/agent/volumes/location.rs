@@ -280,9 +280,17 @@ impl Volumes {
         blocking(turn, remove).await
     }
 
-    /// Deletes what the agent has made for a location. Data that has ever been at the location stays where it is.
-    pub(super) async fn release_location(&self, turn: &Turn, held: &Held) -> Result<(), Fault> {
-        if held.was_at_location {
+    /// Deletes what the agent has made for a location, and never the location itself. `role` is that in the order.
+    pub(super) async fn release_location(
+        &self,
+        turn: &Turn,
+        held: &Held,
+        role: Option<CopyRole>,
+    ) -> Result<(), Fault> {
+        let is_set_aside = !held.at_location && !held.is_moving;
+        // Only a user deletes a kept copy.
+        let is_given_up = is_set_aside && role == Some(CopyRole::Kept);
+        if held.was_at_location && !is_given_up {
             tracing::info!(
                 location = held.volume.location,
                 path = held.path,

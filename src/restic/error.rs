@@ -25,7 +25,7 @@ pub struct Error {
 pub enum ErrorKind {
     /// The target is reachable, and has no repository.
     Missing,
-    /// Another process has locked the repository.
+    /// Another process has locked the repository, or has just changed it.
     Locked,
     /// Anything else.
     Other,
@@ -45,6 +45,14 @@ impl Error {
         if is_absent && has(&["is there a repository", "stat(<config"]) {
             let message = format!("there is no repository at {target}");
             return Self { kind: ErrorKind::Missing, message };
+        }
+        // An interrupted run has only the line that interrupted it.
+        if let [line] = lines
+            && is_contention(line)
+        {
+            let message =
+                format!("another process is changing the repository {target}: {}; try again", cause(lines));
+            return Self { kind: ErrorKind::Locked, message };
         }
         if has(&["already locked"]) {
             let message = format!(
@@ -90,6 +98,14 @@ pub(crate) fn retried_failure(line: &str) -> Option<&str> {
     rest.split_once(": ").map(|(_, reason)| reason)
 }
 
+/// Whether restic retries reading a lock or a snapshot that another process has removed since it was listed. Version 0.14
+/// goes on for a minute, while a new run would not even list it.
+pub(crate) fn is_contention(line: &str) -> bool {
+    let is_gone = |reason: &str| reason.contains("does not exist") || reason.contains("no such file");
+    let is_removable = line.contains("Load(<lock/") || line.contains("Load(<snapshot/");
+    is_removable && retried_failure(line).is_some_and(is_gone)
+}
+
 /// Whether the target has responded, and would respond to a retry in the same way.
 pub(crate) fn is_refusal(reason: &str) -> bool {
     let reason = reason.to_lowercase();
@@ -107,6 +123,20 @@ impl std::error::Error for Error {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lock_that_has_vanished_is_no_damage() {
+        let kind = |file: &str| {
+            let line = format!(
+                "Load(<{file}/1a>, 0, 0) returned error, retrying after 552ms: The specified key does not exist."
+            );
+            Error::of_output("cat", "T", &[line]).kind
+        };
+        assert_eq!(
+            [kind("lock"), kind("snapshot"), kind("data")],
+            [ErrorKind::Locked, ErrorKind::Locked, ErrorKind::Other]
+        );
+    }
 
     #[test]
     fn only_a_target_that_responds_can_lack_a_repository() {

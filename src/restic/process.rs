@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::Error;
-use crate::error::{is_refusal, retried_failure};
+use crate::error::{is_contention, is_refusal, retried_failure};
 
 /// The first lines of standard error usually have the cause, and the last ones the verdict.
 const KEPT_LINES: usize = 8;
@@ -109,7 +109,8 @@ async fn collect(errors: impl AsyncRead + Unpin, patience: Patience) -> Result<V
         let line = String::from_utf8_lossy(&line).trim_end().to_owned();
         if let Some(failure) = retried_failure(&line) {
             attempts += 1;
-            if is_refusal(failure) || (patience == Patience::Short && attempts >= SHORT_ATTEMPTS) {
+            let is_futile = is_refusal(failure) || is_contention(&line);
+            if is_futile || (patience == Patience::Short && attempts >= SHORT_ATTEMPTS) {
                 return Err(Stop::Retrying(line));
             }
             awaited_retry = (patience == Patience::Short).then(|| line.clone());

@@ -24,6 +24,8 @@ use crate::{Error, ErrorKind, credentials, retention, tags};
 
 /// How long a command may take that transfers next to nothing.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a short command is repeated that has run into another process.
+const REPEATS: usize = 2;
 /// Bounds a command line.
 const MAX_IDS_PER_RUN: usize = 1000;
 /// What restic may take from the node's environment. The rest could point it at other credentials.
@@ -174,16 +176,16 @@ impl Repository {
     /// # Errors
     /// As [`Self::open`], or the repository is locked or cannot be written.
     pub async fn open_for_writing(&self, may_create: bool) -> Result<(), Error> {
-        match self.try_lock().await {
-            Err(error) if error.kind == ErrorKind::Missing && may_create => {
-                self.probe(self.command("init", false), discard).await
+        for _ in 0..REPEATS {
+            match self.try_lock().await {
+                Err(error) if error.kind == ErrorKind::Missing && may_create => {
+                    return self.probe(self.command("init", false), discard).await;
+                }
+                Err(error) if error.kind == ErrorKind::Locked => self.unlock().await?,
+                result => return result,
             }
-            Err(error) if error.kind == ErrorKind::Locked => {
-                self.unlock().await?;
-                self.try_lock().await
-            }
-            result => result,
         }
+        self.try_lock().await
     }
 
     /// Takes the lock that a backup takes, which is a write, and releases it.
@@ -204,6 +206,16 @@ impl Repository {
     }
 
     async fn list(&self, tags: &[String]) -> Result<Vec<Snapshot>, Error> {
+        for _ in 0..REPEATS {
+            match self.list_once(tags).await {
+                Err(error) if error.kind == ErrorKind::Locked => {}
+                result => return result,
+            }
+        }
+        self.list_once(tags).await
+    }
+
+    async fn list_once(&self, tags: &[String]) -> Result<Vec<Snapshot>, Error> {
         let mut command = self.command("snapshots", true);
         command.args(["--no-lock", "--json", "--tag", &tags.join(",")]);
         let mut text = Vec::new();

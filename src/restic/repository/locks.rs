@@ -8,8 +8,8 @@ use quorate_model::protection::is_directory;
 use serde::Deserialize;
 
 use super::{Repository, parse_time};
-use crate::Error;
 use crate::process::discard;
+use crate::{Error, ErrorKind};
 
 /// Bounds the runs of restic, each of which reads one lock.
 const MAX_LOCKS: usize = 32;
@@ -35,7 +35,11 @@ impl Lock {
 impl Repository {
     /// Removes the locks of this machine's dead processes, and those that nobody has refreshed for half an hour.
     pub(super) async fn unlock(&self) -> Result<(), Error> {
-        self.probe(self.command("unlock", false), discard).await
+        match self.probe(self.command("unlock", false), discard).await {
+            // Another process has removed a lock meanwhile. The caller's next attempt shows what remains.
+            Err(error) if error.kind == ErrorKind::Locked => Ok(()),
+            result => result,
+        }
     }
 
     /// Removes the locks of this machine's dead processes and of lost machines. Returns the hosts of those that remain.

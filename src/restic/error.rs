@@ -101,7 +101,9 @@ pub(crate) fn retried_failure(line: &str) -> Option<&str> {
 /// Whether restic retries reading a lock or a snapshot that another process has removed since it was listed. Version 0.14
 /// goes on for a minute, while a new run would not even list it.
 pub(crate) fn is_contention(line: &str) -> bool {
-    let is_gone = |reason: &str| reason.contains("does not exist") || reason.contains("no such file");
+    let is_gone = |reason: &str| {
+        ["does not exist", "no such file", "unexpected EOF"].iter().any(|words| reason.contains(words))
+    };
     let is_removable = line.contains("Load(<lock/") || line.contains("Load(<snapshot/");
     is_removable && retried_failure(line).is_some_and(is_gone)
 }

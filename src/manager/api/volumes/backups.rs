@@ -93,7 +93,11 @@ impl VolumeApi {
         let repository = repository(&self.core, &view, namespace, &options)?;
         let any_tags = vec![tags::volume(namespace, name)];
         let query = Query { options: &options, repository, any_tags, node, until };
-        catalog::list(&self.copies, &view, &group, query).await
+        // A missing repository may be a disk that is not mounted. Scripts must not take it for "no such backup".
+        catalog::list(&self.copies, &view, &group, query).await.map_err(|error| match error.reason {
+            Reason::ResourceNotFound => ApiError::new(Reason::TransferFailed, error.message),
+            _ => error,
+        })
     }
 
     pub(super) async fn start_restore(

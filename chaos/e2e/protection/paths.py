@@ -75,7 +75,7 @@ def check_wiped_data() -> str:
     good = inspect(volume)["backup"]["backupId"]
 
     shutil.rmtree(directory(source, "wiped"))
-    until("the loss to be reported", lambda: "volume-lost" in quorate("notify", "alerts"))
+    until("the loss to be reported", lambda: inspect(volume)["state"].endswith("FAILED"))
     quorate("volume", "backup", volume, fails=True)
     expect_equal("the backups", [one["id"] for one in document("volume", "backups", volume)["backups"]], [good])
 

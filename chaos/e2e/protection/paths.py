@@ -41,6 +41,8 @@ def deploy(stack: str, **settings: object) -> tuple[str, str]:
     quorate("compose", "-f", project, "up", "--detach")
     shell(f"{stack}-app", "echo precious | tee /data/note")
     [volume] = [one for one in volumes() if one.get("location") == path and "copy" not in one]
+    # `up --detach` does not wait for the node's report of the new path.
+    until("the node to report the path", lambda: inspect(volume["name"])["state"].endswith("READY"))
     return volume["name"], volume["node"]
 
 

@@ -28,21 +28,28 @@ const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 pub(super) struct Runs {
     /// Each [`Run`] shares the entries of its volumes.
     by_volume: Mutex<BTreeMap<String, Arc<()>>>,
-    ended: Arc<Notify>,
+    look_now: Arc<Notify>,
 }
 
 /// Lives for as long as a container may change its volumes.
 #[derive(Debug)]
 pub(crate) struct Run {
     volumes: Vec<Arc<()>>,
-    ended: Arc<Notify>,
+    look_now: Arc<Notify>,
+}
+
+impl Run {
+    /// The engine creates a missing path when it starts the container. It cannot be copied until the node has reported it.
+    pub(crate) fn note_start(&self) {
+        self.look_now.notify_one();
+    }
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
         self.volumes.clear();
         // What vanishes after the next look was not the container's doing.
-        self.ended.notify_one();
+        self.look_now.notify_one();
     }
 }
 
@@ -128,7 +135,7 @@ impl Volumes {
         let mut runs = lock(&self.runs.by_volume);
         let volumes: Vec<_> =
             mounted.map(|(name, _)| Arc::clone(runs.entry(name.clone()).or_default())).collect();
-        (!volumes.is_empty()).then(|| Box::new(Run { volumes, ended: Arc::clone(&self.runs.ended) }))
+        (!volumes.is_empty()).then(|| Box::new(Run { volumes, look_now: Arc::clone(&self.runs.look_now) }))
     }
 
     /// Keeps the files that a delivery has replaced from counting as vanished. `_turn` is that of the delivery.
@@ -160,7 +167,7 @@ impl Volumes {
             within(&self.clock, INTERVAL, join_all(slow)).await;
             tokio::select! {
                 () = self.clock.sleep(INTERVAL) => {}
-                () = self.runs.ended.notified() => {}
+                () = self.runs.look_now.notified() => {}
             }
         }
     }

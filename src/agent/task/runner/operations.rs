@@ -113,6 +113,9 @@ impl Runner {
         self.volume_run = self.core.begin_run(&work);
         let part = self.start.as_ref().map(|start| start.begin("start"));
         let seen = self.call("starting", self.runtime.start(&work)).await;
+        if let Some(run) = &self.volume_run {
+            run.note_start();
+        }
         self.phase(part, "started", &seen);
         // Absent: there was nothing to start.
         self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Observed::Absent);

@@ -269,7 +269,9 @@ fn a_rewind_leaves_no_time_in_the_future() {
                 Record::Request(request) => format!("{:?}", request.at),
                 other => format!("{other:?}"),
             };
-            let fields = text.split(',').filter(|field| !field.contains("role_changed_ms"));
+            // Nodes compare these with the values that they have stored, so they never go back.
+            let stamps = ["role_changed_ms", "accepted_ms"];
+            let fields = text.split(',').filter(|field| !stamps.iter().any(|stamp| field.contains(stamp)));
             let words = fields.flat_map(|field| field.split(|c: char| !c.is_ascii_digit()));
             for number in words.filter_map(|word| word.parse::<u64>().ok()) {
                 let is_old =

@@ -79,7 +79,9 @@ def check_wiped_data() -> str:
     shutil.rmtree(directory(source, "wiped"))
     until("the loss to be reported", lambda: inspect(volume)["state"].endswith("FAILED"))
     quorate("volume", "backup", volume, fails=True)
-    expect_equal("the backups", [one["id"] for one in document("volume", "backups", volume)["backups"]], [good])
+    # restic 0.14 reports only the start of a new snapshot's ID.
+    listed = [one["id"][: len(good)] for one in document("volume", "backups", volume)["backups"]]
+    expect_equal("the backups", listed, [good])
 
     quorate("volume", "promote", volume, "--yes")
     until("the task to have the copy", lambda: attempt("exec", "wiped-app[0]", "--", "cat", "/data/note"))

@@ -5,7 +5,8 @@
 //! These times are left alone:
 //! * those of audit events and runs, which record what the clock showed;
 //! * those that agents and ACME authorities took from their own clocks;
-//! * a volume's `created_ms`, which identifies it in backups, and its `role_changed_ms`, which only orders changes.
+//! * a volume's `created_ms`, which identifies it in backups, and its `role_changed_ms` and `accepted_ms`, which only
+//!   order changes.
 
 use std::sync::Arc;
 

@@ -23,7 +23,7 @@ def await_standby(cluster: DataCluster, database: Database, newer_than: float = 
 
 
 def await_promotion(cluster: DataCluster, ledger: Ledger, before: Data, first_event: int) -> None:
-    """Waits until the database takes writes on another node, and the webhook has been told where the old data is."""
+    """Waits until the database takes writes on another node, and a notification says where the old data is."""
     database = ledger.database
 
     def is_notified() -> bool:

@@ -23,7 +23,7 @@ fn follow(source: &Tree, directory: &str) -> (u64, Option<LargeFile>) {
     let copy = Tree::in_memory("");
     let file = || tempfile::tempfile().unwrap();
     let mut previous: Option<Manifest> = None;
-    let mut most_read = 0;
+    let mut max_read = 0;
     let mut largest = None;
     run(START);
     for change in CHANGES {
@@ -37,7 +37,7 @@ fn follow(source: &Tree, directory: &str) -> (u64, Option<LargeFile>) {
         let scan =
             Scan { root: &root, previous: previous.as_ref(), storage: file(), settled_before: 0, progress };
         let capture = mirror::capture(scan, file(), &mut largest).unwrap();
-        most_read = most_read.max(read);
+        max_read = max_read.max(read);
         run("head -c 9 /dev/urandom | dd of=big bs=1 seek=1000000 conv=notrunc status=none; echo later >>z");
 
         let mut patch = Vec::new();
@@ -50,7 +50,7 @@ fn follow(source: &Tree, directory: &str) -> (u64, Option<LargeFile>) {
         assert_eq!(mirror::scan(scan, Output::None).unwrap().digest(), manifest.digest(), "{change}");
         previous = Some(manifest);
     }
-    (most_read, largest)
+    (max_read, largest)
 }
 
 #[test]
@@ -65,8 +65,8 @@ fn with_reflinks_a_capture_reads_no_large_file_as_root() {
         return;
     }
     let source = Tree::new("truncate -s 320M image; mkfs.xfs -q image; mkdir xfs; mount -o loop image xfs");
-    let (most_read, largest) = follow(&source, "xfs");
+    let (max_read, largest) = follow(&source, "xfs");
     source.run("umount xfs");
-    assert!(most_read < 100, "{most_read}");
+    assert!(max_read < 100, "{max_read}");
     assert_eq!(largest, None);
 }

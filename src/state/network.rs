@@ -5,6 +5,7 @@ mod attachment;
 mod attachment_table;
 mod authenticator;
 mod claims;
+mod gateways;
 pub(crate) mod handover;
 mod networks;
 mod peers;
@@ -21,6 +22,7 @@ use quorate_model::ClusterVersion;
 pub use self::{
     attachment::{NetworkNeed, declared_ports},
     attachment_table::Attachment,
+    gateways::{GatewayFault, NodeGateway},
     settings::merge_settings,
     tunnels::{FailingTunnels, TunnelFault},
 };

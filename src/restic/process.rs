@@ -1,5 +1,7 @@
 //! One run of restic.
 
+mod waiting;
+
 use std::collections::VecDeque;
 use std::io;
 use std::process::Stdio;
@@ -22,10 +24,14 @@ const MAX_LINE_BYTES: u64 = 64 << 20;
 const SHORT_ATTEMPTS: usize = 3;
 /// How long a retry may take. The S3 library repeats some requests itself, and silently.
 const SHORT_RETRY: Duration = Duration::from_secs(5);
+/// How long a probe may wait for its target.
+const PROBE_WAIT: Duration = Duration::from_secs(15);
 
 /// How long restic may retry a request. Left alone, version 0.17 and later go on for 15 minutes, even with a wrong key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Patience {
+    /// For a few seconds. The run transfers next to nothing, so it also ends if the target is silent.
+    Probe,
     /// For a few seconds.
     Short,
     /// Unless the target refuses it.
@@ -81,7 +87,12 @@ pub(crate) async fn run(
         return Err(Error::other("restic was started without pipes"));
     };
     let reading = async { read(BufReader::with_capacity(64 << 10, output)).await.map_err(Stop::Failed) };
-    match tokio::try_join!(reading, collect(errors, patience)) {
+    let pid = child.0.id().unwrap_or_default();
+    let outcome = tokio::select! {
+        outcome = async { tokio::try_join!(reading, collect(errors, patience)) } => outcome,
+        () = waiting::exceeds(pid, PROBE_WAIT), if patience == Patience::Probe => return Err(stalled(PROBE_WAIT)),
+    };
+    match outcome {
         Ok(((), errors)) => Ok(Ended { code: child.0.wait().await.map_err(broken)?.code(), errors }),
         Err(Stop::Retrying(line)) => Ok(Ended { code: None, errors: vec![line] }),
         Err(Stop::Failed(error)) => Err(error),
@@ -110,10 +121,10 @@ async fn collect(errors: impl AsyncRead + Unpin, patience: Patience) -> Result<V
         if let Some(failure) = retried_failure(&line) {
             attempts += 1;
             let is_futile = is_refusal(failure) || is_contention(&line);
-            if is_futile || (patience == Patience::Short && attempts >= SHORT_ATTEMPTS) {
+            if is_futile || (patience != Patience::Long && attempts >= SHORT_ATTEMPTS) {
                 return Err(Stop::Retrying(line));
             }
-            awaited_retry = (patience == Patience::Short).then(|| line.clone());
+            awaited_retry = (patience != Patience::Long).then(|| line.clone());
         }
         if kept.len() == 2 * KEPT_LINES {
             kept.remove(KEPT_LINES);

@@ -22,8 +22,8 @@ use crate::listing::{Checker, Contents};
 use crate::process::{self, Patience, broken, discard, line, stalled};
 use crate::{Error, ErrorKind, credentials, retention, tags};
 
-/// How long a command may take that transfers next to nothing.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a command may take that transfers next to nothing, however busy the machine is.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a short command is repeated that has run into another process.
 const REPEATS: usize = 2;
 /// Bounds a command line.
@@ -139,7 +139,7 @@ impl Repository {
         command: Command,
         read: impl AsyncFnOnce(BufReader<ChildStdout>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let running = self.run_with(command, Patience::Short, read);
+        let running = self.run_with(command, Patience::Probe, read);
         timeout(PROBE_TIMEOUT, running).await.unwrap_or_else(|_| Err(stalled(PROBE_TIMEOUT)))
     }
 

@@ -30,6 +30,34 @@ use crate::{
 const MAX_ERROR_BYTES: usize = 300;
 /// The longest response body that is quoted in an error.
 const MAX_QUOTED_BYTES: usize = 64;
+/// The failed attempts after which an ambiguous status is no longer taken for a passing fault.
+const PASSING_FAILURES: u32 = 3;
+
+/// Why a message was not accepted.
+pub(crate) struct Failure {
+    pub(crate) text: String,
+    /// `None` if there was no response.
+    status: Option<StatusCode>,
+}
+
+impl Failure {
+    /// Whether a webhook that has failed this often before may well accept another message.
+    pub(crate) fn may_be_about_content(&self, failures: u32) -> bool {
+        match self.status.map(|status| status.as_u16()) {
+            // These are about the credential, the address or the moment.
+            Some(401 | 404 | 405 | 407 | 408 | 410 | 429) => false,
+            // Usually an outage, but also a firewall's rule or a receiver's bug that one text triggers.
+            Some(403 | 500) => failures >= PASSING_FAILURES,
+            Some(400..=499) => true,
+            _ => false,
+        }
+    }
+}
+
+/// The form of a webhook's messages.
+pub(crate) fn format_of(endpoint: &WebhookEndpoint) -> Format {
+    endpoint.settings.as_ref().and_then(|settings| Format::named(&settings.format)).unwrap_or(Format::Json)
+}
 
 /// Posts `message`, and says why it was not accepted. No error contains more of the URL than its origin.
 pub(crate) async fn send(
@@ -37,19 +65,23 @@ pub(crate) async fn send(
     endpoint: &WebhookEndpoint,
     message: &Message,
     limit: Duration,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
+    let mut status = None;
     let exchange = async {
         let opened = endpoint::open(endpoint, &keys::data_key(core)?)?;
         let settings = endpoint.settings.clone().unwrap_or_default();
-        let body = message.body(Format::named(&settings.format).unwrap_or(Format::Json));
+        let body = message.body(format_of(endpoint));
         let request = signed(&opened, &message.id, body, core.clock.now())?;
-        post(request, &settings.ca_pem).await
+        let response = post(request, &settings.ca_pem).await?;
+        status = Some(response.status());
+        accepted(response).await
     };
     let result = tokio::time::timeout(limit, Box::pin(exchange)).await;
     let result =
         result.unwrap_or_else(|_| Err(format!("no response within {}", format_duration(limit)).into()));
-    result.map_err(|error| {
-        cut(&outbound::with_causes(error.as_ref()), MAX_ERROR_BYTES).replace(char::is_control, " ")
+    result.map_err(|error| Failure {
+        text: cut(&outbound::with_causes(error.as_ref()), MAX_ERROR_BYTES).replace(char::is_control, " "),
+        status,
     })
 }
 
@@ -64,7 +96,7 @@ fn signed(opened: &Opened, id: &str, body: String, now: Timestamp) -> Result<Req
     Ok(request.body(body)?)
 }
 
-async fn post(request: Request<String>, ca_pem: &str) -> Result<(), Error> {
+async fn post(request: Request<String>, ca_pem: &str) -> Result<Response<Incoming>, Error> {
     let builder = Client::builder(TokioExecutor::new());
     // A machine without system roots can still call a plain URL.
     let response = if request.uri().scheme_str() == Some("https") {
@@ -77,7 +109,7 @@ async fn post(request: Request<String>, ca_pem: &str) -> Result<(), Error> {
     let cause = |error: hyper_util::client::legacy::Error| {
         std::error::Error::source(&error).map_or_else(|| error.to_string(), outbound::with_causes)
     };
-    accepted(response.map_err(cause)?).await
+    Ok(response.map_err(cause)?)
 }
 
 /// Redirects are not followed: they would send the message where no admin has pointed it.
@@ -105,6 +137,21 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outage_is_not_blamed_on_the_message() {
+        for (status, failures, expected) in [
+            (400, 0, true),
+            (413, 0, true),
+            (429, 9, false),
+            (503, 9, false),
+            (500, 0, false),
+            (500, 3, true),
+        ] {
+            let failure = Failure { text: String::new(), status: StatusCode::from_u16(status).ok() };
+            assert_eq!(failure.may_be_about_content(failures), expected, "{status} after {failures}");
+        }
+    }
 
     #[test]
     fn a_refusal_quotes_a_code_but_no_page() {

@@ -9,7 +9,7 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-use quorate_model::proto::timestamp;
+use quorate_model::{ClusterVersion, proto::timestamp};
 pub use quorate_proto::api::{Alert, NotificationSettings};
 
 pub use self::kind::AlertKind;
@@ -96,6 +96,14 @@ pub fn find<'a>(state: &'a State, name: &str) -> Result<&'a Webhook, Rejection> 
     })
 }
 
+/// The cluster version from which an operation may be proposed.
+pub(crate) fn since(operation: &NotificationOperation) -> ClusterVersion {
+    match &operation.action {
+        Some(Action::Attempt(attempt)) if attempt.substitute => ClusterVersion::V4,
+        _ => ClusterVersion::V3,
+    }
+}
+
 pub(crate) fn apply(
     tx: &mut Transaction<'_>,
     operation: &NotificationOperation,
@@ -126,7 +134,8 @@ fn set(tx: &mut Transaction<'_>, endpoint: &WebhookEndpoint) -> Result<(), Rejec
         .clone()
         .unwrap_or_else(|| Webhook { settled: queue::last_number(tx.state), ..Webhook::default() });
     // A corrected URL is tried at once, and gets what the wrong one missed.
-    let new = Webhook { endpoint: Some(endpoint.clone()), failures: 0, error: String::new(), ..kept };
+    let new =
+        Webhook { endpoint: Some(endpoint.clone()), failures: 0, refused: 0, error: String::new(), ..kept };
     tx.put(new.clone());
 
     // It would otherwise hear of recoveries from problems that it never heard of. The limit keeps this from pushing
@@ -209,6 +218,7 @@ fn record_attempt(tx: &mut Transaction<'_>, attempt: &WebhookAttempt) -> Result<
         if !is_repeated {
             webhook.settled = attempt.through.min(queue::last_number(tx.state));
             webhook.dropped = webhook.dropped.saturating_sub(attempt.dropped);
+            webhook.refused = webhook.refused.saturating_add(attempt.substitute.into());
         }
         webhook.failures = 0;
         webhook.delivered_ms = now;

@@ -30,7 +30,7 @@ impl Operation {
             Area::Quota(operation) => crate::quota::since(operation),
             Area::Network(operation) => crate::network::since(operation),
             Area::Acme(operation) => crate::acme::since(operation),
-            Area::Notification(_) => ClusterVersion::V3,
+            Area::Notification(operation) => crate::notification::since(operation),
             Area::Clock(_)
             | Area::Intent(_)
             | Area::Device(_)

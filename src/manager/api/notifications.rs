@@ -77,6 +77,7 @@ fn describe(view: &State, webhook: &Webhook) -> pb::NotificationTarget {
         settings,
         pending: u32::try_from(queue::pending(view, webhook).count()).unwrap_or(u32::MAX),
         dropped: webhook.dropped,
+        refused: webhook.refused,
         failures: webhook.failures,
         error: webhook.error.clone(),
         delivery_time: (webhook.delivered_ms > 0)
@@ -160,7 +161,7 @@ impl NotificationApi {
         Ok(pb::TestNotificationTargetResponse {
             meta: Some(meta),
             delivered: sent.is_ok(),
-            error: sent.err().unwrap_or_default(),
+            error: sent.err().map(|failure| failure.text).unwrap_or_default(),
         })
     }
 }

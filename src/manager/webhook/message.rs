@@ -3,12 +3,18 @@
 use std::fmt::Write as _;
 
 use quorate_base::Timestamp;
+use quorate_model::task::cut;
 use quorate_state::{notification::Alert, pb::AlertEvent};
 use quorate_wire::common::moment;
 use serde_json::{Value, json};
 
 /// The most events that a chat message spells out. It counts the rest.
 const MAX_LINES: usize = 20;
+/// The longest text of a chat message. Discord, the strictest of the common services, takes 2,000 characters.
+const MAX_CHAT_BYTES: usize = 2_000;
+const ELLIPSIS: &str = "...";
+/// Replaces the message of an alert that a webhook refuses.
+const WITHHELD: &str = "this target refused the details: see quorate notify alerts";
 
 /// The form of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,15 +36,28 @@ impl Format {
     }
 }
 
+/// How much a message says about its events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Full,
+    /// Only what identifies the alert.
+    Brief,
+    /// Only that there was an event.
+    Notice,
+}
+
 /// One request to a webhook.
+#[derive(Clone)]
 pub(crate) struct Message {
-    /// Equal only for messages with the same events.
+    /// Equal only for messages with the same events in the same detail.
     pub(crate) id: String,
+    /// How many earlier events the webhook will never get.
+    pub(crate) dropped: u64,
     cluster: String,
+    webhook: String,
     /// Empty in a test.
     events: Vec<AlertEvent>,
-    /// How many earlier events the webhook will never get.
-    dropped: u64,
+    detail: Detail,
 }
 
 impl Message {
@@ -47,24 +66,59 @@ impl Message {
         let last = events.last().map(|event| event_id(&cluster, event)).unwrap_or_default();
         // The signature separates its parts with dots.
         let id = format!("{last}-{first}-{}", webhook.replace('.', "_"));
-        Self { id, cluster, events, dropped }
+        Self { id, dropped, cluster, webhook: webhook.to_owned(), events, detail: Detail::Full }
     }
 
     pub(crate) fn test(cluster: String, now: Timestamp) -> Self {
-        Self { id: format!("{cluster}-test-{}", now.as_millis()), cluster, events: Vec::new(), dropped: 0 }
+        let id = format!("{cluster}-test-{}", now.as_millis());
+        Self { id, ..Self::of(cluster, "", Vec::new(), 0) }
+    }
+
+    /// The number of its last event.
+    pub(crate) fn through(&self) -> u64 {
+        self.events.last().map_or(0, |event| event.number)
+    }
+
+    /// Its events in order, in as many messages as the format's limit needs.
+    pub(crate) fn fitted(self, format: Format) -> Vec<Self> {
+        let is_too_long = format == Format::Slack && inert_in_chat(&self.text()).len() > MAX_CHAT_BYTES;
+        match self.halves().filter(|_| is_too_long) {
+            Some(halves) => halves.into_iter().flat_map(|half| half.fitted(format)).collect(),
+            None => vec![self],
+        }
+    }
+
+    /// `None` unless it has several events.
+    pub(crate) fn halves(&self) -> Option<[Self; 2]> {
+        let (older, newer) = self.events.split_at(self.events.len() / 2);
+        let part = |events: &[AlertEvent], dropped| {
+            Self::of(self.cluster.clone(), &self.webhook, events.to_vec(), dropped)
+        };
+        (!older.is_empty()).then(|| [part(older, self.dropped), part(newer, 0)])
+    }
+
+    /// What can be sent in place of one refused event, the more informative first.
+    pub(crate) fn substitutes(&self) -> [Self; 2] {
+        [(Detail::Brief, "brief"), (Detail::Notice, "notice")].map(|(detail, suffix)| Self {
+            id: format!("{}-{suffix}", self.id),
+            detail,
+            ..self.clone()
+        })
     }
 
     pub(crate) fn body(&self, format: Format) -> String {
+        let listed: &[AlertEvent] = if self.detail == Detail::Notice { &[] } else { &self.events };
+        let unlisted = (self.events.len() - listed.len()) as u64;
         let body = match format {
             Format::Json => json!({
                 "type": if self.events.is_empty() { "test" } else { "alerts" },
                 "cluster": self.cluster,
                 "text": self.text(),
-                "events": self.events.iter().map(|event| self.event(event)).collect::<Vec<_>>(),
-                "dropped": self.dropped,
+                "events": listed.iter().map(|event| self.event(event)).collect::<Vec<_>>(),
+                "dropped": self.dropped.saturating_add(unlisted),
             }),
             Format::Slack => json!({
-                "text": inert_in_chat(&self.text()),
+                "text": cut_for_chat(inert_in_chat(&self.text())),
                 "mrkdwn": false,
                 "unfurl_links": false,
                 "unfurl_media": false,
@@ -73,8 +127,13 @@ impl Message {
         body.to_string()
     }
 
-    fn event(&self, event: &AlertEvent) -> Value {
+    fn alert(&self, event: &AlertEvent) -> Alert {
         let alert = event.alert.clone().unwrap_or_default();
+        if self.detail == Detail::Full { alert } else { Alert { message: WITHHELD.to_owned(), ..alert } }
+    }
+
+    fn event(&self, event: &AlertEvent) -> Value {
+        let alert = self.alert(event);
         json!({
             "id": event_id(&self.cluster, event),
             "status": status(event),
@@ -95,7 +154,11 @@ impl Message {
         let resolved = self.events.iter().filter(|event| event.resolved).count();
         let _infallible = write!(text, "{} firing, {resolved} resolved", self.events.len() - resolved);
         let mut lines = vec![text];
-        lines.extend(self.shown().map(line));
+        if self.detail == Detail::Notice {
+            lines.push(WITHHELD.to_owned());
+        } else {
+            lines.extend(self.shown().map(|event| line(event, self.alert(event))));
+        }
         if self.events.len() > MAX_LINES {
             lines.push(format!("and {} more: see quorate notify alerts", self.events.len() - MAX_LINES));
         }
@@ -124,10 +187,18 @@ fn status(event: &AlertEvent) -> &'static str {
     if event.resolved { "resolved" } else { "firing" }
 }
 
-fn line(event: &AlertEvent) -> String {
-    let Alert { kind, namespace, subject, message, .. } = event.alert.clone().unwrap_or_default();
+fn line(event: &AlertEvent, alert: Alert) -> String {
+    let Alert { kind, namespace, subject, message, .. } = alert;
     let place = if namespace.is_empty() { String::new() } else { format!(" in {namespace}") };
     format!("{} {kind}: {subject}{place}: {message}", status(event).to_uppercase())
+}
+
+/// A single event cannot be split, and escapes can make it longer than the limit.
+fn cut_for_chat(text: String) -> String {
+    if text.len() <= MAX_CHAT_BYTES {
+        return text;
+    }
+    format!("{}{ELLIPSIS}", cut(&text, MAX_CHAT_BYTES - ELLIPSIS.len()))
 }
 
 /// Messages quote what tasks print, which must neither mention anybody nor hide a link's address. Slack does both
@@ -188,6 +259,32 @@ mod tests {
         assert!(lines[1].ends_with("it is down") && lines[21].starts_with("and 11 more"), "{lines:#?}");
         assert!(lines[22].starts_with("7 earlier events"));
         assert_eq!(json["events"][30]["id"], "c-1-31");
+    }
+
+    #[test]
+    fn a_burst_is_split_in_order_and_each_part_fits_a_chat() {
+        let output = |number| if number == 7 { "&".repeat(600) } else { "é".repeat(100) };
+        let events = (1..=40).map(|number| event(number, "shop", &output(number))).collect();
+        let burst = Message::of("c".into(), "ops", events, 3);
+        assert_eq!(burst.clone().fitted(Format::Json).len(), 1);
+
+        let parts = burst.fitted(Format::Slack);
+        assert!(parts.iter().flat_map(|part| &part.events).map(|event| event.number).eq(1..=40));
+        assert_eq!(parts.iter().map(|part| part.dropped).sum::<u64>(), 3);
+        for part in parts {
+            let body: Value = serde_json::from_str(&part.body(Format::Slack)).unwrap();
+            let text = body["text"].as_str().unwrap();
+            assert!(text.len() <= MAX_CHAT_BYTES);
+            assert_eq!(text.matches("FIRING").count(), part.events.len());
+        }
+    }
+
+    #[test]
+    fn substitutes_leave_out_the_details_and_then_the_alert() {
+        let refused = Message::of("c".into(), "ops", vec![event(1, "shop", "rude")], 0);
+        let [brief, notice] = refused.substitutes().map(|message| message.body(Format::Json));
+        assert!(brief.contains("job web") && !brief.contains("rude"), "{brief}");
+        assert!(notice.contains(r#""dropped":1"#) && !notice.contains("job web"), "{notice}");
     }
 
     #[test]

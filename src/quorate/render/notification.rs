@@ -43,6 +43,12 @@ pub(crate) fn targets(all: &[NotificationTarget], layout: &Layout, now: Timestam
                 one.failures
             ));
         }
+        if one.refused > 0 {
+            parts.push(format!(
+                "{}: events that it refused, and got only in a shorter form: {}",
+                one.name, one.refused
+            ));
+        }
         if one.dropped > 0 {
             parts.push(format!(
                 "{}: {} events were discarded, because too many were waiting",

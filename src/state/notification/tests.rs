@@ -44,7 +44,14 @@ fn apply_all(lab: &mut Lab, transitions: impl IntoIterator<Item = AlertTransitio
 fn attempt(lab: &mut Lab, name: &str, through: u64, error: &str) {
     let dropped = webhook(lab, name).dropped;
     lab.done(
-        Action::Attempt(WebhookAttempt { name: name.into(), through, dropped, error: error.into() }).into(),
+        Action::Attempt(WebhookAttempt {
+            name: name.into(),
+            through,
+            dropped,
+            error: error.into(),
+            substitute: false,
+        })
+        .into(),
     )
     .unwrap();
 }
@@ -96,6 +103,17 @@ fn events_share_a_message_and_a_failure_delays_only_its_own_webhook() {
     assert_eq!((due(&lab, "up"), due(&lab, "down")), (0, 2));
     attempt(&mut lab, "down", 2, "");
     assert_eq!(lab.state.count::<AlertEvent>(), 0);
+}
+
+#[test]
+fn a_substitute_settles_its_event_and_is_counted_once() {
+    let mut lab = lab_with(&["ops"]);
+    apply_all(&mut lab, [change("", "a", "", false), change("", "b", "", false)]);
+    let sent = WebhookAttempt { name: "ops".into(), through: 1, substitute: true, ..Default::default() };
+    lab.done(Action::Attempt(sent.clone()).into()).unwrap();
+    lab.done(Action::Attempt(sent).into()).unwrap();
+    assert_eq!(pending(&lab, "ops"), ["+b"]);
+    assert_eq!(webhook(&lab, "ops").refused, 1);
 }
 
 #[test]

@@ -149,6 +149,7 @@ impl Generator<'_> {
                     name,
                     through,
                     dropped: 1,
+                    substitute: false,
                     error: self.text(&["", "down"]),
                 })
             }

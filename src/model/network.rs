@@ -1,15 +1,17 @@
 //! The networks and gateway routes of a job.
 
+mod route;
 pub(crate) mod rules;
 
 use std::collections::BTreeSet;
 
-use quorate_proto::common::{Format, HttpRoute, NetworkReference, Route, RouteRule};
+use quorate_proto::common::{BackendTls, Format, HttpRoute, NetworkReference, Route, RouteRule};
 pub use quorate_proto::{
     htpasswd,
-    route::{AuthTarget, is_reserved_header},
+    route::{AuthTarget, gateway_version, is_reserved_header},
 };
 
+pub use self::route::route_problem;
 pub use self::rules::{MAX_RULES, is_confidential_label, rule_problem, sticky_problem};
 use crate::{InvalidList, JobSpec, Name, Port, RuntimeKind, options::format::canonical};
 
@@ -83,7 +85,11 @@ impl JobSpec {
                 port_name: port.map(|(name, _)| name.to_string()).unwrap_or_default(),
                 port: port.map_or(0, |(_, port)| port.container.into()),
                 strip_prefix: route.strip_prefix,
-                h2c: route.protocol == "h2c",
+                h2c: matches!(route.protocol.as_str(), "h2c" | "h2"),
+                backend_tls: route.has_tls_backend().then(|| self.backend_tls(route)),
+                exact_path: route.exact_path,
+                host_pattern: route.host_pattern.clone(),
+                path_pattern: route.path_pattern.clone(),
                 redirect: (tls.acme || !tls.secret.is_empty()) && !tls.allow_http,
                 tls_secret: tls.secret,
                 acme: tls.acme,
@@ -95,6 +101,21 @@ impl JobSpec {
             })
         });
         routes.collect()
+    }
+
+    fn backend_tls(&self, route: &Route) -> BackendTls {
+        let mut tls = route.backend_tls.clone().unwrap_or_default();
+        if tls.server_name.is_empty() {
+            let is_single_host = !route.host.is_empty() && !route.host.starts_with('*');
+            tls.server_name = if is_single_host { route.host.clone() } else { self.name.to_string() };
+        }
+        tls
+    }
+
+    /// The version that the routes' protocols need. Their field is older than its choices with TLS.
+    pub(crate) fn route_protocols_since(&self) -> crate::ClusterVersion {
+        let has_tls_backend = self.job_options.routes.iter().any(Route::has_tls_backend);
+        if has_tls_backend { crate::ClusterVersion::V4 } else { crate::ClusterVersion::V1 }
     }
 
     /// `None` if the route forwards no request and names no port.
@@ -173,14 +194,13 @@ pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
         if let Err(reason) = spec.route_port(route) {
             out.push(format!("routes[{i}].port"), reason);
         }
-        if let Some(first) =
-            routes.iter().take(i).position(|r| (&r.host, &r.path) == (&route.host, &route.path))
-        {
+        if let Some(first) = routes.iter().take(i).position(|other| other.selector() == route.selector()) {
             out.push(format!("routes[{i}]"), format!("has the same host and path as routes[{first}]"));
         }
         if let Some(reason) = tls_problem(route) {
             out.push(format!("routes[{i}].tls"), reason);
         }
+        route::check(&format!("routes[{i}]."), route, out);
         rules::check(&format!("routes[{i}]"), route, out);
     }
 }

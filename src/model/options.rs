@@ -165,6 +165,7 @@ impl JobSpec {
             .max(ClusterVersion(self.job_options.required_version()))
             .max(self.kind.since())
             .max(self.placement.since())
+            .max(self.route_protocols_since())
     }
 
     /// Whether a task must stop when its agent loses its lease. Agents need no other job option.
@@ -208,10 +209,15 @@ impl JobSpec {
     pub fn newest_fields(&self) -> String {
         let kind = (self.kind.since() > ClusterVersion::V1).then(|| format!("type {}", self.kind.as_str()));
         let constraint = self.placement.newest_constraint().map(ToString::to_string);
+        let secure_route = self.job_options.routes.iter().position(Route::has_tls_backend);
+        let protocol = secure_route.map(|index| format!("routes[{index}].protocol"));
         introduced_in(
             self.required_version(),
             self.set_fields(),
-            kind.or(constraint).or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
+            protocol
+                .or(kind)
+                .or(constraint)
+                .or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
         )
     }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ResolvesServerCert;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -80,6 +80,14 @@ pub fn client_config(pem: &str) -> Result<ClientConfig, PkiError> {
     parse_pem(pem)?.into_iter().try_for_each(|root| roots.add(root)).map_err(rejected)?;
     let builder = ClientConfig::builder_with_provider(PROVIDER.clone()).with_safe_default_protocol_versions();
     Ok(builder.map_err(rejected)?.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// The certificates in a PEM text.
+///
+/// # Errors
+/// It holds none, or a malformed one.
+pub fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
+    parse_pem(pem)
 }
 
 /// The cryptography for a client that trusts the system's roots.

@@ -237,10 +237,11 @@ impl NetworkMap {
 }
 
 impl MapService {
-    /// The routes as a gateway that knows rules serves them.
+    /// The routes as a gateway of this release serves them.
     #[must_use]
     pub fn served_routes(&self) -> &[HttpRoute] {
-        if self.routes_with_rules.is_empty() { &self.routes } else { &self.routes_with_rules }
+        let newer = [&self.latest_routes, &self.routes_with_rules];
+        newer.into_iter().find(|routes| !routes.is_empty()).unwrap_or(&self.routes)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::common::{ForwardAuth, HttpRoute, RouteRule};
+use crate::common::{ForwardAuth, HttpRoute, Route, RouteRule};
 
 /// The memory that one compiled regular expression may take. It also bounds the work per byte of a URL.
 pub const MAX_PATTERN_BYTES: usize = 32 << 10;
@@ -110,11 +110,77 @@ impl RouteRule {
     }
 }
 
-impl HttpRoute {
-    /// Whether a gateway of cluster version 2 would serve it wrongly.
+/// The oldest cluster version whose gateway serves all of `routes` correctly.
+#[must_use]
+pub fn gateway_version(routes: &[HttpRoute]) -> u32 {
+    let needs_v4 = |route: &HttpRoute| route.backend_tls.is_some() || !route.qualifier().is_empty();
+    let needs_v3 =
+        |route: &HttpRoute| !route.rules.is_empty() || route.sticky.is_some() || route.partial_match;
+    if routes.iter().any(needs_v4) {
+        4
+    } else if routes.iter().any(needs_v3) {
+        3
+    } else {
+        2
+    }
+}
+
+/// The requests that a route matches. No two routes have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Selector<'a> {
+    /// A name, a wildcard, or empty.
+    pub host: &'a str,
+    /// The path or its prefix.
+    pub path: &'a str,
+    /// Whether only `path` itself matches.
+    pub exact_path: bool,
+    /// A regular expression, or empty.
+    pub host_pattern: &'a str,
+    /// A regular expression, or empty.
+    pub path_pattern: &'a str,
+}
+
+impl Selector<'_> {
+    /// What narrows the host and path, as text to append to them. Claims are stored under it, so it cannot be reworded.
     #[must_use]
-    pub fn has_rules(&self) -> bool {
-        !self.rules.is_empty() || self.sticky.is_some() || self.partial_match
+    pub fn qualifier(&self) -> String {
+        let mut text = String::from(if self.exact_path { " (exact)" } else { "" });
+        for (part, pattern) in [("host", self.host_pattern), ("path", self.path_pattern)] {
+            if !pattern.is_empty() {
+                text.extend([" (", part, " ~ ", pattern, ")"]);
+            }
+        }
+        text
+    }
+}
+
+impl Route {
+    /// The requests that it matches.
+    #[must_use]
+    pub fn selector(&self) -> Selector<'_> {
+        let Self { host, path, exact_path, host_pattern, path_pattern, .. } = self;
+        Selector { host, path, exact_path: *exact_path, host_pattern, path_pattern }
+    }
+
+    /// Whether its tasks are reached over TLS.
+    #[must_use]
+    pub fn has_tls_backend(&self) -> bool {
+        matches!(self.protocol.as_str(), "https" | "h2")
+    }
+}
+
+impl HttpRoute {
+    /// The requests that it matches.
+    #[must_use]
+    pub fn selector(&self) -> Selector<'_> {
+        let Self { host, path, exact_path, host_pattern, path_pattern, .. } = self;
+        Selector { host, path, exact_path: *exact_path, host_pattern, path_pattern }
+    }
+
+    /// See [`Selector::qualifier`].
+    #[must_use]
+    pub fn qualifier(&self) -> String {
+        self.selector().qualifier()
     }
 
     /// The secrets that hold its users.

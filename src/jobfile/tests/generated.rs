@@ -64,6 +64,7 @@ pub(super) fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         probes(json!({"grpc": {"port": 1}})),
         json!({"networks": [{"name": "x"}], "routes": [{"host": "x"}], "ports": {"http": 1}}),
         json!({"routes": [{"host": "x", "tls": {"acme": true}}]}),
+        json!({"routes": [{"host": "*.x", "protocol": "https"}]}),
         json!({"placement": {
             "spread": [{"attribute": "node.os"}], "affinities": [{"match": "node.os == a"}],
             "jobAffinities": [{"job": "y"}], "jobAntiAffinities": [{"job": "z"}],

@@ -54,6 +54,13 @@ pub(crate) fn check_spec(
 ) -> Result<(), ApiError> {
     let mut problems = InvalidList::default();
     for (index, route) in spec.job_options.routes.iter().enumerate() {
+        let ca = route.backend_tls.as_ref().map(|tls| tls.ca.as_str()).filter(|ca| !ca.is_empty());
+        if let Some(Err(why)) = ca.map(quorate_pki::site::client_config) {
+            problems.push(
+                format!("routes[{index}].backendTls.ca"),
+                format!("cannot read the certificates: {why}"),
+            );
+        }
         let Some(tls) = &route.tls else { continue };
         let id = secret(spec.namespace.as_str(), &tls.secret);
         let pem = key().and_then(|key| open(view, &key, id));

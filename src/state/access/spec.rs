@@ -139,6 +139,10 @@ fn route_with_secret(options: &JobOptions) -> Option<usize> {
              timeout: _,
              sticky: _,
              partial_match: _,
+             exact_path: _,
+             host_pattern: _,
+             path_pattern: _,
+             backend_tls: _,
          }| { tls.iter().any(|RouteTls { secret, acme: _, allow_http: _ }| !secret.is_empty()) },
     )
 }

@@ -49,7 +49,7 @@ fn gateway_prefix(tls: bool) -> &'static str {
 /// The parent domain comes first, so that the hosts that a wildcard matches share a prefix.
 pub(super) fn route_key(route: &HttpRoute) -> String {
     let (label, parent) = split_host(&route.host);
-    format!("route/{parent}/{label}{}", route.path)
+    format!("route/{parent}/{label}{}{}", route.path, route.qualifier())
 }
 
 fn split_host(host: &str) -> (&str, &str) {

@@ -291,9 +291,7 @@ fn retain(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut ServiceR
     used.extend(claims::gateway_ports(settings, &new.routes));
     new.ingress
         .extend(old.ingress.iter().filter(|port| !ports_of(port).any(|id| used.contains(&id))).cloned());
-    let dropped = |old: &&HttpRoute| {
-        new.routes.iter().all(|route| (&route.host, &route.path) != (&old.host, &old.path))
-    };
+    let dropped = |old: &&HttpRoute| new.routes.iter().all(|route| route.selector() != old.selector());
     new.reserved_routes = old.routes.iter().chain(&old.reserved_routes).filter(dropped).cloned().collect();
 }
 

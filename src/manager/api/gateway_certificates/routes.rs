@@ -1,6 +1,9 @@
 //! The routes of `GetGateway`, and why their requests fail.
 
+use std::collections::BTreeMap;
+
 use prost::Message as _;
+use quorate_model::network::gateway_version;
 use quorate_orchestrator::conditions::routes::{authentication_problem, targets};
 use quorate_state::{State, pb::ServiceRecord};
 use quorate_wire::{
@@ -8,7 +11,7 @@ use quorate_wire::{
     common::HttpRoute,
 };
 
-use crate::api::common::route_rules::outdated_nodes;
+use crate::api::common::route_rules::{features, outdated_nodes};
 
 /// Leaves room for the certificates within the 4 MiB that clients accept.
 const MAX_BYTES: usize = 2 << 20;
@@ -20,10 +23,14 @@ pub(super) fn list(view: &State, namespace: &str) -> (Vec<GatewayRoute>, u32) {
     for service in view.list::<ServiceRecord>(&prefix) {
         all.extend(service.routes.iter().map(|route| (service, route)));
     }
-    all.sort_by_key(|&(_, route)| (&route.host, &route.path));
-    let outdated = outdated_nodes(view);
+    all.sort_by_key(|&(_, route)| route.selector());
+    let mut outdated = BTreeMap::new();
     let mut bytes = 0;
-    let described = all.iter().map(|(service, route)| describe(view, service, route, outdated.as_deref()));
+    let described = all.iter().map(|(service, route)| {
+        let version = gateway_version(&service.routes);
+        let nodes = outdated.entry(version).or_insert_with(|| outdated_nodes(view, version));
+        describe(view, service, route, nodes.as_deref())
+    });
     let fitting = described.take_while(|route| {
         bytes += route.encoded_len();
         bytes <= MAX_BYTES
@@ -43,8 +50,9 @@ fn describe(
     if ready == 0 && route.port != 0 {
         problems.push("no task is ready".to_owned());
     }
-    if let Some(nodes) = outdated.filter(|_| service.routes.iter().any(HttpRoute::has_rules)) {
-        problems.push(format!("the gateway is too old for rules on {nodes}"));
+    if let Some(nodes) = outdated {
+        let features = features(gateway_version(&service.routes));
+        problems.push(format!("the gateway is too old for {features} on {nodes}"));
     }
     GatewayRoute {
         namespace: service.namespace.clone(),

@@ -5,27 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::JobId;
 use quorate_proto::{
     common::{HttpRoute, NetworkMembership},
-    route::AuthTarget,
+    route::{AuthTarget, gateway_version},
 };
 use quorate_state::{State, pb::ServiceRecord};
 
-/// `MapService.routes` and `MapService.routes_with_rules`.
+/// `routes`, `routes_with_rules` and `latest_routes` of a `MapService`.
 ///
-/// An earlier gateway would ignore rules. It still gets every host and path, so that no other job's route takes the
+/// An earlier gateway would ignore new fields. It still gets every host and path, so that no other job's route takes the
 /// requests, but no port of this job, since an open route may lead to what a protected one guards.
-pub(super) fn by_release(routes: &[HttpRoute]) -> (Vec<HttpRoute>, Vec<HttpRoute>) {
-    if !routes.iter().any(HttpRoute::has_rules) {
-        return (routes.to_vec(), Vec::new());
-    }
+pub(super) fn by_release(routes: &[HttpRoute]) -> [Vec<HttpRoute>; 3] {
     let closed = |route: &HttpRoute| HttpRoute {
         host: route.host.clone(),
         path: route.path.clone(),
+        partial_match: route.partial_match,
         tls_secret: route.tls_secret.clone(),
         acme: route.acme,
         redirect: route.redirect,
         ..HttpRoute::default()
     };
-    (routes.iter().map(closed).collect(), routes.to_vec())
+    match gateway_version(routes) {
+        ..=2 => [routes.to_vec(), Vec::new(), Vec::new()],
+        3 => [routes.iter().map(closed).collect(), routes.to_vec(), Vec::new()],
+        _ => [routes.iter().map(closed).collect(), Vec::new(), routes.to_vec()],
+    }
 }
 
 /// `MapService.authenticators`.

@@ -7,6 +7,7 @@ mod data;
 mod deploy;
 mod devices;
 mod document;
+mod encrypted;
 mod hooks;
 mod job;
 mod local;
@@ -171,6 +172,7 @@ pub(crate) fn project(
         cx.machine = machine::of_project(&mut cx);
         cx.proxies = proxies::of_project(&mut cx);
     }
+    encrypted::check_values(&mut cx);
     networks::declare(&mut cx);
     data::declare(&mut cx);
     job::all(&mut cx);

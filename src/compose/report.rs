@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_jobfile::document::{Problem, Problems};
+use quorate_jobfile::sops;
 
 use crate::sources::Sources;
 use crate::tree::Node;
@@ -82,7 +83,11 @@ impl Report {
         if self.is_full() {
             return;
         }
-        let message = message.into();
+        let mut message: String = message.into();
+        // That ciphertext is no port or number is not what the user needs to know.
+        if sops::is_encrypted(at.text()) && !message.contains("SOPS") {
+            message = sops::refusal("the value");
+        }
         let problem = at.origin.problem(message.as_str());
         if remark(&problem, message).is_none_or(|remark| self.seen_errors.insert(remark)) {
             self.errors.push(problem);

@@ -9,6 +9,7 @@ mod generate;
 mod grammar;
 mod load;
 mod resolve;
+pub mod sops;
 mod spec;
 #[cfg(test)]
 mod tests;

@@ -9,6 +9,7 @@ use std::path::Path;
 pub(crate) use interpolate::{Interpolator, Scope};
 
 use crate::document::{self, Format, Node, Problem, Problems, Report, Source, Value, fields};
+use crate::sops;
 
 type Values = BTreeMap<String, String>;
 
@@ -93,6 +94,9 @@ fn read_file(path: &str) -> Result<Values, Problems> {
     let format = Format::of(Path::new(path));
     // Any other extension means dotenv, for which only the decoded text is used.
     let source = Source::read(path, format.or(Some(Format::Yaml)))?;
+    if sops::is_encrypted(&source.text) {
+        return Err(Problem::of_file(path, sops::refusal("the file")).into());
+    }
     let mut report = Report::default();
     let values = match format {
         Some(_) => document::parse(&source, &mut report)?

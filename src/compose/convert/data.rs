@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_model::secret::{DataKind, check_object};
 
-use super::{Context, Draft, copy};
+use super::{Context, Draft, copy, encrypted};
 use crate::Data;
 use crate::tree::Node;
 
@@ -20,6 +20,9 @@ pub(super) fn declare(cx: &mut Context<'_>) {
             }
             let external = node.at("external").is(true) || node.get("driver").is_some();
             let content = if external { None } else { content(cx, node) };
+            if let Some((file, content)) = node.get("file").zip(content.as_ref()) {
+                encrypted::check_file(cx, kind, file, content);
+            }
             let name = node.at("name").text().to_owned();
             let labels = cx.labels(node.at("labels")).pairs();
             add(cx, node, Data { kind, name, content, external, labels, origin: node.origin.clone() });

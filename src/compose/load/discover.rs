@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
+use quorate_jobfile::sops;
 
 use super::interpolate::{self, Environment};
 use super::{dotenv, scalar, yaml};
@@ -198,6 +199,12 @@ pub(super) fn environment(
     for path in named.iter().chain(&standard) {
         if let Some(source) = files.source(Path::new(path.text()), path, report) {
             dotenv::parse(&source, false, &|name| outer.get(name).cloned(), &mut values, report);
+        }
+    }
+    // These select the stack and its files, so no command can do without their values.
+    for (name, node) in values.iter().filter(|(name, _)| name.starts_with("COMPOSE_")) {
+        if sops::is_encrypted(node.text()) && !outer.contains_key(name) {
+            report.error(node, sops::refusal(name));
         }
     }
     values.into_iter().map(|(name, node)| (name, node.text().to_owned())).chain(outer.clone()).collect()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_jobfile::document::Source;
+use quorate_jobfile::{document::Source, sops};
 
 use super::interpolate::{self, Lookup};
 use crate::report::Report;
@@ -34,6 +34,8 @@ pub(super) fn parse(
             let at = Node::new(Value::Null, Origin::new(&blank, line, line));
             let (name, template, after) = match assignment(rest, raw) {
                 Ok(parts) => parts,
+                // SOPS writes JSON or YAML unless the file's name ends in `.env`.
+                Err(_) if sops::is_encrypted(&text) => return report.error(&at, sops::refusal("the file")),
                 Err(message) => return report.error(&at, message),
             };
             let lookup = |name: &str| outer(name).or_else(|| Some(values.get(name)?.text().to_owned()));

@@ -147,6 +147,7 @@ pub(crate) fn project(
         data: Vec::new(),
         builds: Vec::new(),
         uploads: Vec::new(),
+        unconverted_routers: Vec::new(),
         diagnostics: Vec::new(),
         input: None,
     };

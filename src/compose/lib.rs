@@ -27,7 +27,9 @@ pub use inspect::variables;
 use load::discover;
 pub use names::{anonymous_volume, job_name};
 pub use one_off::{OneOff, Overrides};
-pub use project::{Build, BuildSecret, Data, Network, Project, Service, Upload, Volume};
+pub use project::{
+    Build, BuildSecret, Data, Network, Project, RouteLoss, Service, UnconvertedRouter, Upload, Volume,
+};
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;
 pub use quorate_model::job::SERVICE_LABEL;

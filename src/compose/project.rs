@@ -36,6 +36,8 @@ pub struct Project {
     pub diagnostics: Vec<Diagnostic>,
     /// The directories and files to upload.
     pub uploads: Vec<Upload>,
+    /// The Traefik routers that got no route.
+    pub unconverted_routers: Vec<UnconvertedRouter>,
     pub(crate) input: Option<Arc<Input>>,
 }
 
@@ -91,6 +93,32 @@ impl Service {
     pub fn problem(&self, path: &str, message: &str) -> Problem {
         self.document.origin(self.loaded.problem(path, "").line).problem(message)
     }
+}
+
+/// Traefik labels that ask for a route, and cannot be converted.
+#[derive(Clone, Debug)]
+pub struct UnconvertedRouter {
+    /// The job that would have had the route.
+    pub job: Name,
+    /// Which routes it lacks.
+    pub loss: RouteLoss,
+    /// The rules that have no effect, as written.
+    pub rules: String,
+    /// What is wrong.
+    pub reason: String,
+    /// The label at fault.
+    pub origin: Origin,
+}
+
+/// The routes that a job lacks because of an [`UnconvertedRouter`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteLoss {
+    /// All of its routes.
+    All,
+    /// Those of the hosts in the rules.
+    Named,
+    /// One whose host is empty, as after a variable was not set.
+    Unnamed,
 }
 
 /// A network that a service joins.

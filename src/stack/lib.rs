@@ -1,9 +1,11 @@
 //! Turns a Compose project into the requests that deploy it. See this crate's README.
 
+mod dropped_routes;
 mod form;
 mod request;
 mod review;
 
+pub use dropped_routes::dropped_routes;
 pub use form::{choose_form, is_previous, is_released, keep_released};
 pub use request::{locate_violations, oversized_data, service_of, stack_spec, with_sources};
 pub use review::{

@@ -11,6 +11,7 @@ mod relay;
 mod routers;
 mod rule;
 mod setup;
+mod unconverted;
 
 pub(super) use self::{definitions::Definitions, relay::Relay, setup::Setup};
 use self::{
@@ -19,7 +20,7 @@ use self::{
     rule::Match,
 };
 use super::{Context, Draft, HTTPS_ROUTES, MIDDLEWARES, data, ports};
-use crate::tree::Node;
+use crate::{RouteLoss, tree::Node};
 
 /// What the routers of one service are read with.
 struct Scope<'a> {
@@ -52,18 +53,23 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     }
     if cx.is_current() {
         for other in routers::OTHER_PROTOCOLS.into_iter().filter_map(|protocol| labels.get(protocol)) {
-            cx.report.unsupported(other, "the gateway routes only HTTP; publish this port under ports");
+            let why = "the gateway routes only HTTP; publish this port under ports";
+            cx.report.unsupported(other, why);
+            unconverted::record(cx, draft, RouteLoss::Named, other, other, why);
         }
     }
     let has_no_host = |router: &Node| router.at("rule").text().trim() == "Host(``)";
     for router in labels.at("http.routers").children().filter(|router| has_no_host(router)) {
-        cx.report.warn(router.at("rule"), "the host is empty, so it matches no request, as in Traefik");
+        let why = "the host is empty, so it matches no request, as in Traefik";
+        cx.report.warn(router.at("rule"), why);
+        unconverted::record(cx, draft, RouteLoss::Unnamed, router, router.at("rule"), why);
     }
     labels.slot("http").slot("routers").retain(&|_, router| !has_no_host(router));
     match routes(cx, draft, &labels) {
         Ok(routes) => routes.into_iter().for_each(|(target, router)| publish(cx, draft, &target, router)),
         Err((at, why)) => {
-            cx.report.unsupported(&at, format!("no route to {} is published: {why}", draft.name))
+            cx.report.unsupported(&at, format!("no route to {} is published: {why}", draft.name));
+            unconverted::record(cx, draft, RouteLoss::All, &labels, &at, &why);
         }
     }
 }

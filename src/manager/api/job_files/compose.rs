@@ -81,6 +81,7 @@ impl JobFileApi {
         let (cluster, form_warning) = quorate_stack::choose_form(&loaded, &capabilities, &deployed);
         let project = self.in_form(loaded, cluster, &deployed).await?;
         refuse(unmet_needs(&view, &project))?;
+        refuse(quorate_stack::dropped_routes(&project, &deployed, remove_orphans))?;
 
         let mut spec = pb::StackSpec { remove_orphans, ..quorate_stack::stack_spec(&project) };
         let mut plan = self.plan_project(&project, spec.clone()).await?;

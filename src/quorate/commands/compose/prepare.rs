@@ -14,6 +14,7 @@ use super::project::report;
 use super::up::{Pull, UpArgs, leave_out};
 use super::{build, files, older, plan, pulled, released};
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::commands::job::warn;
 
@@ -85,6 +86,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         Box::pin(released::keep(context, &mut project, &old, pull)).await?;
     }
     plan::check_size(&project)?;
+    check_routes(&project, &deployed, args)?;
     let dependencies =
         project.services.iter().filter(|service| args.is_for_run && !args.services.contains(&service.name));
     let skip_pull_jobs: Vec<String> = dependencies
@@ -118,6 +120,21 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         plan = plan::request(context, &project, spec(&recreate), args.is_for_restore).await?;
     }
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan })
+}
+
+/// Fails if a label that cannot be converted would remove a deployed route.
+fn check_routes(project: &Project, deployed: &Deployed, args: &UpArgs) -> Result<(), Failure> {
+    // `run` leaves the job of its own service alone.
+    let is_left_alone = |spec: &&JobSpec| {
+        args.is_for_run
+            && plan::service_of(project, spec.name.as_str()).is_some_and(|service| args.names(service))
+    };
+    let affected: Vec<JobSpec> = deployed.0.iter().filter(|spec| !is_left_alone(spec)).cloned().collect();
+    plan::undeployable(
+        project,
+        exit::INVALID,
+        quorate_stack::dropped_routes(project, &affected, args.remove_orphans),
+    )
 }
 
 /// Whether the cluster understands all the flags. Fails if the command cannot do without one of them.

@@ -173,6 +173,24 @@ fn settled(replicas: &Replicas<'_>) -> Option<Finding> {
     (is_settled && replicas.are_stable()).then(|| Finding::new(Healthy, readiness(replicas)))
 }
 
+/// Another node does not help a task that waits for its data.
+fn placement_remedy(task: &Task) -> &'static str {
+    // The scheduler's texts are stored in the state, so they do not change.
+    const FOR_VOLUMES: [(&str, &str); 5] = [
+        ("the restore of ", "fix what made the restore fail, and repeat quorate compose restore"),
+        (" is being restored", "wait for the restore to end"),
+        (" is being moved", "wait for the move to end"),
+        (", which was removed", "let the node with its data join again, or restore a backup"),
+        (" is on ", "let the node with its data take the task, or move the data"),
+    ];
+    let reasons = || task.placement_failure.iter().flat_map(|failure| &failure.reasons);
+    let applies = |text: &str| reasons().any(|one| one.filter == "volume" && one.detail.contains(text));
+    FOR_VOLUMES
+        .into_iter()
+        .find(|(text, _)| applies(text))
+        .map_or("add a node or ask for less", |(_, remedy)| remedy)
+}
+
 fn stalled(replicas: &Replicas<'_>) -> Option<Finding> {
     let is_moving = replicas.counts.starting > 0 || replicas.stopping().any(|task| !task.runtime_down);
     let lacks_replicas = replicas.counts.running < replicas.counts.desired;
@@ -180,7 +198,7 @@ fn stalled(replicas: &Replicas<'_>) -> Option<Finding> {
         return None;
     }
     if let Some(task) = replicas.current().find(|task| task.placement_failure.is_some()) {
-        let remedy = format!("add a node or ask for less; see quorate task explain {}", task.id);
+        let remedy = format!("{}; see quorate task explain {}", placement_remedy(task), task.id);
         let finding = Finding::new(Stalled, describe_task(task)).because(reason::UNPLACEABLE, remedy);
         return Some(finding.shown_by(&task.id));
     }

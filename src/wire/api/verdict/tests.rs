@@ -4,7 +4,7 @@ use quorate_model::{JobKind, stack::CONTAINER_SERVICE_LABEL};
 use quorate_state::lab;
 
 use super::*;
-use crate::api::{JobStatus, TaskCounts, TaskState};
+use crate::api::{JobStatus, PlacementFailure, PlacementReason, TaskCounts, TaskState};
 use crate::common::{ContainerStatus, Suspension, timestamp};
 
 fn second(count: u64) -> Timestamp {
@@ -106,4 +106,21 @@ fn a_pre_start_hook_that_keeps_failing_fails_its_service() {
         task.state_time = Some(timestamp(second(59)));
     });
     assert!(seen.ends_with("vpn Failed"), "{seen}");
+}
+
+#[test]
+fn only_a_lack_of_room_calls_for_another_node() {
+    for (filter, detail, remedy) in [
+        ("cpu", "need 1 CPU, best free 0.6", "add a node"),
+        ("volume", "the restore of volume data has failed", "repeat quorate compose restore"),
+        ("volume", "volume data is being moved", "wait for the move"),
+    ] {
+        let counts = Some(TaskCounts { desired: 1, ..TaskCounts::default() });
+        let job = Job { counts, settled: false, ..shared_network().0 };
+        let reasons = vec![PlacementReason { filter: filter.into(), nodes: 1, detail: detail.into() }];
+        let placement_failure = Some(PlacementFailure { reasons, ..PlacementFailure::default() });
+        let task = Task { state: TaskState::Pending.into(), placement_failure, ..Task::default() };
+        let status = services(&[(job, vec![task])], 0, second(60)).pop().unwrap();
+        assert!(status.remedy.contains(remedy), "{status:?}");
+    }
 }

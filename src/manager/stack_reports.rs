@@ -27,19 +27,26 @@ pub(crate) fn one(
     name: &str,
     since_revision: u64,
 ) -> Option<Report> {
-    let read_certificate = |route: &HttpRoute| {
-        let Ok(key) = keys::data_key(core) else { return SecretCertificate::Locked };
-        let pem = open(view, &key, secret(namespace.as_str(), &route.tls_secret)).unwrap_or_default();
-        match certificate_for(&route.host, &pem) {
-            Ok(found) => SecretCertificate::Issued(Validity {
-                start: found.leaf.not_before,
-                end: found.leaf.not_after,
-            }),
-            Err(why) => SecretCertificate::Unusable(why),
-        }
-    };
+    let read_certificate = |route: &HttpRoute| certificate(core, view, namespace.as_str(), route);
     let inputs = Inputs { now: core.clock.now(), since_revision, read_certificate: &read_certificate };
     conditions::report(view, namespace, name, inputs)
+}
+
+/// Opens the certificate in the secret of a route.
+pub(crate) fn certificate(
+    core: &Core,
+    view: &State,
+    namespace: &str,
+    route: &HttpRoute,
+) -> SecretCertificate {
+    let Ok(key) = keys::data_key(core) else { return SecretCertificate::Locked };
+    let pem = open(view, &key, secret(namespace, &route.tls_secret)).unwrap_or_default();
+    match certificate_for(&route.host, &pem) {
+        Ok(found) => {
+            SecretCertificate::Issued(Validity { start: found.leaf.not_before, end: found.leaf.not_after })
+        }
+        Err(why) => SecretCertificate::Unusable(why),
+    }
 }
 
 pub(crate) fn all(core: &Core, view: &State) -> impl Iterator<Item = Report> {

@@ -8,6 +8,7 @@ mod certificates;
 mod crashes;
 mod jobs;
 mod machines;
+mod sites;
 mod stacks;
 mod survey;
 mod volumes;
@@ -18,6 +19,7 @@ use quorate_base::time::Timestamp;
 use quorate_model::NodeId;
 use quorate_state::{State, pb::AlertTransition};
 
+pub use self::sites::SiteObservation;
 pub use self::stacks::StackObservation;
 use self::survey::Survey;
 
@@ -37,6 +39,8 @@ pub struct Observations {
     pub certificates: Vec<CertificateObservation>,
     /// The status of every stack.
     pub stacks: Vec<StackObservation>,
+    /// The gateways, and the sites outside stacks.
+    pub sites: Vec<SiteObservation>,
 }
 
 /// A manager as the leader sees it.
@@ -102,6 +106,7 @@ pub fn transitions(view: &State, seen: &Observations) -> Vec<AlertTransition> {
     backups::judge(&mut survey, view, seen);
     volumes::judge(&mut survey, view, seen.now);
     jobs::judge(&mut survey, view, seen.now);
+    sites::judge(&mut survey, seen);
     stacks::judge(&mut survey, seen);
     let mut all = survey.finish();
     all.sort_by_key(|one| one.alert.as_ref().is_some_and(|alert| !alert.namespace.is_empty()));

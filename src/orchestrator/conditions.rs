@@ -7,11 +7,13 @@ mod backups;
 mod certificates;
 mod condition;
 mod deployments;
+pub(crate) mod gateways;
 mod images;
 mod machine;
 mod observation;
 mod ports;
 pub mod routes;
+mod sites;
 mod standby;
 mod tasks;
 
@@ -30,6 +32,7 @@ use quorate_wire::api::{
 pub use self::{
     certificates::{ReadCertificate, SecretCertificate},
     condition::Condition,
+    sites::Sites,
 };
 use crate::volumes::standby::warnings::with_bare_jobs;
 
@@ -41,7 +44,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("tasks", tasks::check),
     ("deployment", deployments::check),
     ("route", routes::check),
-    ("certificate", certificates::check),
+    ("site", sites::check),
     ("port", ports::check),
     ("proxy", machine::proxies),
     ("placement", machine::groups),
@@ -117,15 +120,19 @@ impl<'a> Stack<'a> {
 
     /// A command line for a remedy.
     fn command(&self, arguments: &str) -> String {
-        if *self.namespace == Name::default_namespace() {
-            return format!("quorate {arguments}");
-        }
-        format!("quorate {arguments} -n {}", self.namespace)
+        command(self.namespace.as_str(), arguments)
     }
 
     fn compose(&self, arguments: &str) -> String {
         self.command(&format!("compose -p {} {arguments}", self.name))
     }
+}
+
+fn command(namespace: &str, arguments: &str) -> String {
+    if namespace == Name::default_namespace().as_str() {
+        return format!("quorate {arguments}");
+    }
+    format!("quorate {arguments} -n {namespace}")
 }
 
 /// The verdict on each service of a stack, by name. Failures up to `since_revision` do not count.
@@ -193,7 +200,7 @@ pub fn report(view: &State, namespace: &Name, name: &str, inputs: Inputs<'_>) ->
 fn conditions(stack: &Stack<'_>) -> Vec<Condition> {
     let mut all = Vec::new();
     for (kind, check) in CHECKS {
-        all.extend(check(stack).into_iter().map(|condition| Condition { kind, ..condition }));
+        all.extend(check(stack).into_iter().map(|condition| condition.of_kind(kind)));
     }
     all.sort_by_key(|condition| Reverse(condition.severity));
     all

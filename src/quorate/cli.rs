@@ -15,6 +15,7 @@ pub(crate) mod node_flags;
 pub(crate) mod output;
 pub(crate) mod pages;
 pub(crate) mod print;
+pub(crate) mod sites;
 pub(crate) mod stacks;
 mod suggest;
 pub(crate) mod time;

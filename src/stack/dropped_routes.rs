@@ -33,7 +33,7 @@ fn is_replaced(project: &Project, old: &JobSpec, removes_orphans: bool) -> bool 
 
 fn is_kept(project: &Project, old: &Route) -> bool {
     let mut routes = project.services.iter().flat_map(|service| &service.spec.job_options.routes);
-    routes.any(|new| new.host == old.host && new.path == old.path)
+    routes.any(|new| new.selector() == old.selector())
 }
 
 /// Whether a router of the job `new` was meant to serve a route that the job `old` loses.
@@ -51,7 +51,8 @@ fn explains(router: &UnconvertedRouter, new: &JobSpec, old: &JobSpec, route: &Ro
 }
 
 fn address(route: &Route) -> String {
-    format!("{}{}", if route.host.is_empty() { "*" } else { &route.host }, route.path)
+    let host = if route.host.is_empty() { "*" } else { &route.host };
+    format!("{host}{}{}", route.path, route.selector().qualifier())
 }
 
 #[cfg(test)]

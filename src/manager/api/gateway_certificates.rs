@@ -25,12 +25,13 @@ use crate::{
         Context,
         common::{check_roots, version_gate},
     },
-    core::{Core, routing::Router},
+    core::{Core, routing::Router, scans},
     keys::{
         self,
         sites::{Site, certificate_for, open, sites},
     },
     request::{idempotency_key, invalid, leader::writes},
+    stack_reports,
 };
 
 const MAX_URL_BYTES: usize = 2048;
@@ -135,25 +136,34 @@ impl GatewayService for GatewayApi {
         &self,
         request: Request<pb::GetGatewayRequest>,
     ) -> Result<Response<pb::GetGatewayResponse>, Status> {
-        let pb::GetGatewayRequest { namespace, read, include_routes } = request.into_inner();
+        let pb::GetGatewayRequest { namespace, read, include_routes, only_conditions } = request.into_inner();
         pb::namespace(&namespace)?;
         let view = self.core.view(read.as_ref()).await?;
         let listed = sites(&view)
             .into_iter()
             .filter(|(_, site)| namespace.is_empty() || site.service.namespace == namespace);
-        let certificates = listed.map(|(host, site)| self.describe(&view, host, &site)).collect();
+        let certificates = listed
+            .filter(|_| !only_conditions)
+            .map(|(host, site)| self.describe(&view, host, &site))
+            .collect();
         let acme = view.get("").cloned().map(|AcmeSettings { directory, email, ca_pem }| pb::AcmeDirectory {
             url: directory,
             email,
             ca_pem,
         });
-        let (routes, total_routes) = include_routes.then(|| routes::list(&view, &namespace)).unzip();
+        let list = || routes::list(&self.core, &view, &namespace, only_conditions);
+        let listing = if include_routes {
+            scans::LISTINGS.run(stack_reports::are_large(&view), list).await
+        } else {
+            routes::Listing::default()
+        };
         Ok(Response::new(pb::GetGatewayResponse {
             meta: Some(self.core.meta(&view)),
             acme,
             certificates,
-            routes: routes.unwrap_or_default(),
-            total_routes,
+            routes: listing.routes,
+            total_routes: include_routes.then_some(listing.total),
+            conditions: listing.conditions,
         }))
     }
 

@@ -19,6 +19,7 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
+use super::common::conditions::site_warnings;
 use crate::{
     access::{confidential, principal},
     api::{
@@ -173,7 +174,11 @@ impl JobApi {
     ) -> pb::ApplyJobResponse {
         let view = self.core.node.view();
         let WrittenJob { job, spec, since } = written::job(&view, key, receipt);
-        let mut warnings = spec.map(|spec| lookups.warnings(&spec)).unwrap_or_default();
+        let mut warnings = Vec::new();
+        if let Some(spec) = spec {
+            warnings.extend(lookups.warnings(&spec));
+            warnings.extend(site_warnings(&self.core, &view, &spec));
+        }
         warnings.extend(since);
         let (created, unchanged) = receipt_flags(receipt);
         let meta = Some(self.core.meta(&view));

@@ -58,7 +58,7 @@ fn liveness(node: &Node) -> Verdict {
     }
 }
 
-fn node_subject(name: &str) -> String {
+pub(super) fn node_subject(name: &str) -> String {
     format!("node {name}")
 }
 

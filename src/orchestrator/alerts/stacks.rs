@@ -35,9 +35,7 @@ impl From<Report> for StackObservation {
             health: status.health(),
             namespace: status.namespace,
             name: status.name,
-            problem: conditions
-                .into_iter()
-                .find(|one| one.severity >= ConditionSeverity::Degraded && !one.is_quiet),
+            problem: conditions.into_iter().find(Condition::deserves_alert),
             unchanged_for: Duration::ZERO,
         }
     }

@@ -1,18 +1,17 @@
 //! Routed hosts whose certificate a browser would refuse, now or soon.
 
-use std::collections::BTreeSet;
-
 use quorate_base::time::Timestamp;
 use quorate_state::{
+    State,
     notification::with_reason,
     pb::{AcmeCertificate, AcmeSettings},
 };
 use quorate_wire::common::HttpRoute;
 
-use super::{Condition, Severity, Stack};
+use super::{Condition, Severity, command};
 use crate::alerts::Validity;
 
-/// Opens the secret of one of the stack's routes.
+/// Opens the secret of a route.
 pub type ReadCertificate<'a> = dyn Fn(&HttpRoute) -> SecretCertificate + 'a;
 
 /// What a manager finds in the secret of a route.
@@ -26,24 +25,28 @@ pub enum SecretCertificate {
     Issued(Validity),
 }
 
-pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
-    let mut hosts = BTreeSet::new();
-    let mut all = Vec::new();
-    for service in stack.active() {
-        let routes = stack.view.service(service.job).into_iter().flat_map(|record| &record.routes);
-        for route in routes.filter(|route| route.has_tls() && hosts.insert(route.host.clone())) {
-            let subject = format!("host {}", if route.host.is_empty() { "*" } else { &route.host });
-            let found =
-                if route.acme { ordered(stack, route, subject) } else { uploaded(stack, route, subject) };
-            all.extend(found.map(|condition| condition.of(service)));
-        }
+pub(super) fn of_route(
+    view: &State,
+    now: Timestamp,
+    namespace: &str,
+    route: &HttpRoute,
+    read: &ReadCertificate<'_>,
+) -> Option<Condition> {
+    if !route.has_tls() {
+        return None;
     }
-    all
+    let subject = format!("host {}", if route.host.is_empty() { "*" } else { &route.host });
+    let found = if route.acme {
+        ordered(view, now, route, subject)
+    } else {
+        let rotate = command(namespace, &format!("secret rotate {}", route.tls_secret));
+        uploaded(read(route), now, subject, format!("replace it: {rotate}"))
+    };
+    Some(found?.of_kind("certificate"))
 }
 
-fn uploaded(stack: &Stack<'_>, route: &HttpRoute, subject: String) -> Option<Condition> {
-    let remedy = format!("replace it: {}", stack.command(&format!("secret rotate {}", route.tls_secret)));
-    let condition = match (stack.inputs.read_certificate)(route) {
+fn uploaded(found: SecretCertificate, now: Timestamp, subject: String, remedy: String) -> Option<Condition> {
+    let condition = match found {
         SecretCertificate::Locked => {
             let message = "the certificate cannot be checked while this manager lacks the key to secrets";
             Condition::new(
@@ -55,24 +58,24 @@ fn uploaded(stack: &Stack<'_>, route: &HttpRoute, subject: String) -> Option<Con
             )
         }
         SecretCertificate::Unusable(why) => Condition::new(Severity::Down, "unusable", subject, why, remedy),
-        SecretCertificate::Issued(validity) => expiry(validity, stack.inputs.now, subject, remedy)?,
+        SecretCertificate::Issued(validity) => expiry(validity, now, subject, remedy)?,
     };
     Some(if condition.severity == Severity::Down { condition.blocking() } else { condition })
 }
 
 /// None of these fails `up`: a site is often deployed before its DNS record points here, and orders are retried.
-fn ordered(stack: &Stack<'_>, route: &HttpRoute, subject: String) -> Option<Condition> {
-    let is_on = stack.view.get::<AcmeSettings>("").is_some();
+fn ordered(view: &State, now: Timestamp, route: &HttpRoute, subject: String) -> Option<Condition> {
+    let is_on = view.get::<AcmeSettings>("").is_some();
     let remedy = if is_on {
         "make sure that the host's DNS record and port 80 lead to the cluster; see quorate gateway certificates"
     } else {
         "choose a certificate authority: quorate gateway acme"
     };
-    let stored = stack.view.get::<AcmeCertificate>(&route.host);
+    let stored = view.get::<AcmeCertificate>(&route.host);
     if let Some(issued) = stored.and_then(|stored| stored.issued.as_ref()) {
         let start = Timestamp::from_millis(issued.not_before_ms);
         let end = Timestamp::from_millis(issued.not_after_ms);
-        return expiry(Validity { start, end }, stack.inputs.now, subject, remedy.to_owned());
+        return expiry(Validity { start, end }, now, subject, remedy.to_owned());
     }
     let (severity, reason, message) = match stored.filter(|stored| stored.failures > 0) {
         _ if !is_on => (Severity::Down, "acme-off", "it has no certificate, because ACME is off".to_owned()),

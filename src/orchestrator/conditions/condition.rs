@@ -59,6 +59,15 @@ impl Condition {
         Self { service: service.name.to_owned(), ..self }
     }
 
+    /// Sets the kind, unless a check has chosen a more specific one.
+    pub(super) fn of_kind(self, kind: &'static str) -> Self {
+        if self.kind.is_empty() { Self { kind, ..self } } else { self }
+    }
+
+    pub(crate) fn deserves_alert(&self) -> bool {
+        self.severity >= Severity::Degraded && !self.is_quiet
+    }
+
     pub(super) fn blocking(self) -> Self {
         Self { is_blocking: true, ..self }
     }

@@ -4,10 +4,7 @@ use std::net::IpAddr;
 
 use quorate_model::{Name, NodeStatus, explain::abbreviate, port_warning::ClosedPort};
 use quorate_state::{State, access::Permission};
-use quorate_wire::{
-    api::ServiceVerdict,
-    common::{HttpRoute, IngressPort, NetworkSettings},
-};
+use quorate_wire::{api::ServiceVerdict, common::IngressPort};
 
 use super::{Condition, Service, Severity, Stack, routes::unserved};
 
@@ -17,13 +14,12 @@ pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
     for service in stack.active() {
         all.extend(abandoned(stack, service));
         let record = stack.view.service(service.job);
-        let Some(record) = record.filter(|one| !one.ingress.is_empty() || !one.routes.is_empty()) else {
+        let Some(record) = record.filter(|one| !one.ingress.is_empty()) else {
             continue;
         };
         let reports = &*reports.get_or_insert_with(|| Reports::of(stack.view));
         let published = record.ingress.iter().filter_map(|port| reports.ingress(port));
-        let of_gateway = reports.routes(stack.view.network_settings(), &record.routes).into_iter().flatten();
-        all.extend(published.chain(of_gateway).map(|condition| condition.of(service)));
+        all.extend(published.map(|condition| condition.of(service)));
     }
     all
 }
@@ -72,25 +68,6 @@ impl<'a> Reports<'a> {
         let is_on_one_node =
             port.host_ip.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback() && !ip.is_unspecified());
         (!is_on_one_node || condition.severity == Severity::Down).then_some(condition)
-    }
-
-    fn routes(&self, settings: &NetworkSettings, routes: &[HttpRoute]) -> [Option<Condition>; 2] {
-        let https = self.gateway(settings.https_port).filter(|_| routes.iter().any(HttpRoute::has_tls));
-        let mut http = self.gateway(settings.http_port).filter(|_| !routes.is_empty());
-        // Sites with TLS lose only their redirects and renewals.
-        if let Some(http) = http.as_mut().filter(|_| routes.iter().all(HttpRoute::has_tls)) {
-            http.severity = Severity::Degraded;
-            http.is_blocking = false;
-        }
-        [https, http]
-    }
-
-    fn gateway(&self, number: u32) -> Option<Condition> {
-        self.condition(
-            format!("gateway port {number}"),
-            "free the port there, or choose another with quorate network configure",
-            |closed| closed.is_gateway && closed.number == number,
-        )
     }
 
     fn condition(

@@ -110,13 +110,21 @@ async fn list_routes(context: &Context) -> Result<(), Failure> {
     };
     let printer = &context.printer;
     let gateway = context.gateway_ports().await;
-    let table =
-        || routes(&found.routes, total, gateway, &printer.layout(&ListArgs::default()), printer.now());
+    let table = || {
+        routes(
+            &found.routes,
+            &found.conditions,
+            total,
+            gateway,
+            &printer.layout(&ListArgs::default()),
+            printer.now(),
+        )
+    };
     printer.list(&found, &found.routes, |one| route_url(one, gateway), table)
 }
 
 fn request(context: &Context) -> GetGatewayRequest {
-    GetGatewayRequest { namespace: context.listed_namespace(), read: context.read(), include_routes: false }
+    GetGatewayRequest { namespace: context.listed_namespace(), read: context.read(), ..Default::default() }
 }
 
 async fn get(context: &Context) -> Result<GetGatewayResponse, Failure> {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 
+use quorate_jobfile::sops;
 use quorate_model::secret::{DataKind, check_name, check_object};
 use quorate_wire::api::{self, DataObject};
 use quorate_wire::status::Reason;
@@ -74,6 +75,11 @@ fn load(context: &Context, kind: DataKind, args: &ValueArgs) -> Result<Input, Fa
         DataKind::Config => args.file.as_deref().or(Some(Path::new("-"))),
     };
     let value = input::read(&context.global, file, "value")?;
+    if kind == DataKind::Secret && std::str::from_utf8(&value).is_ok_and(sops::is_encrypted) {
+        let refusal = sops::refusal(&format!("the value of secret {namespace}/{name}"));
+        return Err(Failure::new(exit::INVALID, refusal)
+            .hint("if the task decrypts it, store it with quorate config create"));
+    }
     check_object(kind, &name, &labels, value.len())
         .map_err(|list| Failure::new(exit::INVALID, format!("invalid {kind} {namespace}/{name}: {list}")))?;
     Ok(Input { namespace, name, value, labels })

@@ -1,8 +1,10 @@
 //! `status`
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use clap_complete::ArgValueCandidates;
-use quorate_wire::api::{GetNetworkSettingsRequest, GetStackRequest, ListNodesRequest};
+use quorate_wire::api::{GetNetworkSettingsRequest, GetStackRequest, Job, ListNodesRequest};
 use quorate_wire::status::Reason;
 
 use super::job;
@@ -10,7 +12,7 @@ use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
-use crate::cli::{complete, exit, pages, stacks};
+use crate::cli::{complete, exit, pages, sites, stacks};
 use crate::render::cluster::View;
 use crate::render::stack::{stack_name, status};
 use crate::render::table::draw;
@@ -116,7 +118,22 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
                 print(&format!("warning: {}: {}", status::headline(stack, style), status::worst(stack)))?;
             }
         }
+        warn_of_sites(context, &response.jobs).await?;
         print("")?;
     }
     job::ls::show(context, &mut response, &args)
+}
+
+/// The sites of a stack are part of its health, and so are left out.
+async fn warn_of_sites(context: &Context, jobs: &[Job]) -> Result<(), Failure> {
+    let without_stack: BTreeSet<_> =
+        jobs.iter().filter(|job| stack_name(job).is_empty()).map(|job| (&job.namespace, &job.name)).collect();
+    let found = sites::with_conditions(context, context.listed_namespace()).await;
+    let routes = found.routes.iter().filter(|route| without_stack.contains(&(&route.namespace, &route.job)));
+    let of_routes = sites::distinct(routes).into_iter().filter(|one| !found.conditions.contains(one));
+    for one in found.conditions.iter().chain(of_routes) {
+        let line = format!("warning: {}: {}; {}", one.subject, one.message, one.remedy);
+        print(&crate::render::words::printable(&line))?;
+    }
+    Ok(())
 }

@@ -1,10 +1,11 @@
 //! The gateway's routes and certificates.
 
 use quorate_base::Timestamp;
-use quorate_wire::api::{GatewayRoute, HostCertificate};
+use quorate_wire::api::{ConditionSeverity, GatewayRoute, HostCertificate, StackCondition};
 use quorate_wire::common::moment;
 
 use super::network::{GatewayPorts, url};
+use super::stack::status::condition_lines;
 use super::table::{Align, Cell, Column, Keep, Layout, column, draw};
 use super::words::{age, job_name, or_none, printable};
 
@@ -19,12 +20,14 @@ const ROUTE_COLUMNS: &[Column<(GatewayRoute, GatewayPorts)>] = &[
         0 => or_none("").into(),
         _ => Cell::number(one.ready_tasks),
     }),
+    column("state", "STATE", Align::Left, Keep::Always, |(one, _), _| state(one).into()),
     column("rules", "RULES", Align::Left, Keep::Shorten(20), |(one, _), _| or_none(&rules(one)).into()),
 ];
 
 /// The table, and below it each problem in full.
 pub(crate) fn routes(
     all: &[GatewayRoute],
+    of_cluster: &[StackCondition],
     total: u32,
     gateway: GatewayPorts,
     layout: &Layout,
@@ -37,6 +40,7 @@ pub(crate) fn routes(
     let rows: Vec<_> = all.iter().map(|one| (one.clone(), gateway)).collect();
     let mut parts = vec![draw(ROUTE_COLUMNS, &rows, layout, now)?];
     parts.extend(problems.map(|one| format!("{}: {}", route_url(one, gateway), printable(&one.problem))));
+    parts.extend(of_cluster.iter().map(|one| condition_lines(one, layout.style).join("\n")));
     if all.len() < total as usize {
         parts.push(format!("showing {} of {total} routes; narrow the list with --namespace", all.len()));
     }
@@ -44,7 +48,18 @@ pub(crate) fn routes(
 }
 
 pub(crate) fn route_url(one: &GatewayRoute, gateway: GatewayPorts) -> String {
-    one.route.as_ref().map(|route| url(route, gateway)).unwrap_or_default()
+    one.route.as_ref().map(|route| url(route, gateway) + &printable(&route.qualifier())).unwrap_or_default()
+}
+
+fn state(one: &GatewayRoute) -> &'static str {
+    match one.severity() {
+        ConditionSeverity::Down => "down",
+        ConditionSeverity::Degraded => "degraded",
+        ConditionSeverity::Pending => "pending",
+        // An older manager reports no severity.
+        _ if !one.problem.is_empty() => "failing",
+        ConditionSeverity::Warning | ConditionSeverity::Unspecified => "ok",
+    }
 }
 
 fn port(one: &GatewayRoute) -> u32 {

@@ -29,11 +29,15 @@ pub enum AlertKind {
     VolumeLost,
     /// A copy has taken the place of a volume.
     VolumePromoted,
+    /// The gateway of a ready node does not work, or a floating address does not.
+    GatewayFailed,
+    /// Visitors cannot reach a route of a job that is in no stack.
+    SiteUnhealthy,
 }
 
 impl AlertKind {
     /// Every kind.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::DeploymentFailed,
         Self::CrashLoop,
         Self::RunFailed,
@@ -47,6 +51,8 @@ impl AlertKind {
         Self::StandbyFailed,
         Self::VolumeLost,
         Self::VolumePromoted,
+        Self::GatewayFailed,
+        Self::SiteUnhealthy,
     ];
 
     /// Its name in messages and filters.
@@ -66,12 +72,17 @@ impl AlertKind {
             Self::StandbyFailed => "standby-failed",
             Self::VolumeLost => "volume-lost",
             Self::VolumePromoted => "volume-promoted",
+            Self::GatewayFailed => "gateway-failed",
+            Self::SiteUnhealthy => "site-unhealthy",
         }
     }
 
     /// Whether its alerts can belong to a namespace.
     #[must_use]
     pub const fn is_namespaced(self) -> bool {
-        !matches!(self, Self::NodeLost | Self::ManagerLost | Self::DiskFilling | Self::TunnelFailed)
+        !matches!(
+            self,
+            Self::NodeLost | Self::ManagerLost | Self::DiskFilling | Self::TunnelFailed | Self::GatewayFailed
+        )
     }
 }

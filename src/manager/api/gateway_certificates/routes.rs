@@ -4,38 +4,71 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 use quorate_model::network::gateway_version;
-use quorate_orchestrator::conditions::routes::{authentication_problem, targets};
-use quorate_state::{State, pb::ServiceRecord};
+use quorate_orchestrator::conditions::{
+    Sites,
+    routes::{authentication_problem, targets},
+};
+use quorate_state::{State, access::Permission, pb::ServiceRecord};
 use quorate_wire::{
-    api::{GatewayRoute, shown_route},
+    api::{ConditionSeverity, GatewayRoute, StackCondition, shown_route},
     common::HttpRoute,
 };
 
-use crate::api::common::route_rules::{features, outdated_nodes};
+use crate::{
+    access,
+    api::common::{
+        conditions::{line, shown},
+        route_rules::{features, outdated_nodes},
+    },
+    core::Core,
+    stack_reports,
+};
 
 /// Leaves room for the certificates within the 4 MiB that clients accept.
 const MAX_BYTES: usize = 2 << 20;
+const MAX_CONDITIONS: usize = 100;
 
-/// The routes that fit in a response, and the number of all.
-pub(super) fn list(view: &State, namespace: &str) -> (Vec<GatewayRoute>, u32) {
+#[derive(Default)]
+pub(super) struct Listing {
+    /// Those that fit in a response.
+    pub(super) routes: Vec<GatewayRoute>,
+    pub(super) total: u32,
+    /// Those of the cluster.
+    pub(super) conditions: Vec<StackCondition>,
+}
+
+pub(super) fn list(core: &Core, view: &State, namespace: &str, only_conditions: bool) -> Listing {
     let prefix = if namespace.is_empty() { String::new() } else { format!("{namespace}/") };
     let mut all = Vec::new();
     for service in view.list::<ServiceRecord>(&prefix) {
         all.extend(service.routes.iter().map(|route| (service, route)));
     }
     all.sort_by_key(|&(_, route)| route.selector());
+    let sites = Sites::new(view, core.clock.now());
     let mut outdated = BTreeMap::new();
     let mut bytes = 0;
-    let described = all.iter().map(|(service, route)| {
+    let described = all.iter().filter_map(|&(service, route)| {
+        let read = |route: &HttpRoute| stack_reports::certificate(core, view, &service.namespace, route);
+        let found = sites.of_routes(&service.namespace, std::slice::from_ref(route), &read);
+        if only_conditions && found.is_empty() {
+            return None;
+        }
+        let conditions = found.into_iter().map(|one| shown(&service.namespace, one)).collect();
         let version = gateway_version(&service.routes);
         let nodes = outdated.entry(version).or_insert_with(|| outdated_nodes(view, version));
-        describe(view, service, route, nodes.as_deref())
+        Some(describe(view, service, route, nodes.as_deref(), conditions))
     });
     let fitting = described.take_while(|route| {
         bytes += route.encoded_len();
         bytes <= MAX_BYTES
     });
-    (fitting.collect(), u32::try_from(all.len()).unwrap_or(u32::MAX))
+    let of_cluster =
+        if access::allows(Permission::ReadCluster, None) { sites.of_cluster() } else { Vec::new() };
+    Listing {
+        routes: fitting.collect(),
+        total: u32::try_from(all.len()).unwrap_or(u32::MAX),
+        conditions: of_cluster.into_iter().take(MAX_CONDITIONS).map(|one| shown(namespace, one)).collect(),
+    }
 }
 
 fn describe(
@@ -43,6 +76,7 @@ fn describe(
     service: &ServiceRecord,
     route: &HttpRoute,
     outdated: Option<&str>,
+    conditions: Vec<StackCondition>,
 ) -> GatewayRoute {
     let ready = targets(view, service, route).count();
     let mut problems: Vec<String> =
@@ -50,15 +84,21 @@ fn describe(
     if ready == 0 && route.port != 0 {
         problems.push("no task is ready".to_owned());
     }
+    let mut severity =
+        if problems.is_empty() { ConditionSeverity::Unspecified } else { ConditionSeverity::Down };
     if let Some(nodes) = outdated {
+        severity = severity.max(ConditionSeverity::Degraded);
         let features = features(gateway_version(&service.routes));
         problems.push(format!("the gateway is too old for {features} on {nodes}"));
     }
+    problems.extend(conditions.iter().filter(|one| one.severity() > ConditionSeverity::Warning).map(line));
     GatewayRoute {
         namespace: service.namespace.clone(),
         job: service.name.clone(),
         route: Some(shown_route(route)),
         ready_tasks: u32::try_from(ready).unwrap_or(u32::MAX),
         problem: problems.join("; "),
+        severity: conditions.iter().map(StackCondition::severity).fold(severity, Ord::max).into(),
+        conditions,
     }
 }

@@ -30,6 +30,7 @@ impl JobApi {
         let mut warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
         settle_stop_signals(&view, &mut spec);
         warnings.extend(self.dependency_warnings(&spec)?);
+        warnings.extend(common::conditions::site_warnings(&self.core, &view, &spec));
         let meta = self.core.meta(&view);
         let now = self.core.clock.now();
         let namespace = spec.namespace.clone();

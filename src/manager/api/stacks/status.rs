@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_model::{Invalid, Name};
-use quorate_orchestrator::conditions::{Condition, Report};
+use quorate_orchestrator::conditions::Report;
 use quorate_state::{ErrorKind, Rejection, State, access::Permission};
 use quorate_wire::{
     api::{self as pb, ByteBudget, Page, namespace, stack_service_client::StackServiceClient},
@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 use super::operations;
 use crate::{
     access,
+    api::common::conditions::shown,
     core::{Core, routing::Router, scans},
     request::{MAX_RESPONSE_BYTES, invalid, name},
     stack_reports,
@@ -130,25 +131,6 @@ fn truncate<T>(items: &mut Vec<T>, limit: usize) -> u32 {
     let omitted = items.len().saturating_sub(limit);
     items.truncate(limit);
     u32::try_from(omitted).unwrap_or(u32::MAX)
-}
-
-/// A condition as the caller may see it. Leaving it out would show a broken stack as healthy.
-fn shown(namespace: &str, mut condition: Condition) -> pb::StackCondition {
-    if !access::allows(condition.permission, Some(namespace)) {
-        condition.kind.clone_into(&mut condition.subject);
-        condition.message.clone_from(&condition.reason);
-        condition.remedy = format!("the details need the permission {}", condition.permission);
-    }
-    pb::StackCondition {
-        kind: condition.kind.to_owned(),
-        severity: condition.severity.into(),
-        service: condition.service,
-        subject: condition.subject,
-        reason: condition.reason,
-        message: condition.message,
-        remedy: condition.remedy,
-        blocking: condition.is_blocking,
-    }
 }
 
 /// The explanations quote tasks and the output of their health checks.

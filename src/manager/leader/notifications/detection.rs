@@ -6,8 +6,8 @@ use futures::future::join_all;
 use quorate_base::Mono;
 use quorate_model::{RaftId, Term};
 use quorate_orchestrator::alerts::{
-    self, CertificateObservation, Checkup, DiskUse, ManagerObservation, Observations, StackObservation,
-    Validity,
+    self, CertificateObservation, Checkup, DiskUse, ManagerObservation, Observations, SiteObservation,
+    StackObservation, Validity,
 };
 use quorate_pki::Profile;
 use quorate_raft::MemberStatus;
@@ -20,7 +20,7 @@ use quorate_wire::{
         GetManagerCheckupRequest, GetManagerCheckupResponse, ManagerCertificate,
         notification_service_client::NotificationServiceClient,
     },
-    common::moment,
+    common::{HttpRoute, moment},
 };
 use tracing::warn;
 
@@ -48,6 +48,7 @@ pub(super) async fn run(core: Core, dispatcher: Dispatcher, term: Term) -> Resul
         dispatcher,
         first_seen: BTreeMap::new(),
         stacks: BTreeMap::new(),
+        sites: BTreeMap::new(),
         slow: None,
     };
     let mut interval = INTERVAL;
@@ -78,6 +79,8 @@ struct Observer<'a> {
     first_seen: BTreeMap<RaftId, Mono>,
     /// Since when each stack has had a problem, or has had none. By namespace, name and which of the two.
     stacks: BTreeMap<(String, String, bool), Mono>,
+    /// The same for sites and gateways, by namespace and subject.
+    sites: BTreeMap<(String, String, bool), Mono>,
     slow: Option<SlowFacts>,
 }
 
@@ -125,9 +128,25 @@ impl Observer<'_> {
             managers,
             node_disks: disks.collect(),
             certificates: self.slow.iter().flat_map(|slow| slow.certificates.clone()).collect(),
-            // An older leader would take the alert of a stack for one whose subject is gone.
+            // An older leader would take the alert of a stack or site for one whose subject is gone.
             stacks: if view.has_stacks() { self.observe_stacks(view, now) } else { Vec::new() },
+            sites: if view.has_stacks() { self.observe_sites(view, now) } else { Vec::new() },
         }
+    }
+
+    fn observe_sites(&mut self, view: &State, now: Mono) -> Vec<SiteObservation> {
+        let core = self.core;
+        let read =
+            |namespace: &str, route: &HttpRoute| stack_reports::certificate(core, view, namespace, route);
+        let before = std::mem::take(&mut self.sites);
+        let mut all = SiteObservation::all(view, core.clock.now(), &read);
+        for site in &mut all {
+            let key = (site.namespace.clone(), site.subject.clone(), site.problem.is_some());
+            let since = before.get(&key).copied().unwrap_or(now);
+            site.unchanged_for = now.since(since);
+            self.sites.insert(key, since);
+        }
+        all
     }
 
     fn observe_stacks(&mut self, view: &State, now: Mono) -> Vec<StackObservation> {

@@ -8,9 +8,10 @@ use quorate_model::{
     batch::{KeepOptions, PeriodicOptions},
 };
 use quorate_orchestrator::alerts::{
-    CertificateObservation, DiskUse, ManagerObservation, Observations, StackObservation, Validity,
-    transitions,
+    CertificateObservation, DiskUse, ManagerObservation, Observations, SiteObservation, StackObservation,
+    Validity, transitions,
 };
+use quorate_orchestrator::conditions::SecretCertificate;
 use quorate_state::network::TunnelFault;
 use quorate_state::pb::{
     AlertTransitions, NetworkPeer, RolloutVerb, SecretKeyringInit, WebhookEndpoint, network_operation,
@@ -19,7 +20,7 @@ use quorate_state::pb::{
 
 use crate::{
     cluster::{Cluster, batch, service},
-    conditions::{in_shop, report},
+    conditions::{announce, in_shop, report, site},
     scenario::{Scenario, apply, control, release, reserving},
 };
 
@@ -382,4 +383,42 @@ fn a_stack_is_announced_for_a_lasting_problem_that_no_other_alert_covers() {
 
     s.run(apply(release(in_shop(service(2)), "missing", |update| update.on_failure = "rollback".into())), 60);
     assert_starts(&pass_with_stack(&mut s.cluster, 30), &["+deployment-failed job web"]);
+}
+
+/// A pass of a leader that has seen the sites like this for `seconds`.
+fn pass_with_sites(cluster: &mut Cluster, seconds: u64) -> Vec<String> {
+    let mut sites =
+        SiteObservation::all(&cluster.lab.state, cluster.lab.now, &|_, _| SecretCertificate::Locked);
+    for one in &mut sites {
+        one.unchanged_for = Duration::from_secs(seconds);
+    }
+    pass_with(cluster, Observations { sites, ..Observations::default() })
+}
+
+#[test]
+fn a_failing_gateway_is_one_alert_of_its_node() {
+    let mut s = site(|_| {});
+    add_webhook(&mut s.cluster);
+    announce(&mut s, 0, &["the gateway cannot listen on [::]:80: taken"]);
+    assert_eq!(pass_with_stack(&mut s.cluster, 30), NOTHING);
+    assert_eq!(pass_with_sites(&mut s.cluster, 2), NOTHING);
+    assert_starts(&pass_with_sites(&mut s.cluster, 10), &["+gateway-failed node "]);
+    announce(&mut s, 0, &[]);
+    assert_starts(&pass_with_sites(&mut s.cluster, 10), &["-gateway-failed node "]);
+}
+
+#[test]
+fn a_site_outside_stacks_has_an_alert_of_its_own() {
+    let mut s = site(|route| route.tls.get_or_insert_default().acme = true);
+    let mut spec = JobSpec::clone(s.cluster.lab.job_record(s.job).unwrap().spec().unwrap());
+    spec.name = "blog".parse().unwrap();
+    spec.job_options.stack.clear();
+    spec.job_options.routes[0].host = "blog.test".into();
+    spec.ports.values_mut().for_each(|port| port.host = Some(8081));
+    s.run(apply(spec), 20);
+    add_webhook(&mut s.cluster);
+    assert_starts(
+        &pass_with_sites(&mut s.cluster, 10),
+        &["+site-unhealthy job blog: host blog.test: it has no certificate, because ACME is off"],
+    );
 }

@@ -51,7 +51,7 @@ fn web(cluster: &Cluster, since_revision: u64) -> StackServiceStatus {
     all.into_iter().find(|one| one.name == "web").unwrap()
 }
 
-fn announce(s: &mut Scenario, node: u32, warnings: &[&str]) {
+pub(crate) fn announce(s: &mut Scenario, node: u32, warnings: &[&str]) {
     let warnings = warnings.iter().map(ToString::to_string).collect();
     let peer =
         pb::NetworkPeer { node, address: format!("192.0.2.{}", node + 1), warnings, ..Default::default() };
@@ -59,7 +59,7 @@ fn announce(s: &mut Scenario, node: u32, warnings: &[&str]) {
 }
 
 /// Two nodes, and a site with the ingress port 8080.
-fn site(edit: impl FnOnce(&mut Route)) -> Scenario {
+pub(crate) fn site(edit: impl FnOnce(&mut Route)) -> Scenario {
     // Only a job that is created after the overlay joins it.
     let mut s = Scenario::new(2, lab::spec("earlier", JobKind::Service { replicas: 0 }).unwrap());
     let mut settings = s.cluster.lab.state.network_settings().clone();
@@ -202,6 +202,19 @@ fn a_port_fails_a_deployment_only_if_no_node_could_open_it() {
         assert_eq!(summary(&s.cluster), "Degraded port/not-open");
         announce(&mut s, 1, &[warning]);
         assert_eq!(summary(&s.cluster), "Down port/not-open!");
+    }
+}
+
+#[test]
+fn a_site_needs_a_network_daemon() {
+    let mut s = site(|_| {});
+    for (node, expected) in [(0, "Degraded port/no-gateway"), (1, "Down port/no-gateway!")] {
+        let problem = "cannot start the network daemon".into();
+        s.run(
+            network_operation::Action::Announce(pb::NetworkPeer { node, problem, ..Default::default() }),
+            0,
+        );
+        assert_eq!(summary(&s.cluster), expected);
     }
 }
 

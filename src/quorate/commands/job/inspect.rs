@@ -10,10 +10,11 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
-use crate::cli::{complete, pages, wait};
+use crate::cli::{complete, pages, sites, wait};
 use crate::commands::task::ls::with_history;
 use crate::render;
 use crate::render::progress::Observation;
+use crate::render::stack::status::condition_lines;
 use crate::render::task::Show;
 
 pub(super) const INSPECT_EXAMPLES: &str = "\
@@ -63,6 +64,13 @@ pub(crate) async fn status(context: &Context, job: String) -> Result<(), Failure
         &render::job::details(&job, &tasks, &layout, context.now())
             .map_err(|why| Failure::new(exit::USAGE, why))?,
     )?;
+    let options = job.spec.as_ref().and_then(|spec| spec.job_options.as_ref());
+    if options.is_some_and(|options| !options.routes.is_empty()) {
+        let found = sites::with_conditions(context, job.namespace.clone()).await;
+        for condition in sites::distinct(found.routes.iter().filter(|route| route.job == job.name)) {
+            print(&format!("\n{}", condition_lines(condition, layout.style).join("\n")))?;
+        }
+    }
     let observed = Observation { job, tasks };
     if observed.gave_up() { Err(wait::given_up(&name, &observed, context.now())) } else { Ok(()) }
 }

@@ -7,11 +7,13 @@ use std::{
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use quorate_base::{Clock, Mono, sync::lock};
+use tokio_util::sync::CancellationToken;
 
 use crate::{compress::Gzip, exchange::Exchange, pool::Lease, stall};
 
@@ -19,14 +21,39 @@ use crate::{compress::Gzip, exchange::Exchange, pool::Lease, stall};
 pub(crate) type BodyError = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) type NextFrame = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
+/// How long a body waits for `100 Continue`. Some backends never send it.
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What an upload is waiting for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// The client has not been asked for it.
+    Unread,
+    AwaitsClient,
+    AwaitsBackend,
+    Complete,
+}
+
 /// What the handler of a request can see of an upload that it has passed on.
 pub(crate) struct Progress {
-    /// When it last advanced.
-    pub(crate) last: Mutex<Mono>,
+    phase: Mutex<(Phase, Mono)>,
     is_too_large: AtomicBool,
 }
 
 impl Progress {
+    /// The phase, and when the upload last advanced.
+    pub(crate) fn get(&self) -> (Phase, Mono) {
+        *lock(&self.phase)
+    }
+
+    fn enter(&self, next: Phase) {
+        let mut phase = lock(&self.phase);
+        let is_still_waiting = next == Phase::AwaitsClient && phase.0 == next;
+        if !is_still_waiting {
+            *phase = (next, Clock::system().monotonic());
+        }
+    }
+
     pub(crate) fn is_too_large(&self) -> bool {
         self.is_too_large.load(Relaxed)
     }
@@ -40,18 +67,37 @@ struct Stream {
     body: Incoming,
     progress: Arc<Progress>,
     allowed_bytes: u64,
+    /// Precedes the first read, at which hyper sends `100 Continue` to the client.
+    hold: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl Upload {
     pub(crate) fn new(body: Incoming) -> Self {
         Self((!body.is_end_stream()).then(|| {
-            let progress = Progress { last: Clock::system().monotonic().into(), is_too_large: false.into() };
-            Stream { body, progress: Arc::new(progress), allowed_bytes: u64::MAX }
+            let phase = Mutex::new((Phase::Unread, Clock::system().monotonic()));
+            let progress = Progress { phase, is_too_large: false.into() };
+            Stream { body, progress: Arc::new(progress), allowed_bytes: u64::MAX, hold: None }
         }))
     }
 
     pub(crate) fn progress(&self) -> Option<Arc<Progress>> {
         self.0.as_ref().map(|stream| stream.progress.clone())
+    }
+
+    /// Leaves the body unread until the returned token is cancelled, or the backend has been silent for too long.
+    pub(crate) fn hold(&mut self) -> Option<CancellationToken> {
+        let release = CancellationToken::new();
+        let released = release.clone();
+        self.0.as_mut()?.hold = Some(Box::pin(async move {
+            let _either = tokio::time::timeout(CONTINUE_TIMEOUT, released.cancelled()).await;
+        }));
+        Some(release)
+    }
+
+    pub(crate) fn release(&mut self) {
+        if let Some(stream) = &mut self.0 {
+            stream.hold = None;
+        }
     }
 
     /// Makes it fail instead of delivering more than `bytes`.
@@ -68,8 +114,20 @@ impl Body for Upload {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
         let Some(stream) = &mut self.0 else { return Poll::Ready(None) };
-        let next = ready!(Pin::new(&mut stream.body).poll_frame(cx).map_err(BodyError::from));
-        *lock(&stream.progress.last) = Clock::system().monotonic();
+        if let Some(hold) = &mut stream.hold {
+            ready!(hold.as_mut().poll(cx));
+            stream.hold = None;
+        }
+        let polled = Pin::new(&mut stream.body).poll_frame(cx).map_err(BodyError::from);
+        stream.progress.enter(match &polled {
+            Poll::Pending => Phase::AwaitsClient,
+            Poll::Ready(None) => Phase::Complete,
+            Poll::Ready(Some(Ok(frame))) if frame.is_trailers() || stream.body.is_end_stream() => {
+                Phase::Complete
+            }
+            Poll::Ready(Some(_)) => Phase::AwaitsBackend,
+        });
+        let next = ready!(polled);
         let Some(left) = stream.allowed_bytes.checked_sub(data_length(next.as_ref()) as u64) else {
             stream.progress.is_too_large.store(true, Relaxed);
             return Poll::Ready(Some(Err("the body exceeds the route's limit".into())));

@@ -15,7 +15,11 @@ use rustls::{
 };
 use tracing::warn;
 
-use crate::table::by_host;
+/// The value for a host: by its exact name, else by a wildcard, else the default.
+fn by_host<'a, T>(values: &'a BTreeMap<String, T>, host: &str) -> Option<&'a T> {
+    let wildcard = || values.get(&["*.", host.split_once('.')?.1].concat());
+    values.get(host).or_else(wildcard).or_else(|| values.get(""))
+}
 
 #[derive(Default)]
 pub(crate) struct Certificates {

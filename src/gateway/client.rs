@@ -4,8 +4,8 @@ use std::{
     net::{IpAddr, Ipv6Addr},
     ops::Deref,
     sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -25,6 +25,10 @@ pub(crate) struct Client {
     pub(crate) trusted: bool,
     started: AtomicU64,
     finished: AtomicU64,
+    /// Whether a request line follows the last request, rather than the rest of its body or an HTTP/2 frame.
+    pub(crate) expects_line: AtomicBool,
+    /// The first port that a request named, kept to spare later ones an allocation.
+    pub(crate) named_port: OnceLock<HeaderValue>,
     /// Whose share of the gateway it uses. A trusted proxy speaks for many users, and has no limit of its own.
     origin: Option<IpAddr>,
     /// Released before the permit, so that the connection that waits for the permit finds it free.
@@ -58,6 +62,8 @@ impl Client {
             trusted,
             started: 0.into(),
             finished: 0.into(),
+            expects_line: true.into(),
+            named_port: OnceLock::new(),
             origin,
             _share: share,
             _permit: permit,
@@ -71,6 +77,12 @@ impl Client {
 
     pub(crate) fn has_requested(&self) -> bool {
         self.started.load(Relaxed) > 0
+    }
+
+    /// The number of requests so far, if the next data begins another HTTP/1 request.
+    pub(crate) fn requests_if_all_ended(&self) -> Option<u64> {
+        let finished = self.finished.load(Relaxed);
+        (self.started.load(Relaxed) == finished && self.expects_line.load(Relaxed)).then_some(finished)
     }
 
     /// Waits for a whole period without a request in flight. Sampling spares each request a timer.

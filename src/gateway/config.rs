@@ -3,7 +3,12 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
-use quorate_proto::common::{RouteRule, StickyCookie};
+use quorate_proto::{
+    common::{BackendTls, RouteRule, StickyCookie},
+    route::Selector,
+};
+
+use crate::backend_tls::Trust;
 
 /// The settings of one gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,14 +34,20 @@ pub struct Limits {
     pub connections: u32,
     /// Requests in flight, and also open backend connections.
     pub requests: usize,
-    /// An HTTP/2 stream is reset when its client has taken no data for this long.
+    /// A connection or HTTP/2 stream is reset when its client has taken no data for this long.
     pub stall: Duration,
+    /// A request fails when its client has sent nothing of the rest of its body for this long.
+    pub upload: Duration,
+    /// The size of a request's headers; at least 8 KiB.
+    pub header_bytes: u32,
+    /// The header fields of an HTTP/1 request. `None` means 100, which hyper parses without allocating.
+    pub header_fields: Option<usize>,
     /// A client connection without a complete request is closed after one to two of these periods.
     pub idle: Duration,
     /// The timeout of one attempt to connect to a backend.
     pub connect: Duration,
     /// The default of [`Route::timeout`].
-    pub response: Duration,
+    pub response: Option<Duration>,
     /// The clients that all rate limits together count separately.
     pub rate_limited_clients: usize,
 }
@@ -46,11 +57,15 @@ impl Default for Limits {
         Self {
             connections: 16_384,
             requests: 16_384,
-            stall: Duration::from_secs(60),
+            // Also for how long a client that vanished keeps its connection. Linux itself retransmits as long.
+            stall: Duration::from_secs(15 * 60),
+            upload: Duration::from_secs(5 * 60),
+            header_bytes: 64 << 10,
+            header_fields: None,
             // Longer than the minute for which load balancers usually keep a connection.
             idle: Duration::from_secs(65),
             connect: Duration::from_secs(2),
-            response: Duration::from_secs(60),
+            response: None,
             rate_limited_clients: 262_144,
         }
     }
@@ -68,14 +83,22 @@ pub struct Route {
     pub job: String,
     /// A lower-case name, `*.` and a domain, or empty for the hosts that no other route names.
     pub host: String,
+    /// A regular expression that the host must match, or empty. With it, `*` stands for any number of labels.
+    pub host_pattern: String,
     /// A prefix of whole path segments.
     pub path: String,
+    /// A regular expression that the path must match, or empty.
+    pub path_pattern: String,
+    /// Whether only `path` itself matches.
+    pub exact_path: bool,
     /// Whether `path` may end within a segment.
     pub partial_match: bool,
     /// Whether `path` is removed from forwarded requests.
     pub strip_prefix: bool,
-    /// Whether all requests are forwarded as HTTP/2. gRPC always is.
-    pub h2c: bool,
+    /// What the backends speak.
+    pub transport: Transport,
+    /// The backends that speak something else, being of another version of the job.
+    pub other_transports: BTreeMap<Backend, Transport>,
     /// Whether it has a certificate.
     pub tls: bool,
     /// With `tls`, whether HTTP is served instead of redirected.
@@ -90,6 +113,29 @@ pub struct Route {
     pub authenticators: BTreeMap<String, Vec<Backend>>,
     /// The cookie that keeps a client on one backend.
     pub sticky: Option<StickyCookie>,
+}
+
+impl Route {
+    pub(crate) fn selector(&self) -> Selector<'_> {
+        let Self { host, path, exact_path, host_pattern, path_pattern, .. } = self;
+        Selector { host, path, exact_path: *exact_path, host_pattern, path_pattern }
+    }
+}
+
+/// What a backend speaks. The default is cleartext HTTP/1.1.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Transport {
+    /// Whether all requests are forwarded as HTTP/2. gRPC always is.
+    pub(crate) http2: bool,
+    pub(crate) tls: Option<Arc<Trust>>,
+}
+
+impl Transport {
+    /// From the fields of a route.
+    #[must_use]
+    pub fn new(http2: bool, tls: Option<&BackendTls>) -> Self {
+        Self { http2, tls: tls.map(|tls| Arc::new(tls.clone().into())) }
+    }
 }
 
 /// A ready task.

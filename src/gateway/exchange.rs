@@ -1,11 +1,21 @@
 //! One request, from its arrival to the end of its response: what the metrics and the access log record of it.
 
-use std::{cell::RefCell, sync::Arc};
+use std::{
+    cell::RefCell,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
-use hyper::{Request, StatusCode, header::USER_AGENT};
+use hyper::{Request, StatusCode, Version, header::USER_AGENT};
 use quorate_base::{Clock, Mono, Timestamp};
 
-use crate::{access_log::Line, body::Upload, client::Active, pool::Lease, rewrite, table::Entry};
+use crate::{
+    access_log::Line,
+    body::{Phase, Progress, Upload},
+    client::Active,
+    pool::Lease,
+    rewrite,
+    table::Entry,
+};
 
 /// The status that logs customarily give to a request whose client left before the response.
 const CLIENT_LEFT: u16 = 499;
@@ -23,13 +33,21 @@ pub(crate) struct Exchange {
     status: u16,
     sent_bytes: u64,
     line: Option<Line>,
+    is_http1: bool,
+    upload: Option<Arc<Progress>>,
 }
 
 impl Exchange {
     pub(crate) fn begin(client: Active, request: &Request<Upload>) -> Self {
         let line = client.shared.access_log.is_some().then(|| describe(&client, request));
         let started = Clock::system().monotonic();
-        Self { client, started, entry: None, status: CLIENT_LEFT, sent_bytes: 0, line }
+        let is_http1 = request.version() != Version::HTTP_2;
+        let upload = request.body().progress();
+        Self { client, started, entry: None, status: CLIENT_LEFT, sent_bytes: 0, line, is_http1, upload }
+    }
+
+    pub(crate) fn upload_phase(&self) -> Phase {
+        self.upload.as_ref().map_or(Phase::Complete, |upload| upload.get().0)
     }
 
     pub(crate) fn routed(&mut self, entry: &Arc<Entry>) {
@@ -66,6 +84,7 @@ impl Exchange {
 
 impl Drop for Exchange {
     fn drop(&mut self) {
+        self.client.expects_line.store(self.is_http1 && self.upload_phase() == Phase::Complete, Relaxed);
         let Some((mut line, log)) = self.line.take().zip(self.client.shared.access_log.as_ref()) else {
             return;
         };

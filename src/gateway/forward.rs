@@ -6,16 +6,19 @@ use hyper::{
     Request, Response,
     body::{Body as _, Incoming},
 };
-use quorate_base::{Clock, sync::lock};
+use quorate_base::Clock;
 use tracing::debug;
 
 use crate::{
     Backend,
     balancer::Balancer,
-    body::{Progress, Upload},
+    body::{Phase, Progress, Upload},
     client::Client,
     pool::Lease,
-    refusal::{NAMESPACE_BUSY, NO_RESPONSE, NO_TASK, Refusal, TIMED_OUT, TOO_LARGE},
+    refusal::{
+        MALFORMED, NAMESPACE_BUSY, NO_RESPONSE, NO_TASK, NO_TLS, Refusal, SLOW_UPLOAD, TIMED_OUT, TOO_LARGE,
+    },
+    rewrite,
     table::Entry,
 };
 
@@ -60,11 +63,14 @@ impl Matched<'_> {
         limit: Option<Duration>,
     ) -> Result<(Response<Incoming>, Lease), Refusal> {
         let progress = request.body().progress();
-        let timeout = pin!(stalled(limit, progress.as_deref()));
+        // A gRPC stream may stay silent.
+        let must_advance = progress.is_some() && !rewrite::is_grpc(&request);
+        let upload_limit = must_advance.then_some(self.client.shared.config.limits.upload);
+        let timeout = pin!(stalled(limit, upload_limit, progress.as_deref()));
         let result = tokio::select! {
             biased;
             result = self.attempt(recipient, lease, request) => result,
-            () = timeout => Err(TIMED_OUT),
+            refusal = timeout => Err(refusal),
         };
         if progress.as_deref().is_some_and(Progress::is_too_large) { Err(TOO_LARGE) } else { result }
     }
@@ -79,6 +85,7 @@ impl Matched<'_> {
         let repeatable = request.method().is_idempotent() && request.body().is_end_stream();
         let mut failed = Vec::<Backend>::new();
         loop {
+            rewrite::adapt(&mut request, lease.transport()).map_err(|_| MALFORMED)?;
             let (head, body) = request.into_parts();
             let copy = repeatable.then(|| head.clone());
             let failure = match lease.send(self.client, Request::from_parts(head, body), repeatable).await {
@@ -91,23 +98,41 @@ impl Matched<'_> {
             debug!(host = self.host, backend = lease.address(), error = %failure.error, "a gateway request failed");
             failed.push(lease.backend());
             let copy = copy.map(|head| Request::from_parts(head, Upload::default()));
+            let refusal =
+                if failure.error.kind() == io::ErrorKind::InvalidData { NO_TLS } else { NO_RESPONSE };
             request = failure
                 .unsent
                 .map(|unsent| *unsent)
                 .or(copy)
                 .filter(|_| failed.len() < MAX_ATTEMPTS)
-                .ok_or(NO_RESPONSE)?;
+                .ok_or(refusal)?;
             lease = self.lease(recipient, |backends| backends.lease(&failed)).ok_or(NO_TASK)?;
         }
     }
 }
 
-async fn stalled(limit: Option<Duration>, progress: Option<&Progress>) {
-    let Some(limit) = limit else { return std::future::pending().await };
-    let mut left = limit;
-    while !left.is_zero() {
-        tokio::time::sleep(left).await;
-        let silence = progress.map_or(limit, |upload| Clock::system().monotonic().since(*lock(&upload.last)));
-        left = limit.saturating_sub(silence);
+/// Ends when nothing has advanced for `limit`, or the client has owed a part of its body for `upload_limit`.
+async fn stalled(
+    limit: Option<Duration>,
+    upload_limit: Option<Duration>,
+    progress: Option<&Progress>,
+) -> Refusal {
+    let Some(shortest) = limit.into_iter().chain(upload_limit).min() else {
+        return std::future::pending().await;
+    };
+    let mut wait = shortest;
+    loop {
+        tokio::time::sleep(wait).await;
+        let Some((phase, since)) = progress.map(Progress::get) else { return TIMED_OUT };
+        let silence = Clock::system().monotonic().since(since);
+        let upload_limit = upload_limit.filter(|_| phase == Phase::AwaitsClient);
+        wait = shortest;
+        for (limit, refusal) in [(limit, TIMED_OUT), (upload_limit, SLOW_UPLOAD)] {
+            match limit {
+                Some(limit) if silence >= limit => return refusal,
+                Some(limit) => wait = wait.min(limit - silence),
+                None => {}
+            }
+        }
     }
 }

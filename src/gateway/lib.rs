@@ -3,6 +3,7 @@
 //! It knows nothing of the control plane. Its owner supplies routes and certificates, and it serves the latest ones.
 
 mod access_log;
+mod backend_tls;
 mod balancer;
 mod body;
 mod certificates;
@@ -11,12 +12,14 @@ mod compress;
 mod config;
 mod exchange;
 mod forward;
+mod matcher;
 mod metrics;
 mod passwords;
 mod path;
 mod pool;
 mod proxy;
 mod proxy_protocol;
+mod raw_target;
 mod refusal;
 mod rewrite;
 mod rules;
@@ -35,12 +38,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard},
+    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, Weak},
     time::Duration,
 };
 
 use quorate_base::{Clock, TaskGroup, sync::lock};
 use quorate_proto::agent::GatewayTls;
+use socket2::{SockRef, Socket};
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -49,7 +53,7 @@ use self::{
     tasks::Tasks, workers::Workers,
 };
 pub use self::{
-    config::{Backend, Config, Limits, Namespace, Route},
+    config::{Backend, Config, Limits, Namespace, Route, Transport},
     metrics::RouteMetrics,
     shares::{Share, Shares},
 };
@@ -86,6 +90,7 @@ struct Shared {
     compressors: Shares<Namespace>,
     /// HTTP and HTTPS. Dropping one closes it.
     listeners: Mutex<[Option<DropGuard>; 2]>,
+    sockets: Mutex<BTreeMap<SocketAddr, Weak<tokio::net::TcpListener>>>,
     closed: CancellationToken,
     problems: Mutex<BTreeMap<SocketAddr, String>>,
 }
@@ -134,6 +139,7 @@ impl Gateway {
             table: RwLock::default(),
             certificates: Arc::default(),
             listeners: Mutex::default(),
+            sockets: Mutex::default(),
             closed: CancellationToken::new(),
             problems: Mutex::default(),
         });
@@ -184,9 +190,15 @@ impl Gateway {
     }
 
     /// Why a listener is not open, or the access log is not written. The gateway keeps trying.
-    pub fn problem(&self) -> Option<String> {
-        let of_listener = lock(&self.0.problems).values().next().cloned();
-        of_listener.or_else(|| self.0.access_log.as_ref()?.problem())
+    pub fn problems(&self) -> Vec<String> {
+        let of_log = self.0.access_log.as_ref().and_then(|log| log.problem());
+        lock(&self.0.problems).values().cloned().chain(of_log).collect()
+    }
+
+    /// Copies of the listening sockets, so that a successor can take over without refusing a connection.
+    pub fn sockets(&self) -> Vec<Socket> {
+        let open: Vec<_> = lock(&self.0.sockets).values().filter_map(Weak::upgrade).collect();
+        open.iter().filter_map(|listener| SockRef::from(&**listener).try_clone().ok()).collect()
     }
 
     /// The totals of the busiest routes.

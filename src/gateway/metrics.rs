@@ -26,7 +26,7 @@ pub struct RouteMetrics {
     pub job: String,
     /// The route's host.
     pub host: String,
-    /// The route's path.
+    /// The route's path, followed by what distinguishes it from other routes for that path.
     pub path: String,
     /// The responses with a status of 1xx to 5xx.
     pub responses: [u64; 5],
@@ -76,11 +76,12 @@ fn read(Entry { route, counters, .. }: &Entry) -> RouteMetrics {
         so_far += count.load(Relaxed);
         within_millis.push((millis, so_far));
     }
+    let path = if route.path.is_empty() { "/" } else { &route.path };
     RouteMetrics {
         namespace: route.namespace.to_string(),
         job: route.job.clone(),
         host: route.host.clone(),
-        path: if route.path.is_empty() { "/".to_owned() } else { route.path.clone() },
+        path: format!("{path}{}", route.selector().qualifier()),
         responses: counters.responses(),
         within_millis,
         total_micros: counters.micros.load(Relaxed),

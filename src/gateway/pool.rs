@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     io,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{
             AtomicU8, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
@@ -20,11 +20,13 @@ use hyper::{
 };
 use hyper_util::rt::TokioIo;
 use quorate_base::{Clock, Mono, sync::lock};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::{
-    Backend, Namespace, body::Upload, client::Client, socket::BackendStream, sticky, workers::WorkerId,
+    Backend, Namespace, Transport, backend_tls::Connector, body::Upload, client::Client,
+    socket::BackendStream, sticky, workers::WorkerId,
 };
 
 const MAX_IDLE: usize = 1024;
@@ -33,6 +35,13 @@ const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
 const SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
 /// Streams per HTTP/2 connection: the least that servers should allow.
 const MAX_STREAMS: usize = 100;
+const STREAM_WINDOW: u32 = 1 << 20;
+/// With room for all streams, so that clients that pause their downloads hold up no other.
+const CONNECTION_WINDOW: u32 = STREAM_WINDOW * MAX_STREAMS as u32;
+/// Of a response. hyper's two arrays of this length are still small enough for the allocator's thread cache.
+const MAX_HEADER_FIELDS: usize = 1000;
+/// Of an HTTP/2 response: as much as hyper allows in HTTP/1.
+const MAX_HEADER_BYTES: u32 = 400 << 10;
 /// For how many sweeps a backend is avoided after a failure to connect.
 const PENALTY: u8 = 5;
 
@@ -50,6 +59,9 @@ struct Exclusive {
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub(crate) backend: Backend,
+    transport: Transport,
+    /// Made on first use, since reading the system's roots must not hold up the table.
+    connector: OnceLock<io::Result<Connector>>,
     /// The backend's address, formatted once for the access log.
     address: String,
     /// The value of a sticky cookie that names it.
@@ -63,11 +75,22 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    pub(crate) fn new(backend: Backend, down: CancellationToken) -> Self {
+    pub(crate) fn new(backend: Backend, transport: Transport, down: CancellationToken) -> Self {
         let (idle, multiplexed) = Default::default();
         let cookie = sticky::value_for(backend);
         let address = backend.address.to_string();
-        Self { backend, address, cookie, down, requests: 0.into(), penalty: 0.into(), idle, multiplexed }
+        Self {
+            backend,
+            transport,
+            connector: OnceLock::new(),
+            address,
+            cookie,
+            down,
+            requests: 0.into(),
+            penalty: 0.into(),
+            idle,
+            multiplexed,
+        }
     }
 
     pub(crate) fn is_unreachable(&self) -> bool {
@@ -120,21 +143,49 @@ impl Pool {
         let share = shared.backend_connections.take(namespace, 1).ok_or(io::ErrorKind::QuotaExceeded)?;
         let address = self.backend.address;
         let stream = BackendStream::connect(address, &self.down, shared.config.limits.connect, share).await;
-        let stream = TokioIo::new(stream.inspect_err(|error| {
-            if self.penalty.swap(PENALTY, Relaxed) == 0 {
-                warn!(%address, %error, "the gateway cannot connect to a task");
-            }
-        })?);
-        let tasks = shared.tasks.child();
+        let stream = stream.inspect_err(|error| self.penalize(error))?;
+        let Some(trust) = &self.transport.tls else { return self.start(client, stream, version).await };
+        let encrypted = match self.connector.get_or_init(|| Connector::new(trust)) {
+            Ok(connector) => connector.connect(stream, version).await,
+            Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
+        };
+        self.start(client, encrypted.inspect_err(|error| self.penalize(error))?, version).await
+    }
+
+    fn penalize(&self, error: &io::Error) {
+        if self.penalty.swap(PENALTY, Relaxed) == 0 {
+            warn!(address = %self.address, %error, "the gateway cannot connect to a task");
+        }
+    }
+
+    async fn start(
+        &self,
+        client: &Client,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        version: Version,
+    ) -> io::Result<Connection> {
+        let stream = TokioIo::new(stream);
+        let tasks = client.shared.tasks.child();
         if version == Version::HTTP_2 {
-            let (sender, connection) =
-                http2::handshake(tasks.clone(), stream).await.map_err(io::Error::other)?;
+            let (sender, connection) = http2::Builder::new(tasks.clone())
+                .initial_stream_window_size(STREAM_WINDOW)
+                .initial_connection_window_size(CONNECTION_WINDOW)
+                .max_header_list_size(MAX_HEADER_BYTES)
+                .handshake(stream)
+                .await
+                .map_err(io::Error::other)?;
             tasks.spawn(connection);
             let sender = Arc::new(sender);
             lock(&self.multiplexed).push(sender.clone());
             return Ok(Connection::Http2(sender));
         }
-        let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
+        let (sender, connection) = http1::Builder::new()
+            .max_headers(MAX_HEADER_FIELDS)
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .handshake(stream)
+            .await
+            .map_err(io::Error::other)?;
         tasks.spawn(connection.with_upgrades());
         Ok(Connection::Http1(Exclusive { sender, worker: client.worker.id }))
     }
@@ -173,6 +224,10 @@ impl Lease {
 
     pub(crate) fn backend(&self) -> Backend {
         self.pool.backend
+    }
+
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.pool.transport
     }
 
     pub(crate) fn address(&self) -> &str {

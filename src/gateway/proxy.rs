@@ -6,20 +6,21 @@ use bytes::Bytes;
 use hyper::{
     Method, Request, Response, StatusCode, Uri, Version,
     body::Incoming,
-    header::{LOCATION, SET_COOKIE},
+    header::{CONNECTION, HeaderValue, LOCATION, SET_COOKIE},
     upgrade::{self, OnUpgrade},
 };
 use hyper_util::rt::TokioIo;
 
 use crate::{
     Shared,
-    body::{Download, Source, Upload},
+    body::{Download, Phase, Source, Upload},
     client::{Active, Client},
     exchange::Exchange,
     forward::{Matched, Recipient},
     path,
     refusal::{
-        AMBIGUOUS_PATH, BAD_HOST, BAD_PATH, MALFORMED, NO_RESPONSE, NO_ROUTE, NO_TASK, Refusal, local,
+        AMBIGUOUS_PATH, BAD_HOST, BAD_PATH, MALFORMED, NO_RESPONSE, NO_ROUTE, NO_TASK, Refusal, TOO_LONG,
+        local,
     },
     rewrite,
     rules::Visit,
@@ -91,6 +92,9 @@ async fn route(
     let entry = {
         let table = shared.table();
         let entry = table.find(&host, path).ok_or(NO_ROUTE)?;
+        if !entry.matcher.can_decide(&host, path) {
+            return Err(TOO_LONG);
+        }
         if table.is_ambiguous(&host, path, entry) {
             return Err(AMBIGUOUS_PATH);
         }
@@ -136,6 +140,7 @@ async fn forward(
     asked: Asked,
 ) -> Result<Response<Source>, Refusal> {
     let route = &matched.entry.route;
+    let expects_continue = hop.expects_continue;
     hop.prepare(&mut request, route).map_err(|_| MALFORMED)?;
     // With a partial match, the removed prefix may have hidden the start of a `..` segment.
     if route.strip_prefix && !path::is_routable(request.uri().path()) {
@@ -144,7 +149,7 @@ async fn forward(
     let cookie = route.sticky.as_ref().and_then(|settings| sticky::sent(settings, request.headers()));
     let lease = matched.lease(Recipient::Job, |backends| backends.lease_preferring(cookie.as_deref()));
     // A gRPC stream may stay silent, and has the caller's deadline.
-    let limit = route.timeout.or((!asked.is_grpc).then_some(matched.client.shared.config.limits.response));
+    let limit = route.timeout.or(matched.client.shared.config.limits.response.filter(|_| !asked.is_grpc));
     let (mut response, lease) = matched.send(Recipient::Job, lease.ok_or(NO_TASK)?, request, limit).await?;
     exchange.forwarded(&lease);
     *response.version_mut() = Version::HTTP_11;
@@ -152,6 +157,10 @@ async fn forward(
         rewrite::remove_hop_headers(response.headers_mut(), |_| false);
     } else if !asked.is_upgrade {
         return Err(NO_RESPONSE);
+    }
+    // The client may or may not send the body now, so its next request could not be told from it.
+    if expects_continue && !asked.is_upgrade && exchange.upload_phase() == Phase::Unread {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     let outdated = route.sticky.as_ref().filter(|_| cookie.as_deref() != Some(lease.cookie()));
     if let Some(header) = outdated.and_then(|settings| sticky::header(settings, lease.cookie())) {

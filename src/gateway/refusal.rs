@@ -26,6 +26,14 @@ pub(crate) const MALFORMED: Refusal = Refusal(StatusCode::BAD_REQUEST, "the requ
 pub(crate) const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "no route matches this host and path");
 pub(crate) const NO_RESPONSE: Refusal =
     Refusal(StatusCode::BAD_GATEWAY, "the service sent no valid response");
+pub(crate) const NO_TLS: Refusal = Refusal(
+    StatusCode::BAD_GATEWAY,
+    "TLS with the service failed: check the route's protocol and backendTls",
+);
+pub(crate) const SLOW_UPLOAD: Refusal =
+    Refusal(StatusCode::REQUEST_TIMEOUT, "the request's body did not arrive in time");
+pub(crate) const TOO_LONG: Refusal =
+    Refusal(StatusCode::URI_TOO_LONG, "the URL is too long for the route's rules");
 pub(crate) const NO_TASK: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the service has no ready task");
 pub(crate) const TIMED_OUT: Refusal =
     Refusal(StatusCode::GATEWAY_TIMEOUT, "the service did not respond in time");

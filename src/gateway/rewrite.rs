@@ -6,19 +6,20 @@ use std::{
 };
 
 use hyper::{
-    HeaderMap, Request, Uri, Version,
+    HeaderMap, Request, StatusCode, Uri, Version,
     body::Body as _,
     header::{
-        CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue, TE,
-        TRANSFER_ENCODING, UPGRADE, VIA,
+        CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, HOST, HeaderName, HeaderValue, TE,
+        TRANSFER_ENCODING, UPGRADE,
     },
     http,
 };
 
-use crate::{Route, body::Upload, client::Client, path};
+use crate::{Route, Transport, body::Upload, client::Client, path};
 
 pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) static FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(crate) static FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 pub(crate) static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(crate) static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
@@ -129,14 +130,16 @@ fn describes_client(name: &str) -> bool {
     name.starts_with("x-forwarded-") || name == "x-real-ip" || name == "forwarded"
 }
 
-/// How a request travels to its backend.
+/// What a client asked of its connection, and the gateway asks of the backend's.
 pub(crate) struct Hop {
     upgrade: Option<HeaderValue>,
-    http2: bool,
     trailers: bool,
+    pub(crate) expects_continue: bool,
 }
 
 /// Removes from a client's request what must not be passed on, and describes the client.
+///
+/// It adds no `Via`, since nginx and IIS do not compress the response to a request that has one.
 pub(crate) fn sanitize(
     request: &mut Request<Upload>,
     client: &Client,
@@ -144,48 +147,32 @@ pub(crate) fn sanitize(
     authority: &HeaderValue,
 ) -> Result<Hop, http::Error> {
     let upgrade = is_upgrade(request).then(|| request.headers().get(UPGRADE).cloned()).flatten();
-    let http2 = upgrade.is_none() && (route.h2c || is_grpc(request));
-    let via = via(request.version());
+    let http2 = upgrade.is_none() && (route.transport.http2 || is_grpc(request));
+    let may_wait = request.version() == Version::HTTP_11 && !request.body().is_end_stream();
     let headers = request.headers_mut();
     let trailers = http2 && has_token(headers, &TE, "trailers");
+    let expects_continue = may_wait && has_token(headers, &EXPECT, "100-continue");
     remove_hop_headers(headers, |name| name == "expect" || (!client.trusted && describes_client(name)));
     describe_client(headers, client, authority)?;
-    if headers.append(VIA, via) {
-        join(headers, &VIA, b", ")?;
-    }
     headers.insert(HOST, authority.clone());
-    Ok(Hop { upgrade, http2, trailers })
+    Ok(Hop { upgrade, trailers, expects_continue })
 }
 
 impl Hop {
-    /// Turns a sanitized request into the backend's.
+    /// Turns a sanitized request into the job's.
     pub(crate) fn prepare(self, request: &mut Request<Upload>, route: &Route) -> Result<(), http::Error> {
-        let Self { upgrade, http2, trailers } = self;
-        let has_body = !request.body().is_end_stream();
-        let from_http2 = request.version() == Version::HTTP_2;
+        let Self { upgrade, trailers, expects_continue } = self;
         // A rule may have changed the path.
-        let strips = route.strip_prefix && request.uri().path().starts_with(&route.path);
-        let prefix = if strips { route.path.as_str() } else { "" };
-        let authority = if http2 { request.headers_mut().remove(HOST) } else { None };
-        if http2 || !prefix.is_empty() || request.uri().authority().is_some() {
-            *request.uri_mut() = target(request.uri(), prefix, authority.as_ref())?;
+        if route.strip_prefix && !route.path.is_empty() && request.uri().path().starts_with(&route.path) {
+            *request.uri_mut() = target(request.uri(), &route.path).build()?;
+            request.headers_mut().insert(&FORWARDED_PREFIX, route.path.as_str().try_into()?);
         }
-        *request.version_mut() = if http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+        if expects_continue {
+            let_backend_continue(request);
+        }
         let headers = request.headers_mut();
-        if !prefix.is_empty() {
-            headers.insert(&FORWARDED_PREFIX, prefix.try_into()?);
-        }
         if trailers {
             headers.insert(TE, HeaderValue::from_static("trailers"));
-        }
-        if http2 {
-            return Ok(());
-        }
-        if from_http2 {
-            join(headers, &COOKIE, b"; ")?;
-        }
-        if has_body && !headers.contains_key(CONTENT_LENGTH) {
-            headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
         if let Some(protocol) = upgrade {
             headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -195,23 +182,61 @@ impl Hop {
     }
 }
 
-/// The gateway's entry in `Via`, which names the protocol that the request arrived with (RFC 9110, section 7.6.3).
-fn via(received: Version) -> HeaderValue {
-    HeaderValue::from_static(match received {
-        Version::HTTP_10 => "1.0 quorate",
-        Version::HTTP_2 => "2.0 quorate",
-        _ => "1.1 quorate",
-    })
+/// Asks the client for the body only once the backend does, so that a refused upload is never sent.
+fn let_backend_continue(request: &mut Request<Upload>) {
+    let Some(release) = request.body_mut().hold() else { return };
+    request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
+    hyper::ext::on_informational(request, move |response| {
+        if response.status() == StatusCode::CONTINUE {
+            release.cancel();
+        }
+    });
 }
 
-/// The path without `prefix`, and the query. HTTP/2 also needs the authority.
-fn target(uri: &Uri, prefix: &str, authority: Option<&HeaderValue>) -> Result<Uri, http::Error> {
-    let rest = uri.path_and_query().and_then(|all| all.as_str().strip_prefix(prefix)).unwrap_or_default();
-    let builder = Uri::builder().path_and_query(["/", rest.strip_prefix('/').unwrap_or(rest)].concat());
-    match authority {
-        Some(authority) => builder.scheme("http").authority(authority.as_bytes()).build(),
-        None => builder.build(),
+/// Puts a request in the protocol of a backend. A retry may go to one with another protocol.
+pub(crate) fn adapt(request: &mut Request<Upload>, transport: &Transport) -> Result<(), http::Error> {
+    if is_grpc(request) || (transport.http2 && !request.headers().contains_key(UPGRADE)) {
+        to_http2(request, if transport.tls.is_some() { "https" } else { "http" })
+    } else {
+        to_http1(request)
     }
+}
+
+fn to_http2(request: &mut Request<Upload>, scheme: &str) -> Result<(), http::Error> {
+    let host = request.headers_mut().remove(HOST);
+    let authority = host.as_ref().map(HeaderValue::as_bytes).or(named_authority(request)).unwrap_or_default();
+    let uri = target(request.uri(), "").scheme(scheme).authority(authority).build()?;
+    *request.uri_mut() = uri;
+    *request.version_mut() = Version::HTTP_2;
+    // hyper does not report the informational responses of HTTP/2.
+    if request.headers_mut().remove(EXPECT).is_some() {
+        request.body_mut().release();
+    }
+    Ok(())
+}
+
+fn to_http1(request: &mut Request<Upload>) -> Result<(), http::Error> {
+    if let Some(authority) = request.uri().authority() {
+        if !request.headers().contains_key(HOST) {
+            let host = HeaderValue::from_str(authority.as_str())?;
+            request.headers_mut().insert(HOST, host);
+        }
+        *request.uri_mut() = target(request.uri(), "").build()?;
+    }
+    if request.version() == Version::HTTP_2 {
+        join(request.headers_mut(), &COOKIE, b"; ")?;
+    }
+    *request.version_mut() = Version::HTTP_11;
+    if !request.body().is_end_stream() && !request.headers().contains_key(CONTENT_LENGTH) {
+        request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    Ok(())
+}
+
+/// The path without `prefix`, and the query.
+fn target(uri: &Uri, prefix: &str) -> http::uri::Builder {
+    let rest = uri.path_and_query().and_then(|all| all.as_str().strip_prefix(prefix)).unwrap_or_default();
+    Uri::builder().path_and_query(["/", rest.strip_prefix('/').unwrap_or(rest)].concat())
 }
 
 /// The address of the user: the last hop that is not a trusted proxy. Earlier ones are only that hop's claims, so they may
@@ -255,7 +280,25 @@ fn describe_client(
     } else {
         "http"
     }));
+    let default_port = if is_https(client, headers) { "443" } else { "80" };
+    let port = named_port(client, authority).unwrap_or_else(|| HeaderValue::from_static(default_port));
+    headers.entry(&FORWARDED_PORT).or_insert(port);
     Ok(())
+}
+
+/// The port in the user's URL, which a balancer or NAT may have mapped to another.
+fn named_port(client: &Client, authority: &HeaderValue) -> Option<HeaderValue> {
+    let bytes = authority.as_bytes();
+    let (host, port) = bytes.split_at(bytes.iter().rposition(|byte| !byte.is_ascii_digit())? + 1);
+    if port.is_empty() || !host.ends_with(b":") {
+        return None;
+    }
+    if let Some(known) = client.named_port.get().filter(|known| known.as_bytes() == port) {
+        return Some(known.clone());
+    }
+    let port = HeaderValue::from_bytes(port).ok()?;
+    let _another_was_first = client.named_port.set(port.clone());
+    Some(port)
 }
 
 /// Combines the values of a repeated header.

@@ -24,7 +24,9 @@ use tracing::{debug, info, warn};
 use crate::{
     Shared,
     client::Client,
-    proxy, proxy_protocol, socket,
+    proxy, proxy_protocol,
+    raw_target::Escaping,
+    socket,
     stall::Streams,
     tasks::Tasks,
     workers::{Worker, Workers},
@@ -36,7 +38,6 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(20);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a closing gateway waits for a connection's first request. Clients repeat only later requests.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(2);
-const MAX_HEADER_BYTES: u32 = 64 << 10;
 
 /// Serves an address until `closed` is cancelled. The first attempt to bind it precedes the return.
 pub(crate) fn listen(shared: &Arc<Shared>, address: SocketAddr, tls: bool, closed: CancellationToken) {
@@ -59,7 +60,7 @@ pub(crate) fn listen(shared: &Arc<Shared>, address: SocketAddr, tls: bool, close
 }
 
 struct Listener {
-    socket: TcpListener,
+    socket: Arc<TcpListener>,
     tls: Option<TlsAcceptor>,
 }
 
@@ -90,6 +91,8 @@ impl Listener {
         };
         let config = tls.then(|| quorate_pki::site::server_config(shared.certificates.clone()));
         let tls = config.transpose().map_err(io::Error::other)?.map(|config| Arc::new(config).into());
+        let socket = Arc::new(socket);
+        lock(&shared.sockets).insert(address, Arc::downgrade(&socket));
         Ok(Self { socket, tls })
     }
 
@@ -171,17 +174,22 @@ async fn serve(
     closed: CancellationToken,
 ) -> io::Result<()> {
     let mut stream = TcpStream::from_std(stream)?;
-    socket::tune(&stream)?;
     let client = caller.identify(&mut stream).await?;
+    let limits = &client.shared.config.limits;
+    socket::tune(&stream, limits.stall)?;
     let stream = match tls {
         Some(tls) => Either::Left(Box::new(
             tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.accept(stream))).await??,
         )),
         None => Either::Right(stream),
     };
-    let mut builder = Builder::new(Streams { tasks, limit: client.shared.config.limits.stall });
-    builder.http1().max_buf_size(MAX_HEADER_BYTES as usize);
-    builder.http2().max_header_list_size(MAX_HEADER_BYTES);
+    let stream = Escaping::new(stream, client.clone());
+    let mut builder = Builder::new(Streams { tasks, limit: limits.stall });
+    builder.http1().max_buf_size(limits.header_bytes as usize);
+    builder.http2().max_header_list_size(limits.header_bytes);
+    if let Some(fields) = limits.header_fields {
+        builder.http1().max_headers(fields);
+    }
     let requester = client.clone();
     let service = service_fn(move |request| {
         proxy::respond(requester.begin_request(), request).map(Ok::<_, Infallible>)

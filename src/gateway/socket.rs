@@ -18,13 +18,15 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use crate::{Namespace, Share};
 
 const KEEPALIVE: Duration = Duration::from_secs(20);
+const BACKEND_STALL: Duration = Duration::from_secs(60);
 
-/// Makes the kernel end a connection whose peer has vanished, or has accepted no data for a minute.
-pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
+/// Makes the kernel end a connection whose peer has vanished, or has accepted no data for `stall`.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+pub(crate) fn tune(stream: &TcpStream, stall: Duration) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(KEEPALIVE * 3))?;
+    socket.set_tcp_user_timeout(Some(stall))?;
     stream.set_nodelay(true)
 }
 
@@ -48,7 +50,7 @@ impl BackendStream {
     ) -> io::Result<Self> {
         let attempt = tokio::time::timeout(limit, TcpStream::connect(address));
         let stream = down.run_until_cancelled(attempt).await.ok_or_else(node_down)???;
-        tune(&stream)?;
+        tune(&stream, BACKEND_STALL)?;
         // With a token of its own, it shares no lock with the node's other connections.
         Ok(Self { stream, down: Box::pin(down.child_token().cancelled_owned()), _share: share })
     }

@@ -1,9 +1,12 @@
 //! A gateway on loopback, between raw TCP clients and backends that each test plays itself.
 
 mod authentication;
+mod backend_tls;
 mod failures;
+mod leniency;
 mod limits;
 mod observation;
+mod patterns;
 mod protocols;
 mod routing;
 mod rules;

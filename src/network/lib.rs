@@ -7,6 +7,7 @@ mod budget;
 pub mod daemon;
 mod dns;
 pub mod doctor;
+mod gateway_limits;
 pub mod host;
 mod listeners;
 mod map;
@@ -24,6 +25,7 @@ pub mod test_util;
 #[cfg(test)]
 mod tests;
 
+pub use gateway_limits::GatewayLimits;
 pub use map::Map;
 pub use plane::DataPlane;
 pub use state::{Config, Desired, Fault, Faults, Node, Status, parse_range};

@@ -56,6 +56,11 @@ impl Listeners {
         Ok(Self(Arc::new(Mutex::new(sockets))))
     }
 
+    /// Adds the sockets of a part of this daemon that is being replaced.
+    pub(crate) fn offer(&self, sockets: Vec<Socket>) {
+        lock(&self.0).extend(sockets.into_iter().filter_map(|socket| Some((Endpoint::of(&socket)?, socket))));
+    }
+
     pub(crate) fn inherited_tcp(&self, address: SocketAddr) -> Option<std::net::TcpListener> {
         lock(&self.0).remove(&Endpoint::Tcp(address)).map(Into::into)
     }

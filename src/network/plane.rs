@@ -152,9 +152,10 @@ impl DataPlane {
             next.problem = Box::pin(overlay.apply(desired, ports, audit, &mut next)).await.err();
         }
         self.sockets.close_unclaimed();
-        next.warnings.extend(self.routes.gateway().and_then(quorate_gateway::Gateway::problem));
-        self.needs_retry = next.problem.is_some() || !next.warnings.is_empty();
-        next.warnings.splice(..0, lasting);
+        let of_gateway = self.routes.gateway().map(quorate_gateway::Gateway::problems).unwrap_or_default();
+        self.needs_retry = next.problem.is_some() || !next.warnings.is_empty() || !of_gateway.is_empty();
+        // The cluster keeps only the first few, and tells from them whether the gateway works.
+        next.warnings.splice(..0, of_gateway.into_iter().chain(lasting));
         let gateway = self.routes.gateway().filter(|_| audit);
         let metrics = gateway.map(quorate_gateway::Gateway::metrics);
         self.status.send_if_modified(|status| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use quorate_base::TaskGroup;
-use quorate_gateway::{Backend, Config, Drained, Gateway, Limits, Route};
+use quorate_gateway::{Backend, Config, Drained, Gateway, Route, Transport};
 use quorate_proto::agent::{MapEndpoint, MapService};
 use quorate_proto::route::AuthTarget;
 
@@ -45,6 +45,7 @@ impl Routes {
         let map = &desired.map;
         let wanted = config(desired, self.wildcard, self.max_connections);
         if let Some((_, old)) = self.running.take_if(|(settings, _)| *settings != wanted) {
+            self.sockets.offer(old.sockets());
             socket::spawn(tasks, "gateway-shutdown", async move { old.shutdown().await });
         }
         let is_new = self.running.is_none();
@@ -167,14 +168,13 @@ fn config(desired: &Desired, wildcard: IpAddr, max_connections: usize) -> Config
     let ranges = |texts: &[String]| texts.iter().filter_map(|range| crate::parse_range(range).ok()).collect();
     let cluster = desired.map.settings();
     let own = &desired.node.config;
-    let connections = u32::try_from(max_connections).unwrap_or(u32::MAX);
     Config {
         http: address(cluster.http_port),
         https: address(cluster.https_port),
         trusted_proxies: ranges(&own.trusted_proxies),
         proxy_protocol: ranges(&own.proxy_protocol),
         access_log: own.access_log.clone(),
-        limits: Limits { connections, requests: max_connections, ..Limits::default() },
+        limits: own.gateway_limits.resolve(max_connections),
     }
 }
 
@@ -189,7 +189,11 @@ fn routes(map: &Map, id: u32, host: &str) -> Vec<Route> {
         path: route.path.clone(),
         partial_match: route.partial_match,
         strip_prefix: route.strip_prefix,
-        h2c: route.h2c,
+        exact_path: route.exact_path,
+        host_pattern: route.host_pattern.clone(),
+        path_pattern: route.path_pattern.clone(),
+        transport: Transport::new(route.h2c, route.backend_tls.as_ref()),
+        other_transports: BTreeMap::new(),
         tls: route.has_tls(),
         allow_http: !route.redirect,
         backends: backends(map, id, |task, node| task.route_target(route, node)),

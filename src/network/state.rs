@@ -10,7 +10,7 @@ use quorate_proto::agent::GatewayTls;
 use quorate_proto::common::NetworkSettings;
 use serde::{Deserialize, Serialize};
 
-use crate::Map;
+use crate::{GatewayLimits, Map};
 
 /// A node's own settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,9 @@ pub struct Config {
     /// Address ranges whose connections to the gateway begin with a PROXY protocol header.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proxy_protocol: Vec<String>,
+    /// The gateway's timeouts and limits.
+    #[serde(skip_serializing_if = "GatewayLimits::is_default")]
+    pub gateway_limits: GatewayLimits,
     /// The gateway's access log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_log: Option<PathBuf>,

@@ -2,10 +2,12 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quorate_agent::config::{NetworkConfig, ShimCommand};
 use quorate_daemon_shared::addresses::{data_address, interface, ip_address};
 use quorate_jobfile::document::fields;
+use quorate_network::GatewayLimits;
 use quorate_wire::agent::MapScope;
 
 use super::layers::{Layers, list};
@@ -26,6 +28,7 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
         proxy_protocol: layers
             .get("network.proxy_protocol", |node| list(node)?.into_iter().map(range).collect())
             .unwrap_or_default(),
+        gateway_limits: gateway_limits(layers),
         access_log: layers.get("network.access_log", |node| log_file(fields::text(node)?)),
         control: Vec::from_iter(admin),
     };
@@ -39,6 +42,32 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
         daemon: Some(shim),
         node,
     }
+}
+
+fn gateway_limits(layers: &mut Layers) -> GatewayLimits {
+    let mut duration = |key: &str| layers.get(key, |node| timeout(fields::duration(node)?));
+    GatewayLimits {
+        response_timeout: duration("network.response_timeout"),
+        upload_pause: duration("network.upload_pause"),
+        download_pause: duration("network.download_pause"),
+        idle_timeout: duration("network.idle_timeout"),
+        max_header_size: layers.get("network.max_header_size", |node| header_size(fields::memory(node)?)),
+        max_header_fields: layers.get("network.max_header_fields", |node| fields::whole(node, 20, 10_000)),
+    }
+}
+
+fn timeout(duration: Duration) -> Result<Duration, String> {
+    let allowed = Duration::from_secs(1)..=Duration::from_secs(168 * 3600);
+    if allowed.contains(&duration) {
+        Ok(duration)
+    } else {
+        Err("expected a duration from 1s to 168h".to_owned())
+    }
+}
+
+fn header_size(bytes: u64) -> Result<u32, String> {
+    let size = u32::try_from(bytes).ok().filter(|size| (8 * 1024..=1024 * 1024).contains(size));
+    size.ok_or_else(|| "expected a size from 8KiB to 1MiB".to_owned())
 }
 
 /// The network daemon has another working directory.

@@ -139,6 +139,12 @@ fn every_agent_key_works_from_the_environment() {
         network.full_map = true
         network.trusted_proxies = ["10.0.0.0/24", "10.1.0.1"]
         network.proxy_protocol = ["10.0.1.0/24"]
+        network.response_timeout = "1m"
+        network.upload_pause = "1m"
+        network.download_pause = "1m"
+        network.idle_timeout = "3m"
+        network.max_header_size = "1MiB"
+        network.max_header_fields = 500
         network.access_log = "/var/log/access.log"
         orphan_grace = "5s"
         pressure.disk_used_percent = 80

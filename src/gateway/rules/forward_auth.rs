@@ -15,10 +15,11 @@ use quorate_proto::{
 };
 use regex_lite::Regex;
 
-use super::{Stop, Visit, headers, location::pattern};
+use super::{Stop, Visit, headers};
 use crate::{
     body::{Source, Upload},
     forward::Recipient,
+    matcher::pattern,
     refusal::{MALFORMED, Refusal, TIMED_OUT},
     rewrite::{self, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, REAL_IP},
 };

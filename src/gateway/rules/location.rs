@@ -7,29 +7,22 @@ use hyper::{
     Method, Request, StatusCode,
     header::{HeaderName, HeaderValue, LOCATION},
 };
-use quorate_proto::{common, route::MAX_PATTERN_BYTES};
-use regex_lite::{Regex, RegexBuilder};
+use quorate_proto::common;
+use regex_lite::Regex;
 
 use super::{Stop, Visit};
 use crate::{
     body::Upload,
+    matcher::{MAX_SUBJECT_BYTES, pattern},
     path,
-    refusal::{BAD_PATH, MALFORMED, Refusal, local},
+    refusal::{BAD_PATH, MALFORMED, Refusal, TOO_LONG, local},
     rewrite::{FORWARDED_PREFIX, set_path},
 };
 
-/// These two bound the time that a request spends in a regular expression.
-const MAX_SUBJECT_BYTES: usize = 8 << 10;
+/// With [`MAX_SUBJECT_BYTES`], it bounds the time that a request spends in a regular expression.
 const MAX_REPLACEMENTS: usize = 8;
-const TOO_LONG: Refusal = Refusal(StatusCode::URI_TOO_LONG, "the URL is too long for the route's rules");
 
 static REPLACED_PATH: HeaderName = HeaderName::from_static("x-replaced-path");
-
-pub(super) fn pattern(text: &str) -> RegexBuilder {
-    let mut builder = RegexBuilder::new(text);
-    builder.size_limit(MAX_PATTERN_BYTES);
-    builder
-}
 
 /// Replaces what a pattern matches, or without one the whole text.
 pub(super) struct Replacement {

@@ -67,7 +67,7 @@ async fn a_silent_backend_times_out_and_a_silent_client_frees_its_permit() {
     let task = Task::on(1).await;
     // The second request must reach its backend within both limits, also on a busy machine.
     let idle = Duration::from_secs(2);
-    let limits = Limits { connections: 1, idle, response: idle * 3, ..Limits::default() };
+    let limits = Limits { connections: 1, idle, response: Some(idle * 3), ..Limits::default() };
     let gateway = start(Config { limits, ..Config::default() }, vec![route(&[&task])]);
     let mut silent = send(&gateway, "GET / HT").await;
     let mut client = send(&gateway, POST).await;

@@ -73,7 +73,7 @@ async fn an_access_log_that_cannot_be_written_is_reported_and_stops_no_request()
         Config { access_log: Some(directory.path().join("missing/access.log")), ..Config::default() };
     let gateway = start(config, vec![route(&[])]);
     assert_eq!(status_of(&gateway, GET).await, 503);
-    assert!(eventually(|| gateway.problem()).await.contains("cannot write"));
+    assert!(eventually(|| gateway.problems().pop()).await.contains("cannot write"));
 }
 
 #[tokio::test]

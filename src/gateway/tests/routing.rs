@@ -49,9 +49,9 @@ async fn requests_are_rewritten_and_share_a_backend_connection() {
             "GET /?q=1 HTTP/1.1",
             "accept: */*",
             "host: A.test:80",
-            "via: 1.1 quorate",
             "x-forwarded-for: 127.0.0.1",
             "x-forwarded-host: A.test:80",
+            "x-forwarded-port: 80",
             "x-forwarded-prefix: /api",
             "x-forwarded-proto: http",
             "x-real-ip: 127.0.0.1",
@@ -75,9 +75,10 @@ async fn a_trusted_proxy_names_the_client_and_the_scheme() {
     assert_eq!(
         lines(&task.accept().await.1)[2..],
         [
-            "via: 1.0 cdn, 1.1 quorate",
+            "via: 1.0 cdn",
             "x-forwarded-for: 192.0.2.1, 192.0.2.2, 127.0.0.1",
             "x-forwarded-host: a.test",
+            "x-forwarded-port: 443",
             "x-forwarded-proto: https",
             "x-real-ip: 192.0.2.2",
         ]
@@ -112,10 +113,10 @@ async fn a_port_is_held_only_while_a_route_needs_it() {
     let https = gateway.0.config.https.unwrap();
     let other = TcpListener::bind(http).await.unwrap();
     gateway.set_routes(vec![route(&[])], &BTreeSet::new());
-    assert!(gateway.problem().unwrap().contains(&http.to_string()));
+    assert!(gateway.problems()[0].contains(&http.to_string()));
     drop(other);
     soon(async {
-        while gateway.problem().is_some() {
+        while !gateway.problems().is_empty() {
             tokio::time::sleep(DRAIN_POLL).await;
         }
     })
@@ -142,4 +143,19 @@ async fn a_path_is_matched_and_forwarded_in_one_form() {
     }
     let _client = get("//%61/./b%2fc;d?e=//%61/./").await;
     assert_eq!(lines(&task.accept().await.1)[0], "GET /a/b%2fc;d?e=//%61/./ HTTP/1.1");
+}
+
+#[tokio::test]
+async fn a_successor_serves_what_arrived_after_the_shutdown() {
+    let old = start(Config::default(), vec![route(&[])]);
+    let sockets = Mutex::new(old.sockets());
+    soon(old.shutdown()).await;
+    while !old.sockets().is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let mut client = send(&old, GET).await;
+    let inherited: Inherited = Box::new(move |_| lock(&sockets).pop().map(Into::into));
+    let new = Gateway::start(old.0.config.clone(), inherited, &old.0.tasks.0);
+    new.set_routes(vec![route(&[])], &BTreeSet::new());
+    assert_eq!(status(&mut client).await, 503);
 }

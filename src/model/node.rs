@@ -337,6 +337,12 @@ impl Node {
         self.is_healthy() && is_spared_by_drain
     }
 
+    /// Whether it is drained or shutting down.
+    #[must_use]
+    pub fn is_leaving(&self) -> bool {
+        self.drain.is_some() || self.facts.conditions.contains_key(&NodeCondition::ShuttingDown)
+    }
+
     /// Whether a drain has reached the tasks of global jobs.
     #[must_use]
     pub fn evicts_global_tasks(&self) -> bool {

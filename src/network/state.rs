@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_gateway::RouteMetrics;
 use quorate_proto::agent::GatewayTls;
-use quorate_proto::common::NetworkSettings;
+use quorate_proto::common::{FloatingReport, NetworkSettings};
 use serde::{Deserialize, Serialize};
 
 use crate::{GatewayLimits, Map};
@@ -171,6 +171,8 @@ pub struct Status {
     pub tunnel_faults: Faults,
     /// The gateway's totals, some seconds ago.
     pub routes: Vec<RouteMetrics>,
+    /// The node's part in each floating address.
+    pub floating: Vec<FloatingReport>,
 }
 
 impl Status {

@@ -67,7 +67,8 @@ fn advance_drain(view: &State, node: &Node, now: Timestamp, outcome: &mut Outcom
     if view.advanced_drain(node, now).is_some() {
         outcome.commands.push(Kind::DrainProgress(pb::NodeDrainProgress { node: node.id.0 }).into());
     }
-    if let Some(deadline) = drain.deadline.filter(|deadline| *deadline > now) {
+    let deadlines = drain.deadline.into_iter().chain(view.address_handover_deadline(node));
+    for deadline in deadlines.filter(|deadline| *deadline > now) {
         outcome.wake(deadline);
     }
 }

@@ -5,6 +5,7 @@ mod attachment;
 mod attachment_table;
 mod authenticator;
 mod claims;
+pub mod floating;
 mod gateways;
 pub(crate) mod handover;
 mod networks;
@@ -47,6 +48,7 @@ pub(crate) const KINDS: &[Kind] = &[
     Kind::of::<NetworkAttachment>(),
     Kind::of::<NetworkClaim>(),
     Kind::of::<NetworkCursor>(),
+    Kind::of::<floating::FloatingAddress>(),
 ];
 
 const NETWORKING_OFF: &str =
@@ -69,6 +71,8 @@ pub(crate) fn since(operation: &NetworkOperation) -> ClusterVersion {
     let uses_safeguards = match &operation.action {
         Some(Action::Configure(change)) => change.uses_safeguards(),
         Some(Action::Announce(peer)) if !peer.tunnel_faults.is_empty() => return ClusterVersion::V4,
+        Some(Action::Announce(peer)) if !peer.floating.is_empty() => return ClusterVersion::V4,
+        Some(Action::AddAddress(_) | Action::RemoveAddress(_)) => return ClusterVersion::V4,
         Some(Action::Announce(peer)) => !peer.warnings.is_empty() || !peer.control_addresses.is_empty(),
         _ => false,
     };
@@ -81,6 +85,8 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &NetworkOperation) -> R
         Some(Action::Create(network)) => networks::create(tx, network),
         Some(Action::Delete(name)) => networks::delete(tx, name),
         Some(Action::Announce(peer)) => announcement::apply(tx, peer),
+        Some(Action::AddAddress(floating)) => floating::add(tx, floating),
+        Some(Action::RemoveAddress(address)) => floating::remove(tx, address),
         None => Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
 }
@@ -92,6 +98,8 @@ pub(crate) fn summary(operation: &NetworkOperation) -> String {
         Some(Action::Create(network)) => format!("create network {}", network.key()),
         Some(Action::Delete(id)) => format!("delete network {}/{}", id.namespace, id.name),
         Some(Action::Announce(peer)) => format!("record the data address of node #{}", peer.node),
+        Some(Action::AddAddress(floating)) => format!("add floating address {}", floating.address),
+        Some(Action::RemoveAddress(address)) => format!("remove floating address {address}"),
         None => String::new(),
     }
 }

@@ -185,6 +185,7 @@ impl Feed {
                 warnings: status.warnings,
                 control_addresses: status.control_addresses.iter().map(ToString::to_string).collect(),
                 tunnel_faults,
+                floating: status.floating,
             });
         let applied =
             status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.head.epoch);

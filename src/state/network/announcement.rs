@@ -33,6 +33,7 @@ impl State {
             warnings: warnings.filter(|_| self.has_safeguards()).collect(),
             control_addresses: control.filter(|_| self.has_safeguards()).collect(),
             tunnel_faults: faults.filter(|_| stores_faults).collect(),
+            floating: self.bounded_floating_reports(&peer.floating),
         }
     }
 
@@ -62,6 +63,11 @@ impl State {
                 owner.name
             );
             new.wireguard_key = old.wireguard_key;
+        }
+        if new.address != old.address && self.floating_address(&new.address).is_some() {
+            new.problem =
+                format!("its data address {} is a floating address: set network.address", new.address);
+            new.address.clone_from(&old.address);
         }
         if new.address != old.address
             && let Some(owner) = self.address_owner(&new)

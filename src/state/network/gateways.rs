@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_model::{Node, NodeCondition, NodeStatus, port_warning::ClosedPort};
+use quorate_model::{Node, NodeStatus, port_warning::ClosedPort};
 
 use super::NETWORKING_OFF;
 use crate::State;
@@ -72,7 +72,7 @@ impl NodeGateway<'_> {
     /// Whether the node is drained or shutting down. It still serves, but visitors should be sent elsewhere if possible.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        self.node.drain.is_some() || self.node.facts.conditions.contains_key(&NodeCondition::ShuttingDown)
+        self.node.is_leaving()
     }
 }
 

@@ -6,7 +6,7 @@ use ipnet::Ipv4Net;
 use quorate_model::{InvalidList, JobId, JobStatus, Name, network::DEFAULT_NETWORK, task::cut};
 use quorate_proto::{common::NetworkSettings, parse_port_ranges};
 
-use super::{claims, networks, peers, pool::Pool, receipt, service};
+use super::{claims, floating, networks, peers, pool::Pool, receipt, service};
 use crate::{
     ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
@@ -235,6 +235,7 @@ pub(super) fn configure(tx: &mut Transaction<'_>, change: &NetworkSettings) -> R
     check_fit(&view, &new).map_err(|message| Rejection::new(ErrorKind::Invalid, message))?;
     let unused = check_users(&view, &new).and_then(|()| claims::check_own_ports(&view, &new));
     unused.map_err(|message| Rejection::new(ErrorKind::InUse, message))?;
+    floating::check_settings(&view, &new)?;
     let enabled = new.is_enabled();
     let recut = new.node_prefix != view.network_settings().node_prefix;
     tx.put(NetworkConfig { settings: Some(new) });

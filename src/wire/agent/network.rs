@@ -87,6 +87,8 @@ fn peer(state: &State, id: u32) -> Option<pb::MapPeer> {
         wireguard_key: peer.wireguard_key.clone(),
         down: node.status == NodeStatus::Down,
         control_addresses: peer.control_addresses.clone(),
+        floating: peer.floating.clone(),
+        leaving: !peer.floating.is_empty() && node.is_leaving(),
     })
 }
 
@@ -174,6 +176,12 @@ fn manager_addresses(state: &State) -> Vec<String> {
     all.filter(|address| !address.is_empty()).cloned().collect()
 }
 
+/// Only the holder of a floating address needs these.
+fn manager_api_addresses(state: &State) -> Vec<String> {
+    let is_needed = state.floating_addresses().next().is_some();
+    state.managers().filter(|_| is_needed).map(|manager| manager.api_addr.clone()).collect()
+}
+
 /// The state does not have these. They are the default port, and the one that `--port` derives from the API's.
 fn manager_admin_addresses(state: &State) -> Vec<String> {
     let mut found = BTreeSet::new();
@@ -191,6 +199,7 @@ fn manager_admin_addresses(state: &State) -> Vec<String> {
 fn needs_complete_map(before: &State, now: &State) -> bool {
     let settings = now.network_settings();
     settings != before.network_settings()
+        || now.floating_addresses().ne(before.floating_addresses())
         || (settings.is_enabled() && manager_addresses(now) != manager_addresses(before))
 }
 
@@ -203,6 +212,8 @@ fn head(state: &State) -> pb::NetworkMap {
         cluster_id: state.cluster().map(|id| id.to_string()).unwrap_or_default(),
         manager_addresses: manager_addresses(state),
         manager_admin_addresses: manager_admin_addresses(state),
+        floating_addresses: state.floating_addresses().cloned().collect(),
+        manager_api_addresses: manager_api_addresses(state),
         ..pb::NetworkMap::default()
     }
 }

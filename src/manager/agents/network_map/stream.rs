@@ -150,6 +150,7 @@ impl NodeStream {
                     warnings,
                     control_addresses,
                     tunnel_faults,
+                    floating,
                 } = announcement;
                 let node = self.node.id.0;
                 let peer = NetworkPeer {
@@ -161,6 +162,7 @@ impl NodeStream {
                     warnings,
                     control_addresses,
                     tunnel_faults,
+                    floating,
                 };
                 Box::pin(self.announce(peer)).await?;
             }

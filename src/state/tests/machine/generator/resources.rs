@@ -2,7 +2,7 @@
 
 use quorate_proto::{
     agent::{NodeVolume, VolumeStatus},
-    common::NetworkSettings,
+    common::{FloatingAddress, NetworkSettings},
 };
 use quorate_state::pb::{
     self, network_operation::Action as Network, quota_operation::Action as Quota,
@@ -15,7 +15,7 @@ impl Generator<'_> {
     pub(super) fn network(&mut self) -> Network {
         let namespace = namespace();
         let name = self.text(&["back", "back", "default"]);
-        match self.rng.below(5) {
+        match self.rng.below(6) {
             0 => Network::Configure(NetworkSettings {
                 mode: self.text(&["overlay", "overlay", "bridge", "off"]),
                 node_prefix: self.one_of(&[0, 0, 28, 31]),
@@ -23,6 +23,14 @@ impl Generator<'_> {
             }),
             1 => Network::Create(pb::NetworkRecord { namespace, name, ..Default::default() }),
             2 => Network::Delete(pb::NetworkName { namespace, name }),
+            3 => {
+                let address = "198.51.100.1".to_owned();
+                if self.state.floating_address(&address).is_some() {
+                    Network::RemoveAddress(address)
+                } else {
+                    Network::AddAddress(FloatingAddress { address, router_id: 200, ..Default::default() })
+                }
+            }
             _ => {
                 let node = self.node_id();
                 Network::Announce(pb::NetworkPeer {

@@ -69,6 +69,18 @@ def every_page(cluster: Cluster, tab: Tab) -> None:
         tab.look(path.replace("/", "-") or "overview")
 
 
+def site_without_certificate(cluster: Cluster, tab: Tab) -> None:
+    route = {"host": "blog.test", "path": "/feed", "exactPath": True, "tls": {"acme": True}}
+    cluster.run(f"network configure --https-port {cluster.port('gateway', 'https')}")
+    cluster.submit("blog", image="blog:1", ports={"http": 8080}, routes=[route])
+    for path in ("", "jobs/default/blog", "services"):
+        tab.go(path)
+        tab.sees("host blog.test", "ACME is off")
+        tab.look(f"no-certificate-{path.split('/')[0] or 'overview'}")
+    tab.sees("/feed (exact)", "down", "quorate gateway acme", within="Routes")
+    cluster.run("stop blog --purge --yes")
+
+
 def protected_volumes(cluster: Cluster, tab: Tab) -> None:
     """These nodes have no engine, and so no backups or copies. The response is therefore replaced."""
     earlier = (datetime.now(UTC) - timedelta(minutes=5)).isoformat()
@@ -248,6 +260,7 @@ STEPS = (
     login,
     empty_and_loading,
     every_page,
+    site_without_certificate,
     protected_volumes,
     markup_stays_text,
     scale_by_keyboard,

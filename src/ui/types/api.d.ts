@@ -48,6 +48,7 @@ interface JobSpec extends Named {
   taskOptions?: { oneOff?: object };
   jobOptions?: {
     stack?: string;
+    routes?: object[];
     dependsOn?: { job: string }[];
     periodic?: { cron: string[]; timeZone?: string };
     parameters?: { name: string; required?: boolean; default?: string }[];
@@ -189,7 +190,7 @@ interface Stack extends Named {
   revision?: string;
   services?: StackService[];
   serviceCounts?: Record<string, number>;
-  conditions?: { severity: string; subject: string; message: string; remedy: string }[];
+  conditions?: Condition[];
   omittedConditions?: number;
   operations?: StackOperation[];
 }
@@ -241,7 +242,25 @@ interface NodeUsage extends Resources {
   diskCapacityBytes?: string;
   tasks?: (Resources & { taskId?: string })[];
 }
+interface Condition {
+  severity: string;
+  subject: string;
+  message: string;
+  remedy: string;
+}
+interface GatewayRoute {
+  namespace: string;
+  job: string;
+  route: Route;
+  readyTasks?: number;
+  problem?: string;
+  severity?: string;
+  conditions?: Condition[];
+}
 interface Route {
+  exactPath?: boolean;
+  hostPattern?: string;
+  pathPattern?: string;
   host?: string;
   path?: string;
   port: number;
@@ -367,6 +386,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "BatchService/PauseJob": object;
   "ConfigService/ListConfigs": { configs?: DataObject[] };
   "DeploymentService/ControlDeployment": object;
+  "GatewayService/GetGateway": { routes?: GatewayRoute[]; totalRoutes?: number; conditions?: Condition[] };
   "JobFileService/ExportJob": { content: string };
   "JobFileService/ParseJobFile": { jobs?: JobSpec[]; errors?: Problem[]; warnings?: Problem[]; isCompose?: boolean };
   "JobFileService/PlanComposeFile": {

@@ -43,6 +43,10 @@ export const operationNotices = ({ operations = [] }) =>
     ),
   );
 
+/** @param {Condition} condition */
+export const conditionNotice = ({ severity, subject, message, remedy }) =>
+  notice(shown(severity).tone, `${subject}: ${message}; ${remedy}`);
+
 /** @param {Stack} stack */
 export const conditionCard = ({ conditions, omittedConditions }) =>
   conditions &&

@@ -20,10 +20,12 @@ import {
 } from "../components/basics.js";
 import { imageOf, jobProgress, stackLink } from "../components/jobs.js";
 import { logs } from "../components/logs.js";
+import { conditionNotice } from "../components/stacks.js";
 import { loaded, notFound } from "../components/states.js";
 import { squares, taskEvents, taskTable } from "../components/tasks.js";
 import { jobBound, usageCharts } from "../components/usage.js";
 import { STALE, query } from "../data/api.js";
+import { distinctConditions, gatewayRoutes } from "../data/gateway.js";
 import {
   activeCount,
   deploymentReason,
@@ -136,6 +138,12 @@ function deploymentCard(job, deployment, tasks) {
   );
 }
 
+/** @param {Job} job */
+function siteNotices({ namespace, name }) {
+  const routes = gatewayRoutes(namespace, true).data?.routes ?? [];
+  return distinctConditions(routes.filter((route) => route.job === name)).map(conditionNotice);
+}
+
 /** @param {string} namespace @param {string} name */
 export const jobPage = (namespace, name, tab = "") =>
   loaded(objects("job"), (jobs) => {
@@ -157,6 +165,7 @@ export const jobPage = (namespace, name, tab = "") =>
       }),
       status.why !== deploymentReason(job.deployment) && status.why && notice(status.tone, status.why),
       failureReason && notice("bad", failureReason),
+      job.spec.jobOptions?.routes && siteNotices(job),
       template && scheduleNotices(template),
       waitingFor && notice("busy", `Waiting for ${waitingFor.join(", ")}`),
       nodesWaitingForQuota &&

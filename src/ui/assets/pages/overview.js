@@ -6,8 +6,10 @@ import { shown, stackPageLink, worstCondition } from "../components/stacks.js";
 import { loaded } from "../components/states.js";
 import { table } from "../components/table.js";
 import { clusterState } from "../data/connection.js";
+import { distinctConditions, gatewayRoutes } from "../data/gateway.js";
 import { managers, replication } from "../data/managers.js";
 import { quotaStatus, quotas } from "../data/quotas.js";
+import { namespace } from "../data/session.js";
 import { listStacks } from "../data/stacks.js";
 import { activeCount, nodeStatus, severity } from "../data/status.js";
 import { listedNodes, objects, tasksForStatus } from "../data/store.js";
@@ -72,6 +74,17 @@ function capacityTile(label, resource, format) {
   );
 }
 
+function siteProblems() {
+  const gateway = gatewayRoutes(namespace(), true).data ?? {};
+  return distinctConditions([gateway, ...(gateway.routes ?? [])]).map((condition) => ({
+    ...shown(condition.severity),
+    why: condition.message,
+    kind: "gateway",
+    name: `${condition.subject} ${condition.message}`,
+    link: h("a.name", { href: href("services") }, condition.subject),
+  }));
+}
+
 /** @param {ReturnType<typeof jobRows>} jobs */
 function attention(jobs) {
   const nodes = listedNodes().data;
@@ -87,6 +100,7 @@ function attention(jobs) {
       name: fullName(stack),
       link: stackPageLink(stack),
     })),
+    ...siteProblems(),
     ...(jobs.data ?? []).map((row) => ({ ...row, kind: "job", name: fullName(row.job), link: jobLink(row.job) })),
     ...(quotas().data ?? []).map((quota) => ({
       ...quotaStatus(quota),

@@ -1,11 +1,13 @@
 // How jobs are reached: names, virtual addresses, ingress ports and gateway routes.
 
-import { cli, code, heading, jobLink, muted } from "../components/basics.js";
+import { badge, cli, code, heading, jobLink, muted } from "../components/basics.js";
 import { progress } from "../components/jobs.js";
 import { portText, routeLink } from "../components/ports.js";
+import { conditionNotice, shown } from "../components/stacks.js";
 import { empty } from "../components/states.js";
 import { listing } from "../components/table.js";
 import { list } from "../data/api.js";
+import { gatewayRoutes } from "../data/gateway.js";
 import { namespace } from "../data/session.js";
 import { fullName, shortName } from "../lib/format.js";
 
@@ -18,15 +20,44 @@ function endpoints({ endpoints = [] }) {
 /** @param {Service} service */
 const ports = ({ ingress = [] }) => ingress.map((port) => portText({ ...port, address: port.hostIp })).join(", ");
 
-/** @param {string} namespace @param {(service: Service) => boolean} belongs */
+/** What narrows a route's host and path. @param {Route} route */
+const qualifier = ({ exactPath, hostPattern, pathPattern }) =>
+  [exactPath && " (exact)", hostPattern && ` (host ~ ${hostPattern})`, pathPattern && ` (path ~ ${pathPattern})`]
+    .filter(Boolean)
+    .join("");
+
+/** @param {GatewayRoute} row */
+const selector = ({ route }) => `${route.host ?? "*"}${route.path ?? "/"}${qualifier(route)}`;
+
+/** @param {string} namespace @param {(service: Named) => boolean} belongs */
+function routeTable(namespace, belongs) {
+  const { data, error } = gatewayRoutes(namespace);
+  const rows = data && (data.routes ?? []).map((row) => ({ ...row, name: row.job })).filter(belongs);
+  return listing(
+    "Routes",
+    { data: rows, error },
+    {
+      key: (row) => `${selector(row)} ${fullName(row)}`,
+      none: empty("No routes", ["Add ", code("routes"), " to a job to serve it by host name through the gateway."]),
+      columns: [
+        ["Address", ({ route }) => [routeLink(route), muted(qualifier(route))], selector],
+        ["Status", ({ severity }) => badge(severity ? shown(severity) : { word: "ok", tone: "good" })],
+        ["Service", jobLink],
+        ["Port", ({ route }) => route.port],
+        ["Ready", ({ route, readyTasks = 0 }) => route.port && `${readyTasks}`],
+        ["TLS", ({ route }) => (route.acme ? "ACME" : route.tlsSecret ? `secret ${route.tlsSecret}` : muted("none"))],
+        ["Why", ({ problem, conditions }) => problem ?? conditions?.[0].message],
+      ],
+    },
+  );
+}
+
+/** @param {string} namespace @param {(service: Named) => boolean} belongs */
 export function serviceTables(namespace, belongs) {
   const { data, error } = list("NetworkService/ListServices", { namespace }, (page) => page.services);
   const services = data?.filter(belongs);
-  const routes = services?.flatMap((service) =>
-    (service.routes ?? []).map((route) => ({ ...route, service, match: `${route.host ?? "*"}${route.path ?? "/"}` })),
-  );
   return {
-    hasRoutes: Boolean(routes?.length),
+    hasRoutes: Boolean(services?.some((service) => service.routes)),
     services: listing(
       "Services",
       { data: services, error },
@@ -47,25 +78,18 @@ export function serviceTables(namespace, belongs) {
         ],
       },
     ),
-    routes: listing(
-      "Routes",
-      { data: routes, error },
-      {
-        key: (route) => `${route.match} ${fullName(route.service)}`,
-        none: empty("No routes", ["Add ", code("routes"), " to a job to serve it by host name through the gateway."]),
-        columns: [
-          ["Address", routeLink, (route) => route.match],
-          ["Service", (route) => jobLink(route.service)],
-          ["Port", (route) => route.port],
-          ["Endpoints", (route) => endpoints(route.service)],
-          ["TLS", (route) => (route.acme ? "ACME" : route.tlsSecret ? `secret ${route.tlsSecret}` : muted("none"))],
-        ],
-      },
-    ),
+    routes: routeTable(namespace, belongs),
   };
 }
 
 export function servicesPage() {
   const { services, routes } = serviceTables(namespace(), () => true);
-  return [heading("Services and routes", { tools: cli("service", "ls") }), services, routes];
+  const { conditions = [], routes: listed = [], totalRoutes = 0 } = gatewayRoutes(namespace()).data ?? {};
+  return [
+    heading("Services and routes", { tools: cli("service", "ls") }),
+    conditions.map(conditionNotice),
+    services,
+    routes,
+    listed.length < totalRoutes && muted(`Showing ${listed.length} of ${totalRoutes} routes. Select a namespace.`),
+  ];
 }

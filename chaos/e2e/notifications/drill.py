@@ -139,6 +139,19 @@ def own_backups_and_disks(drill: Drill) -> None:
     passed("a follower's failed backup and a node's full disk are announced")
 
 
+def refused_events(drill: Drill) -> None:
+    cluster = drill.cluster
+    drill.ops.forbidden = [b"exit code 41", b"job unnamable"]
+    for name, code in [("unnamable", 40), ("unquotable", 41), ("ordinary", 42)]:
+        cluster.submit(name, "--detach", command=["sh", "-c", f"exit {code}"])
+    expect("exit code 42" in drill.arrives("firing", "crash-loop", "job ordinary")["message"], "details are missing")
+    expect("refused" in drill.arrives("firing", "crash-loop", "job unquotable")["message"], "no substitute arrived")
+    until("a notice of the third", lambda: any(one.json()["dropped"] for one in drill.ops.accepted))
+    until("the queue to empty", lambda: not drill.target("ops").get("pending"))
+    expect("events that it refused" in cluster.run("notify ls"), "notify ls hides the refusals")
+    passed("events that a webhook refuses arrive in a shorter form, and hold up no others")
+
+
 def review(drill: Drill) -> None:
     cluster = drill.cluster
     expect(all(one.is_signed_with(drill.secret) for one in drill.ops.accepted), "a signature is wrong")
@@ -164,7 +177,7 @@ def main() -> None:
         root, chain_and_key = self_signed(cluster.home)
         drill = Drill(cluster, ops=Receiver(), chat=Receiver(chain_and_key))
         set_up(drill, root)
-        for step in (failing_jobs, recovering_jobs, leader_kill, own_backups_and_disks, review):
+        for step in (failing_jobs, recovering_jobs, leader_kill, own_backups_and_disks, refused_events, review):
             step(drill)
 
 

@@ -41,6 +41,8 @@ class Receiver(ThreadingHTTPServer):
         self.url = f"{'https' if certificate else 'http'}://{host}:{self.server_port}{PATH}"
         # None means no response at all.
         self.status: int | None = 200
+        # A message with one of these gets 400.
+        self.forbidden: list[bytes] = []
         self.accepted: list[Message] = []
         self.unaccepted: list[Message] = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
@@ -62,6 +64,8 @@ class Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["content-length"]))
         message = Message({name.lower(): value for name, value in self.headers.items()}, body)
         status = self.server.status if self.path == PATH else 404
+        if any(word in body for word in self.server.forbidden):
+            status = 400
         (self.server.accepted if status == 200 else self.server.unaccepted).append(message)
         if status is None:
             # Until the sender gives up or dies.

@@ -43,6 +43,8 @@ const SCRATCH_PATHS: &str = "scratchPaths";
 const HTTPS_ROUTES: &str = "httpsRoutes";
 /// The rules that stand for Traefik middlewares, by name.
 const MIDDLEWARES: &str = "middlewares";
+/// Traefik's settings for TLS to tasks, by name.
+const SERVERS_TRANSPORTS: &str = "serversTransports";
 
 /// The state of one conversion.
 struct Context<'a> {

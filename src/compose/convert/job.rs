@@ -7,8 +7,9 @@ use quorate_jobfile::{LoadOptions, is_container_field, load_sources};
 use quorate_model::{Name, RestartCondition};
 
 use super::{
-    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SCRATCH_PATHS, SHARED_PATHS, container, copy, data,
-    deploy, hooks, machine, mounts, neighbors, networks, paths, ports, protection, proxies, traefik,
+    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SCRATCH_PATHS, SERVERS_TRANSPORTS, SHARED_PATHS,
+    container, copy, data, deploy, hooks, machine, mounts, neighbors, networks, paths, ports, protection,
+    proxies, traefik,
 };
 use crate::keys::{KEYS, Support};
 use crate::load::merge;
@@ -61,6 +62,11 @@ fn check_settings(cx: &mut Context<'_>) {
     let https = cx.setting(HTTPS_ROUTES);
     if !https.is_null() && !https.is(true) && !https.is(false) {
         cx.report.error(https, "expected true or false");
+    }
+    let transports = cx.setting(SERVERS_TRANSPORTS);
+    let are_mappings = transports.is_map() && transports.children().all(Node::is_map);
+    if !transports.is_null() && !are_mappings {
+        cx.report.error(transports, "expected settings for each name, as in {default: {rootCAs: [ca.pem]}}");
     }
     let middlewares = cx.setting(MIDDLEWARES);
     let are_lists = middlewares.is_map() && middlewares.children().all(Node::is_list);
@@ -146,7 +152,9 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
         *job.slot("labels").slot(FORM_LABEL) = service.with(cx.cluster.edition.label());
     }
     extend(cx, &mut job, &model.root);
-    job.retain(&|key, _| ![SHARED_PATHS, SCRATCH_PATHS, HTTPS_ROUTES, MIDDLEWARES].contains(&key));
+    job.retain(&|key, _| {
+        ![SHARED_PATHS, SCRATCH_PATHS, HTTPS_ROUTES, MIDDLEWARES, SERVERS_TRANSPORTS].contains(&key)
+    });
     // Defaults for all services must not make the one-shot ones invalid.
     if job.at("type").text().ends_with("batch") {
         job.retain(&|key, _| !matches!(key, "update" | "migrate"));

@@ -7,20 +7,24 @@ mod definitions;
 mod headers;
 mod labels;
 mod middlewares;
+mod pattern;
 mod relay;
 mod routers;
 mod rule;
 mod setup;
+mod transport;
 mod unconverted;
+
+use std::path::Path;
 
 pub(super) use self::{definitions::Definitions, relay::Relay, setup::Setup};
 use self::{
-    labels::{Remark, remark},
+    labels::{Remark, job_value, remark},
     routers::Router,
     rule::Match,
 };
-use super::{Context, Draft, HTTPS_ROUTES, MIDDLEWARES, data, ports};
-use crate::{RouteLoss, tree::Node};
+use super::{Context, Draft, HTTPS_ROUTES, MIDDLEWARES, SERVERS_TRANSPORTS, data, ports};
+use crate::{RouteLoss, files::Files, tree::Node};
 
 /// What the routers of one service are read with.
 struct Scope<'a> {
@@ -32,10 +36,27 @@ struct Scope<'a> {
     definitions: &'a Definitions,
     /// The rules that the file gives for middlewares that it does not define.
     substitutes: &'a Node,
+    /// The same for Traefik's `serversTransports`.
+    transports: &'a Node,
+    files: &'a Files,
+    /// The project's directory.
+    directory: &'a Path,
     /// Whether every route is served over HTTPS.
     is_all_https: bool,
     /// If not, only what release 0.2.0 converted is converted.
     is_current: bool,
+    /// Whether routes may use what cluster version 4 has added.
+    is_latest: bool,
+}
+
+impl Scope<'_> {
+    fn require_latest(&self, at: &Node) -> Result<(), Remark> {
+        if self.is_latest {
+            Ok(())
+        } else {
+            Err(remark(at, "this label needs every manager and node upgraded"))
+        }
+    }
 }
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
@@ -82,8 +103,12 @@ fn routes(cx: &Context<'_>, draft: &Draft<'_>, labels: &Node) -> Result<Vec<(Mat
         labels,
         definitions: &cx.uses.traefik,
         substitutes: cx.setting(MIDDLEWARES),
+        transports: cx.setting(SERVERS_TRANSPORTS),
+        files: cx.files,
+        directory: &cx.model.directory,
         is_all_https: cx.setting(HTTPS_ROUTES).is(true),
         is_current: cx.is_current(),
+        is_latest: cx.is_latest(),
     };
     let routers = routers::read(&scope)?;
     if let (Some(router), Some(proxy)) = (routers.first(), cx.uses.proxy) {
@@ -97,18 +122,24 @@ fn routes(cx: &Context<'_>, draft: &Draft<'_>, labels: &Node) -> Result<Vec<(Mat
 
 fn publish(cx: &mut Context<'_>, draft: &mut Draft<'_>, target: &Match, router: Router) {
     report_scheme(cx, target, &router);
-    let Match { host, path, .. } = target;
-    let mut route = router.rule.mapping();
-    let protocol = if router.h2c { "h2c" } else { "" };
-    for (key, text) in [("host", host.as_str()), ("path", path), ("protocol", protocol)] {
-        route.put(key, text);
+    let mut fields = target.fields();
+    fields["protocol"] = router.transport.protocol.into();
+    fields["backendTls"] = router.transport.backend_tls;
+    let mut route = job_value(&router.rule, &fields);
+    let has_single_host = target.host_pattern.is_empty();
+    let shares_wildcard =
+        router.tls && has_single_host && cx.is_latest() && cx.uses.traefik.has_wildcard_for(&target.host);
+    if shares_wildcard {
+        let note = "its wildcard certificate needs a zone (quorate gateway dns); without one, the host gets its own by \
+                    HTTP-01 on port 80";
+        cx.report.note(&router.rule, note);
     }
-    route.retain(&|_, value| !value.is_empty());
     let flags = [
         ("stripPrefix", router.strip),
         // Traefik's prefix for `/admin` also protects `/admin.php`.
         ("partialMatch", target.is_partial && (router.steps.protects || router.steps.may_divert())),
         ("tls.acme", router.tls),
+        ("tls.wildcard", shares_wildcard),
         ("tls.allowHttp", router.tls && router.plain),
     ];
     flags.into_iter().filter(|(_, set)| *set).for_each(|(key, _)| route.put(key, true));

@@ -6,15 +6,14 @@ use super::{
     Scope,
     labels::{Remark, remark},
     routers::Router,
-    rule::Match,
+    rule::{Key, Match},
 };
 use crate::tree::Node;
 
 /// As many as a job can have.
 const MAX_ROUTES: usize = 256;
 
-/// By host and path.
-type Routes = BTreeMap<(String, String), (Match, Router)>;
+type Routes = BTreeMap<Key, (Match, Router)>;
 
 /// The gateway redirects a route with TLS to HTTPS by itself, so most routers that do only that need no route.
 pub(super) fn routes(scope: &Scope<'_>, routers: Vec<Router>) -> Result<Vec<(Match, Router)>, Remark> {
@@ -113,9 +112,8 @@ fn has_same_rules(one: &Router, other: &Router) -> bool {
 }
 
 fn is_alike(one: &Router, other: &Router) -> bool {
-    let forwarding =
-        |router: &Router| (router.port, router.strip, router.h2c, router.sticky.as_ref().map(Node::to_json));
-    forwarding(one) == forwarding(other) && has_same_rules(one, other)
+    let forwarding = |router: &Router| (router.port, router.strip, router.sticky.as_ref().map(Node::to_json));
+    forwarding(one) == forwarding(other) && one.transport == other.transport && has_same_rules(one, other)
 }
 
 /// The gateway takes the most specific route, and Traefik the router with the highest priority. Refuses routes of which
@@ -138,9 +136,15 @@ fn check_priorities(routes: &[(Match, Router)]) -> Result<(), Remark> {
 
 /// Whether both match some request, for which the gateway chooses `specific`.
 fn takes_requests_from(specific: &Match, general: &Match) -> bool {
-    let is_within = specific.path.starts_with(&general.path);
-    if specific.host == general.host {
-        return is_within && specific.path != general.path;
-    }
-    general.host.is_empty() && (is_within || general.path.starts_with(&specific.path))
+    let contains = |outer: &Match, inner: &Match| !outer.is_exact && inner.path.starts_with(&outer.path);
+    let paths_overlap =
+        specific.path == general.path || contains(general, specific) || contains(specific, general);
+    let rank = |one: &Match| (one.path.len(), one.is_exact, one.host_pattern.len() + one.path_pattern.len());
+    let comes_first = if specific.host == general.host {
+        rank(specific) >= rank(general)
+    } else {
+        general.host.is_empty()
+            || general.host.strip_prefix('*').is_some_and(|domain| specific.host.ends_with(domain))
+    };
+    paths_overlap && comes_first
 }

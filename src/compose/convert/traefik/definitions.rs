@@ -6,7 +6,7 @@ use quorate_model::network::AuthTarget;
 
 use super::{
     labels,
-    rule::{self, Match},
+    rule::{self, Key, Match},
 };
 use crate::{load::Model, tree::Node};
 
@@ -15,7 +15,9 @@ use crate::{load::Model, tree::Node};
 pub(in crate::convert) struct Definitions {
     middlewares: BTreeMap<String, Middleware>,
     /// The services whose routers name each host and path.
-    routed: BTreeMap<(String, String), BTreeSet<String>>,
+    routed: BTreeMap<Key, BTreeSet<String>>,
+    /// The wildcards in `tls.domains`. Traefik serves their certificates for every router.
+    wildcards: BTreeSet<String>,
     /// The name and port in the address of each `forwardAuth`.
     authenticators: BTreeSet<(String, u16)>,
     /// The names by which the services are reached, in lower case.
@@ -54,9 +56,20 @@ impl Definitions {
         }
         let rules =
             labels.at("http.routers").children().filter_map(|router| rule::parse(router.at("rule").text()));
-        for Match { host, path, .. } in rules.flatten() {
-            self.routed.entry((host, path)).or_default().insert(service.to_owned());
+        for target in rules.flatten() {
+            self.routed.entry(target.key()).or_default().insert(service.to_owned());
         }
+        self.wildcards.extend(labels.at("http.routers").children().flat_map(wildcards).map(|(_, name)| name));
+    }
+
+    /// Whether a router asks for a wildcard certificate that covers `host`.
+    pub(super) fn has_wildcard_for(&self, host: &str) -> bool {
+        self.wildcards.contains(&wildcard_of(host))
+    }
+
+    /// Whether a router has a host that the wildcard covers.
+    pub(super) fn has_host_in(&self, wildcard: &str) -> bool {
+        self.routed.keys().any(|([host, ..], _)| wildcard_of(host) == wildcard)
     }
 
     pub(super) fn middleware(&self, name: &str) -> Option<&Middleware> {
@@ -77,6 +90,21 @@ impl Definitions {
         let own = self.authenticators.iter().filter(|(asked, _)| names.contains(asked));
         own.map(|(_, port)| i64::from(*port)).collect()
     }
+}
+
+fn wildcard_of(host: &str) -> String {
+    host.split_once('.').map(|(_, parent)| format!("*.{parent}")).unwrap_or_default()
+}
+
+/// The wildcards in a router's `tls.domains`, each after its label.
+pub(super) fn wildcards(router: &Node) -> Vec<(&Node, String)> {
+    let domains = router.at("tls").entries().filter(|(key, _)| key.starts_with("domains"));
+    let mut found = Vec::new();
+    for label in domains.flat_map(|(_, domain)| domain.children()) {
+        let names = labels::list(label).into_iter().filter(|name| name.starts_with("*."));
+        found.extend(names.map(|name| (label, name.trim_end_matches('.').to_ascii_lowercase())));
+    }
+    found
 }
 
 fn names(name: &str, service: &Node) -> BTreeSet<String> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::machine::proxy::is_true;
+use quorate_model::{machine::proxy::is_true, network::route_problem};
 use serde_json::Value as Json;
 
 use crate::{
@@ -43,6 +43,12 @@ pub(super) fn only(group: &Node, known: &[&str]) -> Result<(), Remark> {
         }
         None => Ok(()),
     }
+}
+
+/// Malformed fields withhold the service's routes, and leave the rest of the project deployable.
+pub(super) fn check_route(at: &Node, fields: Json) -> Result<(), Remark> {
+    let route = serde_json::from_value(fields).map_err(|error| remark(at, error.to_string()))?;
+    route_problem(&route).map_or(Ok(()), |why| Err(remark(at, why)))
 }
 
 /// The name of a service or middleware that labels define.

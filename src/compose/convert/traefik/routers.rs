@@ -4,10 +4,11 @@ use quorate_model::network::sticky_problem;
 use serde_json::json;
 
 use super::{
-    Scope,
-    labels::{Remark, flag, job_value, list, local_name, number, only, remark},
+    Scope, definitions,
+    labels::{Remark, check_route, flag, job_value, list, local_name, number, only, remark},
     middlewares::Steps,
     rule::{self, Match},
+    transport::{self, Transport},
 };
 use crate::{
     names,
@@ -29,7 +30,7 @@ pub(super) struct Router {
     pub(super) priority: i64,
     /// `None` if it forwards nothing.
     pub(super) port: Option<i64>,
-    pub(super) h2c: bool,
+    pub(super) transport: Transport,
     pub(super) tls: bool,
     /// Whether it serves plain HTTP, and does not redirect it.
     pub(super) plain: bool,
@@ -126,6 +127,7 @@ fn legacy(scope: &Scope<'_>, frontend: &Node) -> Result<Router, Remark> {
     let text = frontend.at("rule").text();
     let mut router = entry_points(scope, frontend)?;
     router.matches = rule::parse_legacy(text).ok_or_else(|| unknown_rule(&router))?;
+    check_matches(scope, &router)?;
     router.port = Some(port(scope, &router, scope.labels.at("port"))?);
     router.strip = text.contains("PathPrefixStrip");
     router.steps = Steps::of_frontend(scope, frontend)?;
@@ -143,11 +145,13 @@ fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> 
     let only_redirects =
         scope.is_current && router.is_http_only && router.steps.to_https.is_some() && !router.steps.protects;
     router.matches = match rule::parse(settings.at("rule").text()) {
-        Some(matches) => matches,
+        Some(matches) if !matches.iter().any(|one| one.is_extended) => matches,
         // Such as the usual router for all hosts.
-        None if only_redirects => return Ok(None),
-        None => return Err(unknown_rule(&router)),
+        _ if only_redirects => return Ok(None),
+        matches => matches.ok_or_else(|| unknown_rule(&router))?,
     };
+    check_matches(scope, &router)?;
+    router.steps.warnings.extend(dropped_wildcards(scope, settings));
     let priority = number(settings.at("priority"))?;
     if priority != 0 {
         router.priority = priority;
@@ -170,7 +174,29 @@ fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> 
     }
 }
 
-/// Each host gets its own certificate, whatever the domains are. Other options than the default may ask for a client's.
+fn check_matches(scope: &Scope<'_>, router: &Router) -> Result<(), Remark> {
+    for target in router.matches.iter().filter(|target| target.is_extended) {
+        scope.require_latest(&router.rule)?;
+        check_route(&router.rule, target.fields())?;
+    }
+    Ok(())
+}
+
+fn dropped_wildcards(scope: &Scope<'_>, settings: &Node) -> Vec<Remark> {
+    let dropped = |(at, name): (&Node, String)| {
+        let why = if !scope.is_latest {
+            "until every manager and node is upgraded; each host needs HTTP-01 on port 80"
+        } else if !scope.definitions.has_host_in(&name) {
+            "here, because it covers no router of this project; add this label to those that it should serve"
+        } else {
+            return None;
+        };
+        Some(remark(at, format!("the wildcard certificate {name} is not ordered {why}")))
+    };
+    definitions::wildcards(settings).into_iter().filter_map(dropped).collect()
+}
+
+/// Of the domains, only wildcards matter. Other options than the default may ask for a client's.
 fn check_tls(scope: &Scope<'_>, tls: &Node) -> Result<(), Remark> {
     let is_needless = |key: &str, value: &Node| {
         key.starts_with("domains[") || (key == "options" && value.text() == "default")
@@ -181,7 +207,10 @@ fn check_tls(scope: &Scope<'_>, tls: &Node) -> Result<(), Remark> {
 }
 
 fn unknown_rule(router: &Router) -> Remark {
-    remark(&router.rule, "the gateway matches only a literal Host and PathPrefix")
+    remark(
+        &router.rule,
+        "the gateway matches only a valid Host, HostRegexp, Path, PathPrefix or PathRegexp, without negation",
+    )
 }
 
 /// A router of which only the schemes are known.
@@ -208,7 +237,7 @@ fn entry_points(scope: &Scope<'_>, settings: &Node) -> Result<Router, Remark> {
         matches: Vec::new(),
         priority: i64::try_from(rule.text().len()).unwrap_or(i64::MAX),
         port: None,
-        h2c: false,
+        transport: Transport::default(),
         tls,
         plain: plain && !explicit,
         is_http_only: !tls && !entrypoints.is_empty(),
@@ -230,18 +259,22 @@ fn backend(scope: &Scope<'_>, settings: &Node, router: &mut Router) -> Result<()
         None => backends.children().next().unwrap_or(&NULL),
     };
     let server = backend.at("loadbalancer.server");
-    let scheme = server.at("scheme").text();
     only(backend, &["loadbalancer"])?;
     let balancer = backend.at("loadbalancer");
-    known(scope, balancer, &["server"], &["sticky", "healthcheck", "responseforwarding"])?;
+    known(
+        scope,
+        balancer,
+        &["server"],
+        &["sticky", "healthcheck", "responseforwarding", "serverstransport"],
+    )?;
     if let Some(check) = balancer.get("healthcheck") {
         let why =
             "the gateway ignores this check, and uses the tasks that pass the service's own healthcheck";
         router.steps.warnings.push(remark(check, why));
     }
-    only(server, if matches!(scheme, "http" | "h2c") { &["port", "scheme"] } else { &["port"] })?;
+    only(server, &["port", "scheme"])?;
     router.sticky = sticky(scope, backend.at("loadbalancer.sticky"))?;
-    router.h2c = scheme == "h2c";
+    router.transport = transport::read(scope, balancer, &mut router.steps.warnings)?;
     router.port = Some(port(scope, router, server.at("port"))?);
     Ok(())
 }

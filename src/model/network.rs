@@ -96,6 +96,7 @@ impl JobSpec {
                 rules: route.rules.clone(),
                 sticky: route.sticky.clone(),
                 partial_match: route.partial_match,
+                retired: false,
                 timeout_ms: quorate_base::parse_duration(&route.timeout)
                     .map_or(0, |timeout| timeout.as_millis().try_into().unwrap_or(u32::MAX)),
             })

@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     agent::{MapEndpoint, MapService, NetworkMap, NetworkMapUpdate},
-    common::{HttpRoute, IngressPort, NetworkSettings, TaskPort},
+    common::{HttpRoute, NetworkSettings, TaskPort},
 };
 
 /// The ports that Quorate listens on by default.
@@ -256,16 +256,27 @@ impl MapEndpoint {
         port.target(&self.address, node_address)
     }
 
-    /// Where the first port of its service's `ingress` leads. `None` if its version does not publish it.
+    /// Where an ingress port of its service leads. `None` if its version does not publish that number.
     #[must_use]
-    pub fn ingress_target(&self, ingress: &IngressPort, node_address: &str) -> Option<SocketAddr> {
-        let port = self.ports.iter().find(|port| port.ingress == ingress.port && port.udp == ingress.udp)?;
-        port.target(&self.address, node_address)
+    pub fn ingress_target(&self, number: u32, udp: bool, node_address: &str) -> Option<SocketAddr> {
+        self.ports.iter().filter(|port| port.ingress != 0 && port.udp == udp).find_map(|port| {
+            let offset = number.checked_sub(port.ingress).filter(|offset| *offset < port.count.max(1))?;
+            let first = port.target(&self.address, node_address)?;
+            Some(SocketAddr::new(first.ip(), first.port().checked_add(u16::try_from(offset).ok()?)?))
+        })
     }
 
-    /// Where a `route` of its service leads. `None` if its version does not have the port.
+    /// How its version takes the requests of a `route` of its service. `None` if its version has dropped the route.
+    #[must_use]
+    pub fn own_route<'a>(&'a self, route: &'a HttpRoute) -> Option<&'a HttpRoute> {
+        let own = self.own_routes.iter().find(|own| own.selector() == route.selector());
+        own.or_else(|| (!route.retired).then_some(route))
+    }
+
+    /// Where a `route` of its service leads. `None` if its version does not have the route or the port.
     #[must_use]
     pub fn route_target(&self, route: &HttpRoute, node_address: &str) -> Option<SocketAddr> {
+        let route = self.own_route(route)?;
         let tcp = || self.ports.iter().filter(|port| !port.udp);
         let named = tcp().find(|port| port.name == route.port_name);
         let port = named.or_else(|| tcp().find(|port| port.container == route.port))?;

@@ -12,6 +12,7 @@ mod networks;
 mod peers;
 mod pool;
 mod replicas;
+mod retained;
 pub(crate) mod service;
 mod settings;
 mod tunnels;

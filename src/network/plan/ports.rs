@@ -76,30 +76,52 @@ pub(crate) fn plan(desired: &Desired) -> Ports {
 /// The ingress ports of a service, and the host ports of its overlay tasks on `node`.
 pub(super) fn claims(desired: &Desired, node: Option<u32>, service: u32) -> BTreeMap<Claim, Target> {
     let map = &desired.map;
-    let mut ports = Vec::new();
-    if let Some(entry) = map.service(service).filter(|entry| !entry.ingress.is_empty()) {
-        let serving = super::serving(map, service);
-        for ingress in &entry.ingress {
-            let backends =
-                serving.iter().filter_map(|task| task.ingress_target(ingress, map.node_address(task)));
-            let ip = ingress.host_ip.parse().ok().or(desired.listen());
-            let namespace = entry.namespace.as_str().into();
-            let target = Target { backends: backends.collect(), owner: None, namespace };
-            ports.extend(expand(ip, ingress.port, ingress.count, ingress.udp, &target));
-        }
-    }
+    let mut ingress = ingress_ports(desired, service);
+    let mut host = Vec::new();
     for (address, endpoint) in super::members(map.tasks_of(service).filter(|task| Some(task.node) == node)) {
-        for port in endpoint.ports.iter().filter(|port| port.host != 0) {
-            let backends = port.target(&endpoint.address, "").into_iter().collect();
+        for range in endpoint.ports.iter().filter(|port| port.host != 0) {
+            let backends = range.target(&endpoint.address, "").into_iter().collect();
             let namespace = super::namespace_of(map, endpoint).into();
-            let target = Target { backends, owner: Some(address), namespace };
-            ports.extend(expand(port.host_ip.parse().ok(), port.host, port.count, port.udp, &target));
+            let first = Target { backends, owner: Some(address), namespace };
+            for (port, target) in
+                expand(range.host_ip.parse().ok(), range.host, range.count, range.udp, &first)
+            {
+                // While an update changes a port's mode, the number goes to the version that can serve it.
+                let is_same = |other: &Port| other.number == port.number && other.udp == port.udp;
+                let has_working_ingress =
+                    ingress.iter().any(|(other, to)| is_same(other) && !to.backends.is_empty());
+                if endpoint.ready || !has_working_ingress {
+                    ingress.retain(|(other, _)| !is_same(other));
+                    host.push((port, target));
+                }
+            }
         }
     }
     let claim = |(port, target): (Port, Target)| {
         (Claim { port, is_host_port: target.owner.is_some(), service }, target)
     };
-    ports.into_iter().map(claim).collect()
+    ingress.into_iter().chain(host).map(claim).collect()
+}
+
+/// Each number is looked up by itself, because the versions of a job can publish it in different ranges.
+fn ingress_ports(desired: &Desired, service: u32) -> Vec<(Port, Target)> {
+    let map = &desired.map;
+    let Some(entry) = map.service(service).filter(|entry| !entry.ingress.is_empty()) else {
+        return Vec::new();
+    };
+    let serving = super::serving(map, service);
+    let closed = Target { namespace: entry.namespace.as_str().into(), ..Target::default() };
+    let mut ports = Vec::new();
+    for range in &entry.ingress {
+        let ip = range.host_ip.parse().ok().or(desired.listen());
+        for (port, target) in expand(ip, range.port, range.count, range.udp, &closed) {
+            let backends = serving
+                .iter()
+                .filter_map(|task| task.ingress_target(port.number.into(), port.udp, map.node_address(task)));
+            ports.push((port, Target { backends: backends.collect(), ..target }));
+        }
+    }
+    ports
 }
 
 /// The single ports of a range, given the target of the first.

@@ -74,7 +74,9 @@ pub(super) fn keys(service: &ServiceRecord) -> BTreeSet<String> {
     keys.extend((service.vip != 0).then(|| vip_key(service.vip)));
     keys.extend(service.replica_addresses.values().copied().map(vip_key));
     keys.extend(service.routes.iter().chain(&service.reserved_routes).map(route_key));
-    let listeners = service.routes.iter().flat_map(|route| [false, route.has_tls()]);
+    // A retired route does not keep another job from taking the gateway's place.
+    let current = service.routes.iter().filter(|route| !route.retired);
+    let listeners = current.flat_map(|route| [false, route.has_tls()]);
     keys.extend(listeners.map(|tls| format!("{}{}", gateway_prefix(tls), service.job)));
     keys
 }

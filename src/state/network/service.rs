@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use quorate_model::{
     InvalidList, Job, JobId, JobSpec, JobStatus, JobVersion, network::DEFAULT_NETWORK, secret::DataKind,
 };
-use quorate_proto::common::{HttpRoute, IngressPort};
+use quorate_proto::common::IngressPort;
 
 use super::{
     NETWORKING_OFF,
     claims::{self, Others, PortId, port_text, ports_of},
-    networks, replicas, settings,
+    networks, replicas, retained, settings,
 };
 use crate::{
     Rejection, Resource, State,
@@ -90,7 +90,7 @@ fn check_networks(state: &State, spec: &JobSpec, old: &ServiceRecord, out: &mut 
     }
 }
 
-fn host_ports(spec: &JobSpec) -> impl Iterator<Item = PortId> {
+pub(super) fn host_ports(spec: &JobSpec) -> impl Iterator<Item = PortId> {
     spec.host_ports().map(|(number, udp)| (u32::from(number), udp))
 }
 
@@ -253,7 +253,7 @@ fn update(tx: &mut Transaction<'_>, job: &Job, old: &ServiceRecord) {
         new.ingress = ingress(state, spec, old, &Others::new(state, "", Some(job.id))).unwrap_or_default();
         new.routes = spec.http_routes();
         if job.version > JobVersion(1) && state.deployment(job).is_some_and(|d| d.is_open() && !d.initial) {
-            retain(state, spec, old, &mut new);
+            retained::add(state, spec, old, &mut new);
         }
         replicas::carry_over(state, spec, old, &mut new);
     }
@@ -269,30 +269,6 @@ fn update(tx: &mut Transaction<'_>, job: &Job, old: &ServiceRecord) {
     }
     reindex(tx, job.id, &claims::keys(old), &claims::keys(&new));
     tx.put(new);
-}
-
-/// Adds what earlier versions held, except ports that the new version uses in another way.
-fn retain(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut ServiceRecord) {
-    let settings = state.network_settings();
-    if new.vip == 0 && settings.is_overlay() && settings::vip_pool(settings).contains(old.vip) {
-        new.vip = old.vip;
-    }
-    for network in &old.networks {
-        match new.networks.iter_mut().find(|kept| kept.id == network.id) {
-            Some(kept) => {
-                kept.aliases.extend(network.aliases.iter().cloned());
-                kept.aliases.sort();
-                kept.aliases.dedup();
-            }
-            None => new.networks.push(network.clone()),
-        }
-    }
-    let mut used: BTreeSet<PortId> = new.ingress.iter().flat_map(ports_of).chain(host_ports(spec)).collect();
-    used.extend(claims::gateway_ports(settings, &new.routes));
-    new.ingress
-        .extend(old.ingress.iter().filter(|port| !ports_of(port).any(|id| used.contains(&id))).cloned());
-    let dropped = |old: &&HttpRoute| new.routes.iter().all(|route| route.selector() != old.selector());
-    new.reserved_routes = old.routes.iter().chain(&old.reserved_routes).filter(dropped).cloned().collect();
 }
 
 pub(super) fn reindex(tx: &mut Transaction<'_>, job: JobId, old: &BTreeSet<String>, new: &BTreeSet<String>) {

@@ -63,6 +63,14 @@ impl State {
         specs.map(|(version, spec)| (*version, &**spec))
     }
 
+    /// The newest spec that would not have replaced a task. Changes to its routes, for example, apply up to that one.
+    #[must_use]
+    pub fn latest_spec_of(&self, task: &quorate_model::Task) -> Option<&JobSpec> {
+        let job = self.job(task.job)?;
+        let own = job.specs.get(&task.version)?;
+        job.specs.values().rev().find(|later| satisfies(own, later)).map(|spec| &**spec)
+    }
+
     /// Replaces the options of a job's newest version in place. Only for dry runs on a copy.
     pub fn set_job_options(&mut self, id: JobId, options: JobOptions) {
         let job = self.jobs.get_mut(&id).map(Arc::make_mut);

@@ -4,6 +4,7 @@ mod catalog;
 mod changes;
 mod checksums;
 mod last_known;
+mod own_routes;
 mod parts;
 mod router;
 mod routes;
@@ -12,7 +13,7 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{
-    JobId, NodeId, NodeStatus, SlotRole, Task, TaskId,
+    JobId, JobStatus, JobVersion, NodeId, NodeStatus, SlotRole, Task, TaskId,
     network::{default_hostname, name_of_replica},
     options::if_set,
     template,
@@ -30,7 +31,10 @@ pub use self::{
     parts::{MapMessage, PartJoiner, split_response},
     router::MapRouter,
 };
-use crate::{common::PublishOptions, generated::agent as pb};
+use crate::{
+    common::{HttpRoute, PublishOptions},
+    generated::agent as pb,
+};
 
 /// Adds a task's networks to its spec, and replaces its ports by what the runtime must publish.
 pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb::TaskSpec {
@@ -137,7 +141,8 @@ fn was_serving(state: &State, task: &Task) -> bool {
 #[must_use]
 pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
     let task = state.task(TaskId(id)).filter(|task| task.holds_resources())?;
-    let service = state.service(state.job(task.job)?)?;
+    let job = state.job(task.job)?;
+    let service = state.service(job)?;
     let node = state.node(task.node?)?;
     let attachment = state.attachment(task);
     let networks = attachment.map_or(&[][..], quorate_state::network::Attachment::networks);
@@ -167,6 +172,8 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
         ready: node.status == NodeStatus::Ready && was_serving(state, task),
         ports: attachment.map_or_else(|| declared_ports(spec), |attachment| attachment.ports().to_vec()),
         primary: is_reachable(state, task) && task.is_live() && task.tracking.role == SlotRole::Primary,
+        own_routes: own_routes::of(state, job, task, &service.routes),
+        outgoing: !service.routes.is_empty() && !task.is_live() && job.status == JobStatus::Active,
     })
 }
 
@@ -258,7 +265,7 @@ pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdat
     let mut jobs: BTreeSet<u32> = records.iter().flatten().map(|service| service.job).collect();
     jobs.extend(now.jobs_changed_since(before).map(|job| job.0));
     jobs.extend(now.changed_since::<Deployment>(before).iter().map(|deployment| deployment.job_id));
-    for job in jobs.iter().filter(|job| service(before, **job).is_some() != service(now, **job).is_some()) {
+    for job in jobs.iter().filter(|job| endpoint_inputs(before, **job) != endpoint_inputs(now, **job)) {
         tasks.extend(now.tasks_of(JobId(*job)).map(|task| task.id.0));
     }
     jobs.extend(routes::askers(before, now, &jobs));
@@ -273,6 +280,22 @@ pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdat
         compare(tasks, |id| old_endpoints.get(id), |id| new_endpoints.get(id));
     (update != pb::NetworkMapUpdate::default())
         .then(|| pb::NetworkMapUpdate { revision: now.applied().index.0, ..update })
+}
+
+/// What the endpoints of a service depend on besides their tasks and nodes.
+#[derive(PartialEq)]
+enum EndpointInputs<'a> {
+    Unrouted,
+    Routed { routes: &'a [HttpRoute], version: JobVersion, status: JobStatus },
+}
+
+/// `None` if the job has no service.
+fn endpoint_inputs(state: &State, id: u32) -> Option<EndpointInputs<'_>> {
+    let job = state.job(JobId(id))?;
+    Some(match state.service(job)?.routes.as_slice() {
+        [] => EndpointInputs::Unrouted,
+        routes => EndpointInputs::Routed { routes, version: job.version, status: job.status },
+    })
 }
 
 /// The tasks on down nodes that share a job with a `changed` task. They may have become its last known endpoints, or

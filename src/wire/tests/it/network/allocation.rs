@@ -92,10 +92,9 @@ fn agents_and_balancers_agree_on_ports() {
         let task = place(lab, "a/web", node);
         assert_eq!(assigned(lab, task).ports["http"].host, host, "{mode} {words}");
         let map = network_map(&lab.state);
-        let found = map
-            .endpoints
-            .values()
-            .find_map(|one| one.ingress_target(&map.services[&one.service].ingress[0], "127.0.0.1"));
+        let found = map.endpoints.values().find_map(|one| {
+            one.ingress_target(map.services[&one.service].ingress[0].port, false, "127.0.0.1")
+        });
         assert_eq!(found.map(|address| address.to_string()).as_deref(), target);
     }
 }

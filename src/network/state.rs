@@ -155,6 +155,8 @@ pub struct Status {
     pub address: Option<IpAddr>,
     /// The WireGuard public key, or empty.
     pub wireguard_key: String,
+    /// See `NetworkAnnouncement.keeps_client_addresses`.
+    pub keeps_client_addresses: Option<bool>,
     /// The node's address in its subnet.
     pub gateway: Option<Ipv4Addr>,
     /// The MTU of tasks.

@@ -18,6 +18,8 @@ pub mod own_port {
     pub const AGENTS: u16 = 7421;
     /// A manager's port for other managers.
     pub const RAFT: u16 = 7422;
+    /// UDP, within WireGuard: connections to ingress ports between nodes. No job could ever publish this number.
+    pub const TRANSIT: u16 = RAFT;
     /// The tasks' name server.
     pub const DNS: u16 = 7453;
     /// The responder to path probes.

@@ -74,6 +74,7 @@ pub(crate) fn since(operation: &NetworkOperation) -> ClusterVersion {
         Some(Action::Announce(peer)) if !peer.tunnel_faults.is_empty() => return ClusterVersion::V4,
         Some(Action::Announce(peer)) if !peer.floating.is_empty() => return ClusterVersion::V4,
         Some(Action::AddAddress(_) | Action::RemoveAddress(_)) => return ClusterVersion::V4,
+        Some(Action::Announce(peer)) if peer.keeps_client_addresses.is_some() => return ClusterVersion::V4,
         Some(Action::Announce(peer)) => !peer.warnings.is_empty() || !peer.control_addresses.is_empty(),
         _ => false,
     };

@@ -183,6 +183,7 @@ impl Feed {
                 wireguard_key: status.wireguard_key,
                 problem: status.problem.unwrap_or_default(),
                 warnings: status.warnings,
+                keeps_client_addresses: status.keeps_client_addresses,
                 control_addresses: status.control_addresses.iter().map(ToString::to_string).collect(),
                 tunnel_faults,
                 floating: status.floating,

@@ -30,6 +30,9 @@ impl State {
             wireguard_key: peer.wireguard_key.clone(),
             problem: cut(&peer.problem, MAX_REASON).to_owned(),
             subnet: 0,
+            keeps_client_addresses: peer
+                .keeps_client_addresses
+                .filter(|_| self.settings().version >= ClusterVersion::V4),
             warnings: warnings.filter(|_| self.has_safeguards()).collect(),
             control_addresses: control.filter(|_| self.has_safeguards()).collect(),
             tunnel_faults: faults.filter(|_| stores_faults).collect(),
@@ -48,6 +51,9 @@ impl State {
         }
         if new.wireguard_key.is_empty() {
             new.wireguard_key.clone_from(&old.wireguard_key);
+        }
+        if new.keeps_client_addresses.is_none() && !new.problem.is_empty() {
+            new.keeps_client_addresses = old.keeps_client_addresses;
         }
         if new.control_addresses.is_empty() && !new.problem.is_empty() {
             new.control_addresses = old.control_addresses;

@@ -89,6 +89,7 @@ fn peer(state: &State, id: u32) -> Option<pb::MapPeer> {
         address: peer.address.clone(),
         subnet: state.subnet_text(peer),
         wireguard_key: peer.wireguard_key.clone(),
+        keeps_client_addresses: peer.keeps_client_addresses == Some(true),
         down: node.status == NodeStatus::Down,
         control_addresses: peer.control_addresses.clone(),
         floating: peer.floating.clone(),

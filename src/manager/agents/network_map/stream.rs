@@ -151,6 +151,7 @@ impl NodeStream {
                     control_addresses,
                     tunnel_faults,
                     floating,
+                    keeps_client_addresses,
                 } = announcement;
                 let node = self.node.id.0;
                 let peer = NetworkPeer {
@@ -159,6 +160,7 @@ impl NodeStream {
                     wireguard_key,
                     problem,
                     subnet: 0,
+                    keeps_client_addresses,
                     warnings,
                     control_addresses,
                     tunnel_faults,
@@ -204,7 +206,9 @@ impl NodeStream {
         }
         let is_refused =
             self.view()?.network_peer(self.node.id).is_some_and(|stored| stored.problem != peer.problem);
-        self.deferred = (is_refused || has_unstored_faults || !view.has_safeguards()).then_some(announced);
+        let awaits_upgrade =
+            !view.has_safeguards() || peer.keeps_client_addresses != announced.keeps_client_addresses;
+        self.deferred = (is_refused || has_unstored_faults || awaits_upgrade).then_some(announced);
         Ok(())
     }
 }

@@ -66,6 +66,19 @@ ROUTED = (
     "basic named sso allow white headers secure cors moved strip add fixed version rate small gzip outer inner paths"
 )
 
+# Each of these routers adds its name to the request, which shows the one that a proxy chose.
+MATCHERS = {
+    "exact": "Host(`open.test`) && (Path(`/ping`) || Path(`/pong/`))",
+    "images": r"Host(`open.test`) && PathRegexp(`\.(png|jpg)$`)",
+    "deep": r"HostRegexp(`^.+\.deep\.test$`)",
+    "preview": r"HostRegexp(`^pr-[0-9]{1,3}\.deep\.test$`)",
+    "own": "Host(`own.deep.test`) && PathPrefix(`/api/`)",
+    "either": r"HostRegexp(`^(www\.)?either\.test$`)",
+    "star": "Host(`*.star.test`)",
+    "v2host": "HostRegexp(`two.test`, `{name:[a-z]+}.two.test`)",
+    "v2path": "Host(`open.test`) && Path(`/users/{id:[0-9]+}`)",
+}
+
 
 def labels(prefix: str, values: dict[str, str]) -> dict[str, str]:
     """As written in a Compose file."""
@@ -84,6 +97,12 @@ def service_labels() -> dict[str, dict[str, str]]:
     for name in ROUTED.split():
         web[f"{name}.rule"] = f"Host(`{name}.test`)"
         web[f"{name}.middlewares"] = f"{name}@docker"
+    for name, rule in MATCHERS.items():
+        web[f"{name}.rule"] = rule
+        web[f"{name}.middlewares"] = name
+        if name.startswith("v2"):
+            web[f"{name}.ruleSyntax"] = "v2"
+    naming = {f"{name}.headers.customRequestHeaders.X-Router": name for name in MATCHERS}
     redirecting = {"plain.rule": "Host(`plain.test`)", "plain.entrypoints": "web", "plain.middlewares": "https"}
     sticky = {
         "sticky.loadbalancer.server.port": "8080",
@@ -92,7 +111,7 @@ def service_labels() -> dict[str, dict[str, str]]:
         "sticky.loadbalancer.sticky.cookie.sameSite": "lax",
     }
     return {
-        "auth": labels("middlewares", MIDDLEWARES)
+        "auth": labels("middlewares", MIDDLEWARES | naming)
         | labels("routers", redirecting)
         | labels("services", {"auth.loadbalancer.server.port": "9091"}),
         "web": labels("routers", web) | labels("services", {"web.loadbalancer.server.port": "8080"}),
@@ -119,7 +138,14 @@ def login(credentials: str) -> dict[str, str]:
 PREFLIGHT = {"Origin": "https://app.test", "Access-Control-Request-Method": "PUT"}
 CASES = [
     Case(200, "open.test/a?b=c", {"X-Forwarded-For": "192.0.2.1"}),
+    Case(200, "open.test:8000/", {"X-Forwarded-Port": "1", "Via": "1.1 cdn"}),
     Case(404, "unknown.test/"),
+    *(Case(200, f"open.test/{path}") for path in ("ping?a", "ping/", "ping/a", "pings", "pong", "pong/")),
+    *(Case(200, f"open.test/{path}") for path in ("a/b.png", "a.png/b", "users/7", "users/ann", "users/7/a")),
+    *(Case(200, f"{name}.deep.test/") for name in ("a", "a.b", "PR-12", "pr-1234", "own")),
+    Case(200, "own.deep.test/api/a"),
+    *(Case(200, f"{name}.test/") for name in ("either", "www.either", "a.star", "two", "a.two")),
+    *(Case(404, f"{name}.test/") for name in ("deep", "a.either", "star", "a.b.star", "a1.two", "a.b.two")),
     Case(401, "open.test/admin"),
     Case(401, "open.test/admin.php"),
     Case(401, "open.test//admin"),

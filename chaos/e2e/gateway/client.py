@@ -10,8 +10,8 @@ from http.client import HTTPConnection
 from e2e.gateway.cases import Case
 
 TIMEOUT = 60
-# Each proxy describes itself in its own way.
-OWN_REQUEST_HEADERS = {"via", "x-forwarded-port", "x-forwarded-server"}
+# Only Traefik names its machine.
+OWN_REQUEST_HEADERS = {"x-forwarded-server"}
 # These vary from one response to the next, or concern only the connection.
 UNSTABLE = {"date", "x-task", "x-retry-in", "connection", "transfer-encoding"}
 # These describe the wording of a proxy's own response.

@@ -2,9 +2,13 @@
 
 import json
 import secrets
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
+from threading import Event
 from urllib.request import urlopen
 
+from e2e.gateway import protocols
 from e2e.gateway.cases import CASES, USERS, Case, login, service_labels
 from e2e.gateway.client import send
 from e2e.gateway.traefik import traefik
@@ -17,7 +21,7 @@ BALANCER = "127.0.0.7"
 until = Wait(120, tolerated=(OSError,)).until
 
 
-def compose_file(project: str) -> str:
+def compose_file(project: str, home: Path) -> str:
     def service(name: str, labels: dict[str, str]) -> dict[str, object]:
         return {
             "image": "quorate-test/web:1",
@@ -29,7 +33,9 @@ def compose_file(project: str) -> str:
         }
 
     services = {name: service(name, labels) for name, labels in service_labels().items()}
-    return json.dumps({"name": project, "services": services}, indent=2)
+    services |= protocols.prepare(home)
+    settings = {"serversTransports": protocols.TRANSPORTS}
+    return json.dumps({"name": project, "x-quorate": settings, "services": services}, indent=2)
 
 
 def until_status(port: int, case: Case) -> None:
@@ -39,6 +45,8 @@ def until_status(port: int, case: Case) -> None:
 def until_serving(port: int) -> None:
     until_status(port, Case(200, "basic.test/", login("sha:test")))
     until_status(port, Case(302, "sso.test/"))
+    until_status(port, Case(200, "quirky.test/"))
+    until_status(port, Case(200, "lax.test/"))
     until(
         "both replicas",
         lambda: len({send(port, Case(200, "sticky.test/")).header("x-task") for _ in range(4)} - {""}) == 2,
@@ -102,21 +110,45 @@ def lose_authenticator(cluster: LocalCluster, gateway: int, project: str) -> Non
     passed("without its authentication service a route is closed, and `gateway routes` says why")
 
 
+def change_limit(cluster: LocalCluster, gateway: int) -> None:
+    large = Case(200, "open.test/", {"Cookie": "a" * 20_000})
+    expect_equal("the status within the default limit", send(gateway, large).status, 200)
+    cluster.kill("n1")
+    cluster.env["QUORATE_AGENT_NETWORK__MAX_HEADER_SIZE"] = "8KiB"
+    applied = Event()
+
+    def keep_requesting() -> None:
+        while not applied.is_set():
+            expect_equal("the status during the change", send(gateway, Case(200, "open.test/")).status, 200)
+
+    with ThreadPoolExecutor(1) as pool:
+        requests = pool.submit(keep_requesting)
+        try:
+            cluster.restart("n1")
+            until_status(gateway, replace(large, status=431))
+        finally:
+            applied.set()
+    requests.result()
+    passed("a limit changes without failing a request")
+
+
 def run(cluster: LocalCluster, project: str) -> None:
     gateway = cluster.port("gateway", "http")
     peer = cluster.port("traefik", "http")
     up = cluster.attempt("compose up --detach --strict")
     expect(up.returncode == 0, up.stderr)
     until_serving(gateway)
-    with traefik(project, peer, cluster.home / "traefik.log"):
+    with traefik(project, peer, cluster.home / "traefik.log", protocols.TRAEFIK_FLAG):
         until_serving(peer)
         compare(gateway, peer)
+        protocols.compare(protocols.Proxy(gateway, cluster.home), protocols.Proxy(peer, cluster.home))
     observe(cluster, gateway)
     tasks = {task["id"] for task in cluster.running()}
     cluster.run("compose up --detach")
     change_users(cluster, gateway)
     expect_equal("the tasks after applying the file again", {task["id"] for task in cluster.running()}, tasks)
     lose_authenticator(cluster, gateway, project)
+    change_limit(cluster, gateway)
 
 
 def main() -> None:
@@ -126,7 +158,7 @@ def main() -> None:
         cluster.add_agent("n1", runtime="docker", settings=settings)
         ports = f"--http-port {cluster.port('gateway', 'http')} --https-port {cluster.port('gateway', 'https')}"
         cluster.run(f"network configure --mode bridge {ports}")
-        (cluster.home / "compose.yaml").write_text(compose_file(project))
+        (cluster.home / "compose.yaml").write_text(compose_file(project, cluster.home))
         try:
             run(cluster, project)
         finally:

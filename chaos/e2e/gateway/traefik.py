@@ -23,7 +23,7 @@ def container_address(project: str, service: str) -> str:
 
 
 @contextmanager
-def traefik(project: str, port: int, log: Path) -> Iterator[None]:
+def traefik(project: str, port: int, log: Path, *more_flags: str) -> Iterator[None]:
     # Outside the project's network the name `auth` does not resolve, so that container stands in as the proxy for names.
     environment = {
         "PATH": os.environ["PATH"],
@@ -38,6 +38,7 @@ def traefik(project: str, port: int, log: Path) -> Iterator[None]:
         f"--providers.docker.constraints=Label(`{PROJECT_LABEL}`,`{project}`)",
         # Other containers that come and go would reset its rate limits.
         "--providers.docker.watch=false",
+        *more_flags,
     ]
     with log.open("w") as output:
         process = subprocess.Popen(["traefik", *flags], env=environment, cwd=log.parent, stdout=output, stderr=output)

@@ -63,6 +63,13 @@ impl JobSpec {
         ingress.or_else(|| (!self.job_options.routes.is_empty()).then(|| "routes".to_owned()))
     }
 
+    /// The path of the first wildcard host with ACME, which needs cluster version 4.
+    pub(crate) fn acme_wildcard_host(&self) -> Option<String> {
+        let is_match =
+            |route: &Route| route.host.starts_with('*') && route.tls.as_ref().is_some_and(|tls| tls.acme);
+        self.job_options.routes.iter().position(is_match).map(|i| format!("routes[{i}].host"))
+    }
+
     /// Each secret with users that a route names, after the path of its field.
     pub fn user_secrets(&self) -> impl Iterator<Item = (String, &str)> {
         self.job_options.routes.iter().enumerate().flat_map(|(i, route)| {
@@ -93,6 +100,7 @@ impl JobSpec {
                 redirect: (tls.acme || !tls.secret.is_empty()) && !tls.allow_http,
                 tls_secret: tls.secret,
                 acme: tls.acme,
+                acme_wildcard: tls.wildcard,
                 rules: route.rules.clone(),
                 sticky: route.sticky.clone(),
                 partial_match: route.partial_match,
@@ -212,8 +220,11 @@ fn tls_problem(route: &Route) -> Option<&'static str> {
     match (tls.secret.is_empty(), tls.acme) {
         (true, false) => Some("needs a certificate: set secret, or acme: true"),
         (false, true) => Some("set either secret or acme"),
-        (true, true) if host.is_empty() || host.contains(['*', '_']) => {
-            Some("ACME needs a host without wildcards or underscores: change the host, or use a secret")
+        (false, false) if tls.wildcard => {
+            Some("wildcard needs acme: remove it, since the secret has the certificate")
+        }
+        (true, true) if host.is_empty() || host.contains('_') => {
+            Some("ACME needs a host without underscores: change the host, or use a secret")
         }
         _ => None,
     }

@@ -164,6 +164,7 @@ impl JobSpec {
         self.agent_version()
             .max(ClusterVersion(self.job_options.required_version()))
             .max(self.kind.since())
+            .max(self.acme_wildcard_host().map_or(ClusterVersion::V1, |_| ClusterVersion::V4))
             .max(self.placement.since())
             .max(self.route_protocols_since())
     }
@@ -215,6 +216,7 @@ impl JobSpec {
             self.required_version(),
             self.set_fields(),
             protocol
+                .or(self.acme_wildcard_host())
                 .or(kind)
                 .or(constraint)
                 .or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),

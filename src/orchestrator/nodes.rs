@@ -11,6 +11,9 @@ use quorate_state::{
 
 use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS, stretched_lease};
 
+/// How often a drain that waits for DNS is checked. Changes of records cause no event.
+const DNS_RECHECK: std::time::Duration = std::time::Duration::from_millis(500);
+
 /// Marks nodes down and orphans the tasks of lost nodes. A node becomes ready again when its agent registers.
 pub(crate) struct Nodes;
 
@@ -66,6 +69,9 @@ fn advance_drain(view: &State, node: &Node, now: Timestamp, outcome: &mut Outcom
     let Some(drain) = node.drain.as_ref().filter(|drain| drain.completed_at.is_none()) else { return };
     if view.advanced_drain(node, now).is_some() {
         outcome.commands.push(Kind::DrainProgress(pb::NodeDrainProgress { node: node.id.0 }).into());
+    }
+    if view.dns_wait(node, now).is_some() {
+        outcome.wake(now.saturating_add(DNS_RECHECK));
     }
     let deadlines = drain.deadline.into_iter().chain(view.address_handover_deadline(node));
     for deadline in deadlines.filter(|deadline| *deadline > now) {

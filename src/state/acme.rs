@@ -1,5 +1,6 @@
 //! The ACME account and the gateway's certificates. Keys arrive sealed; the leader talks to the directory.
 
+mod names;
 #[cfg(test)]
 mod tests;
 
@@ -117,6 +118,15 @@ fn configure(tx: &mut Transaction<'_>, settings: &AcmeSettings) {
     }
 }
 
+/// Makes the failed orders in a DNS zone due, since its new settings may be what they lacked.
+pub(crate) fn retry_within(tx: &mut Transaction<'_>, zone: &str) {
+    let before = tx.state.clone();
+    let failed = before.list::<AcmeCertificate>("").filter(|one| one.failures > 0);
+    for old in failed.filter(|one| crate::dns::is_within(&one.host, zone)) {
+        tx.put(AcmeCertificate { due_ms: 0, ..old.clone() });
+    }
+}
+
 fn record(tx: &mut Transaction<'_>, progress: &AcmeProgress) -> Result<(), Rejection> {
     check_directory(tx.state, &progress.directory)?;
     let now = tx.state.now().as_millis();
@@ -162,7 +172,7 @@ fn check_directory(state: &State, directory: &str) -> Result<(), Rejection> {
     current.map(|_| ()).ok_or_else(|| Rejection::new(ErrorKind::Conflict, "the ACME directory has changed"))
 }
 
-fn check_key(state: &State, key_id: &str) -> Result<(), Rejection> {
+pub(crate) fn check_key(state: &State, key_id: &str) -> Result<(), Rejection> {
     let current = state.keyring().filter(|keyring| keyring.key_id == key_id);
     current.map(|_| ()).ok_or_else(|| Rejection::new(ErrorKind::Conflict, "the data key has changed"))
 }

@@ -24,6 +24,7 @@ pub mod command;
 mod control;
 mod device;
 pub mod device_paths;
+pub mod dns;
 pub mod event;
 pub mod image;
 #[cfg(feature = "lab")]

@@ -34,6 +34,7 @@ impl Operation {
             Area::Clock(_)
             | Area::Intent(_)
             | Area::Device(_)
+            | Area::Dns(_)
             | Area::Control(_)
             | Area::Image(_)
             | Area::Stack(_) => ClusterVersion::V4,
@@ -103,6 +104,7 @@ areas! {
     network: Network(NetworkOperation),
     volume: Volume(VolumeOperation),
     acme: Acme(AcmeOperation),
+    dns: Dns(DnsOperation),
     batch: Batch(BatchOperation),
     preemption: Preemption(PreemptionOperation),
     quota: Quota(QuotaOperation),

@@ -289,7 +289,7 @@ const HINTS: &[(&str, &str)] = &[
     ("routes: [{backendTls: {skipVerify: true}}]\nports: {a: 80}", "set protocol to https"),
     ("routes: [{protocol: https, backendTls: {ca: ca.pem}}]\nports: {a: 80}", "the text of a PEM file"),
     ("routes: [a.test, A.test.]\nports: {a: 80}", "the same host and path"),
-    ("routes: [{host: '*.test', tls: {acme: true}}]\nports: {a: 80}", "ACME needs a host"),
+    ("routes: [{host: 'a_b.test', tls: {acme: true}}]\nports: {a: 80}", "ACME needs a host"),
     ("ports: ['nowhere:80:80']", "invalid IP address"),
     ("ports: ['80:80/sctp']", "use tcp or udp"),
     ("ports: ['80:80', '80:80']", "also published"),

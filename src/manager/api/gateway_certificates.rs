@@ -6,7 +6,7 @@ use quorate_base::Timestamp;
 use quorate_model::Invalid;
 use quorate_state::{
     ErrorKind, Rejection, State,
-    pb::{AcmeCertificate, AcmeSettings, acme_operation::Action},
+    pb::{AcmeSettings, acme_operation::Action},
 };
 use quorate_wire::{
     api::{
@@ -28,7 +28,7 @@ use crate::{
     core::{Core, routing::Router, scans},
     keys::{
         self,
-        sites::{Site, certificate_for, open, sites},
+        sites::{Site, acme_names, certificate_for, open, sites},
     },
     request::{idempotency_key, invalid, leader::writes},
     stack_reports,
@@ -69,12 +69,14 @@ fn settings(pb::AcmeDirectory { url, email, ca_pem }: pb::AcmeDirectory) -> Resu
 
 fn renewal(view: &State, host: &str) -> Result<Action, ApiError> {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
-    if sites(view).get(host.as_str()).is_none_or(|site| site.secret.is_some()) {
+    let name = sites(view).get(host.as_str()).and_then(|site| site.acme_name(view));
+    let name = name.unwrap_or_else(|| host.clone());
+    if !acme_names(view).contains_key(&name) {
         let text = format!("no route uses ACME for {host:?}: see quorate gateway certificates");
         return Err(Rejection::new(ErrorKind::NotFound, text).into());
     }
     view.get::<AcmeSettings>("").ok_or_else(|| ApiError::new(Reason::WrongState, ACME_OFF))?;
-    Ok(Action::Renew(host))
+    Ok(Action::Renew(name))
 }
 
 impl GatewayApi {
@@ -90,9 +92,10 @@ impl GatewayApi {
                 Err(locked) => (Err("unknown"), locked.to_string()),
             }
         } else {
-            let stored = view.get::<AcmeCertificate>(host).cloned().unwrap_or_default();
+            let stored = site.ordered(view).cloned().unwrap_or_default();
             due = view.get::<AcmeSettings>("").map(|_| Timestamp::from_millis(stored.due_ms).max(now));
-            let expiry = stored.issued.map(|issued| Timestamp::from_millis(issued.not_after_ms));
+            let issued = site.served(view).and_then(|served| served.issued.as_ref());
+            let expiry = issued.map(|issued| Timestamp::from_millis(issued.not_after_ms));
             let message = if due.is_some() { stored.error } else { ACME_OFF.to_owned() };
             (expiry.ok_or(if stored.failures > 0 { "failed" } else { "pending" }), message)
         };
@@ -107,6 +110,7 @@ impl GatewayApi {
             message,
             expire_time: expiry.ok().map(timestamp),
             renew_time: due.map(timestamp),
+            acme_name: site.acme_name(view).unwrap_or_default(),
         }
     }
 

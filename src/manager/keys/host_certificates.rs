@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_base::Timestamp;
 use quorate_pki::{keyring::DataKey, site::SiteCertificate};
-use quorate_state::{State, pb::AcmeCertificate, secret::DataId};
+use quorate_state::{State, secret::DataId};
 use quorate_telemetry::certificate_metrics::HostCertificate;
 
 use super::sites::{Site, open, sites};
@@ -21,8 +21,8 @@ pub(crate) fn host_certificates(view: &State, key: Option<&DataKey>) -> Vec<Host
         *by_secret.entry(id.key()).or_insert_with(parse)
     };
     let describe = |(host, site): (&str, Site<'_>)| {
-        let ordered = view.get::<AcmeCertificate>(host).filter(|_| site.secret.is_none());
-        let issued = ordered.and_then(|stored| stored.issued.as_ref());
+        let ordered = site.ordered(view);
+        let issued = site.served(view).and_then(|stored| stored.issued.as_ref());
         let by_acme = issued
             .map(|one| (Timestamp::from_millis(one.not_before_ms), Timestamp::from_millis(one.not_after_ms)));
         HostCertificate {

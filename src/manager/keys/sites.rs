@@ -5,14 +5,45 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_model::{InvalidList, JobSpec, network::htpasswd, secret::DataKind};
 use quorate_pki::{keyring::DataKey, site::SiteCertificate};
-use quorate_state::{Rejection, State, pb::ServiceRecord, secret::DataId};
-use quorate_wire::status::{ApiError, Reason};
+use quorate_state::{
+    Rejection, State,
+    pb::{AcmeCertificate, ServiceRecord},
+    secret::DataId,
+};
+use quorate_wire::{
+    common::HttpRoute,
+    status::{ApiError, Reason},
+};
 
 /// Where a host's certificate comes from.
 pub(crate) struct Site<'a> {
     pub(crate) service: &'a ServiceRecord,
     /// `None` means ACME.
     pub(crate) secret: Option<DataId<'a>>,
+    route: &'a HttpRoute,
+}
+
+impl Site<'_> {
+    /// The name of the certificate that is ordered for it, if it uses ACME.
+    pub(crate) fn acme_name(&self, view: &State) -> Option<String> {
+        self.route.acme.then(|| view.certificate_name(&self.service.namespace, self.route))
+    }
+
+    /// The record of that certificate's orders.
+    pub(crate) fn ordered<'v>(&self, view: &'v State) -> Option<&'v AcmeCertificate> {
+        view.get(&self.acme_name(view)?)
+    }
+
+    /// The ACME certificate that it is served with.
+    pub(crate) fn served<'v>(&self, view: &'v State) -> Option<&'v AcmeCertificate> {
+        view.served_certificate(&self.service.namespace, self.route).filter(|_| self.route.acme)
+    }
+}
+
+/// The names of the certificates to order, each with a namespace that uses it.
+pub(crate) fn acme_names(view: &State) -> BTreeMap<String, &str> {
+    let all = sites(view).into_values();
+    all.filter_map(|site| Some((site.acme_name(view)?, site.service.namespace.as_str()))).collect()
 }
 
 /// The sites by host. If several routes of a host name a certificate, the first one counts.
@@ -21,7 +52,7 @@ pub(crate) fn sites(view: &State) -> BTreeMap<&str, Site<'_>> {
     for service in view.list::<ServiceRecord>("") {
         for route in service.routes.iter().filter(|route| route.acme || !route.tls_secret.is_empty()) {
             let secret = (!route.acme).then(|| secret(&service.namespace, &route.tls_secret));
-            sites.entry(route.host.as_str()).or_insert(Site { service, secret });
+            sites.entry(route.host.as_str()).or_insert(Site { service, secret, route });
         }
     }
     sites

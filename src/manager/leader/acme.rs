@@ -31,7 +31,7 @@ use self::{
 };
 use crate::{
     core::{Core, outbound},
-    keys::{self, sites::sites},
+    keys::{self, sites::acme_names},
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -66,9 +66,8 @@ struct Failure {
 
 /// The hosts to order, and the unrouted ones to forget. A valid certificate is kept in case its route returns.
 fn plan(view: &State, now_ms: u64) -> (Vec<Order>, Vec<String>) {
-    let mut wanted = sites(view);
-    wanted.retain(|_, site| site.secret.is_none());
-    let orders = wanted.iter().map(|(host, site)| Order::new(&site.service.namespace, host, view.get(host)));
+    let wanted = acme_names(view);
+    let orders = wanted.iter().map(|(host, namespace)| Order::new(namespace, host, view.get(host)));
     let obsolete = view.list::<AcmeCertificate>("").filter(|one| {
         !wanted.contains_key(one.host.as_str())
             && one.issued.as_ref().is_none_or(|issued| issued.not_after_ms < now_ms)

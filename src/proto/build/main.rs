@@ -25,6 +25,7 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "ParseJobFileRequest"),
     ("api", "PlanComposeFileRequest"),
     ("api", "RotateSecretRequest"),
+    ("api", "SetDnsZoneRequest"),
     ("api", "StackData"),
     ("api", "StackSources"),
     ("api", "StackSourceFile"),

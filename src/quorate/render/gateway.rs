@@ -79,6 +79,7 @@ const COLUMNS: &[Column<HostCertificate>] = &[
     column("host", "HOST", Align::Left, Keep::Always, |one, _| host(one).into()),
     column("job", "JOB", Align::Left, Keep::Until(2), |one, _| job_name(&one.namespace, &one.job).into()),
     column("source", "SOURCE", Align::Left, Keep::Until(1), |one, _| match one.secret.as_str() {
+        "" if one.acme_name.starts_with('*') => format!("acme {}", one.acme_name).into(),
         "" => "acme".into(),
         name => format!("secret {name}").into(),
     }),

@@ -143,7 +143,9 @@ fn route_with_secret(options: &JobOptions) -> Option<usize> {
              host_pattern: _,
              path_pattern: _,
              backend_tls: _,
-         }| { tls.iter().any(|RouteTls { secret, acme: _, allow_http: _ }| !secret.is_empty()) },
+         }| {
+            tls.iter().any(|RouteTls { secret, acme: _, wildcard: _, allow_http: _ }| !secret.is_empty())
+        },
     )
 }
 

@@ -151,6 +151,7 @@ fn shift_progress(state: &mut State, shift: &Shift) {
             *time = shift.past(*time);
         }
     });
+    edit_all(state, |dns: &mut pb::DnsWithdrawal| dns.cached_until_ms = shift.deadline(dns.cached_until_ms));
     edit_all(state, |rebalance: &mut pb::Rebalance| rebalance.updated_ms = shift.past(rebalance.updated_ms));
     edit_all(state, |batch: &mut pb::BatchDeadline| batch.started_ms = shift.past(batch.started_ms));
     edit_all(state, |batch: &mut pb::BatchTemplate| batch.last_skip_ms = shift.past(batch.last_skip_ms));

@@ -58,6 +58,7 @@ pub(crate) fn check(state: &State, spec: &JobSpec) -> Result<(), Rejection> {
         check_networks(state, spec, old, &mut out);
         check_ports(state, spec, old, &others, &mut out);
         check_routes(state, spec, &others, &mut out);
+        check_wildcards(state, spec, old, &mut out);
         if let Err(name) = ingress(state, spec, old, &others) {
             let range = &state.network_settings().dynamic_ports;
             let advice = "set a port, or widen the range with quorate network configure --dynamic-ports";
@@ -158,6 +159,21 @@ fn check_routes(state: &State, spec: &JobSpec, others: &Others<'_>, out: &mut In
                 "routes",
                 format!("the gateway's port {} is taken as {holder}: {advice}", port_text(port)),
             );
+        }
+    }
+}
+
+/// A job keeps the wildcards that it has, so that it can still be updated after its zone was revoked.
+fn check_wildcards(state: &State, spec: &JobSpec, old: &ServiceRecord, out: &mut InvalidList) {
+    // A stack reports the missing certificate as a condition, so that one Traefik label does not keep it from starting.
+    if !spec.job_options.stack.is_empty() {
+        return;
+    }
+    for (i, route) in spec.http_routes().iter().enumerate().filter(|(_, route)| route.acme) {
+        let is_held =
+            old.routes.iter().chain(&old.reserved_routes).any(|held| held.acme && held.host == route.host);
+        if !is_held && let Some(reason) = state.wildcard_problem(spec.namespace.as_str(), &route.host) {
+            out.push(format!("routes[{i}].tls"), reason);
         }
     }
 }

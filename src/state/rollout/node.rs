@@ -33,7 +33,8 @@ impl State {
             left().all(|task| self.spec_of(task).is_some_and(|spec| spec.kind.is_global()));
         let evacuated = only_global_left && !crate::volume::moves::hold_up_drain(self, node, old);
         let awaits_handover = self.address_handover_deadline(node).is_some_and(|deadline| now < deadline);
-        let complete = evacuated && !awaits_handover && (old.ignore_global || left().next().is_none());
+        let is_empty = evacuated && (old.ignore_global || left().next().is_none());
+        let complete = is_empty && !awaits_handover && self.dns_wait(node, now).is_none();
         let expired = old.expired || (!complete && old.deadline.is_some_and(|deadline| deadline <= now));
         let new = Drain { evacuated, expired, completed_at: complete.then_some(now), ..old.clone() };
         (new != *old).then_some(new)

@@ -20,6 +20,7 @@ impl State {
             keyring.autolock
                 || self.authority().is_some()
                 || self.count::<crate::pb::AcmeAccount>() > 0
+                || self.count::<crate::pb::DnsZone>() > 0
                 || self.has_webhooks()
                 || self.list::<SecretRecord>("secret/").next().is_some()
         })

@@ -10,7 +10,7 @@ use quorate_base::{TaskGroup, TaskKind};
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     State,
-    pb::{AcmeCertificate, SecretRecord, ServiceRecord},
+    pb::{AcmeCertificate, DnsZone, SecretRecord, ServiceRecord},
 };
 use quorate_wire::agent::{GatewayCertificate, GatewayTls, GatewayUsers};
 use tokio::sync::watch;
@@ -74,13 +74,14 @@ async fn follow(core: Core, sender: watch::Sender<GatewayTls>) -> Result<(), Inf
     }
 }
 
-/// Whether a route, a secret or an ACME certificate has changed.
+/// Whether a route, a secret, a DNS zone or an ACME certificate has changed.
 fn inputs_changed(before: &State, view: &State) -> bool {
     // Both directions, because a service that has lost its routes has them only in the earlier state.
     let services = [view.changed_since::<ServiceRecord>(before), before.changed_since(view)];
     let routes_changed = services.iter().flatten().any(|service| !service.routes.is_empty());
     routes_changed
         || !view.changed_since::<SecretRecord>(before).is_empty()
+        || !view.changed_since::<DnsZone>(before).is_empty()
         || !view.changed_since::<AcmeCertificate>(before).is_empty()
 }
 
@@ -90,15 +91,16 @@ fn compute(view: &State, key: Option<&DataKey>) -> GatewayTls {
         let pem = key.and_then(|key| match site.secret {
             Some(id) => open(view, key, id),
             None => {
-                let issued = view.get::<AcmeCertificate>(host)?.issued.as_ref()?;
-                let private = key.open(&key_context(host), &issued.sealed_key).ok()?;
+                let served = site.served(view)?;
+                let issued = served.issued.as_ref()?;
+                let private = key.open(&key_context(&served.host), &issued.sealed_key).ok()?;
                 Some([issued.chain_pem.as_bytes(), private.as_slice()].concat().into())
             }
         });
         by_pem.entry(pem.unwrap_or_default()).or_default().push(host.to_owned());
     }
     let challenges = view.list::<AcmeCertificate>("").filter_map(|order| {
-        let challenge = order.challenge.as_ref()?;
+        let challenge = order.challenge.as_ref().filter(|challenge| !challenge.token.is_empty())?;
         Some((format!("{}/{}", order.host, challenge.token), challenge.response.clone()))
     });
     GatewayTls {

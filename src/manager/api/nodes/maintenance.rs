@@ -6,12 +6,13 @@ use quorate_model::{Invalid, protection::check_rate};
 use quorate_orchestrator::{DrainStep, DrainTask, drain_report};
 use quorate_state::{
     Command, State,
+    dns::{PUBLIC_ADDRESS_LABEL, parse_addresses},
     pb::{NodeCordon, NodeDrain, NodeLabel, NodeRemove, NodeUndrain, rollout_operation::Kind},
 };
 use quorate_wire::{
     api::{self as pb, DrainAction},
     common::ResponseMeta,
-    status::ApiError,
+    status::{ApiError, Reason},
 };
 
 use super::{NodeApi, not_found, volumes};
@@ -96,6 +97,10 @@ impl NodeApi {
         &self,
         request: pb::LabelNodeRequest,
     ) -> Result<pb::LabelNodeResponse, ApiError> {
+        if let Some(Err(why)) = request.set.get(PUBLIC_ADDRESS_LABEL).map(|value| parse_addresses(value)) {
+            let message = format!("invalid label {PUBLIC_ADDRESS_LABEL}: {why}; give IP addresses, or none");
+            return Err(ApiError::new(Reason::ArgumentInvalid, message));
+        }
         let kind =
             Kind::Label(NodeLabel { node: request.name.clone(), set: request.set, remove: request.remove });
         let (meta, node, revision) =
@@ -144,6 +149,7 @@ impl NodeApi {
             node: Some(self.node(&view, node, &view.failing_tunnels())),
             tasks,
             volumes,
+            waits: view.dns_wait(node, now).iter().map(ToString::to_string).collect(),
         })
     }
 }

@@ -12,7 +12,7 @@ use quorate_state::{
 };
 use tracing::{debug, info};
 
-use super::{Duty, Error, https, protocol, sites};
+use super::{Duty, Error, acme_names, https, protocol};
 use crate::keys;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
@@ -78,8 +78,7 @@ impl Duty {
 
 /// The routed certificates whose renewal can be moved.
 fn scheduled(view: &State, now: Timestamp) -> Vec<AcmeCertificate> {
-    let by_acme = sites(view).into_iter().filter(|(_, site)| site.secret.is_none());
-    let stored = by_acme.filter_map(|(host, _)| view.get::<AcmeCertificate>(host));
+    let stored = acme_names(view).into_keys().filter_map(|name| view.get::<AcmeCertificate>(&name));
     stored.filter(|one| view.has_safeguards() && awaits_renewal(one, now.as_millis())).cloned().collect()
 }
 

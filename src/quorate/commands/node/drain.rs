@@ -165,6 +165,7 @@ async fn follow(context: &Context, node: &str, mut remaining: Vec<DrainTask>) ->
     let mut display = Display::new(context);
     let mut counted_from = start;
     let mut volumes = Vec::new();
+    let mut waits: Vec<String> = Vec::new();
     while context.clock.monotonic().since(counted_from) < context.wait_timeout() {
         context.clock.sleep(POLL_INTERVAL).await;
         let plan = match context.client.plan_drain(plan_request(context, node)).await {
@@ -183,6 +184,10 @@ async fn follow(context: &Context, node: &str, mut remaining: Vec<DrainTask>) ->
         for task in before.iter().filter(|task| remaining.iter().all(|other| other.task != task.task)) {
             display.note(context, &left(task));
         }
+        for wait in plan.waits.iter().filter(|wait| !waits.contains(*wait)) {
+            display.note(context, &format!("waiting: {wait}"));
+        }
+        waits = plan.waits;
         let volumes_before = std::mem::replace(&mut volumes, plan.volumes);
         if !display.frame(context, frame(node, &remaining, &volumes, total, now.since(start))) {
             for volume in volumes.iter().filter(|volume| !volumes_before.contains(volume)) {

@@ -50,7 +50,8 @@ impl<'a> Generator<'a> {
         match self.rng.below(60) {
             0 if self.rng.chance(0.3) => self.stack().into(),
             0..=6 => self.job_command(),
-            7..=18 => self.task_command(),
+            7 => self.dns().into(),
+            8..=18 => self.task_command(),
             19..=22 => self.cluster_command(),
             23..=28 => self.step().into(),
             29..=34 => self.rollout().into(),

@@ -162,6 +162,29 @@ impl Generator<'_> {
         }
     }
 
+    pub(super) fn dns(&mut self) -> pb::dns_operation::Action {
+        use pb::dns_operation::Action;
+        let zone = "test".to_owned();
+        let host = self.text(&["a.test", "b.test"]);
+        if self.state.count::<pb::DnsZone>() == 0 || self.rng.chance(0.1) {
+            return match self.rng.below(8) {
+                0 => Action::Forget(host),
+                1 => Action::RemoveChallenge(pb::DnsChallenge { zone, host, value: "v".into() }),
+                _ => Action::SetZone(pb::DnsZoneChange {
+                    expected_revision: quorate_state::dns::zone_revision(self.state, &zone),
+                    zone: Some(pb::DnsZone { name: zone, key_id: self.key_id(), ..Default::default() }),
+                    take_over: vec![host],
+                }),
+            };
+        }
+        let addresses = vec![self.text(&["192.0.2.1", "192.0.2.2"])];
+        match self.rng.below(4) {
+            0 => Action::DeleteZone(zone),
+            1 => Action::AddChallenge(pb::DnsChallenge { zone, host, value: "v".into() }),
+            _ => Action::Report(pb::DnsHost { host, zone, addresses, ttl_seconds: 30, ..Default::default() }),
+        }
+    }
+
     pub(super) fn acme(&mut self) -> Acme {
         let directory = self.text(&["https://acme.test", "https://acme.test", "https://acme.test", ""]);
         let host = self.text(&["a.test", "b.test"]);

@@ -309,6 +309,7 @@ fn version_4(earlier: usize) -> Vec<Command> {
         images().into(),
         intent(),
         stack().into(),
+        quorate_state::pb::dns_operation::Action::Forget("shop.example.com".into()).into(),
         quorate_state::pb::ControlOperation {
             tasks: (1..8).collect(),
             action: quorate_state::pb::ControlAction::Stop.into(),

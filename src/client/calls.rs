@@ -10,6 +10,7 @@ use quorate_wire::api::cluster_service_client::ClusterServiceClient;
 use quorate_wire::api::config_service_client::ConfigServiceClient;
 use quorate_wire::api::container_service_client::ContainerServiceClient;
 use quorate_wire::api::deployment_service_client::DeploymentServiceClient;
+use quorate_wire::api::dns_service_client::DnsServiceClient;
 use quorate_wire::api::gateway_service_client::GatewayServiceClient;
 use quorate_wire::api::image_service_client::ImageServiceClient;
 use quorate_wire::api::job_file_service_client::JobFileServiceClient;
@@ -409,6 +410,12 @@ calls! {
     Write delete_notification_target(DeleteNotificationTargetRequest) -> DeleteNotificationTargetResponse, NotificationServiceClient;
     /// Sends a test message to a notification target.
     Ask test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse, NotificationServiceClient;
+    /// Returns the DNS zones, and the records of the routed hosts in them.
+    Read get_dns(GetDnsRequest) -> GetDnsResponse, DnsServiceClient;
+    /// Adds or changes a DNS zone.
+    Write set_dns_zone(SetDnsZoneRequest) -> SetDnsZoneResponse, DnsServiceClient;
+    /// Forgets a DNS zone.
+    Write delete_dns_zone(DeleteDnsZoneRequest) -> DeleteDnsZoneResponse, DnsServiceClient;
     /// Returns the state of the keyring on the responding manager.
     Read get_keyring(GetKeyringRequest) -> GetKeyringResponse, KeyringServiceClient;
     /// Returns the key that unlocks managers and restores backups.

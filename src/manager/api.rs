@@ -13,6 +13,7 @@ mod cluster;
 mod common;
 mod containers;
 mod deployments;
+mod dns;
 mod gateway_certificates;
 mod images;
 mod job_files;
@@ -79,6 +80,7 @@ pub(crate) fn routes(context: &Context<'_>) -> Routes {
         .add_service(cluster::server(context))
         .add_service(containers::server(context))
         .add_service(deployments::server(context))
+        .add_service(dns::server(context))
         .add_service(gateway_certificates::server(context))
         .add_service(images::server(context))
         .add_service(job_files::server(context))

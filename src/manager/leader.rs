@@ -9,6 +9,7 @@ mod clock;
 mod consistency_check;
 mod controller;
 mod devices;
+mod dns;
 mod images;
 mod members;
 mod notifications;
@@ -161,6 +162,7 @@ impl Duties {
         clock::start(&self.core, term, group);
         ca::start(&self.core, term, group);
         acme::start(&self.core, term, group);
+        dns::start(&self.core, term, group);
         consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
         volumes::start(&self.core, &self.dispatcher, term, group);

@@ -4,7 +4,7 @@
 //! client ──▶ transport ──▶ api ──▶ routing ──▶ proposer ──▶ raft ──▶ state ──▶ events
 //!                           │        └─ a follower forwards a write to the leader, once
 //!                           └─ reads: every manager, from its own view
-//! leader:    controller (reconcilers) ─ members ─ CA ─ ACME
+//! leader:    controller (reconcilers) ─ members ─ CA ─ ACME ─ DNS
 //! agents ──▶ dispatcher ─ one session per node: complete set, increments, statuses
 //! ```
 //!

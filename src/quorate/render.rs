@@ -6,6 +6,7 @@ pub(crate) mod caps;
 pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod deployment;
+pub(crate) mod dns;
 pub(crate) mod drain;
 pub(crate) mod gateway;
 pub(crate) mod history;

@@ -6,7 +6,7 @@ mod targets;
 mod tests;
 
 pub use self::{
-    hosts::{DnsStatus, RoutedHost, is_within, manages},
+    hosts::{DnsStatus, RoutedHost, is_left_alone, is_within, manages},
     targets::{DnsTargets, DnsWait, PUBLIC_ADDRESS_LABEL, parse_addresses},
 };
 use crate::{

@@ -347,6 +347,12 @@ rules! { |c, r|
         Once TestNotificationTarget(TestNotificationTargetRequest) => c.target(valid_name(&r.name)).admin();
         No GetManagerCheckup(GetManagerCheckupRequest) => c.needs(ReadCluster);
     }
+    DnsService {
+        No GetDns(GetDnsRequest) => c.listing(&r.namespace, "").needs(ReadJob);
+        // A grant lets a namespace obtain certificates for the whole domain.
+        Once SetDnsZone(SetDnsZoneRequest) => c.target(&r.name).admin().detail(grants(&r));
+        Once DeleteDnsZone(DeleteDnsZoneRequest) => c.target(&r.name).admin();
+    }
     KeyringService {
         No GetKeyring(GetKeyringRequest) => c.needs(ReadCluster);
         Once GetUnlockKey(GetUnlockKeyRequest) => c.admin();
@@ -629,6 +635,12 @@ pub(crate) fn identifier(text: &str) -> &str {
 /// Hides text that is no name: it is probably a URL in the wrong place, and those contain tokens.
 fn valid_name(text: &str) -> &str {
     if text.parse::<quorate_model::Name>().is_ok() { text } else { "(not shown)" }
+}
+
+fn grants(request: &pb::SetDnsZoneRequest) -> String {
+    let lists = [("grant", &request.grant), ("revoke", &request.revoke), ("take over", &request.take_over)];
+    let given = lists.iter().filter(|(_, names)| !names.is_empty());
+    Vec::from_iter(given.map(|(verb, names)| format!("{verb} {}", names.join(",")))).join(", ")
 }
 
 fn flag(text: &str, set: bool) -> &str {

@@ -67,6 +67,12 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
+/// Makes a text from another server fit to be stored and shown.
+pub(crate) fn one_line(text: &str) -> String {
+    const MAX_CHARS: usize = 500;
+    text.replace(char::is_control, " ").chars().take(MAX_CHARS).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::{

@@ -1,5 +1,6 @@
 //! The leader's duty: orders the ACME certificates that are due. A new leader starts an interrupted order again.
 
+mod dns01;
 mod hints;
 mod https;
 mod protocol;
@@ -12,20 +13,22 @@ use std::{
 };
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use instant_acme::Account;
+use instant_acme::{Account, ChallengeType};
 use quorate_base::{TaskGroup, TaskKind};
+use quorate_dns::Zone;
 use quorate_model::Term;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
-    Actor, State,
+    Actor, Command, State,
     pb::{
-        AcmeAccount, AcmeCertificate, AcmeChallenge, AcmeProgress, AcmeSettings, acme_operation::Action,
-        acme_progress::Step,
+        AcmeAccount, AcmeCertificate, AcmeChallenge, AcmeIssued, AcmeProgress, AcmeSettings, DnsChallenge,
+        acme_operation::Action, acme_progress::Step,
     },
 };
 use tracing::{info, warn};
 
 use self::{
+    dns01::{Proof, ZoneLocks},
     protocol::Error,
     queue::{Order, Outcome, Queue},
 };
@@ -40,14 +43,12 @@ const RETRY: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(150);
 /// The time that a challenge gets to reach every gateway.
 const PROPAGATION: Duration = Duration::from_secs(2);
-const MAX_ERROR_CHARS: usize = 500;
 
 /// Starts the duty in the term's group.
 pub(super) fn start(core: &Core, term: Term, group: &TaskGroup) {
-    group.spawn(
-        TaskKind::best_effort("acme"),
-        Duty { core: core.clone(), term, account_lost: false.into() }.run(),
-    );
+    let duty =
+        Duty { core: core.clone(), term, account_lost: false.into(), zone_locks: ZoneLocks::default() };
+    group.spawn(TaskKind::best_effort("acme"), duty.run());
 }
 
 struct Duty {
@@ -55,6 +56,7 @@ struct Duty {
     term: Term,
     /// Whether the directory no longer knows the stored account.
     account_lost: AtomicBool,
+    zone_locks: ZoneLocks,
 }
 
 /// A failed exchange with the directory.
@@ -77,6 +79,11 @@ fn plan(view: &State, now_ms: u64) -> (Vec<Order>, Vec<String>) {
 
 impl Duty {
     async fn run(self) -> Result<(), Infallible> {
+        futures::future::join(self.follow_settings().boxed(), self.sweep_records().boxed()).await;
+        Ok(())
+    }
+
+    async fn follow_settings(&self) {
         loop {
             self.core.clock.sleep(INTERVAL).await;
             let Some(settings) = self.core.node.view().get::<AcmeSettings>("").cloned() else { continue };
@@ -165,12 +172,8 @@ impl Duty {
         order: Order,
     ) -> (Order, Outcome, Result<(), Error>) {
         let host = order.host.as_str();
-        let publish = |challenge| self.publish(settings, host, challenge).boxed();
-        let previous = self.core.node.view().get::<AcmeCertificate>(host).and_then(|one| one.issued.clone());
         let issued = match account {
-            Ok(account) => {
-                self.attempt(protocol::order(account, host, previous.as_ref(), key, publish).boxed()).await
-            }
+            Ok(account) => self.obtain(settings, account, key, &order).boxed().await,
             Err(failure) => Err(Failure {
                 message: format!("cannot use the directory: {}", failure.message),
                 retry_after: failure.retry_after,
@@ -194,27 +197,62 @@ impl Duty {
         (order, outcome, recorded)
     }
 
+    async fn obtain(
+        &self,
+        settings: &AcmeSettings,
+        account: &Account,
+        key: &DataKey,
+        order: &Order,
+    ) -> Result<AcmeIssued, Failure> {
+        let host = order.host.as_str();
+        let proof = self.attempt(self.choose_proof(order, key).boxed()).await?;
+        let (kind, limit, context) = match proof {
+            Proof::Http => (ChallengeType::Http01, TIMEOUT, ""),
+            Proof::HttpFallback => (ChallengeType::Http01, TIMEOUT, "by HTTP-01, after DNS-01 had failed: "),
+            Proof::Dns { .. } => (ChallengeType::Dns01, TIMEOUT + Zone::MAX_PROPAGATION, "by DNS-01: "),
+        };
+        let publish = |challenge| self.publish(settings, host, &proof, challenge).boxed();
+        let previous = self.core.node.view().get::<AcmeCertificate>(host).and_then(|one| one.issued.clone());
+        let exchange = protocol::order(account, host, previous.as_ref(), key, kind, publish).boxed();
+        let issued = self.attempt_within(limit, exchange).await;
+        issued.map_err(|failure| Failure { message: format!("{context}{}", failure.message), ..failure })
+    }
+
     async fn publish(
         &self,
         settings: &AcmeSettings,
         host: &str,
+        proof: &Proof,
         challenge: AcmeChallenge,
     ) -> Result<(), Error> {
+        let value = challenge.response.clone();
+        // First, because a TXT record that no stored order names is swept.
         self.record(settings, host, Step::Challenge(challenge), Duration::ZERO).await?;
+        if let Proof::Dns { zone, client } = proof {
+            let record = DnsChallenge { zone: zone.clone(), host: host.to_owned(), value };
+            return self.publish_record(client, record).await;
+        }
         self.core.clock.sleep(PROPAGATION).await;
         Ok(())
     }
 
-    /// Bounds an exchange with the directory, and describes its failure with all causes.
     async fn attempt<T>(&self, exchange: BoxFuture<'_, Result<T, Error>>) -> Result<T, Failure> {
-        let result = tokio::time::timeout(TIMEOUT, exchange).await;
+        self.attempt_within(TIMEOUT, exchange).await
+    }
+
+    /// Bounds an exchange with the directory, and describes its failure with all causes.
+    async fn attempt_within<T>(
+        &self,
+        limit: Duration,
+        exchange: BoxFuture<'_, Result<T, Error>>,
+    ) -> Result<T, Failure> {
+        let result = tokio::time::timeout(limit, exchange).await;
         let result = result.unwrap_or_else(|_| Err("the authority did not respond in time".into()));
         result.map_err(|error| {
             let text = outbound::with_causes(error.as_ref());
             self.account_lost.fetch_or(text.contains("acme:error:accountDoesNotExist"), Relaxed);
-            let line = text.trim_start_matches("API error: ").replace(char::is_control, " ");
             Failure {
-                message: line.chars().take(MAX_ERROR_CHARS).collect(),
+                message: outbound::one_line(text.trim_start_matches("API error: ")),
                 retry_after: https::retry_after(&error).unwrap_or_default(),
             }
         })
@@ -240,8 +278,12 @@ impl Duty {
     }
 
     async fn submit(&self, action: Action) -> Result<(), Error> {
+        self.propose(action.into()).await
+    }
+
+    async fn propose(&self, command: Command) -> Result<(), Error> {
         let actor = Actor::Manager(self.core.name.clone());
-        let written = self.core.proposer.submit_fenced(actor, self.term, action.into()).await;
+        let written = self.core.proposer.submit_fenced(actor, self.term, command).await;
         written.map(drop).map_err(|error| self.core.write_failed(error).into())
     }
 }

@@ -1,5 +1,7 @@
 //! `gateway`
 
+mod dns;
+
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -43,6 +45,9 @@ pub(crate) enum GatewayCommand {
     /// List the routes, with their rules and ready tasks
     #[command(after_help = ROUTES_EXAMPLES)]
     Routes,
+    /// Manage DNS zones, for records that follow the gateways and for wildcard certificates
+    #[command(subcommand)]
+    Dns(dns::DnsCommand),
     /// List the certificates of routed hosts
     #[command(alias = "certs", after_help = CERTIFICATES_EXAMPLES)]
     Certificates,
@@ -90,6 +95,7 @@ pub(super) async fn run(context: &Context, command: GatewayCommand) -> Result<()
             let text = describe(&acme);
             (UpdateGatewayRequest { acme: Some(acme), ..Default::default() }, directory, text)
         }
+        GatewayCommand::Dns(command) => return Box::pin(dns::run(context, command)).await,
         GatewayCommand::Renew { host } => {
             let text = format!("ordering a certificate for {host}; see quorate gateway certificates");
             (UpdateGatewayRequest { renew_host: host.clone(), ..Default::default() }, host, text)

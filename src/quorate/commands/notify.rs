@@ -1,6 +1,6 @@
 //! `notify`
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueHint};
@@ -126,17 +126,6 @@ async fn get(context: &Context) -> Result<GetNotificationsResponse, Failure> {
     Ok(context.client.get_notifications(GetNotificationsRequest { read: context.read() }).await?)
 }
 
-/// Reads a text that must not be empty from a file, standard input or a prompt.
-fn read(context: &Context, file: Option<&Path>, what: &str) -> Result<String, Failure> {
-    let bytes = input::read(&context.global, file, what)?;
-    let text = String::from_utf8(bytes)
-        .map_err(|_| Failure::new(exit::INVALID, format!("the {what} is not UTF-8 text")))?;
-    match text.trim_start_matches('\u{feff}').trim() {
-        "" => Err(Failure::new(exit::INVALID, format!("the {what} is empty"))),
-        text => Ok(text.to_owned()),
-    }
-}
-
 async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
     let SetArgs { name, url, format, namespaces, kinds, group_wait, secret_file, target_ca } = args;
     if name.contains("://") {
@@ -149,9 +138,9 @@ async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
     }
     input::require_private(context)?;
     let read_file = |file: &Option<PathBuf>, what| {
-        file.as_deref().map(|file| read(context, Some(file), what)).transpose()
+        file.as_deref().map(|file| input::read_text(context, Some(file), what)).transpose()
     };
-    let url = url.filter(|url| url != "-").map_or_else(|| read(context, None, "URL"), Ok)?;
+    let url = url.filter(|url| url != "-").map_or_else(|| input::read_text(context, None, "URL"), Ok)?;
     let signing_secret = read_file(&secret_file, "signing secret")?.unwrap_or_default();
     let ca_pem = read_file(&target_ca, "root certificate")?.unwrap_or_default();
     // Slack ignores signatures, and a secret from a file is known already.

@@ -38,8 +38,13 @@ pub fn is_within(host: &str, domain: &str) -> bool {
 /// Whether the cluster writes the address records of a host in `zone` that `namespace` routes.
 #[must_use]
 pub fn manages(zone: &DnsZone, namespace: &str, host: &str) -> bool {
-    let is_excluded = zone.excluded_hosts.iter().any(|excluded| excluded == host);
-    is_granted(zone, namespace) && !zone.certificates_only && !is_excluded
+    is_granted(zone, namespace) && !is_left_alone(zone, host)
+}
+
+/// Whether the zone's settings keep the cluster from the address records of `host`.
+#[must_use]
+pub fn is_left_alone(zone: &DnsZone, host: &str) -> bool {
+    zone.certificates_only || zone.excluded_hosts.iter().any(|excluded| excluded == host)
 }
 
 fn is_granted(zone: &DnsZone, namespace: &str) -> bool {

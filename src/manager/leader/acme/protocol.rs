@@ -1,4 +1,4 @@
-//! The exchanges with an ACME directory (RFC 8555), using the HTTP-01 challenge.
+//! The exchanges with an ACME directory (RFC 8555).
 
 use std::{ops::Range, time::Duration};
 
@@ -87,25 +87,33 @@ async fn new_order(account: &Account, host: &str, previous: Option<&AcmeIssued>)
     Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
 }
 
-/// Orders a certificate with a new key. `publish` returns once the gateways serve a challenge.
+/// Orders a certificate with a new key. `publish` returns once the authority can see a challenge of this `kind`.
 pub(super) async fn order<'a>(
     account: &Account,
     host: &str,
     previous: Option<&AcmeIssued>,
     key: &DataKey,
+    kind: ChallengeType,
     publish: impl Fn(AcmeChallenge) -> BoxFuture<'a, Result<(), Error>>,
 ) -> Result<AcmeIssued, Error> {
+    let is_dns = kind == ChallengeType::Dns01;
+    let name = if is_dns { "DNS-01" } else { "HTTP-01" };
     let mut order = Box::pin(new_order(account, host, previous)).await?;
     let mut authorizations = order.authorizations();
     while let Some(mut authorization) = authorizations.next().await.transpose()? {
         if authorization.status != AuthorizationStatus::Pending {
             continue;
         }
-        let offered =
-            authorization.challenge(ChallengeType::Http01).filter(|one| one.token.len() <= MAX_TOKEN_BYTES);
-        let mut challenge = offered.ok_or("the authority offers no usable HTTP-01 challenge")?;
-        let response = challenge.key_authorization().as_str().to_owned();
-        publish(AcmeChallenge { token: challenge.token.clone(), response }).await?;
+        let offered = authorization.challenge(kind.clone()).filter(|one| one.token.len() <= MAX_TOKEN_BYTES);
+        let mut challenge =
+            offered.ok_or_else(|| format!("the authority offers no usable {name} challenge"))?;
+        let proof = challenge.key_authorization();
+        let published = if is_dns {
+            AcmeChallenge { token: String::new(), response: proof.dns_value() }
+        } else {
+            AcmeChallenge { token: challenge.token.clone(), response: proof.as_str().to_owned() }
+        };
+        publish(published).await?;
         challenge.set_ready().await?;
     }
     if order.poll_ready(&POLLING).await? != OrderStatus::Ready {

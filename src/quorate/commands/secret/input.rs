@@ -14,6 +14,17 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 
+/// Reads a text that must not be empty from a file, standard input or a prompt.
+pub(crate) fn read_text(context: &Context, file: Option<&Path>, what: &str) -> Result<String, Failure> {
+    let bytes = read(&context.global, file, what)?;
+    let text = String::from_utf8(bytes)
+        .map_err(|_| Failure::new(exit::INVALID, format!("the {what} is not UTF-8 text")))?;
+    match text.trim_start_matches('\u{feff}').trim() {
+        "" => Err(Failure::new(exit::INVALID, format!("the {what} is empty"))),
+        text => Ok(text.to_owned()),
+    }
+}
+
 /// Reads a file or standard input, up to one byte beyond the size limit. Without a file, a terminal is asked for one
 /// hidden line.
 pub(crate) fn read(global: &Global, file: Option<&Path>, what: &str) -> Result<Vec<u8>, Failure> {

@@ -64,6 +64,7 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         ("SetNotificationTarget", "name" | "url") => required,
         ("SetNotificationTarget", "signing_secret") => malformed,
         ("SetNotificationTarget", "settings") => vec![(json!({"kinds": ["gone"]}), InvalidArgument)],
+        ("SetDnsZone", "name" | "provider") => required,
         ("UpdatePreemption", "enabled") => vec![(Value::Null, InvalidArgument)],
         ("UpdateNetworkSettings", "settings") => {
             vec![(json!({"taskRange": "10.224.0.0/24"}), InvalidArgument)]

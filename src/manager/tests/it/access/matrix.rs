@@ -93,6 +93,8 @@ const EXPECTED: &[(Level, &str)] = &[
     (Reader, "GetStack ListStacks"),
     (Admin, "UpdateGateway"),
     (Admin, "GetNotifications SetNotificationTarget DeleteNotificationTarget TestNotificationTarget"),
+    (Reader, "GetDns"),
+    (Admin, "SetDnsZone DeleteDnsZone"),
     (Elsewhere, "GetManagerCheckup"),
     (Manager, "RecordAuditEvent"),
 ];

@@ -10,6 +10,7 @@ mod certificates;
 mod client;
 mod compress;
 mod config;
+mod drain;
 mod exchange;
 mod forward;
 mod matcher;
@@ -49,11 +50,12 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
-    access_log::AccessLog, certificates::Certificates, passwords::Passwords, pool::Pool, table::Table,
-    tasks::Tasks, workers::Workers,
+    access_log::AccessLog, certificates::Certificates, passwords::Passwords, table::Table, tasks::Tasks,
+    workers::Workers,
 };
 pub use self::{
     config::{Backend, Config, Limits, Namespace, Route, Transport},
+    drain::Drained,
     metrics::RouteMetrics,
     shares::{Share, Shares},
 };
@@ -61,8 +63,6 @@ pub use self::{
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The responses that are compressed at once. Each takes about 300 KiB.
 const MAX_COMPRESSORS: usize = 512;
-const DRAIN_POLL: Duration = Duration::from_millis(5);
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns a non-blocking socket that already listens on an address, if the owner has one.
 pub type Inherited = Box<dyn Fn(SocketAddr) -> Option<std::net::TcpListener> + Send + Sync>;
@@ -162,7 +162,7 @@ impl Gateway {
     ) -> Drained {
         let shared = &self.0;
         let mut table = shared.table.write().unwrap_or_else(PoisonError::into_inner);
-        let mut withdrawn = table.update(hosts, is_live);
+        let withdrawn = table.update(hosts, is_live);
         let http = shared.config.http.filter(|_| table.has_routes());
         let https = shared.config.https.filter(|_| table.has_tls());
         drop(table);
@@ -179,7 +179,6 @@ impl Gateway {
                 None => *listener = None,
             }
         }
-        withdrawn.retain(|pool| pool.is_busy());
         Drained(withdrawn)
     }
 
@@ -213,26 +212,5 @@ impl Gateway {
         if let Some(log) = &self.0.access_log {
             log.flush().await;
         }
-    }
-}
-
-/// The requests in flight to the backends that one call withdrew.
-#[derive(Debug)]
-pub struct Drained(Vec<Arc<Pool>>);
-
-impl Drained {
-    /// Whether they have ended. Upgraded connections do not count.
-    pub fn is_done(&self) -> bool {
-        !self.0.iter().any(|pool| pool.is_busy())
-    }
-
-    /// Waits for [`Self::is_done`], for at most ten seconds.
-    pub async fn wait(self) {
-        let done = async {
-            while !self.is_done() {
-                tokio::time::sleep(DRAIN_POLL).await;
-            }
-        };
-        let _either = tokio::time::timeout(DRAIN_TIMEOUT, done).await;
     }
 }

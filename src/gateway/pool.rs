@@ -68,6 +68,8 @@ pub(crate) struct Pool {
     pub(crate) cookie: String,
     down: CancellationToken,
     requests: AtomicUsize,
+    /// Those of the requests whose response has not begun.
+    pending: AtomicUsize,
     penalty: AtomicU8,
     /// With the end of their last response, oldest first.
     idle: Mutex<VecDeque<(Exclusive, Mono)>>,
@@ -85,8 +87,9 @@ impl Pool {
             connector: OnceLock::new(),
             address,
             cookie,
-            down,
+            down: down.child_token(),
             requests: 0.into(),
+            pending: 0.into(),
             penalty: 0.into(),
             idle,
             multiplexed,
@@ -99,6 +102,15 @@ impl Pool {
 
     pub(crate) fn is_busy(&self) -> bool {
         self.requests.load(SeqCst) > 0
+    }
+
+    pub(crate) fn awaits_response(&self) -> bool {
+        self.pending.load(SeqCst) > 0
+    }
+
+    /// Breaks all connections, as the loss of the node does.
+    pub(crate) fn disconnect(&self) {
+        self.down.cancel();
     }
 
     /// Closes surplus connections and counts the penalty down. While connections are scarce, none is kept in reserve.
@@ -213,12 +225,14 @@ impl From<TrySendError<Request<Upload>>> for Failure {
 pub(crate) struct Lease {
     pool: Arc<Pool>,
     namespace: Namespace,
+    /// Set when the response begins.
     connection: Option<Connection>,
 }
 
 impl Lease {
     pub(crate) fn new(pool: &Arc<Pool>, namespace: Namespace) -> Self {
         pool.requests.fetch_add(1, SeqCst);
+        pool.pending.fetch_add(1, SeqCst);
         Self { pool: pool.clone(), namespace, connection: None }
     }
 
@@ -255,13 +269,18 @@ impl Lease {
             Connection::Http1(connection) => connection.sender.try_send_request(request).await?,
             Connection::Http2(sender) => (**sender).clone().try_send_request(request).await?,
         };
-        self.connection = Some(connection);
+        if self.connection.replace(connection).is_none() {
+            self.pool.pending.fetch_sub(1, SeqCst);
+        }
         Ok(response)
     }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if self.connection.is_none() {
+            self.pool.pending.fetch_sub(1, SeqCst);
+        }
         // A connection with an unfinished exchange is not ready, and so is not reused.
         if let Some(Connection::Http1(connection)) = self.connection.take()
             && !connection.sender.is_closed()

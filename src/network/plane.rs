@@ -179,14 +179,8 @@ impl DataPlane {
     }
 
     fn route(&mut self, desired: &Desired) {
-        let (withdrawn, requests) = self.routes.update(desired, &self.tasks);
-        if !requests.is_done() {
-            let status = self.status.clone();
-            status.send_modify(|status| status.draining.extend(&withdrawn));
-            crate::socket::spawn(&self.tasks, "drain", async move {
-                requests.wait().await;
-                status.send_modify(|status| status.draining.retain(|task| !withdrawn.contains(task)));
-            });
+        for withdrawal in self.routes.update(desired, &self.tasks) {
+            withdrawal.start(self.status.clone(), &self.tasks);
         }
     }
 

@@ -1,13 +1,17 @@
 //! Feeds the HTTP gateway from the network map.
 
+pub(crate) mod withdrawal;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use quorate_base::TaskGroup;
-use quorate_gateway::{Backend, Config, Drained, Gateway, Route, Transport};
+use quorate_gateway::{Backend, Config, Gateway, Route, Transport};
 use quorate_proto::agent::{MapEndpoint, MapService};
+use quorate_proto::common::HttpRoute;
 use quorate_proto::route::AuthTarget;
 
+use self::withdrawal::Withdrawal;
 use crate::listeners::Listeners;
 use crate::plan::ports::Port;
 use crate::{Desired, Map, socket};
@@ -41,7 +45,7 @@ impl Routes {
     }
 
     /// Returns the tasks that this update withdraws, and their requests.
-    pub(crate) fn update(&mut self, desired: &Desired, tasks: &TaskGroup) -> (Vec<u64>, Drained) {
+    pub(crate) fn update(&mut self, desired: &Desired, tasks: &TaskGroup) -> Vec<Withdrawal> {
         let map = &desired.map;
         let wanted = config(desired, self.wildcard, self.max_connections);
         if let Some((_, old)) = self.running.take_if(|(settings, _)| *settings != wanted) {
@@ -71,7 +75,8 @@ impl Routes {
             withdrawn.extend(&routed(&before.map, id) - &routed(map, id));
         }
         let hosts = self.hosts.update(&before.map, map, &changed);
-        (withdrawn, gateway.update_routes(hosts, |node| is_live(map, node)))
+        let requests = gateway.update_routes(hosts, |node| is_live(map, node));
+        Withdrawal::by_service(&before.map, map, &withdrawn, requests)
     }
 }
 
@@ -182,47 +187,78 @@ fn config(desired: &Desired, wildcard: IpAddr, max_connections: usize) -> Config
 fn routes(map: &Map, id: u32, host: &str) -> Vec<Route> {
     let Some(service) = map.service(id) else { return Vec::new() };
     let all = service.served_routes().iter().filter(|route| route.host == host);
-    all.map(|route| Route {
-        namespace: service.namespace.as_str().into(),
-        job: service.name.clone(),
-        host: route.host.clone(),
-        path: route.path.clone(),
-        partial_match: route.partial_match,
-        strip_prefix: route.strip_prefix,
-        exact_path: route.exact_path,
-        host_pattern: route.host_pattern.clone(),
-        path_pattern: route.path_pattern.clone(),
-        transport: Transport::new(route.h2c, route.backend_tls.as_ref()),
-        other_transports: BTreeMap::new(),
-        tls: route.has_tls(),
-        allow_http: !route.redirect,
-        backends: backends(map, id, |task, node| task.route_target(route, node)),
-        timeout: (route.timeout_ms != 0).then(|| std::time::Duration::from_millis(route.timeout_ms.into())),
-        rules: route.rules.clone(),
-        authenticators: route
-            .forward_auths()
-            .filter_map(|auth| Some((auth.url.clone(), authenticators(map, service, &auth.url)?)))
-            .collect(),
-        sticky: route.sticky.clone(),
-    })
-    .collect()
+    let with_tasks = all.filter_map(|route| Some((route, Recipients::of(map, id, route)?)));
+    with_tasks
+        .map(|(route, recipients)| Route {
+            namespace: service.namespace.as_str().into(),
+            job: service.name.clone(),
+            host: route.host.clone(),
+            path: route.path.clone(),
+            partial_match: route.partial_match,
+            strip_prefix: recipients.strip_prefix,
+            exact_path: route.exact_path,
+            host_pattern: route.host_pattern.clone(),
+            path_pattern: route.path_pattern.clone(),
+            transport: transport(route),
+            other_transports: recipients.other_transports,
+            tls: route.has_tls(),
+            allow_http: !route.redirect,
+            backends: recipients.backends,
+            timeout: (route.timeout_ms != 0)
+                .then(|| std::time::Duration::from_millis(route.timeout_ms.into())),
+            rules: route.rules.clone(),
+            authenticators: route
+                .forward_auths()
+                .filter_map(|auth| Some((auth.url.clone(), authenticators(map, service, &auth.url)?)))
+                .collect(),
+            sticky: route.sticky.clone(),
+        })
+        .collect()
 }
 
 /// The tasks behind the URL of an authentication service. Its name is never looked up in DNS, so it leads nowhere else.
 fn authenticators(map: &Map, asker: &MapService, url: &str) -> Option<Vec<Backend>> {
     let AuthTarget { name, port, .. } = AuthTarget::parse(url)?;
     let id = *asker.authenticators.get(&name)?;
-    Some(backends(map, id, |task, node| task.port_target(port, node)))
+    let backend = |task: &MapEndpoint| {
+        Some(Backend { address: task.port_target(port, map.node_address(task))?, node: task.node.into() })
+    };
+    Some(map.tasks_of(id).filter(|task| task.ready).filter_map(backend).collect())
 }
 
-/// The ready tasks of a service. `target` gets each one with the address of its node.
-fn backends(
-    map: &Map,
-    service: u32,
-    target: impl Fn(&MapEndpoint, &str) -> Option<SocketAddr>,
-) -> Vec<Backend> {
-    let backend = |task: &MapEndpoint| {
-        Some(Backend { address: target(task, map.node_address(task))?, node: task.node.into() })
-    };
-    map.tasks_of(service).filter(|task| task.ready).filter_map(backend).collect()
+fn transport(route: &HttpRoute) -> Transport {
+    Transport::new(route.h2c, route.backend_tls.as_ref())
+}
+
+/// The ready tasks of a route, each with the port and protocol of its own version.
+#[derive(Default)]
+struct Recipients {
+    backends: Vec<Backend>,
+    other_transports: BTreeMap<Backend, Transport>,
+    strip_prefix: bool,
+}
+
+impl Recipients {
+    /// `None` if the route is retired, and only tasks without it are ready.
+    fn of(map: &Map, service: u32, route: &HttpRoute) -> Option<Self> {
+        let ready = || map.tasks_of(service).filter(|task| task.ready);
+        let mut same_prefix = Self { strip_prefix: route.strip_prefix, ..Self::default() };
+        let mut other_prefix = Self { strip_prefix: !route.strip_prefix, ..Self::default() };
+        for task in ready() {
+            let Some(own) = task.own_route(route) else { continue };
+            let Some(address) = task.route_target(route, map.node_address(task)) else { continue };
+            let backend = Backend { address, node: task.node.into() };
+            let group =
+                if own.strip_prefix == route.strip_prefix { &mut same_prefix } else { &mut other_prefix };
+            group.backends.push(backend);
+            if own.h2c != route.h2c || own.backend_tls != route.backend_tls {
+                group.other_transports.insert(backend, transport(own));
+            }
+        }
+        // A path is rewritten once for all attempts, so versions that disagree on it cannot share the requests.
+        let larger = std::cmp::max_by_key(other_prefix, same_prefix, |group| group.backends.len());
+        let lacks_tasks = route.port != 0 && larger.backends.is_empty();
+        let is_superseded = route.retired && lacks_tasks && ready().next().is_some();
+        (!is_superseded).then_some(larger)
+    }
 }

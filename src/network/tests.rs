@@ -11,6 +11,7 @@ mod monitor;
 mod proxy;
 mod reach;
 mod replicas;
+mod routes;
 mod rules;
 mod saved;
 mod withheld;

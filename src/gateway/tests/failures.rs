@@ -36,6 +36,22 @@ async fn after_a_crash_or_a_dead_node_only_a_read_is_sent_again() {
 }
 
 #[tokio::test]
+async fn a_brief_drain_leaves_a_stream_open_until_streams_are_ended() {
+    let (gateway, first, _second) = two_tasks().await;
+    let mut client = send(&gateway, GET).await;
+    let (mut backend, _) = first.accept().await;
+    let drained = gateway.set_routes(vec![route(&[])], &[1].into());
+    let awaits_response = || drained.0.iter().any(|pool| pool.awaits_response());
+    assert!(awaits_response());
+    write(&mut backend, "HTTP/1.0 200 OK\n\n!").await;
+    read(&mut client, "!\n").await;
+    drained.wait_briefly().await;
+    assert!(!awaits_response() && !drained.is_done());
+    drained.end_streams().await;
+    assert_eq!(head(&mut client).await, "", "a truncated response must not look complete");
+}
+
+#[tokio::test]
 async fn a_withdrawn_task_finishes_its_response_unless_its_node_is_down() {
     for node_lives in [true, false] {
         let (gateway, first, second) = two_tasks().await;

@@ -117,7 +117,7 @@ async fn a_port_is_held_only_while_a_route_needs_it() {
     drop(other);
     soon(async {
         while !gateway.problems().is_empty() {
-            tokio::time::sleep(DRAIN_POLL).await;
+            tokio::time::sleep(crate::drain::POLL).await;
         }
     })
     .await;

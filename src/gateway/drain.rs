@@ -1,0 +1,62 @@
+//! Waits for the requests to withdrawn backends.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{sleep, timeout};
+
+use crate::{Backend, pool::Pool};
+
+pub(crate) const POLL: Duration = Duration::from_millis(5);
+/// For requests to end, while other backends take the new ones.
+const PATIENT: Duration = Duration::from_secs(10);
+/// For responses to begin, while no backend takes new requests.
+const UNTIL_RESPONSE: Duration = Duration::from_secs(3);
+/// For those responses to end. What takes longer is a stream.
+const UNTIL_END: Duration = Duration::from_millis(250);
+/// For a task that has been signalled to end its streams in its own way.
+const UNTIL_DISCONNECT: Duration = Duration::from_millis(500);
+
+/// The backends that one call withdrew, with their requests in flight.
+#[derive(Debug)]
+pub struct Drained(pub(crate) Vec<Arc<Pool>>);
+
+impl Drained {
+    /// Whether the requests have ended. Upgraded connections do not count.
+    pub fn is_done(&self) -> bool {
+        !self.0.iter().any(|pool| pool.is_busy())
+    }
+
+    /// Takes out some of the backends.
+    #[must_use]
+    pub fn split_off(&mut self, is_taken: impl Fn(Backend) -> bool) -> Self {
+        Self(self.0.extract_if(.., |pool| is_taken(pool.backend)).collect())
+    }
+
+    /// Waits for [`Self::is_done`], for at most ten seconds.
+    pub async fn wait(&self) {
+        self.wait_while(Pool::is_busy, PATIENT).await;
+    }
+
+    /// Waits for ordinary requests, but not for streams.
+    pub async fn wait_briefly(&self) {
+        self.wait_while(Pool::awaits_response, UNTIL_RESPONSE).await;
+        self.wait_while(Pool::is_busy, UNTIL_END).await;
+    }
+
+    /// Ends streams and upgraded connections, because many servers do not exit while one is open. A backend that is
+    /// still working on a response is left alone.
+    pub async fn end_streams(&self) {
+        self.wait_while(Pool::awaits_response, PATIENT).await;
+        sleep(UNTIL_DISCONNECT).await;
+        self.0.iter().filter(|pool| !pool.awaits_response()).for_each(|pool| pool.disconnect());
+    }
+
+    async fn wait_while(&self, condition: fn(&Pool) -> bool, limit: Duration) {
+        let ended = async {
+            while self.0.iter().any(|pool| condition(pool)) {
+                sleep(POLL).await;
+            }
+        };
+        let _either = timeout(limit, ended).await;
+    }
+}

@@ -124,6 +124,7 @@ pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String>
         uplink,
         peers,
         unlinked: Vec::new(),
+        keeps_client_addresses: false,
     };
     let target = plan::ports::Target { backends: vec![SocketAddr::new(local, 1)], ..Default::default() };
     let ports = plan::ports::Ports::unit(plan::ports::Port { ip: None, number: 1, udp: false }, target);

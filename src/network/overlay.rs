@@ -19,7 +19,8 @@ use crate::listeners::Listeners;
 use crate::plan::incremental::{Inputs, RulePlanner};
 use crate::plan::ports::Ports;
 use crate::plan::reach::Host;
-use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink, control};
+use crate::plan::rules::transit;
+use crate::plan::{self, DNS_PORT, ECHO_PORT, TRANSIT_PORT, Topology, Uplink, control};
 use crate::socket::spawn;
 use crate::{Desired, Faults, Map, Node, Status, monitor, probe};
 
@@ -40,6 +41,8 @@ pub(crate) struct Overlay {
     established: Option<Arc<Topology>>,
     /// The last topology, and the input that it was derived from.
     topology: Option<(Desired, Arc<Topology>)>,
+    /// Whether the host supports [`transit`], once that has been tried.
+    supports_transit: Option<bool>,
     host: Host,
     warnings: Vec<String>,
     resolver: Arc<Resolver>,
@@ -70,6 +73,7 @@ impl Overlay {
             linked: None,
             established: None,
             topology: None,
+            supports_transit: None,
             host: Host::default(),
             warnings: Vec::new(),
             resolver: Arc::default(),
@@ -152,7 +156,7 @@ impl Overlay {
         let prepared = Box::pin(self.prepare(desired, audit)).await;
         status.address = self.uplink.as_ref().map(|(_, uplink)| uplink.announced);
         status.wireguard_key = self.key.as_ref().map(|key| key.public.clone()).unwrap_or_default();
-        let Some(topology) = self.topology(desired, prepared?) else { return Ok(()) };
+        let Some(topology) = Box::pin(self.topology(desired, prepared?)).await else { return Ok(()) };
         status.control_addresses = self.control_addresses(desired, &topology);
 
         // The rules come first, so that the tunnel is never open without them.
@@ -185,13 +189,14 @@ impl Overlay {
             status.tasks.entry(address).or_default();
         }
         status.gateway = Some(gateway);
+        status.keeps_client_addresses = Some(topology.keeps_client_addresses);
         status.mtu = topology.mtu;
         status.warnings.extend(self.warnings.iter().cloned());
         Ok(())
     }
 
     /// Parses the peers only if the topology can have changed.
-    fn topology(&mut self, desired: &Desired, uplink: Uplink) -> Option<Arc<Topology>> {
+    async fn topology(&mut self, desired: &Desired, uplink: Uplink) -> Option<Arc<Topology>> {
         let known = self.topology.take().filter(|(from, topology)| {
             topology.uplink == uplink
                 && from.node == desired.node
@@ -200,10 +205,27 @@ impl Overlay {
         });
         let topology = match known {
             Some((_, topology)) => topology,
-            None => Arc::new(Topology::new(desired, uplink)?),
+            None => {
+                let planned = Topology::new(desired, uplink)?;
+                let keeps_client_addresses = self.can_keep_client_addresses(&planned).await;
+                Arc::new(Topology { keeps_client_addresses, ..planned })
+            }
         };
         self.topology = Some((desired.clone(), Arc::clone(&topology)));
         Some(topology)
+    }
+
+    /// A failed trial is repeated with the next topology, since its cause may have passed.
+    async fn can_keep_client_addresses(&mut self, topology: &Topology) -> bool {
+        if self.supports_transit != Some(true) {
+            let trial = nft::dry_run(&transit::trial(topology)).await;
+            let is_first = self.supports_transit.replace(trial.is_ok()).is_none();
+            if is_first && let Err(error) = trial {
+                tracing::warn!(error, "ingress ports cannot keep client addresses to or from this node");
+            }
+        }
+        let is_port_taken = topology.wireguard && topology.port == u32::from(TRANSIT_PORT);
+        self.supports_transit == Some(true) && !is_port_taken
     }
 
     /// Checks everything that can be checked before the host is changed.

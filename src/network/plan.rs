@@ -10,6 +10,7 @@ pub(crate) mod incremental;
 pub(crate) mod links;
 pub(crate) mod merged;
 pub(crate) mod ports;
+pub(crate) mod pseudo_address;
 pub(crate) mod reach;
 pub(crate) mod replicas;
 pub(crate) mod rules;
@@ -32,6 +33,11 @@ use crate::Map;
 pub(crate) const GATEWAY_DEVICE: &str = "qr-gw";
 pub(crate) const VXLAN_DEVICE: &str = "qr-vx";
 pub(crate) const WIREGUARD_DEVICE: &str = "qr-wg";
+/// VXLAN within WireGuard, which itself carries no address from outside a peer's subnet.
+pub(crate) const TRANSIT_DEVICE: &str = "qr-in";
+pub(crate) const TRANSIT_PORT: u16 = own_port::TRANSIT;
+/// Over IPv4.
+const VXLAN_OVERHEAD: u32 = 50;
 /// Port 53 of the node's overlay address is redirected here, so that the host can run its own name server.
 pub(crate) const DNS_PORT: u16 = own_port::DNS;
 /// Answers the path probes of other nodes.
@@ -56,6 +62,14 @@ pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     pub(crate) subnet: Ipv4Net,
     pub(crate) wireguard_key: String,
+    pub(crate) keeps_client_addresses: bool,
+}
+
+/// The node's VXLAN device.
+pub(crate) struct Vxlan {
+    pub(crate) name: &'static str,
+    pub(crate) local: IpAddr,
+    pub(crate) port: u32,
 }
 
 /// The part of the overlay that does not depend on tasks.
@@ -72,6 +86,8 @@ pub(crate) struct Topology {
     pub(crate) peers: Vec<Peer>,
     /// The IDs of the nodes that the tunnel cannot reach, because their address is of the other family.
     pub(crate) unlinked: Vec<u32>,
+    /// Whether the host is known to support [`rules::transit`].
+    pub(crate) keeps_client_addresses: bool,
 }
 
 impl Topology {
@@ -84,7 +100,13 @@ impl Topology {
         let peer = |(id, peer): (&u32, &Arc<MapPeer>)| {
             let address: IpAddr = peer.address.parse().ok()?;
             let subnet = peer.subnet.parse().ok().filter(|_| *id != node)?;
-            Some(Peer { node: *id, address, subnet, wireguard_key: peer.wireguard_key.clone() })
+            Some(Peer {
+                node: *id,
+                address,
+                subnet,
+                wireguard_key: peer.wireguard_key.clone(),
+                keeps_client_addresses: peer.keeps_client_addresses,
+            })
         };
         // A VXLAN device has one address family.
         let is_linkable = |peer: &Peer| wireguard || peer.address.is_ipv4() == uplink.local.is_ipv4();
@@ -92,7 +114,7 @@ impl Topology {
             desired.map.peers.iter().filter_map(peer).partition(is_linkable);
         let overhead = match (wireguard, uplink.local) {
             (true, _) => 80,
-            (false, IpAddr::V4(_)) => 50,
+            (false, IpAddr::V4(_)) => VXLAN_OVERHEAD,
             (false, IpAddr::V6(_)) => 70,
         };
         let configured = desired.node.config.mtu.or(settings.mtu).filter(|mtu| *mtu != 0);
@@ -107,11 +129,21 @@ impl Topology {
             peers,
             unlinked: unlinked.iter().map(|peer| peer.node).collect(),
             uplink,
+            keeps_client_addresses: false,
         })
     }
 
     pub(crate) fn gateway(&self) -> Ipv4Addr {
         gateway_of(self.subnet)
+    }
+
+    /// The tunnel itself, or the transit device within WireGuard.
+    pub(crate) fn vxlan(&self) -> Option<Vxlan> {
+        if !self.wireguard {
+            return Some(Vxlan { name: VXLAN_DEVICE, local: self.uplink.local, port: self.port });
+        }
+        let transit = Vxlan { name: TRANSIT_DEVICE, local: self.gateway().into(), port: TRANSIT_PORT.into() };
+        self.keeps_client_addresses.then_some(transit)
     }
 
     pub(crate) const fn tunnel(&self) -> &'static str {

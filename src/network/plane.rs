@@ -12,6 +12,7 @@ use crate::listeners::Listeners;
 use crate::overlay::Overlay;
 use crate::plan::incremental::PortPlanner;
 use crate::plan::ports::Ports;
+use crate::plan::pseudo_address::Scope;
 use crate::plan::withheld::{self, Withheld};
 use crate::plan::{avoidance, control};
 use crate::proxy::Proxy;
@@ -142,6 +143,12 @@ impl DataPlane {
         };
         if let Some(overlay) = &mut self.overlay {
             Box::pin(overlay.observe_host(audit)).await;
+            self.proxy.set_scope(Scope {
+                task_range: desired.map.settings().task_range.parse().ok(),
+                host_addresses: overlay.host_addresses().to_vec(),
+            });
+        } else if desired.listen().is_none_or(|ip| !ip.is_loopback()) {
+            next.keeps_client_addresses = Some(false);
         }
         let mut ports = self.ports.update(desired);
         let lasting = self.withhold(desired, &mut ports, &mut next);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::listeners::Listeners;
 use crate::map::differences;
 use crate::plan::ports::{Port, Ports, Target};
+use crate::plan::pseudo_address::Scope;
 use crate::socket::{self, MAX_DATAGRAM, spawn};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,9 +29,17 @@ const UDP_IDLE: Duration = Duration::from_secs(60);
 /// Datagrams queued per client.
 const UDP_QUEUE: usize = 64;
 
+/// A backend, and the pseudo address under which it sees a client.
+#[derive(Clone, Copy)]
+struct Candidate {
+    backend: SocketAddr,
+    source: Option<Ipv4Addr>,
+}
+
 /// A port's target, and the descriptors that all ports draw on.
 struct Backends {
     target: watch::Receiver<Target>,
+    scope: watch::Receiver<Scope>,
     descriptors: Shares<Namespace>,
 }
 
@@ -55,6 +64,7 @@ pub(crate) struct Proxy {
     unsettled: BTreeSet<Port>,
     listeners: BTreeMap<Port, (TaskGroup, watch::Sender<Target>)>,
     descriptors: Shares<Namespace>,
+    scope: watch::Sender<Scope>,
     sockets: Listeners,
     /// TCP connections outlive their listener.
     tasks: TaskGroup,
@@ -69,9 +79,15 @@ impl Proxy {
             unsettled: BTreeSet::new(),
             listeners: BTreeMap::new(),
             descriptors,
+            scope: watch::Sender::default(),
             sockets,
             tasks: tasks.child("proxy"),
         }
+    }
+
+    /// Applies to new connections and flows.
+    pub(crate) fn set_scope(&self, scope: Scope) {
+        self.scope.send_replace(scope);
     }
 
     /// Listens on exactly `ports`. Returns the errors of those that are unavailable; the next call tries them again.
@@ -113,7 +129,8 @@ impl Proxy {
         let address = SocketAddr::new(port.ip.unwrap_or_else(socket::wildcard), port.number);
         let group = self.tasks.child("port");
         let (sender, target) = watch::channel(target);
-        let backends = Backends { target, descriptors: self.descriptors.clone() };
+        let backends =
+            Backends { target, scope: self.scope.subscribe(), descriptors: self.descriptors.clone() };
         if port.udp {
             spawn(
                 &group,
@@ -129,27 +146,31 @@ impl Proxy {
 }
 
 /// The next backends in round-robin order.
-fn candidates(backends: &Backends, turn: &mut usize) -> Vec<SocketAddr> {
+fn candidates(backends: &Backends, client: SocketAddr, turn: &mut usize) -> Vec<Candidate> {
+    let scope = backends.scope.borrow();
+    let candidate =
+        |&backend: &SocketAddr| Candidate { backend, source: scope.source(client.ip(), backend.ip()) };
     let target = backends.target.borrow();
     let backends = &target.backends;
     *turn = (*turn + 1) % backends.len().max(1);
-    backends.iter().cycle().skip(*turn).take(backends.len().min(MAX_ATTEMPTS)).copied().collect()
+    backends.iter().cycle().skip(*turn).take(backends.len().min(MAX_ATTEMPTS)).map(candidate).collect()
 }
 
 async fn serve_tcp(listener: TcpListener, backends: Backends, tasks: TaskGroup) {
     let permits = Arc::new(Semaphore::new(MAX_CLIENTS));
     let mut turn = 0;
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
-        let (client, _) = socket::accept(&listener).await;
+        let (client, address) = socket::accept(&listener).await;
         let Some(share) = backends.take_descriptors(2) else { continue };
-        let candidates = candidates(&backends, &mut turn);
+        let candidates = candidates(&backends, address, &mut turn);
         spawn(&tasks, "connection", async move { (relay_tcp(client, candidates).await, permit, share) });
     }
 }
 
-async fn relay_tcp(mut client: TcpStream, candidates: Vec<SocketAddr>) -> io::Result<()> {
-    for backend in candidates {
-        if let Ok(Ok(mut server)) = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(backend)).await {
+async fn relay_tcp(mut client: TcpStream, candidates: Vec<Candidate>) -> io::Result<()> {
+    for Candidate { backend, source } in candidates {
+        let connect = socket::connect_tcp_from(source, backend);
+        if let Ok(Ok(mut server)) = tokio::time::timeout(CONNECT_TIMEOUT, connect).await {
             for stream in [&client, &server] {
                 stream.set_nodelay(true)?;
                 socket2::SockRef::from(stream).set_keepalive(true)?;
@@ -174,7 +195,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup)
             if sessions.len() >= max_sessions {
                 evict(&mut sessions, max_sessions);
             }
-            let Some(&backend) = candidates(&backends, &mut turn).first() else { continue };
+            let Some(&chosen) = candidates(&backends, client, &mut turn).first() else { continue };
             let Some(share) = backends.take_descriptors(1) else {
                 // This datagram is lost, and the next one finds room.
                 let open = sessions.len();
@@ -182,9 +203,9 @@ async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup)
                 continue;
             };
             let (queue, datagrams) = mpsc::channel(UDP_QUEUE);
-            let relay = relay_udp(Arc::clone(&socket), client, backend, datagrams);
+            let relay = relay_udp(Arc::clone(&socket), client, chosen, datagrams);
             spawn(&tasks, "session", async move { (relay.await, share) });
-            sessions.insert(client, (backend, queue));
+            sessions.insert(client, (chosen.backend, queue));
         }
         if let Some((_, queue)) = sessions.get(&client) {
             let _dropped = queue.try_send(buffer.clone());
@@ -203,10 +224,10 @@ fn evict(sessions: &mut Sessions, limit: usize) {
 async fn relay_udp(
     listener: Arc<UdpSocket>,
     client: SocketAddr,
-    backend: SocketAddr,
+    chosen: Candidate,
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) -> io::Result<()> {
-    let server = socket::connect_udp(backend).await?;
+    let server = socket::connect_udp_from(chosen.source, chosen.backend).await?;
     let mut reply = Vec::with_capacity(MAX_DATAGRAM);
     loop {
         reply.clear();

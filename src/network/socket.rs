@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_base::{TaskGroup, TaskKind};
 use socket2::{Domain, Socket, Type};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 
 pub(crate) const MAX_DATAGRAM: usize = 65_535;
 
@@ -36,6 +36,26 @@ pub(crate) fn wildcard() -> IpAddr {
 
 pub(crate) async fn connect_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind(any_like(address.ip())).await?;
+    socket.connect(address).await?;
+    Ok(socket)
+}
+
+/// A socket whose address no interface has.
+fn transparent(kind: Type, source: Ipv4Addr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, kind.nonblocking(), None)?;
+    socket.set_ip_transparent_v4(true)?;
+    socket.bind(&SocketAddr::from((source, 0)).into())?;
+    Ok(socket)
+}
+
+pub(crate) async fn connect_tcp_from(source: Option<Ipv4Addr>, address: SocketAddr) -> io::Result<TcpStream> {
+    let Some(source) = source else { return TcpStream::connect(address).await };
+    TcpSocket::from_std_stream(transparent(Type::STREAM, source)?.into()).connect(address).await
+}
+
+pub(crate) async fn connect_udp_from(source: Option<Ipv4Addr>, address: SocketAddr) -> io::Result<UdpSocket> {
+    let Some(source) = source else { return connect_udp(address).await };
+    let socket = UdpSocket::from_std(transparent(Type::DGRAM, source)?.into())?;
     socket.connect(address).await?;
     Ok(socket)
 }

@@ -1,6 +1,7 @@
 //! Tests of the plan, the name server and the proxy, on a small map.
 
 mod avoidance;
+mod client_addresses;
 mod dns;
 mod doctor;
 mod firewall;

@@ -35,8 +35,10 @@ pub(crate) async fn sweep(mut loaded: watch::Receiver<Loaded>) {
         let listing =
             listing.inspect_err(|error| tracing::debug!(error, "cannot list flows")).unwrap_or_default();
         let current = loaded.borrow().clone().filter(|_| !listing.is_empty());
-        if let Some(Inputs { topology, desired, ports, .. }) = current {
-            for filter in flows::stale(&topology, &desired.map, &ports, &listing) {
+        if let Some(Inputs { topology, desired, ports, host }) = current {
+            let mut filters = flows::stale(&topology, &desired.map, &ports, &listing);
+            filters.extend(flows::proxied(&topology, &host.addresses, &ports, &listing));
+            for filter in filters {
                 // It fails if the flows have expired meanwhile.
                 let _expired = run(&format!("conntrack -D -p udp {filter}"), "").await;
             }

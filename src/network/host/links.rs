@@ -3,7 +3,9 @@
 use super::command::{batch, json};
 use super::wireguard::{self, Key};
 use crate::plan::links::{self, Link, PROTOCOL, Route};
-use crate::plan::{GATEWAY_DEVICE, Topology, VXLAN_DEVICE, WIREGUARD_DEVICE, task_of_device};
+use crate::plan::{
+    GATEWAY_DEVICE, TRANSIT_DEVICE, Topology, VXLAN_DEVICE, Vxlan, WIREGUARD_DEVICE, task_of_device,
+};
 
 pub(crate) async fn list() -> Result<Vec<Link>, String> {
     json("ip -json -details address show").await
@@ -27,15 +29,18 @@ pub(crate) async fn reconcile(
         wireguard::create().await?;
     }
     let mut changed = batch("ip", &links::devices(topology, &devices)).await.map_err(|error| {
-        format!("{error}; check that UDP port {} is free, and run quorate doctor", topology.port)
+        let failed = topology.vxlan().filter(|vxlan| error.contains(vxlan.name));
+        let port = failed.map_or(topology.port, |vxlan| vxlan.port);
+        format!("{error}; check that UDP port {port} is free, and run quorate doctor")
     })?;
     if let Some(key) = key {
         changed |= wireguard::configure(topology, previous, key).await?;
-    } else {
-        let observed = json(&format!("bridge -json fdb show dev {VXLAN_DEVICE}")).await?;
-        changed |= batch("bridge", &links::forwarding(topology, &observed)).await?;
-        let observed = json(&format!("ip -json -4 neighbour show dev {VXLAN_DEVICE} nud permanent")).await?;
-        changed |= batch("ip", &links::neighbours(topology, &observed)).await?;
+    }
+    if let Some(Vxlan { name, .. }) = topology.vxlan() {
+        let observed = json(&format!("bridge -json fdb show dev {name}")).await?;
+        changed |= batch("bridge", &links::forwarding(topology, name, &observed)).await?;
+        let observed = json(&format!("ip -json -4 neighbour show dev {name} nud permanent")).await?;
+        changed |= batch("ip", &links::neighbours(topology, name, &observed)).await?;
     }
     let commands = links::routes(topology, &devices, &routes().await?);
     Ok(batch("ip", &commands).await? || changed)
@@ -45,7 +50,7 @@ pub(crate) async fn reconcile(
 pub(crate) async fn remove() -> Result<(), String> {
     let remaining = async || {
         let ours = |name: &String| {
-            [GATEWAY_DEVICE, VXLAN_DEVICE, WIREGUARD_DEVICE].contains(&name.as_str())
+            [GATEWAY_DEVICE, TRANSIT_DEVICE, VXLAN_DEVICE, WIREGUARD_DEVICE].contains(&name.as_str())
                 || task_of_device(name).is_some()
         };
         let own_routes = routes().await?.into_iter().filter(|route| route.protocol == PROTOCOL);

@@ -29,6 +29,11 @@ fn check_banner(banner: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Has the kernel check a script without applying it.
+pub(crate) async fn dry_run(script: &str) -> Result<(), String> {
+    run("nft --check -f -", script).await.map(drop)
+}
+
 /// The kernel's table.
 #[derive(Debug, Default)]
 pub(crate) struct Table {

@@ -5,16 +5,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{DNS_PORT, ECHO_PORT};
+use super::{DNS_PORT, ECHO_PORT, TRANSIT_PORT};
 
 /// Leads to the operator's rules.
 const USER_JUMP: &str = "-j DOCKER-USER";
 const FORWARD_RULES: [&str; 2] = ["-i qr-+ -j ACCEPT", "-o qr-+ -j ACCEPT"];
 
-fn input_rules() -> [String; 2] {
+fn input_rules() -> [String; 3] {
     [
         format!("-i qr-+ -p udp -m udp --dport {DNS_PORT}:{ECHO_PORT} -j ACCEPT"),
         format!("-i qr-+ -p tcp -m tcp --dport {DNS_PORT} -j ACCEPT"),
+        format!("-i qr-+ -p udp -m udp --dport {TRANSIT_PORT} -j ACCEPT"),
     ]
 }
 

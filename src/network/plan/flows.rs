@@ -67,3 +67,26 @@ pub(crate) fn stale(topology: &Topology, map: &Map, ports: &Ports, listing: &str
     };
     listing.lines().filter_map(parse).filter_map(filter).collect()
 }
+
+/// The filters for the flows that began before their port had rules. They would stay with the proxy, which cannot keep their
+/// client's address. `local` has the host's addresses.
+pub(crate) fn proxied(
+    topology: &Topology,
+    local: &[IpAddr],
+    ports: &Ports,
+    listing: &str,
+) -> BTreeSet<String> {
+    let in_overlay =
+        |backend: &SocketAddr| matches!(backend.ip(), IpAddr::V4(ip) if topology.task_range.contains(&ip));
+    let filter = |(_, requested, actual): (Ipv4Addr, SocketAddrV4, SocketAddrV4)| {
+        let ip = IpAddr::V4(*requested.ip());
+        let number = requested.port();
+        let target =
+            [Some(ip), None].into_iter().find_map(|ip| ports.get(&Port { ip, number, udp: true }))?;
+        let has_rules = !target.backends.is_empty() && target.backends.iter().all(in_overlay);
+        let reaches_proxy = requested == actual && local.contains(&ip);
+        (has_rules && reaches_proxy && !ip.is_loopback())
+            .then(|| format!("--orig-dst {ip} --orig-port-dst {number} --reply-src {ip}"))
+    };
+    listing.lines().filter_map(parse).filter_map(filter).collect()
+}

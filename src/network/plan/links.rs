@@ -7,7 +7,10 @@ use ipnet::Ipv4Net;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{GATEWAY_DEVICE, Topology, VXLAN_DEVICE, WIREGUARD_DEVICE, task_device, task_of_device};
+use super::{
+    GATEWAY_DEVICE, Peer, TRANSIT_DEVICE, Topology, VXLAN_DEVICE, Vxlan, WIREGUARD_DEVICE, gateway_of,
+    pseudo_address, task_device, task_of_device,
+};
 
 /// The routing protocol number that marks Quorate's routes.
 pub(crate) const PROTOCOL: &str = "81";
@@ -71,6 +74,12 @@ impl Route {
         let (Some(dev), Some(source)) = (&self.dev, self.prefsrc) else {
             return format!("route replace unreachable {} proto {PROTOCOL}", self.dst);
         };
+        if self.dst == pseudo_address::RANGE.to_string() {
+            return format!(
+                "route replace local {} dev {dev} table main src {source} proto {PROTOCOL}",
+                self.dst
+            );
+        }
         let via = self.gateway.map(|next| format!(" via {next} onlink")).unwrap_or_default();
         format!("route replace {} dev {dev}{via} src {source} proto {PROTOCOL}", self.dst)
     }
@@ -112,10 +121,12 @@ pub(crate) fn check_overlap(ranges: [Ipv4Net; 2], routes: &[Route]) -> Result<()
 pub(crate) fn obsolete(topology: &Topology, links: &[Link]) -> Vec<String> {
     let is_obsolete = |link: &&Link| match link.ifname.as_str() {
         WIREGUARD_DEVICE => !topology.wireguard,
-        VXLAN_DEVICE => {
+        name @ (VXLAN_DEVICE | TRANSIT_DEVICE) => {
             let data = &link.linkinfo["info_data"];
             let local = data["local"].as_str().or(data["local6"].as_str()).and_then(|ip| ip.parse().ok());
-            topology.wireguard || data["port"] != topology.port || local != Some(topology.uplink.local)
+            topology.vxlan().is_none_or(|wanted| {
+                name != wanted.name || data["port"] != wanted.port || local != Some(wanted.local)
+            })
         }
         _ => false,
     };
@@ -124,10 +135,9 @@ pub(crate) fn obsolete(topology: &Topology, links: &[Link]) -> Vec<String> {
 
 /// Creates and configures devices. A WireGuard device must already exist.
 pub(crate) fn devices(topology: &Topology, links: &[Link]) -> Vec<String> {
-    let Topology { port, mtu, .. } = topology;
+    let mtu = topology.mtu;
     let find = |name: &str| links.iter().find(|link| link.ifname == name);
     let gateway = topology.gateway();
-    let tunnel = topology.tunnel();
     let mut commands = Vec::new();
     let own = find(GATEWAY_DEVICE);
     if own.is_none() {
@@ -140,20 +150,21 @@ pub(crate) fn devices(topology: &Topology, links: &[Link]) -> Vec<String> {
         commands.extend(old.map(|(ip, length)| format!("address delete {ip}/{length} dev {GATEWAY_DEVICE}")));
         commands.push(format!("address replace {gateway}/32 dev {GATEWAY_DEVICE}"));
     }
-    let own_mac = mac(topology.subnet.network());
-    let local = topology.uplink.local;
-    match find(VXLAN_DEVICE) {
-        _ if topology.wireguard => {}
-        None => commands.push(format!(
-            "link add {tunnel} address {own_mac} type vxlan id {VNI} dstport {port} local {local} nolearning"
-        )),
-        Some(link) if link.address != own_mac => {
-            commands.push(format!("link set {tunnel} address {own_mac}"))
+    let mut names = vec![GATEWAY_DEVICE];
+    names.extend(topology.wireguard.then_some(WIREGUARD_DEVICE));
+    if let Some(Vxlan { name, local, port }) = topology.vxlan() {
+        let own_mac = mac(topology.subnet.network());
+        match find(name) {
+            None => commands.push(format!(
+                "link add {name} address {own_mac} type vxlan id {VNI} dstport {port} local {local} nolearning"
+            )),
+            Some(link) if link.address != own_mac => commands.push(format!("link set {name} address {own_mac}")),
+            Some(_) => {}
         }
-        Some(_) => {}
+        names.push(name);
     }
-    for name in [GATEWAY_DEVICE, tunnel] {
-        if !find(name).is_some_and(|link| link.is_up() && link.mtu == *mtu) {
+    for name in names {
+        if !find(name).is_some_and(|link| link.is_up() && link.mtu == mtu) {
             commands.push(format!("link set {name} mtu {mtu} up"));
         }
     }
@@ -167,6 +178,7 @@ pub(crate) fn routes(topology: &Topology, links: &[Link], observed: &[Route]) ->
     let mut wanted = vec![
         Route { dst: topology.task_range.to_string(), protocol: PROTOCOL.to_owned(), ..Route::default() },
         Route::new(&topology.service_range, GATEWAY_DEVICE, source),
+        Route::new(&pseudo_address::RANGE, GATEWAY_DEVICE, source),
         // The rules refuse what takes this route. The kernel limits the rate of the errors of an unreachable one.
         Route {
             gateway: Some(topology.subnet.network()),
@@ -177,6 +189,11 @@ pub(crate) fn routes(topology: &Topology, links: &[Link], observed: &[Route]) ->
         gateway: (!topology.wireguard).then(|| peer.subnet.network()),
         ..Route::new(&peer.subnet, topology.tunnel(), source)
     }));
+    if topology.wireguard && topology.keeps_client_addresses {
+        let hops = topology.peers.iter().map(|peer| peer.subnet.network());
+        wanted
+            .extend(hops.map(|hop| Route { gateway: Some(hop), ..Route::new(&hop, TRANSIT_DEVICE, source) }));
+    }
     let tasks = links.iter().filter_map(|link| task_of_device(&link.ifname));
     wanted
         .extend(tasks.filter(|task| topology.subnet.contains(task)).map(|task| Route::to_task(task, source)));
@@ -191,24 +208,25 @@ pub(crate) fn routes(topology: &Topology, links: &[Link], observed: &[Route]) ->
 }
 
 /// For `ip`: the MAC address of each peer's VXLAN device.
-pub(crate) fn neighbours(topology: &Topology, observed: &BTreeSet<Neighbour>) -> Vec<String> {
+pub(crate) fn neighbours(topology: &Topology, device: &str, observed: &BTreeSet<Neighbour>) -> Vec<String> {
     let hops = topology.peers.iter().map(|peer| peer.subnet.network());
     let wanted = hops.map(|hop| Neighbour { dst: hop.to_string(), mac: mac(hop) }).collect();
     let deleted =
-        observed.difference(&wanted).map(|old| format!("neighbour delete {} dev {VXLAN_DEVICE}", old.dst));
+        observed.difference(&wanted).map(|old| format!("neighbour delete {} dev {device}", old.dst));
     let add = |Neighbour { dst, mac }: &Neighbour| {
-        format!("neighbour replace {dst} lladdr {mac} dev {VXLAN_DEVICE} nud permanent")
+        format!("neighbour replace {dst} lladdr {mac} dev {device} nud permanent")
     };
     deleted.chain(wanted.difference(observed).map(add)).collect()
 }
 
-/// For `bridge`: the data address behind each of those MAC addresses.
-pub(crate) fn forwarding(topology: &Topology, observed: &BTreeSet<Neighbour>) -> Vec<String> {
-    let entry =
-        |peer: &super::Peer| Neighbour { dst: peer.address.to_string(), mac: mac(peer.subnet.network()) };
+/// For `bridge`: the IP address behind each of those MAC addresses.
+pub(crate) fn forwarding(topology: &Topology, device: &str, observed: &BTreeSet<Neighbour>) -> Vec<String> {
+    let entry = |peer: &Peer| {
+        let remote: IpAddr = if topology.wireguard { gateway_of(peer.subnet).into() } else { peer.address };
+        Neighbour { dst: remote.to_string(), mac: mac(peer.subnet.network()) }
+    };
     let wanted = topology.peers.iter().map(entry).collect();
-    let line =
-        |verb, Neighbour { dst, mac }: &Neighbour| format!("fdb {verb} {mac} dev {VXLAN_DEVICE} dst {dst}");
+    let line = |verb, Neighbour { dst, mac }: &Neighbour| format!("fdb {verb} {mac} dev {device} dst {dst}");
     let deleted =
         observed.difference(&wanted).filter(|old| !old.dst.is_empty()).map(|old| line("delete", old));
     deleted.chain(wanted.difference(observed).map(|new| line("replace", new))).collect()

@@ -9,6 +9,7 @@
 mod admission;
 mod balancer;
 mod filter;
+pub(crate) mod transit;
 mod translation;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -71,6 +72,7 @@ pub(super) fn base(topology: &Topology, desired: &Desired, host: &Host) -> Rules
     }
     table.set("nodes", "ipv4_addr", topology.peers.iter().map(|peer| gateway_of(peer.subnet)));
     translation::plan(&mut table, topology);
+    transit::plan(&mut table, topology);
     admission::plan(&mut table, topology);
     reach::plan(&mut table, topology, desired, host);
     filter::plan(&mut table, topology);

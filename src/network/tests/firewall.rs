@@ -3,6 +3,7 @@ use crate::plan::firewall::{docker_bridges, docker_drops_forwarded, removals, re
 const INPUT: &str = "\
 -A INPUT -i qr-+ -p tcp -m tcp --dport 7453 -j ACCEPT
 -A INPUT -i qr-+ -p udp -m udp --dport 7453:7454 -j ACCEPT
+-A INPUT -i qr-+ -p udp -m udp --dport 7422 -j ACCEPT
 ";
 const JUMP: &str = "-A FORWARD -j DOCKER-USER\n";
 const OURS: &str = "-A FORWARD -i qr-+ -j ACCEPT\n-A FORWARD -o qr-+ -j ACCEPT\n";
@@ -33,7 +34,7 @@ fn only_misplaced_rules_are_moved() {
         let listing = [INPUT, &forward.concat()].concat();
         let last = repairs(&listing).pop();
         assert_eq!(last.as_deref(), (!in_place).then_some("-I FORWARD 2 -i qr-+ -j ACCEPT"), "{listing}");
-        assert_eq!(removals(&listing).len(), 4);
+        assert_eq!(removals(&listing).len(), 5);
     }
 }
 

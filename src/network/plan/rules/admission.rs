@@ -12,6 +12,8 @@ pub(super) fn plan(table: &mut Ruleset, topology: &Topology) {
         r#"iifname "qr-t*" iifname . ip saddr @sources accept"#.to_owned(),
         // The tunnel carries only overlay traffic for this node.
         format!(r#"iifname "{tunnel}" ip saddr {task_range} ip daddr {subnet} accept"#),
+        // The exception is connections to published ports, which keep their client's address.
+        r#"iifname "qr-*" jump transit_admission"#.to_owned(),
         r#"iifname "qr-*" drop"#.to_owned(),
     ];
     if topology.wireguard {

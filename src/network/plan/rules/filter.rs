@@ -4,7 +4,7 @@
 //! packet that reaches the end of a hook's chain is accepted.
 
 use crate::plan::ruleset::Ruleset;
-use crate::plan::{DNS_PORT, ECHO_PORT, Topology};
+use crate::plan::{DNS_PORT, ECHO_PORT, Topology, pseudo_address};
 
 pub(super) fn plan(table: &mut Ruleset, topology: &Topology) {
     table.chain("refuse", "", "meta l4proto tcp reject with tcp reset\nreject".to_owned());
@@ -21,6 +21,8 @@ fn input(table: &mut Ruleset, topology: &Topology) {
     let rules: &[&str] = &[
         &format!("udp dport {port} jump tunnel_input"),
         "ct state established,related accept",
+        // The proxy only makes connections from these.
+        &format!("ip daddr {} drop", pseudo_address::RANGE),
         // The node's overlay address is reachable only from the overlay and from the host.
         &format!(r#"ip daddr {gateway} iifname != "qr-*" iifname != "lo" drop"#),
         // Before the refusal of internal tasks, which still resolve service names.
@@ -76,6 +78,8 @@ fn deliver(table: &mut Ruleset, topology: &Topology) {
         // The destination's node checks the networks.
         &format!(r#"oifname "{tunnel}" accept"#),
         "ip saddr @nodes accept",
+        // A client of another node's published port: see `transit`.
+        "ip saddr @hops accept",
         // The task's own chain accepts the members of its networks.
         "ip daddr vmap @tasks",
         "counter drop",

@@ -51,9 +51,11 @@ fn sources(table: &mut Ruleset, topology: &Topology) {
         format!(
             r#"oifname "qr-t*" ct original ip daddr {{ {task_range}, {service_range} }} snat ip to ip saddr map @replica_sources"#
         ),
-        // Other nodes admit only overlay addresses from the tunnel.
+        // An outside client keeps its address if the task's node can send the replies back this way.
+        "jump transit_sources".to_owned(),
+        // Otherwise other nodes admit only overlay addresses from the tunnel.
         format!(r#"oifname "{tunnel}" ip saddr != {subnet} snat ip to {gateway} fully-random"#),
-        // Traffic to a published port crosses the tunnel as the node's own, so that the reply comes back this way.
+        // A task's traffic to a published port crosses the tunnel as the node's own, so that the reply comes back this way.
         format!(
             r#"oifname "{tunnel}" ct status dnat ct original ip daddr != {service_range} snat ip to {gateway} fully-random"#
         ),

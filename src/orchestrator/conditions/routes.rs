@@ -17,7 +17,8 @@ pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
     let mut all = Vec::new();
     for service in stack.active() {
         let Some(record) = stack.view.service(service.job) else { continue };
-        for route in &record.routes {
+        // A retired route is meant to lose its tasks.
+        for route in record.routes.iter().filter(|route| !route.retired) {
             let host = if route.host.is_empty() { "*" } else { &route.host };
             let subject = format!("route {host}{}", route.path);
             let forwards_requests = route.port != 0;

@@ -81,7 +81,7 @@ fn describe(
     let ready = targets(view, service, route).count();
     let mut problems: Vec<String> =
         route.forward_auths().filter_map(|auth| authentication_problem(view, service, &auth.url)).collect();
-    if ready == 0 && route.port != 0 {
+    if ready == 0 && route.port != 0 && !route.retired {
         problems.push("no task is ready".to_owned());
     }
     let mut severity =

@@ -5,6 +5,7 @@ mod claims;
 mod last_known;
 mod properties;
 mod scopes;
+mod versions;
 
 use quorate_model::{JobKind, JobSpec, NodeFacts, NodeId, Port, Resources, Slot, TaskId, capability};
 use quorate_state::{
@@ -44,6 +45,7 @@ fn spec(key: &str, words: &str) -> JobSpec {
                 port.host = value.parse().ok();
                 port.options.publish = from_value(json!({"mode": word})).unwrap();
             }
+            "port" => port.container = value.parse().unwrap(),
             "udp" => port.udp = true,
             "count" => port.options.count = value.parse().unwrap(),
             "image" => spec = lab::with_image(spec, value),

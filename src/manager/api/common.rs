@@ -1,6 +1,7 @@
 //! What the services share: admission, version checks, dry runs, and the results of writes.
 
 pub(super) mod admission;
+pub(super) mod client_addresses;
 pub(super) mod conditions;
 pub(super) mod route_rules;
 pub(super) mod version_gate;

@@ -19,7 +19,7 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use super::common::conditions::site_warnings;
+use super::common::{client_addresses, conditions::site_warnings};
 use crate::{
     access::{confidential, principal},
     api::{
@@ -178,6 +178,7 @@ impl JobApi {
         if let Some(spec) = spec {
             warnings.extend(lookups.warnings(&spec));
             warnings.extend(site_warnings(&self.core, &view, &spec));
+            warnings.extend(client_addresses::warning(&view, &spec));
         }
         warnings.extend(since);
         let (created, unchanged) = receipt_flags(receipt);

@@ -31,6 +31,7 @@ impl JobApi {
         settle_stop_signals(&view, &mut spec);
         warnings.extend(self.dependency_warnings(&spec)?);
         warnings.extend(common::conditions::site_warnings(&self.core, &view, &spec));
+        warnings.extend(common::client_addresses::warning(&view, &spec));
         let meta = self.core.meta(&view);
         let now = self.core.clock.now();
         let namespace = spec.namespace.clone();

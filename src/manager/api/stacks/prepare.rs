@@ -23,7 +23,10 @@ use super::{
     survey::{self, Survey},
 };
 use crate::{
-    api::{JobApi, common::apply_to},
+    api::{
+        JobApi,
+        common::{apply_to, client_addresses},
+    },
     keys::{self, sealing},
 };
 
@@ -72,6 +75,8 @@ impl Prepared {
         for change in steps.iter_mut().map(|step| &mut step.change).filter(|change| change.kind == "job") {
             change.warnings.extend(self.warnings.get(&change.name).cloned().unwrap_or_default());
             let job = change.name.parse().ok().and_then(|name| self.view.job_named(&stack.namespace, &name));
+            let next = change.name.parse().ok().and_then(|name| after.job_named(&stack.namespace, &name));
+            change.warnings.extend(next.and_then(|next| client_addresses::warning(&after, next.spec()?)));
             change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
         }
         name_renewed_volumes(&after, stack, &mut steps);

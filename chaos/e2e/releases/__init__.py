@@ -1,0 +1,1 @@
+"""Routes and published ports during releases."""

@@ -3,6 +3,8 @@
 //! In bridge mode it carries all their traffic. In overlay mode it carries what the kernel does not translate, and its
 //! sockets reserve the ports, so that no rule takes over a port of another program.
 
+mod datagrams;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,9 +13,10 @@ use std::time::Duration;
 
 use quorate_base::TaskGroup;
 use quorate_gateway::{Namespace, Share, Shares};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 
+use self::datagrams::{Flow, Listener};
 use crate::listeners::Listeners;
 use crate::map::differences;
 use crate::plan::ports::{Port, Ports, Target};
@@ -55,7 +58,7 @@ impl Backends {
 }
 
 /// The backend and the queue of each UDP client.
-type Sessions = BTreeMap<SocketAddr, (SocketAddr, mpsc::Sender<Vec<u8>>)>;
+type Sessions = BTreeMap<Flow, (SocketAddr, mpsc::Sender<Vec<u8>>)>;
 
 pub(crate) struct Proxy {
     /// The ports of the last update.
@@ -132,11 +135,8 @@ impl Proxy {
         let backends =
             Backends { target, scope: self.scope.subscribe(), descriptors: self.descriptors.clone() };
         if port.udp {
-            spawn(
-                &group,
-                "udp",
-                serve_udp(Arc::new(self.sockets.udp(address).await?), backends, group.clone()),
-            );
+            let listener = Listener::new(self.sockets.udp(address).await?)?;
+            spawn(&group, "udp", serve_udp(Arc::new(listener), backends, group.clone()));
         } else {
             spawn(&group, "tcp", serve_tcp(self.sockets.tcp(address).await?, backends, self.tasks.clone()));
         }
@@ -181,21 +181,20 @@ async fn relay_tcp(mut client: TcpStream, candidates: Vec<Candidate>) -> io::Res
     Ok(())
 }
 
-async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup) {
+async fn serve_udp(socket: Arc<Listener>, backends: Backends, tasks: TaskGroup) {
     let mut sessions = Sessions::new();
     // One busy port leaves descriptors to the namespace's other ports.
     let max_sessions = MAX_CLIENTS.min(backends.descriptors.total() / 4);
-    let mut buffer = Vec::with_capacity(MAX_DATAGRAM);
+    let mut buffer = vec![0; MAX_DATAGRAM];
     let mut turn = 0;
     loop {
-        buffer.clear();
-        let Ok((_, client)) = socket.recv_buf_from(&mut buffer).await else { continue };
-        if sessions.get(&client).is_none_or(|(to, queue)| queue.is_closed() || !backends.contains(*to)) {
-            sessions.remove(&client);
+        let Ok((length, flow)) = socket.receive(&mut buffer).await else { continue };
+        if sessions.get(&flow).is_none_or(|(to, queue)| queue.is_closed() || !backends.contains(*to)) {
+            sessions.remove(&flow);
             if sessions.len() >= max_sessions {
                 evict(&mut sessions, max_sessions);
             }
-            let Some(&chosen) = candidates(&backends, client, &mut turn).first() else { continue };
+            let Some(&chosen) = candidates(&backends, flow.client, &mut turn).first() else { continue };
             let Some(share) = backends.take_descriptors(1) else {
                 // This datagram is lost, and the next one finds room.
                 let open = sessions.len();
@@ -203,12 +202,12 @@ async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup)
                 continue;
             };
             let (queue, datagrams) = mpsc::channel(UDP_QUEUE);
-            let relay = relay_udp(Arc::clone(&socket), client, chosen, datagrams);
+            let relay = relay_udp(Arc::clone(&socket), flow, chosen, datagrams);
             spawn(&tasks, "session", async move { (relay.await, share) });
-            sessions.insert(client, (chosen.backend, queue));
+            sessions.insert(flow, (chosen.backend, queue));
         }
-        if let Some((_, queue)) = sessions.get(&client) {
-            let _dropped = queue.try_send(buffer.clone());
+        if let Some((_, queue)) = sessions.get(&flow) {
+            let _dropped = queue.try_send(buffer[..length].to_vec());
         }
     }
 }
@@ -222,8 +221,8 @@ fn evict(sessions: &mut Sessions, limit: usize) {
 }
 
 async fn relay_udp(
-    listener: Arc<UdpSocket>,
-    client: SocketAddr,
+    listener: Arc<Listener>,
+    flow: Flow,
     chosen: Candidate,
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) -> io::Result<()> {
@@ -238,7 +237,7 @@ async fn relay_udp(
             }
             received = server.recv_buf(&mut reply) => {
                 received?;
-                listener.send_to(&reply, client).await?;
+                listener.reply(&reply, flow).await?;
             }
         }
     }

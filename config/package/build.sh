@@ -70,7 +70,7 @@ Architecture: $architecture
 Maintainer: ${MAINTAINER:-The Quorate contributors}
 Installed-Size: $(du -sk --apparent-size "$root" | cut -f1)
 Depends: ${libraries#shlibs:Depends=}, conntrack, e2fsprogs, iproute2, iptables, nftables (>= 0.9.8), passwd
-Recommends: ca-certificates, docker.io | docker-ce | moby-engine, restic
+Recommends: ca-certificates, docker.io | docker-ce | moby-engine, keepalived, restic
 Suggests: wireguard-tools
 Section: admin
 Priority: optional

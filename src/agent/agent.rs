@@ -248,9 +248,10 @@ impl Agent {
         }
     }
 
-    /// Begins a shutdown of the machine: starts no more tasks, and waits until other nodes send no traffic to the running
-    /// ones. Takes seconds at most, also without a leader.
+    /// Begins a shutdown of the machine: hands over its floating addresses, starts no more tasks, and waits until other
+    /// nodes send no traffic to the running ones. Takes seconds at most, also without a leader.
     pub async fn withdraw(&self) {
+        self.core.network.hand_over_addresses().await;
         self.worker.withdraw_all().await;
     }
 

@@ -1,6 +1,7 @@
 //! The agent's side of the data plane: follows the network map, runs what the cluster's mode needs, and attaches tasks.
 
 mod feed;
+mod floating;
 mod kept_tls;
 mod manager_hosts;
 mod mode;
@@ -83,6 +84,7 @@ impl Network {
         desired.node.name = config.node.to_string();
         desired.node.config = node;
         desired.node.has_leaders_map = false;
+        desired.node.is_stopping = false;
         if let Ok(executable) = std::fs::metadata("/proc/self/exe") {
             desired.node.build =
                 format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());
@@ -96,12 +98,13 @@ impl Network {
         let modes = mode::Modes { network: self.clone(), supervisor, proxy, simulated, tasks: tasks.clone() };
         let desired = self.desired.clone();
         let metrics = Box::pin(route_metrics::follow(self.status.subscribe()));
+        let removal = Box::pin(self.clone().forget_addresses_on_removal(config.security.clone()));
         let mut retired = self.retired.subscribe();
         tasks.spawn(TaskKind::critical("network"), async move {
             let serve = async {
                 let hosts = Box::pin(manager_hosts::follow(&desired));
                 let modes = Box::pin(modes.run(admission));
-                tokio::join!(Box::pin(feed.run(session)), modes, hosts, kept_tls, metrics);
+                tokio::join!(Box::pin(feed.run(session)), modes, hosts, kept_tls, metrics, removal);
             };
             tokio::select! {
                 biased;

@@ -343,6 +343,10 @@ impl Relays {
                 let free_bytes = self.core.files.as_ref().and_then(crate::files::Files::free_bytes);
                 Ok(outbound.send(relay_request::Body::Located(LocatedData { found, free_bytes })).await?)
             }
+            Order::CheckAddress(floating) => {
+                let checked = Box::pin(self.core.network.check_address(&floating)).await;
+                Ok(outbound.send(relay_request::Body::CheckedAddress(checked)).await?)
+            }
             Order::Admin(order) => {
                 let (status, body) = admin::call(&self.core, order).await?;
                 for chunk in body.chunks(MAX_PIECE) {

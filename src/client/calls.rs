@@ -11,6 +11,7 @@ use quorate_wire::api::config_service_client::ConfigServiceClient;
 use quorate_wire::api::container_service_client::ContainerServiceClient;
 use quorate_wire::api::deployment_service_client::DeploymentServiceClient;
 use quorate_wire::api::dns_service_client::DnsServiceClient;
+use quorate_wire::api::floating_address_service_client::FloatingAddressServiceClient;
 use quorate_wire::api::gateway_service_client::GatewayServiceClient;
 use quorate_wire::api::image_service_client::ImageServiceClient;
 use quorate_wire::api::job_file_service_client::JobFileServiceClient;
@@ -402,6 +403,12 @@ calls! {
     Read get_gateway(GetGatewayRequest) -> GetGatewayResponse, GatewayServiceClient;
     /// Changes the ACME settings, or renews a certificate.
     Write update_gateway(UpdateGatewayRequest) -> UpdateGatewayResponse, GatewayServiceClient;
+    /// Adds a floating address.
+    Write add_floating_address(AddFloatingAddressRequest) -> AddFloatingAddressResponse, FloatingAddressServiceClient;
+    /// Lists the floating addresses and their holders.
+    Read list_floating_addresses(ListFloatingAddressesRequest) -> ListFloatingAddressesResponse, FloatingAddressServiceClient;
+    /// Removes a floating address.
+    Write remove_floating_address(RemoveFloatingAddressRequest) -> RemoveFloatingAddressResponse, FloatingAddressServiceClient;
     /// Returns the notification targets and the open alerts.
     Read get_notifications(GetNotificationsRequest) -> GetNotificationsResponse, NotificationServiceClient;
     /// Creates or replaces a notification target.

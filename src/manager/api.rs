@@ -14,6 +14,7 @@ mod common;
 mod containers;
 mod deployments;
 mod dns;
+mod floating_addresses;
 mod gateway_certificates;
 mod images;
 mod job_files;
@@ -81,6 +82,7 @@ pub(crate) fn routes(context: &Context<'_>) -> Routes {
         .add_service(containers::server(context))
         .add_service(deployments::server(context))
         .add_service(dns::server(context))
+        .add_service(floating_addresses::server(context))
         .add_service(gateway_certificates::server(context))
         .add_service(images::server(context))
         .add_service(job_files::server(context))

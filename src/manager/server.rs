@@ -1,5 +1,6 @@
 //! Manager startup and shutdown. Startup binds the ports, builds the services, then spawns tasks.
 
+mod floating_names;
 mod observer;
 mod ports;
 mod threads;

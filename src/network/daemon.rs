@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::listeners::Listeners;
 use crate::socket::spawn;
-use crate::{DataPlane, Desired, Status};
+use crate::{DataPlane, Desired, Status, floating};
 
 /// The daemon's directory within the agent's.
 pub const DIRECTORY: &str = "network";
@@ -60,11 +60,13 @@ async fn run(dir: &Path, input: Desired) -> io::Result<()> {
     let status = watch::Sender::new(Status {
         build: initial.node.build.clone(),
         accepts_changes: true,
+        floating: floating::inherited_reports(&initial),
         ..Status::default()
     });
     let desired = watch::Sender::new(initial);
     let mut plane = DataPlane::overlay(dir.to_owned(), sockets, status.clone(), &tasks);
     spawn(&control, "save", keep_saved(dir.to_owned(), desired.subscribe(), control.clone()));
+    spawn(&control, "floating", floating::run(dir.to_owned(), desired.subscribe(), status.clone()));
     spawn(&control, "accept", accept(listener, desired.clone(), status, control.clone()));
     tokio::select! {
         () = plane.run(desired.subscribe()) => {}
@@ -147,9 +149,9 @@ async fn serve(
     control: TaskGroup,
 ) -> io::Result<()> {
     let (mut reader, mut writer) = stream.into_split();
+    // Changes refer to the agent's input, which may be behind the daemon's.
+    let mut received = None;
     let receive = async {
-        // Changes refer to the agent's input, which may be behind the daemon's.
-        let mut received = None;
         loop {
             let frame = protocol::read(&mut reader).await?;
             if frame.is_empty() {
@@ -168,8 +170,13 @@ async fn serve(
             let _unchanged = timeout(HEARTBEAT, status.changed()).await;
         }
     };
-    tokio::select! {
+    let result = tokio::select! {
         result = receive => result,
         result = report => result,
+    };
+    let was_agent = received.is_some();
+    if was_agent {
+        desired.send_if_modified(Desired::lose_leader);
     }
+    result
 }

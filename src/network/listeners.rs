@@ -11,8 +11,10 @@ use std::sync::{Arc, Mutex};
 
 use quorate_base::sync::lock;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
-use socket2::{Socket, Type};
+use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, UdpSocket};
+
+const BACKLOG: i32 = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Endpoint {
@@ -68,6 +70,11 @@ impl Listeners {
     pub(crate) async fn tcp(&self, address: SocketAddr) -> io::Result<TcpListener> {
         match self.inherited_tcp(address) {
             Some(listener) => TcpListener::from_std(listener),
+            None if is_floating(address) => {
+                let socket = bind_ahead(address, Type::STREAM)?;
+                socket.listen(BACKLOG)?;
+                TcpListener::from_std(socket.into())
+            }
             None => TcpListener::bind(address).await,
         }
     }
@@ -76,6 +83,7 @@ impl Listeners {
         let inherited = lock(&self.0).remove(&Endpoint::Udp(address));
         match inherited {
             Some(socket) => UdpSocket::from_std(socket.into()),
+            None if is_floating(address) => UdpSocket::from_std(bind_ahead(address, Type::DGRAM)?.into()),
             None => UdpSocket::bind(address).await,
         }
     }
@@ -84,6 +92,20 @@ impl Listeners {
     pub(crate) fn close_unclaimed(&self) {
         lock(&self.0).clear();
     }
+}
+
+fn is_floating(address: SocketAddr) -> bool {
+    !address.ip().is_unspecified() && crate::floating::addresses().contains(&address.ip())
+}
+
+/// Binds an address that the host may not have yet, so that the port is open when the address arrives.
+fn bind_ahead(address: SocketAddr, kind: Type) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), kind.nonblocking(), None)?;
+    socket.set_reuse_address(kind == Type::STREAM)?;
+    // Linux applies this option to both families.
+    socket.set_freebind_v4(true)?;
+    socket.bind(&address.into())?;
+    Ok(socket)
 }
 
 fn socket_descriptors(pid: i32) -> io::Result<Vec<RawFd>> {

@@ -5,6 +5,7 @@
 pub(crate) mod avoidance;
 pub(crate) mod control;
 pub(crate) mod firewall;
+pub(crate) mod floating;
 pub(crate) mod flows;
 pub(crate) mod incremental;
 pub(crate) mod links;

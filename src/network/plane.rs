@@ -14,7 +14,7 @@ use crate::plan::incremental::PortPlanner;
 use crate::plan::ports::Ports;
 use crate::plan::pseudo_address::Scope;
 use crate::plan::withheld::{self, Withheld};
-use crate::plan::{avoidance, control};
+use crate::plan::{avoidance, control, floating};
 use crate::proxy::Proxy;
 use crate::routes::{self, Routes};
 use crate::{Desired, Faults, Status};
@@ -152,6 +152,7 @@ impl DataPlane {
         }
         let mut ports = self.ports.update(desired);
         let lasting = self.withhold(desired, &mut ports, &mut next);
+        ports.extend(floating::api_proxies(desired));
         let unavailable = self.proxy.update(&ports).await.into_iter();
         let unavailable = unavailable.map(|(port, reason)| Withheld { ports: vec![port], reason }).collect();
         next.warnings = remove(unavailable, &mut ports, &mut next);
@@ -170,6 +171,7 @@ impl DataPlane {
             next.build.clone_from(&status.build);
             next.accepts_changes = status.accepts_changes;
             next.draining.clone_from(&status.draining);
+            next.floating.clone_from(&status.floating);
             next.log_changes(status);
             std::mem::replace(status, next) != *status
         });

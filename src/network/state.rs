@@ -37,6 +37,9 @@ pub struct Config {
     /// The gateway's access log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access_log: Option<PathBuf>,
+    /// The program that runs when the node takes a floating address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address_hook: Option<PathBuf>,
     /// Where the node's manager and agent are configured to listen.
     pub control: Vec<SocketAddr>,
 }
@@ -61,9 +64,12 @@ pub struct Node {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub began_with_scopes: bool,
     /// Whether a leader has sent the map since the agent started. It then replaces even one with a later revision, which a
-    /// rolled-back manager must have sent.
+    /// rolled-back manager must have sent. See also [`Desired::lose_leader`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_leaders_map: bool,
+    /// Whether the machine is shutting down, so that its floating addresses must move.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopping: bool,
 }
 
 /// What a data plane is to put into effect.
@@ -97,6 +103,23 @@ impl Desired {
             users.htpasswd = known.map(|old| old.htpasswd.clone()).unwrap_or_default();
         }
         self.tls = Some(Arc::new(tls));
+    }
+
+    /// Notes that the map is no longer kept current. Only floating addresses depend on that. Returns whether it is news.
+    pub fn lose_leader(&mut self) -> bool {
+        !self.map.head.floating_addresses.is_empty() && std::mem::take(&mut self.node.has_leaders_map)
+    }
+
+    /// Whether it has all certificates and users that the routes need.
+    pub(crate) fn has_gateway_secrets(&self) -> bool {
+        let mut routes = self.map.services.values().flat_map(|service| service.served_routes());
+        match &self.tls {
+            Some(tls) => {
+                tls.certificates.iter().all(|certificate| !certificate.pem.is_empty())
+                    && tls.users.iter().all(|users| !users.htpasswd.is_empty())
+            }
+            None => !routes.any(|route| route.has_tls() || route.user_secrets().next().is_some()),
+        }
     }
 
     /// Takes over `next`, except where it knows less: a restarted agent has an older map and no certificates.

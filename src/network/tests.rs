@@ -5,6 +5,7 @@ mod client_addresses;
 mod dns;
 mod doctor;
 mod firewall;
+mod floating;
 mod incremental;
 mod links;
 mod listeners;

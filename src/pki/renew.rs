@@ -112,7 +112,8 @@ impl Tls {
         loop {
             let own =
                 self.certificate().ok_or_else(|| PkiError::invalid("there is no certificate to renew"))?;
-            let names = self.shared.local.borrow().names.clone();
+            let mut names = self.shared.local.borrow().names.clone();
+            names.extend(self.shared.local.borrow().floating.iter().cloned());
             let lacks_names = own.role() == Some(Role::Manager) && !names.is_subset(&own.names);
             let reissue = lacks_names || is_due(&own, Clock::system().now());
             let request = pb::RenewRequest {

@@ -52,6 +52,8 @@ pub(crate) struct Shared {
 #[derive(Clone, Default)]
 pub(crate) struct LocalManager {
     pub(crate) names: BTreeSet<String>,
+    /// The cluster's floating addresses, which are names too.
+    pub(crate) floating: BTreeSet<String>,
     pub(crate) address: Option<String>,
     /// The agent port of a leader that has called it, and that it may have forgotten.
     pub(crate) leader: Option<String>,
@@ -199,6 +201,17 @@ impl Tls {
         all.extend(self.shared.local.borrow().names.iter().cloned());
         let all = canonical_hosts(&Vec::from_iter(all))?;
         self.shared.local.send_modify(|local| local.names.extend(all));
+        Ok(())
+    }
+
+    /// Like [`Self::add_names`] for the floating addresses, but replaces those of the last call.
+    ///
+    /// # Errors
+    /// The certificate would have too many names.
+    pub fn set_floating_names(&self, addresses: &[String]) -> Result<(), PkiError> {
+        let floating = canonical_hosts(addresses)?;
+        canonical_hosts(&Vec::from_iter(&self.shared.local.borrow().names | &floating))?;
+        self.shared.local.send_modify(|local| local.floating = floating);
         Ok(())
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod deployment;
 pub(crate) mod dns;
 pub(crate) mod drain;
+pub(crate) mod floating;
 pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod image;

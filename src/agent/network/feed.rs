@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_base::Backoff;
-use quorate_network::Fault;
+use quorate_network::{Desired, Fault};
 use quorate_wire::agent::network_map_service_client::NetworkMapServiceClient;
 use quorate_wire::agent::sync_network_request::Body as Request;
 use quorate_wire::agent::sync_network_response::Body as Response;
@@ -47,8 +47,14 @@ impl Feed {
                 () = follow => {}
                 changed = session.changed() => if changed.is_err() { return },
             }
-            self.network.following.send_replace(false);
+            self.stop_following();
         }
+    }
+
+    /// Returns whether a leader was sending the map.
+    fn stop_following(&self) -> bool {
+        self.network.desired.send_if_modified(Desired::lose_leader);
+        self.network.following.send_replace(false)
     }
 
     /// Returns if the leader is of a release without networks.
@@ -63,7 +69,7 @@ impl Feed {
                 }
                 _ => {}
             }
-            failures = if self.network.following.send_replace(false) { 0 } else { failures + 1 };
+            failures = if self.stop_following() { 0 } else { failures + 1 };
             tokio::time::sleep(RETRY.nominal(failures)).await;
         }
     }

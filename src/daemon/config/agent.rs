@@ -58,6 +58,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "network.max_header_size",
         "network.max_header_fields",
         "network.access_log",
+        "network.address_hook",
         "volumes_dir",
         "orphan_grace",
         "pressure.disk_used_percent",

@@ -29,7 +29,12 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
             .get("network.proxy_protocol", |node| list(node)?.into_iter().map(range).collect())
             .unwrap_or_default(),
         gateway_limits: gateway_limits(layers),
-        access_log: layers.get("network.access_log", |node| log_file(fields::text(node)?)),
+        access_log: layers.get("network.access_log", |node| {
+            absolute_path(fields::text(node)?, "/var/log/quorate-access.log")
+        }),
+        address_hook: layers.get("network.address_hook", |node| {
+            absolute_path(fields::text(node)?, "/usr/local/bin/take-address")
+        }),
         control: Vec::from_iter(admin),
     };
     let full_map = layers.get("network.full_map", fields::flag);
@@ -71,9 +76,9 @@ fn header_size(bytes: u64) -> Result<u32, String> {
 }
 
 /// The network daemon has another working directory.
-fn log_file(text: String) -> Result<PathBuf, String> {
+fn absolute_path(text: String, example: &str) -> Result<PathBuf, String> {
     let path = Some(PathBuf::from(text)).filter(|path| path.is_absolute());
-    path.ok_or_else(|| "expected an absolute path, such as /var/log/quorate-access.log".to_owned())
+    path.ok_or_else(|| format!("expected an absolute path, such as {example}"))
 }
 
 fn name_server(text: &str) -> Result<SocketAddr, String> {

@@ -146,6 +146,7 @@ fn every_agent_key_works_from_the_environment() {
         network.max_header_size = "1MiB"
         network.max_header_fields = 500
         network.access_log = "/var/log/access.log"
+        network.address_hook = "/usr/local/bin/take-address"
         orphan_grace = "5s"
         pressure.disk_used_percent = 80
         pressure.disk_free = "1GiB"

@@ -95,14 +95,16 @@ fn source_towards(address: &str) -> Option<IpAddr> {
     })
 }
 
+/// A floating address is not among them, because it does not stay with the machine.
 fn interfaces() -> Vec<Interface> {
+    let floating = quorate_network::floating::addresses();
     let all = nix::ifaddrs::getifaddrs().into_iter().flatten();
     all.filter(|one| one.flags.contains(InterfaceFlags::IFF_UP))
         .filter_map(|one| {
             let socket = one.address?;
             let v4 = socket.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
             let address = v4.or_else(|| socket.as_sockaddr_in6().map(|v6| v6.ip().into()))?;
-            Some(Interface { name: one.interface_name, address })
+            (!floating.contains(&address)).then_some(Interface { name: one.interface_name, address })
         })
         .collect()
 }

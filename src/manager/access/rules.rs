@@ -222,6 +222,11 @@ rules! { |c, r|
         No ListConfigs(ListConfigsRequest) => c.listing(&r.namespace, "").needs(ReadConfig);
         Once DeleteConfig(DeleteConfigRequest) => c.object(&r.namespace, &r.name).needs(DeleteConfig);
     }
+    FloatingAddressService {
+        Once AddFloatingAddress(AddFloatingAddressRequest) => c.target(&r.address).needs(WriteCluster);
+        No ListFloatingAddresses(ListFloatingAddressesRequest) => c.needs(ReadCluster);
+        Once RemoveFloatingAddress(RemoveFloatingAddressRequest) => c.target(&r.address).needs(WriteCluster);
+    }
     NetworkService {
         Once CreateNetwork(CreateNetworkRequest) => c.object(&r.namespace, &r.name).needs(WriteNetwork)
             .detail(flag("internal", r.internal)).dry_run(r.validate_only);

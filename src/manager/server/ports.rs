@@ -8,7 +8,7 @@ use quorate_wire::agent::agent_service_server::AgentServiceServer;
 use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
 use tracing::error;
 
-use super::{Listeners, StartError, observer, threads::Threads};
+use super::{Listeners, StartError, floating_names, observer, threads::Threads};
 use crate::{
     agents::{dispatcher::Dispatcher, enrollment, network_map::MapService, proxy, volumes},
     api::{self, Context},
@@ -82,6 +82,7 @@ pub(super) async fn serve(
     keys::start(core, group);
     backups::start(core, config.backup.as_ref(), group);
     observer::start(core.node.clone(), group);
+    floating_names::start(core, group);
 
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
     let api = http::routes_for(measured(api), &core.security, http::Origins::of(core), front, calls.clone());

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use quorate_base::Clock;
+use quorate_proto::common::FloatingReport;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
@@ -18,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::files::{self, HostClaim};
 use super::protocol;
 use crate::host::{command, firewall, links};
-use crate::{Desired, Status, plan};
+use crate::{Desired, Status, floating, plan};
 
 /// A daemon that is silent for this long is killed.
 const SILENCE: Duration = Duration::from_secs(30);
@@ -99,13 +100,21 @@ impl Supervisor {
 
 /// The status while no daemon runs. The kernel keeps the rules, so the remaining tasks can still restart in place.
 fn without_daemon(last: &Status, desired: &Desired, problem: String) -> Status {
+    // keepalived runs on, so the other nodes must keep it as their peer.
+    let floating = last.floating.iter().map(|report| FloatingReport {
+        holds: false,
+        ready: false,
+        problem: problem.clone(),
+        ..report.clone()
+    });
     let mut next = Status {
-        problem: Some(problem),
+        problem: Some(problem.clone()),
         address: last.address,
         wireguard_key: last.wireguard_key.clone(),
         gateway: last.gateway,
         mtu: last.mtu,
         tunnel_faults: last.tunnel_faults.clone(),
+        floating: floating.collect(),
         ..Status::default()
     };
     let Some(node) = desired.node_id() else { return next };
@@ -156,17 +165,9 @@ async fn relay(
 
 /// A daemon of another executable stays until the agent knows everything that it does.
 fn is_replaceable(desired: &Desired, status: &Status) -> bool {
-    let map = &desired.map;
-    let mut routes = map.services.values().flat_map(|service| service.served_routes());
     status.build != desired.node.build
-        && status.applied <= Some(map.version())
-        && match &desired.tls {
-            Some(tls) => {
-                tls.certificates.iter().all(|certificate| !certificate.pem.is_empty())
-                    && tls.users.iter().all(|users| !users.htpasswd.is_empty())
-            }
-            None => !routes.any(|route| route.has_tls() || route.user_secrets().next().is_some()),
-        }
+        && status.applied <= Some(desired.map.version())
+        && desired.has_gateway_secrets()
 }
 
 pub(super) async fn connect(dir: &Path) -> io::Result<UnixStream> {
@@ -196,9 +197,16 @@ pub async fn free_control_ports(dir: &Path, control: &[SocketAddr]) {
     }
 }
 
-/// Lets the daemon of `dir` close its ports and finish its open connections, and kills it after `limit`. No
-/// [`Supervisor`] may be running.
+/// Lets the daemon of `dir` close its ports and finish its open connections, and kills it after `limit`. Then
+/// releases the floating addresses that no other node has taken. No [`Supervisor`] may be running.
 pub async fn drain(dir: &Path, limit: Duration) {
+    finish_connections(dir, limit).await;
+    if let Some(claim) = HostClaim::of(dir) {
+        Box::pin(floating::release_all(&claim)).await;
+    }
+}
+
+async fn finish_connections(dir: &Path, limit: Duration) {
     let Some(pid) = files::owner(dir) else { return };
     let drained = async {
         let mut stream = connect(dir).await?;
@@ -236,6 +244,7 @@ pub async fn remove(dir: &Path) -> Result<(), String> {
     }
     stop(dir).await;
     if let Some(claim) = HostClaim::of(dir) {
+        Box::pin(floating::release_all(&claim)).await;
         Box::pin(links::remove()).await?;
         firewall::close().await?;
         // Listing fails if the table was never loaded, as on a kernel without nftables.

@@ -81,7 +81,7 @@ impl HostClaim {
         linked.map(|()| Self).map_err(|error| format!("cannot create {CLAIM}: {error}"))
     }
 
-    pub(super) fn of(dir: &Path) -> Option<Self> {
+    pub(crate) fn of(dir: &Path) -> Option<Self> {
         (fs::read_link(CLAIM).ok()? == dir.canonicalize().ok()?).then_some(Self)
     }
 

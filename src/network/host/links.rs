@@ -7,8 +7,14 @@ use crate::plan::{
     GATEWAY_DEVICE, TRANSIT_DEVICE, Topology, VXLAN_DEVICE, Vxlan, WIREGUARD_DEVICE, task_of_device,
 };
 
+/// The host's devices, without the floating addresses, which the node must not take for its own.
 pub(crate) async fn list() -> Result<Vec<Link>, String> {
-    json("ip -json -details address show").await
+    let floating = crate::floating::addresses();
+    let mut links: Vec<Link> = json("ip -json -details address show").await?;
+    for link in &mut links {
+        link.addr_info.retain(|address| address.local.is_none_or(|ip| !floating.contains(&ip)));
+    }
+    Ok(links)
 }
 
 pub(crate) async fn routes() -> Result<Vec<Route>, String> {

@@ -11,16 +11,19 @@ use crate::Desired;
 
 /// The managers' addresses, with host names resolved.
 fn managers(desired: &Desired) -> Vec<SocketAddr> {
-    let resolve = |text: &String| -> Option<Vec<SocketAddr>> {
-        if let Ok(address) = text.parse() {
-            return Some(vec![address]);
-        }
-        let (host, port) = text.rsplit_once(':')?;
-        let port = port.parse().ok()?;
-        Some(desired.node.manager_hosts.get(host)?.iter().map(|ip| SocketAddr::from((*ip, port))).collect())
-    };
     let map = &desired.map.head;
-    map.manager_addresses.iter().chain(&map.manager_admin_addresses).filter_map(resolve).flatten().collect()
+    let all = map.manager_addresses.iter().chain(&map.manager_admin_addresses);
+    all.filter_map(|text| resolve(desired, text)).flatten().collect()
+}
+
+/// The addresses of a manager's `HOST:PORT`.
+pub(super) fn resolve(desired: &Desired, text: &str) -> Option<Vec<SocketAddr>> {
+    if let Ok(address) = text.parse() {
+        return Some(vec![address]);
+    }
+    let (host, port) = text.rsplit_once(':')?;
+    let port = port.parse().ok()?;
+    Some(desired.node.manager_hosts.get(host)?.iter().map(|ip| SocketAddr::from((*ip, port))).collect())
 }
 
 /// The listeners on a machine with the addresses `local`: those of the node's configuration, and those of a manager that runs
@@ -58,6 +61,7 @@ pub(crate) fn of_cluster(desired: &Desired) -> BTreeSet<SocketAddrV4> {
     for peer in desired.map.peers.values() {
         all.extend(announced(peer, &usual_ports));
     }
+    all.extend(super::floating::api_addresses(desired).into_iter().filter_map(ipv4));
     all
 }
 

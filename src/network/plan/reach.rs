@@ -18,6 +18,11 @@ use crate::Desired;
 const BRIDGE_PREFIX: &str = "br-";
 const BRIDGE_ID_DIGITS: usize = 12;
 
+pub(crate) fn is_docker_bridge_name(name: &str) -> bool {
+    let is_id = |id: &str| id.len() == BRIDGE_ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    name.strip_prefix(BRIDGE_PREFIX).is_some_and(is_id)
+}
+
 /// What the rules depend on in the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
@@ -30,10 +35,8 @@ pub(crate) struct Host {
 
 impl Host {
     pub(crate) fn observe(&mut self, links: &[Link]) {
-        let is_id =
-            |id: &str| id.len() == BRIDGE_ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         let names = links.iter().map(|link| &link.ifname);
-        let others = names.filter(|name| name.strip_prefix(BRIDGE_PREFIX).is_some_and(|id| !is_id(id)));
+        let others = names.filter(|name| name.starts_with(BRIDGE_PREFIX) && !is_docker_bridge_name(name));
         self.other_bridges = others.cloned().collect();
         // No other node reaches the address of a Docker bridge, and these come and go.
         let outer = links.iter().filter(|link| !self.is_docker_bridge(&link.ifname));

@@ -9,6 +9,7 @@
 mod admission;
 mod balancer;
 mod filter;
+mod floating;
 pub(crate) mod transit;
 mod translation;
 
@@ -76,6 +77,7 @@ pub(super) fn base(topology: &Topology, desired: &Desired, host: &Host) -> Rules
     admission::plan(&mut table, topology);
     reach::plan(&mut table, topology, desired, host);
     filter::plan(&mut table, topology);
+    floating::plan(&mut table, desired, host);
     table
 }
 

@@ -1,5 +1,6 @@
 //! `gateway`
 
+mod address;
 mod dns;
 
 use std::fs::File;
@@ -48,6 +49,9 @@ pub(crate) enum GatewayCommand {
     /// Manage DNS zones, for records that follow the gateways and for wildcard certificates
     #[command(subcommand)]
     Dns(dns::DnsCommand),
+    /// Keep an IP address on a node whose gateway works
+    #[command(subcommand, alias = "addresses")]
+    Address(address::AddressCommand),
     /// List the certificates of routed hosts
     #[command(alias = "certs", after_help = CERTIFICATES_EXAMPLES)]
     Certificates,
@@ -77,6 +81,7 @@ pub(crate) struct AcmeArgs {
 pub(super) async fn run(context: &Context, command: GatewayCommand) -> Result<(), Failure> {
     let (request, name, text) = match command {
         GatewayCommand::Routes => return list_routes(context).await,
+        GatewayCommand::Address(command) => return Box::pin(address::run(context, command)).await,
         GatewayCommand::Certificates => {
             let found = get(context).await?;
             let printer = &context.printer;

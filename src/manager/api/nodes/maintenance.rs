@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_model::{Invalid, protection::check_rate};
+use quorate_base::Timestamp;
+use quorate_model::{Invalid, Node, protection::check_rate};
 use quorate_orchestrator::{DrainStep, DrainTask, drain_report};
 use quorate_state::{
     Command, State,
@@ -149,9 +150,16 @@ impl NodeApi {
             node: Some(self.node(&view, node, &view.failing_tunnels())),
             tasks,
             volumes,
-            waits: view.dns_wait(node, now).iter().map(ToString::to_string).collect(),
+            waits: drain_waits(&view, node, now),
         })
     }
+}
+
+/// What keeps a drain open besides its tasks and volumes.
+fn drain_waits(view: &State, node: &Node, now: Timestamp) -> Vec<String> {
+    let is_handing_over = view.address_handover_deadline(node).is_some_and(|deadline| now < deadline);
+    let address = is_handing_over.then(|| "a floating address is moving to another node".to_owned());
+    address.into_iter().chain(view.dns_wait(node, now).iter().map(ToString::to_string)).collect()
 }
 
 fn drain_task(view: &State, entry: DrainTask) -> Option<pb::DrainTask> {

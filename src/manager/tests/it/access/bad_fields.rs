@@ -35,6 +35,7 @@ fn good(method: &str, field: &str) -> Option<Value> {
         "node" if method == "MoveVolume" => json!("n1"),
         "policy" if method == "SetVolumePolicy" => json!({"standby": {"every": "1m"}}),
         "policy" => json!({"name": "web", "rules": [{"verbs": ["read"], "resources": ["job"]}]}),
+        "address" if method.ends_with("FloatingAddress") => json!("192.0.2.9"),
         "verb" => json!("read"),
         "resource" => json!("job"),
         "path" => json!("/config"),
@@ -65,6 +66,9 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         ("SetNotificationTarget", "signing_secret") => malformed,
         ("SetNotificationTarget", "settings") => vec![(json!({"kinds": ["gone"]}), InvalidArgument)],
         ("SetDnsZone", "name" | "provider") => required,
+        ("AddFloatingAddress", "address") => [required, all(&["127.0.0.1"], InvalidArgument)].concat(),
+        ("AddFloatingAddress", "request_id") => malformed,
+        ("RemoveFloatingAddress", "address") => [required, all(&["192.0.2.9"], NotFound)].concat(),
         ("UpdatePreemption", "enabled") => vec![(Value::Null, InvalidArgument)],
         ("UpdateNetworkSettings", "settings") => {
             vec![(json!({"taskRange": "10.224.0.0/24"}), InvalidArgument)]

@@ -1,0 +1,316 @@
+//! This node's part in the election of one address.
+//!
+//! A keepalived that hears nobody takes the address. That is wrong if the holder does not know this node, as after a
+//! join or a removal, or if a firewall drops VRRP. So it runs only while the node hears the holder or finds no rival.
+
+use std::net::IpAddr;
+
+use quorate_base::Mono;
+use quorate_proto::common::FloatingReport;
+
+use super::hook::Hook;
+use super::interfaces::{Interfaces, Placement, check_programs};
+use super::keepalived::Keepalived;
+use super::probe::{Audience, Findings, Probe};
+use super::standing::{Facts, Standing, Tracker};
+use super::{config, handover};
+use crate::Node;
+use crate::host::uplink::source_towards;
+use crate::plan::floating::Election;
+
+/// The length of a probe. It spans two of the holder's advertisements.
+const PROBE_TICKS: u32 = 7;
+/// The pause between the probes of a holder without a rival.
+const REST_TICKS: u32 = 20;
+/// keepalived runs its check every second. After this long without one, it is frozen or has failed to start.
+const SILENT_TICKS: u32 = 60;
+/// How many probes in a row must find a rival. Two holders are normal for a moment.
+const RIVAL_PROBES: u32 = 3;
+/// The same for a provider's address, whose rivals are known only from the map. It outlasts a dead holder's lease.
+const REPORTED_RIVAL_PROBES: u32 = 60;
+
+/// The input of one step.
+pub(super) struct Surroundings<'s> {
+    pub(super) election: &'s Election,
+    pub(super) node: &'s Node,
+    pub(super) interfaces: &'s Interfaces,
+    pub(super) gateway_fault: Option<&'s str>,
+    pub(super) now: Mono,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// keepalived does not run.
+    Probing,
+    Starting,
+    Running,
+}
+
+pub(super) struct Member {
+    keepalived: Keepalived,
+    phase: Phase,
+    silent_ticks: u32,
+    has_failed_to_start: bool,
+    /// Whether keepalived has put the address on this host.
+    holds: bool,
+    standing: Tracker,
+    hook: Hook,
+    /// The number of other members that were down at the last step.
+    down_members: usize,
+    probe: Option<Probe>,
+    rest_ticks: u32,
+    /// Who else has the address, and how many probes in a row have found that.
+    rival: Option<(String, u32)>,
+    logged_problem: String,
+}
+
+impl Member {
+    /// Continues with the keepalived of an earlier daemon. If that has died, the first step cleans up after it.
+    pub(super) fn adopt(address: IpAddr, now: Mono) -> Self {
+        let keepalived = Keepalived::of(address);
+        let priority = keepalived.priority().filter(|_| keepalived.is_running());
+        Self {
+            phase: if keepalived.is_configured() { Phase::Running } else { Phase::Probing },
+            holds: keepalived.is_running() && is_local(address),
+            keepalived,
+            silent_ticks: 0,
+            has_failed_to_start: false,
+            standing: Tracker::new(priority.and_then(Standing::of_priority), now),
+            hook: Hook::default(),
+            down_members: 0,
+            probe: None,
+            rest_ticks: 0,
+            rival: None,
+            logged_problem: String::new(),
+        }
+    }
+
+    /// Returns `None` if the address does not concern this node.
+    pub(super) async fn step(&mut self, around: &Surroundings<'_>) -> Option<FloatingReport> {
+        let address = around.election.address;
+        let mut report = FloatingReport { address: address.to_string(), ..FloatingReport::default() };
+        match self.place(around) {
+            Some(Ok(placement)) => {
+                let failure = self.take_part(around, &placement).await.err();
+                report.source = placement.source.to_string();
+                report.holds = self.run_hook(around);
+                report.problem = failure.or_else(|| self.problem(around, &placement)).unwrap_or_default();
+                report.ready = self.phase == Phase::Running
+                    && self.standing.current == Some(Standing::Serving)
+                    && !around.election.is_leaving
+                    && report.problem.is_empty();
+            }
+            unable => {
+                self.keepalived.remove().await;
+                let logged_problem = std::mem::take(&mut self.logged_problem);
+                *self = Self { logged_problem, ..Self::adopt(address, around.now) };
+                report.problem = unable?.err()?;
+            }
+        }
+        if report.problem != self.logged_problem && !report.problem.is_empty() {
+            tracing::warn!(%address, problem = report.problem, "this node is unfit for the floating address");
+        }
+        self.logged_problem.clone_from(&report.problem);
+        Some(report)
+    }
+
+    fn place(&self, around: &Surroundings<'_>) -> Option<Result<Placement, String>> {
+        let Surroundings { election, node, interfaces, .. } = around;
+        if election.is_full() && !self.holds {
+            return None;
+        }
+        let placed =
+            interfaces.place(election.address, election.is_providers, election.data_address, &node.config)?;
+        if !self.keepalived.is_configured() && is_local(election.address) {
+            return Some(Err(
+                "something else has put the address on this machine: remove it there".to_owned()
+            ));
+        }
+        Some(placed)
+    }
+
+    async fn take_part(&mut self, around: &Surroundings<'_>, placement: &Placement) -> Result<(), String> {
+        let election = around.election;
+        self.supervise(election.address).await;
+        if self.phase == Phase::Probing {
+            return self.join(around, placement).await;
+        }
+        self.set_priority(around).await?;
+        // A signal to reload would kill a keepalived that is still starting.
+        if self.phase == Phase::Running {
+            self.keepalived.configure(&config::render(election, placement))?;
+        }
+        if self.holds
+            && let Some(findings) = self.probe(around, placement)?
+        {
+            self.count_rival(findings.user.or_else(|| reported_rival(around)));
+            self.rest_ticks = if self.rival.is_some() { 0 } else { REST_TICKS };
+            if self.must_yield(around) {
+                tracing::warn!(address = %election.address, "leaving the floating address to its other holder");
+                self.stop().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notices that keepalived has started, ended or frozen, and whether it holds the address.
+    async fn supervise(&mut self, address: IpAddr) {
+        if self.phase == Phase::Probing {
+            return;
+        }
+        self.silent_ticks += 1;
+        if self.keepalived.take_sign_of_life() {
+            self.silent_ticks = 0;
+            self.phase = Phase::Running;
+            self.has_failed_to_start = false;
+        }
+        let has_ended = self.phase == Phase::Running && !self.keepalived.is_running();
+        if has_ended || self.silent_ticks > SILENT_TICKS {
+            tracing::warn!(%address, "keepalived has ended or does not respond; starting it again");
+            self.has_failed_to_start = self.phase == Phase::Starting;
+            self.stop().await;
+        } else if self.holds != is_local(address) {
+            self.holds = !self.holds;
+            self.probe = None;
+            self.rival = None;
+            tracing::info!(%address, "{} the floating address", if self.holds { "took" } else { "released" });
+        }
+    }
+
+    async fn stop(&mut self) {
+        self.keepalived.stop().await;
+        self.phase = Phase::Probing;
+        self.holds = false;
+        self.probe = None;
+        self.rest_ticks = 0;
+    }
+
+    /// Starts keepalived once that cannot make a second holder.
+    async fn join(&mut self, around: &Surroundings<'_>, placement: &Placement) -> Result<(), String> {
+        let election = around.election;
+        check_programs(&around.node.config)?;
+        let Some(findings) = self.probe(around, placement)? else { return Ok(()) };
+        let hears_holder = findings.router_ids.contains(&election.router_id);
+        self.count_rival(findings.user.or_else(|| reported_rival(around)).filter(|_| !hears_holder));
+        // Only a current map tells whether a provider's address is free, and still the cluster's.
+        let can_tell =
+            if election.is_providers { around.node.has_leaders_map } else { placement.has_carrier };
+        if hears_holder || (can_tell && self.rival.is_none()) {
+            self.set_priority(around).await?;
+            self.keepalived.configure(&config::render(election, placement))?;
+            self.keepalived.start()?;
+            self.phase = Phase::Starting;
+            self.silent_ticks = 0;
+        }
+        Ok(())
+    }
+
+    async fn set_priority(&mut self, around: &Surroundings<'_>) -> Result<(), String> {
+        let election = around.election;
+        let has_successor = election.has_successor();
+        let facts = Facts {
+            holds: self.holds,
+            is_broken: around.gateway_fault.is_some() || self.hook.problem().is_some(),
+            is_stopping: around.node.is_stopping,
+            // The holder chooses the moment of the move, so that it can prepare for it.
+            is_drained: election.is_leaving && (has_successor || !self.holds),
+            has_leader: around.node.has_leaders_map,
+        };
+        let before = self.standing.current;
+        let standing = self.standing.update(facts, around.now);
+        let steps_down =
+            Some(standing) < before && matches!(standing, Standing::Drained | Standing::Stopping);
+        if self.holds && steps_down && has_successor {
+            handover::defer_new_connections(election.address).await;
+        }
+        self.keepalived.set_priority(standing.priority(self.holds, election.rank()))
+    }
+
+    /// Advances the current probe, and returns its findings when it ends.
+    fn probe(
+        &mut self,
+        around: &Surroundings<'_>,
+        placement: &Placement,
+    ) -> Result<Option<Findings>, String> {
+        if self.rest_ticks > 0 {
+            self.rest_ticks -= 1;
+            return Ok(None);
+        }
+        let Election { address, is_providers, .. } = *around.election;
+        let mut probe = match self.probe.take() {
+            Some(probe) => probe,
+            None => Probe::open(address, is_providers, placement, around.interfaces, Audience::Node)?,
+        };
+        probe.poll();
+        if probe.polls >= PROBE_TICKS {
+            return Ok(Some(probe.findings));
+        }
+        self.probe = Some(probe);
+        Ok(None)
+    }
+
+    fn count_rival(&mut self, found: Option<String>) {
+        let earlier = self.rival.take().map_or(0, |(_, count)| count);
+        self.rival = found.map(|rival| (rival, earlier.saturating_add(1)));
+    }
+
+    /// The rival, if it has outlasted the usual number of probes by `extra`.
+    fn lasting_rival(&self, election: &Election, extra: u32) -> Option<&str> {
+        let needed = if election.is_providers { REPORTED_RIVAL_PROBES } else { RIVAL_PROBES };
+        self.rival.as_ref().filter(|(_, count)| *count >= needed + extra).map(|(rival, _)| rival.as_str())
+    }
+
+    /// Of two holders that do not hear each other, the one without a leader yields, or else the newer node. A node with
+    /// a current map never yields to a machine outside the cluster.
+    fn must_yield(&self, around: &Surroundings<'_>) -> bool {
+        let election = around.election;
+        if self.standing.is_out_of_touch(around.now) {
+            // Both may be without a leader, and must not yield at the same time.
+            return self.lasting_rival(election, 2 * u32::from(election.rank())).is_some();
+        }
+        // A dead machine's last report may say that it holds the address. A live holder also reports its rival.
+        let is_outranked = election.other_holder().is_some_and(|other| other.is_older && other.has_problem);
+        is_outranked && self.lasting_rival(election, 0).is_some()
+    }
+
+    fn run_hook(&mut self, around: &Surroundings<'_>) -> bool {
+        let election = around.election;
+        // A member that is cut off takes the address too, and may still reach the provider.
+        let down = election.others.iter().filter(|other| other.is_down).count();
+        let has_lost_member = std::mem::replace(&mut self.down_members, down) < down;
+        let is_contested = self.keepalived.take_contest() || has_lost_member;
+        self.hook.step(around.node, election.address, self.holds, is_contested, around.now)
+    }
+
+    fn problem(&self, around: &Surroundings<'_>, placement: &Placement) -> Option<String> {
+        if !placement.has_carrier {
+            return Some(format!("its interface {} is down", placement.interface));
+        }
+        if self.has_failed_to_start {
+            return Some(
+                "keepalived does not start: see network/daemon.log in the agent's directory".to_owned(),
+            );
+        }
+        if let Some(rival) = self.lasting_rival(around.election, 0) {
+            return Some(format!(
+                "{rival} has the address and sends no VRRP here: allow IP protocol 112 between the nodes, or free the address"
+            ));
+        }
+        self.hook.problem().or_else(|| around.gateway_fault.map(str::to_owned))
+    }
+}
+
+/// The other holder of a provider's address, according to a current map.
+fn reported_rival(around: &Surroundings<'_>) -> Option<String> {
+    let relies_on_map = around.election.is_providers && around.node.has_leaders_map;
+    around
+        .election
+        .other_holder()
+        .filter(|_| relies_on_map)
+        .map(|other| format!("the node at {}", other.source))
+}
+
+/// Cheaper than listing the interfaces. Binding would prove nothing where `ip_nonlocal_bind` is set.
+pub(super) fn is_local(address: IpAddr) -> bool {
+    source_towards(address) == Some(address)
+}

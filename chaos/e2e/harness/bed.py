@@ -1,5 +1,6 @@
 """The hosts of `chaos bed`, as its command sees them."""
 
+import atexit
 import os
 import signal
 import subprocess
@@ -12,6 +13,8 @@ from e2e.harness.wait import Wait
 BED = Path(os.environ["BED"])
 HOSTS = sorted(path.name for path in (BED / "hosts").iterdir())
 MANAGERS = [host for host in HOSTS if host.startswith("m")]
+# The address of the drill itself, which no fault of a host affects.
+OUTSIDE = "10.0.0.254"
 TIMEOUT = 180
 
 until = Wait(TIMEOUT / 2).until
@@ -39,6 +42,14 @@ def spawn(host: str, log: str, *words: str | Path) -> int:
     """Starts a daemon, which the harness ends with the bed."""
     with (BED / f"{log}.log").open("a") as file:
         return subprocess.Popen(["on", host, *words], stdin=subprocess.DEVNULL, stdout=file, stderr=file).pid
+
+
+def spawn_outside(log: str, *words: str | Path) -> subprocess.Popen[bytes]:
+    """Starts a daemon on none of the hosts. It ends with the drill."""
+    with (BED / f"{log}.log").open("a") as file:
+        process = subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+    atexit.register(process.kill)
+    return process
 
 
 def enroll(host: str, *words: str) -> None:

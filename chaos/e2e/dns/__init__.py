@@ -1,0 +1,1 @@
+"""DNS records and DNS-01, against real name servers."""

@@ -7,6 +7,8 @@ mod backups;
 mod certificates;
 mod condition;
 mod deployments;
+mod dns;
+pub(crate) mod floating;
 pub(crate) mod gateways;
 mod images;
 mod machine;

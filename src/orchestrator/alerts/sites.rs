@@ -1,4 +1,5 @@
-//! Failing gateways, and the sites of jobs that are in no stack. The alert of a stack covers its own sites.
+//! Failing gateways and floating addresses, and the sites of jobs that are in no stack.
+//! The alert of a stack covers its own sites.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::{
     machines::node_subject,
     survey::{Survey, Verdict},
 };
-use crate::conditions::{Condition, SecretCertificate, Sites, gateways};
+use crate::conditions::{Condition, SecretCertificate, Sites, floating, gateways};
 
 /// Long enough for a network daemon to restart, or for an address to move.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -51,6 +52,10 @@ impl SiteObservation {
             let seen =
                 Self::new(AlertKind::GatewayFailed, "", subject, gateways::of_node(gateway).as_slice());
             all.push(Self { works: gateway.works(), ..seen });
+        }
+        for status in view.floating_statuses() {
+            let found = floating::of_address(&status);
+            all.push(Self::new(AlertKind::GatewayFailed, "", floating::subject(&status), found.as_slice()));
         }
         let sites = Sites::new(view, now);
         for record in routed.into_iter().filter(|record| is_running_without_stack(view, record)) {

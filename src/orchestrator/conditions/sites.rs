@@ -6,7 +6,7 @@ use quorate_base::time::Timestamp;
 use quorate_state::State;
 use quorate_wire::common::HttpRoute;
 
-use super::{Condition, ReadCertificate, Severity, Stack, certificates, gateways};
+use super::{Condition, ReadCertificate, Severity, Stack, certificates, dns, floating, gateways};
 
 /// Judges routes. It reads all nodes once.
 pub struct Sites<'a> {
@@ -14,6 +14,7 @@ pub struct Sites<'a> {
     now: Timestamp,
     http: Option<Condition>,
     https: Option<Condition>,
+    addresses: Vec<Condition>,
 }
 
 impl<'a> Sites<'a> {
@@ -24,7 +25,8 @@ impl<'a> Sites<'a> {
         let settings = view.network_settings();
         let http = gateways::of_port(&all, settings.http_port);
         let https = gateways::of_port(&all, settings.https_port);
-        Self { view, now, http, https }
+        let addresses = view.floating_statuses().iter().filter_map(floating::of_address).collect();
+        Self { view, now, http, https, addresses }
     }
 
     /// The conditions of routes of one namespace, each once and the worst first.
@@ -36,8 +38,11 @@ impl<'a> Sites<'a> {
         read: &ReadCertificate<'_>,
     ) -> Vec<Condition> {
         let mut all = Vec::new();
-        for route in routes {
+        // A retired route is on its way out, and must not fail the deployment that drops it.
+        for route in routes.iter().filter(|route| !route.retired) {
             all.extend(self.of_gateways(route));
+            all.extend(self.addresses.iter().filter_map(floating::for_routes));
+            all.extend(dns::of_host(self.view, namespace, &route.host));
             all.extend(certificates::of_route(self.view, self.now, namespace, route, read));
         }
         all.sort_by_key(|one| Reverse(one.severity));
@@ -49,7 +54,8 @@ impl<'a> Sites<'a> {
     /// The conditions of the ways into the cluster, whichever routes use them.
     #[must_use]
     pub fn of_cluster(&self) -> Vec<Condition> {
-        self.view.gateways().iter().filter_map(gateways::of_node).collect()
+        let nodes = self.view.gateways();
+        self.addresses.iter().cloned().chain(nodes.iter().filter_map(gateways::of_node)).collect()
     }
 
     fn of_gateways(&self, route: &HttpRoute) -> Option<Condition> {

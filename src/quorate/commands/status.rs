@@ -130,7 +130,9 @@ async fn warn_of_sites(context: &Context, jobs: &[Job]) -> Result<(), Failure> {
         jobs.iter().filter(|job| stack_name(job).is_empty()).map(|job| (&job.namespace, &job.name)).collect();
     let found = sites::with_conditions(context, context.listed_namespace()).await;
     let routes = found.routes.iter().filter(|route| without_stack.contains(&(&route.namespace, &route.job)));
-    let of_routes = sites::distinct(routes).into_iter().filter(|one| !found.conditions.contains(one));
+    let of_routes = sites::distinct(routes)
+        .into_iter()
+        .filter(|one| found.conditions.iter().all(|other| other.subject != one.subject));
     for one in found.conditions.iter().chain(of_routes) {
         let line = format!("warning: {}: {}; {}", one.subject, one.message, one.remedy);
         print(&crate::render::words::printable(&line))?;

@@ -12,6 +12,7 @@ use quorate_state::{
     pb::{self, acme_operation, network_operation},
 };
 use quorate_wire::api::{ServiceVerdict, StackServiceStatus};
+use quorate_wire::common::FloatingAddress;
 
 use crate::{
     cluster::{Cluster, service},
@@ -202,6 +203,47 @@ fn a_port_fails_a_deployment_only_if_no_node_could_open_it() {
         assert_eq!(summary(&s.cluster), "Degraded port/not-open");
         announce(&mut s, 1, &[warning]);
         assert_eq!(summary(&s.cluster), "Down port/not-open!");
+    }
+}
+
+#[test]
+fn a_floating_address_without_a_holder_degrades_a_site() {
+    let mut s = site(|_| {});
+    let address = FloatingAddress { address: "192.0.2.100".into(), router_id: 200, ..Default::default() };
+    s.run(network_operation::Action::AddAddress(address), 0);
+    assert_eq!(summary(&s.cluster), "Degraded address/not-served");
+}
+
+#[test]
+fn a_site_needs_the_dns_records_that_the_cluster_keeps() {
+    use pb::dns_operation::Action;
+    let mut s = site(|_| {});
+    let init = pb::SecretKeyringInit { key_id: "k".into(), ..Default::default() };
+    s.run(pb::secret_operation::Action::InitKeyring(init), 0);
+    let zone = pb::DnsZone {
+        name: "shop.test".into(),
+        key_id: "k".into(),
+        namespaces: vec!["default".into()],
+        ..Default::default()
+    };
+    s.run(Action::SetZone(pb::DnsZoneChange { zone: Some(zone), ..Default::default() }), 0);
+    assert_eq!(summary(&s.cluster), "Progressing dns/publishing");
+    for (address, error, conflict, expected) in [
+        (None, "not ours", true, "Down dns/conflict!"),
+        (None, "wrong key", false, "Down dns/no-records"),
+        (Some("192.0.2.1"), "", false, "Healthy"),
+        (Some("192.0.2.1"), "wrong key", false, "Degraded dns/stale"),
+    ] {
+        let host = pb::DnsHost {
+            host: "shop.test".into(),
+            zone: "shop.test".into(),
+            addresses: Vec::from_iter(address.map(String::from)),
+            error: error.into(),
+            conflict,
+            ..Default::default()
+        };
+        s.run(Action::Report(host), 0);
+        assert_eq!(summary(&s.cluster), expected);
     }
 }
 

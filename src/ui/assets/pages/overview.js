@@ -76,7 +76,7 @@ function capacityTile(label, resource, format) {
 
 function siteProblems() {
   const gateway = gatewayRoutes(namespace(), true).data ?? {};
-  return distinctConditions([gateway, ...(gateway.routes ?? [])]).map((condition) => ({
+  return distinctConditions([...(gateway.routes ?? []), gateway]).map((condition) => ({
     ...shown(condition.severity),
     why: condition.message,
     kind: "gateway",

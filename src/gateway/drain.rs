@@ -26,6 +26,12 @@ impl Drained {
         !self.0.iter().any(|pool| pool.is_busy())
     }
 
+    /// Sends the requests that wait for some of the backends to others, where that is safe. The rest may still succeed,
+    /// if the path to their backend recovers.
+    pub fn retry_elsewhere(&self, is_unreachable: impl Fn(Backend) -> bool) {
+        self.0.iter().filter(|pool| is_unreachable(pool.backend)).for_each(|pool| pool.abandon_repeatable());
+    }
+
     /// Takes out some of the backends.
     #[must_use]
     pub fn split_off(&mut self, is_taken: impl Fn(Backend) -> bool) -> Self {

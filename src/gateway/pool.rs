@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     io,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, Mutex, OnceLock, Weak,
         atomic::{
             AtomicU8, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
@@ -25,8 +25,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::{
-    Backend, Namespace, Transport, backend_tls::Connector, body::Upload, client::Client,
-    socket::BackendStream, sticky, workers::WorkerId,
+    Backend, Namespace, Transport,
+    backend_tls::Connector,
+    body::Upload,
+    client::Client,
+    socket::{BackendStream, Breaker},
+    sticky,
+    workers::WorkerId,
 };
 
 const MAX_IDLE: usize = 1024;
@@ -54,6 +59,7 @@ struct Exclusive {
     sender: http1::SendRequest<Upload>,
     /// Where its task runs.
     worker: WorkerId,
+    breaker: Arc<Breaker>,
 }
 
 #[derive(Debug)]
@@ -74,6 +80,8 @@ pub(crate) struct Pool {
     /// With the end of their last response, oldest first.
     idle: Mutex<VecDeque<(Exclusive, Mono)>>,
     multiplexed: Mutex<Vec<Multiplexed>>,
+    /// Of the HTTP/1 connections, and of all that are being opened.
+    breakers: Mutex<Vec<Weak<Breaker>>>,
 }
 
 impl Pool {
@@ -93,6 +101,7 @@ impl Pool {
             penalty: 0.into(),
             idle,
             multiplexed,
+            breakers: Mutex::default(),
         }
     }
 
@@ -113,11 +122,17 @@ impl Pool {
         self.down.cancel();
     }
 
+    /// Fails the attempts that have no response yet and can be repeated.
+    pub(crate) fn abandon_repeatable(&self) {
+        lock(&self.breakers).iter().filter_map(Weak::upgrade).for_each(|breaker| breaker.break_if_harmless());
+    }
+
     /// Closes surplus connections and counts the penalty down. While connections are scarce, none is kept in reserve.
     pub(crate) fn sweep(&self, now: Mono, is_scarce: bool) {
         let idle_time = if is_scarce { SAFE_IDLE_TIME } else { MAX_IDLE_TIME };
         self.penalty.store(self.penalty.load(Relaxed).saturating_sub(1), Relaxed);
         lock(&self.idle).retain(|(idle, since)| !idle.sender.is_closed() && now.since(*since) < idle_time);
+        lock(&self.breakers).retain(|breaker| breaker.strong_count() > 0);
         let mut first = !is_scarce;
         lock(&self.multiplexed).retain(|sender| {
             !sender.is_closed() && (std::mem::take(&mut first) || Arc::strong_count(sender) > 1)
@@ -154,14 +169,18 @@ impl Pool {
         let shared = &client.shared;
         let share = shared.backend_connections.take(namespace, 1).ok_or(io::ErrorKind::QuotaExceeded)?;
         let address = self.backend.address;
-        let stream = BackendStream::connect(address, &self.down, shared.config.limits.connect, share).await;
+        let breaker = Breaker::new(&self.down);
+        lock(&self.breakers).push(Arc::downgrade(&breaker));
+        let stream = BackendStream::connect(address, &breaker, shared.config.limits.connect, share).await;
         let stream = stream.inspect_err(|error| self.penalize(error))?;
-        let Some(trust) = &self.transport.tls else { return self.start(client, stream, version).await };
+        let Some(trust) = &self.transport.tls else {
+            return self.start(client, stream, version, breaker).await;
+        };
         let encrypted = match self.connector.get_or_init(|| Connector::new(trust)) {
             Ok(connector) => connector.connect(stream, version).await,
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
         };
-        self.start(client, encrypted.inspect_err(|error| self.penalize(error))?, version).await
+        self.start(client, encrypted.inspect_err(|error| self.penalize(error))?, version, breaker).await
     }
 
     fn penalize(&self, error: &io::Error) {
@@ -175,6 +194,7 @@ impl Pool {
         client: &Client,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         version: Version,
+        breaker: Arc<Breaker>,
     ) -> io::Result<Connection> {
         let stream = TokioIo::new(stream);
         let tasks = client.shared.tasks.child();
@@ -199,7 +219,7 @@ impl Pool {
             .await
             .map_err(io::Error::other)?;
         tasks.spawn(connection.with_upgrades());
-        Ok(Connection::Http1(Exclusive { sender, worker: client.worker.id }))
+        Ok(Connection::Http1(Exclusive { sender, worker: client.worker.id, breaker }))
     }
 }
 
@@ -266,7 +286,12 @@ impl Lease {
             },
         };
         let response = match &mut connection {
-            Connection::Http1(connection) => connection.sender.try_send_request(request).await?,
+            Connection::Http1(connection) => {
+                connection.breaker.set_harmless(repeatable);
+                let response = connection.sender.try_send_request(request).await?;
+                connection.breaker.set_harmless(false);
+                response
+            }
             Connection::Http2(sender) => (**sender).clone().try_send_request(request).await?,
         };
         if self.connection.replace(connection).is_none() {

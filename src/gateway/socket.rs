@@ -4,6 +4,10 @@ use std::{
     io::{self, IoSlice},
     net::SocketAddr,
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -34,6 +38,31 @@ fn node_down() -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, "the task's node is down")
 }
 
+/// Breaks one connection to a backend from outside.
+#[derive(Debug)]
+pub(crate) struct Breaker {
+    broken: CancellationToken,
+    /// Whether breaking it only sends a request to another backend.
+    is_harmless: AtomicBool,
+}
+
+impl Breaker {
+    pub(crate) fn new(down: &CancellationToken) -> Arc<Self> {
+        // With a token of its own, it shares no lock with the node's other connections.
+        Arc::new(Self { broken: down.child_token(), is_harmless: true.into() })
+    }
+
+    pub(crate) fn set_harmless(&self, is_harmless: bool) {
+        self.is_harmless.store(is_harmless, Relaxed);
+    }
+
+    pub(crate) fn break_if_harmless(&self) {
+        if self.is_harmless.load(Relaxed) {
+            self.broken.cancel();
+        }
+    }
+}
+
 /// A connection to a backend. Once the node is down, it fails instead of waiting, whatever protocol it carries.
 pub(crate) struct BackendStream {
     stream: TcpStream,
@@ -44,15 +73,14 @@ pub(crate) struct BackendStream {
 impl BackendStream {
     pub(crate) async fn connect(
         address: SocketAddr,
-        down: &CancellationToken,
+        breaker: &Breaker,
         limit: Duration,
         share: Share<Namespace>,
     ) -> io::Result<Self> {
         let attempt = tokio::time::timeout(limit, TcpStream::connect(address));
-        let stream = down.run_until_cancelled(attempt).await.ok_or_else(node_down)???;
+        let stream = breaker.broken.run_until_cancelled(attempt).await.ok_or_else(node_down)???;
         tune(&stream, BACKEND_STALL)?;
-        // With a token of its own, it shares no lock with the node's other connections.
-        Ok(Self { stream, down: Box::pin(down.child_token().cancelled_owned()), _share: share })
+        Ok(Self { stream, down: Box::pin(breaker.broken.clone().cancelled_owned()), _share: share })
     }
 
     fn unless_down<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {

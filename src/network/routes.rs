@@ -76,6 +76,9 @@ impl Routes {
         }
         let hosts = self.hosts.update(&before.map, map, &changed);
         let requests = gateway.update_routes(hosts, |node| is_live(map, node));
+        requests.retry_elsewhere(
+            |backend| matches!(backend.address.ip(), IpAddr::V4(ip) if map.unreachable.contains(&ip)),
+        );
         Withdrawal::by_service(&before.map, map, &withdrawn, requests)
     }
 }

@@ -119,3 +119,19 @@ async fn a_shutdown_serves_a_connection_whose_first_request_is_on_its_way() {
     write(&mut backend, NO_CONTENT).await;
     assert_eq!(status(&mut client).await, 204);
 }
+
+#[tokio::test]
+async fn a_read_leaves_an_unreachable_task_and_a_write_waits_for_it() {
+    let first = Task::on(1).await;
+    let second = Task::on(2).await;
+    let gateway = start(Config::default(), vec![route(&[&first])]);
+    let mut reader = send(&gateway, GET).await;
+    let _silent = first.accept().await;
+    let mut writer = send(&gateway, POST).await;
+    let (mut recovering, _) = first.accept().await;
+    gateway.set_routes(vec![route(&[&second])], &[1, 2].into()).retry_elsewhere(|_| true);
+    second.respond(NO_CONTENT).await;
+    assert_eq!(status(&mut reader).await, 204);
+    write(&mut recovering, NO_CONTENT).await;
+    assert_eq!(status(&mut writer).await, 204);
+}

@@ -13,7 +13,7 @@ from e2e.gateway.cases import CASES, USERS, Case, login, service_labels
 from e2e.gateway.client import send
 from e2e.gateway.traefik import traefik
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
-from e2e.harness.local_cluster import LocalCluster, local_cluster
+from e2e.harness.local_cluster import LocalCluster, job_file, local_cluster
 from e2e.harness.wait import Wait
 
 APP = Path(__file__).with_name("app.py").read_text()
@@ -110,6 +110,18 @@ def lose_authenticator(cluster: LocalCluster, gateway: int, project: str) -> Non
     passed("without its authentication service a route is closed, and `gateway routes` says why")
 
 
+def keep_hosts_apart(cluster: LocalCluster, gateway: int) -> None:
+    def routed(**route: str) -> str:
+        return job_file("guest", namespace="other", replicas=0, routes=[{**route, "rules": [{"respond": 202}]}])
+
+    cluster.refused("run -", 5, "taken by a route of namespace", stdin=routed(host="*.deep.test", hostPattern="^x"))
+    cluster.run("run -", routed(hostPattern=".+"))
+    until_status(gateway, Case(202, "unknown.test/"))
+    for case in (Case(200, "a.b.deep.test/"), Case(404, "a1.two.test/")):
+        expect_equal(f"the status of {case.url}", send(gateway, case).status, case.status)
+    passed("a pattern takes no host of another namespace")
+
+
 def change_limit(cluster: LocalCluster, gateway: int) -> None:
     large = Case(200, "open.test/", {"Cookie": "a" * 20_000})
     expect_equal("the status within the default limit", send(gateway, large).status, 200)
@@ -148,6 +160,7 @@ def run(cluster: LocalCluster, project: str) -> None:
     change_users(cluster, gateway)
     expect_equal("the tasks after applying the file again", {task["id"] for task in cluster.running()}, tasks)
     lose_authenticator(cluster, gateway, project)
+    keep_hosts_apart(cluster, gateway)
     change_limit(cluster, gateway)
 
 

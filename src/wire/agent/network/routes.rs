@@ -77,3 +77,23 @@ fn names(state: &State, id: u32) -> Option<Names<'_>> {
     let stack = job.spec().map(|spec| spec.job_options.stack.as_str());
     Some(Names { namespace: &service.namespace, stack, networks: &service.networks })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gateway_that_would_ignore_a_field_gets_no_port_of_the_job() {
+        let open = HttpRoute { port: 80, ..HttpRoute::default() };
+        for newer in [
+            HttpRoute { exact_path: true, ..open.clone() },
+            HttpRoute { host_pattern: "a".into(), ..open.clone() },
+            HttpRoute { path_pattern: "a".into(), ..open.clone() },
+            HttpRoute { backend_tls: Some(Default::default()), ..open.clone() },
+        ] {
+            let ports = by_release(&[open.clone(), newer])
+                .map(|list| Vec::from_iter(list.iter().map(|one| one.port)));
+            assert_eq!(ports, [vec![0, 0], vec![], vec![80, 80]]);
+        }
+    }
+}

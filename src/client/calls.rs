@@ -168,6 +168,17 @@ macro_rules! calls {
             }
         }
     };
+    (@request Write SetDnsZoneRequest) => {
+        impl ApiRequest for api::SetDnsZoneRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn asks_dns_provider(&self) -> bool {
+                true
+            }
+        }
+    };
     (@request Write $request:ident) => {
         impl ApiRequest for api::$request {
             fn request_id(&self) -> Option<&str> {
@@ -192,6 +203,11 @@ pub(crate) trait ApiRequest: Clone {
 
     /// Whether the managers may have to query an image registry before responding.
     fn asks_registry(&self) -> bool {
+        false
+    }
+
+    /// Whether the leader calls a DNS provider before responding.
+    fn asks_dns_provider(&self) -> bool {
         false
     }
 

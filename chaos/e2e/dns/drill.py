@@ -1,6 +1,7 @@
 """The `dns` drill: records and DNS-01 on three hosts, judged by what Knot, PowerDNS and Pebble see."""
 
 import json
+import socket
 import time
 from datetime import datetime
 from typing import Any
@@ -71,17 +72,20 @@ class Drill:
         deploy("shop", [SHOP])
         before = self.knot.records()
         good = self.knot.credentials.read_text()
+        silent = socket.create_server((SECONDARY, 5353))
         for zone, credentials, reason in [
             (ZONE, good.replace(self.knot.secret, "d3Jvbmc="), "BADSIG"),
             (ZONE, good.replace("=quorate", "=other"), "BADKEY"),
             (ZONE, good.replace(self.knot.secret, "?"), "base64"),
             (ZONE, good.replace(self.knot.address, SECONDARY), "no response"),
+            (ZONE, good.replace(self.knot.address, f"{SECONDARY}:5353"), "over TCP: timed out"),
             ("other.test", good, "has the zone"),
             (ZONE, good, f"does not own ({FOREIGN})"),
         ]:
             error = add_zone(zone, "rfc2136", credentials, fails=True)
             expect(reason in error and self.knot.secret not in error, f"expected {reason}: {error}")
             passed(f"Refused: {error.strip()}")
+        silent.close()
         expect_equal("the stored zones", quorate("gateway", "dns", "ls", "-q").strip(), "")
         expect_equal("the zone after the refusals", self.knot.records(), before)
 

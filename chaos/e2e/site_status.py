@@ -3,15 +3,18 @@
 import json
 import os
 import signal
+from pathlib import Path
 
-from e2e.harness.bed import BED, HOSTS, TIMEOUT, address, spawn, until
+from e2e.harness.bed import BED, HOSTS, OUTSIDE, TIMEOUT, address, spawn, until
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import cli, document, quorate
 from e2e.harness.commands import run_command
+from e2e.harness.knot import Knot
 from e2e.notifications.receiver import Receiver
 
 IMAGE = "quorate-test/busybox:1"
 SERVER = ["httpd", "-f", "-p", "8080", "-h", "/www"]
+FLOATING = "10.0.0.100"
 PROJECT = BED / "compose.json"
 ROUTER = {"traefik.http.routers.web.rule": "Host(`shop.test`)"}
 STACK_VIEWS = ("status", "status shop-web", "compose -p shop ps", "gateway routes")
@@ -65,18 +68,47 @@ def taken_port(receiver: Receiver) -> None:
     passed("a taken port fails `up`, and is shown and announced until it is free")
 
 
-def dead_daemon(receiver: Receiver) -> None:
-    lock = next((BED / "hosts/n1/var/lib/quorate").glob("**/network/lock"))
+def break_daemon(host: str) -> Path:
+    """Kills a host's network daemon. No other can start until the returned directory, in place of its lock, is gone."""
+    lock = next((BED / "hosts" / host / "var/lib/quorate").glob("**/network/lock"))
     daemon = int(lock.read_text())
-    # Its successors cannot open their lock.
     lock.unlink()
     lock.mkdir()
     os.kill(daemon, signal.SIGKILL)
+    return lock
+
+
+def dead_daemon(receiver: Receiver) -> None:
+    lock = break_daemon("n1")
     all_say("cannot start the network daemon", STACK_VIEWS)
     announced(receiver, "firing", "gateway-failed", "node n1", "network daemon")
     lock.rmdir()
     until("the site to recover", lambda: serves("n1") and "is healthy" in output("status --stack shop"))
     passed("a network daemon that cannot start is shown and announced")
+
+
+def address_without_holder(receiver: Receiver) -> None:
+    subject = f"floating address {FLOATING}"
+    quorate("gateway", "address", "add", FLOATING)
+    locks = [break_daemon(host) for host in HOSTS]
+    all_say(subject, STACK_VIEWS)
+    announced(receiver, "firing", "gateway-failed", subject, "no node holds it")
+    for lock in locks:
+        lock.rmdir()
+    announced(receiver, "resolved", "gateway-failed", subject)
+    passed("a floating address that no node holds is shown and announced")
+
+
+def no_records() -> None:
+    knot = Knot("example.test")
+    knot.update("add taken 60 A 192.0.2.1")
+    provider = "--provider", "rfc2136", "--credentials", knot.credentials
+    quorate("gateway", "dns", "set", knot.zone, *provider, "--grant", "default")
+    up({"traefik.http.routers.web.rule": "Host(`taken.example.test`)"}, 4, "--take-over")
+    knot.stop()
+    up({"traefik.http.routers.web.rule": "Host(`new.example.test`)"}, says="DNS records")
+    all_say("DNS records cannot be created", STACK_VIEWS)
+    passed("someone else's DNS record fails `up`, and records that cannot be written are shown")
 
 
 def bad_label() -> None:
@@ -116,11 +148,13 @@ def no_certificate(receiver: Receiver) -> None:
 
 
 def main() -> None:
-    receiver = Receiver(host="10.0.0.254")
+    receiver = Receiver(host=OUTSIDE)
     quorate("notify", "set", "ops", receiver.url, "--group-wait", "1s")
     taken_port(receiver)
     dead_daemon(receiver)
+    address_without_holder(receiver)
     bad_label()
+    no_records()
     no_certificate(receiver)
 
 

@@ -146,6 +146,7 @@ def check_failure() -> str:
     refused("has failed", "restore", "--yes")
     running = [task["job"] for task in document("ps").get("tasks", []) if task.get("node")]
     expect_equal("the tasks that were placed without their data", running, [])
+    until("the remedy", lambda: "fix what made the restore fail" in compose("ls", "-o", "json"))
     hidden.rename(packs)
     compose("restore", "--yes")
     expect_notes("second")

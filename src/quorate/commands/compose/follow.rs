@@ -10,8 +10,8 @@ use std::time::Duration;
 use quorate_base::{Mono, format_duration};
 use quorate_client::Client;
 use quorate_wire::api::{
-    GetStackOperationRequest, GetStackRequest, StackHealth, StackOperation, StackOperationState,
-    StackServiceStatus, StackStatus,
+    ConditionSeverity, GetStackOperationRequest, GetStackRequest, StackHealth, StackOperation,
+    StackOperationState, StackServiceStatus, StackStatus,
 };
 use quorate_wire::common::duration;
 use quorate_wire::status::Reason;
@@ -33,6 +33,8 @@ const LONG_POLL: Duration = Duration::from_secs(1);
 const READ_LIMIT: Duration = Duration::from_secs(10);
 /// Coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a first certificate or DNS record is awaited. Most that fail do so sooner.
+const SITE_WAIT: Duration = Duration::from_secs(10);
 
 /// What to wait for.
 #[derive(Default)]
@@ -103,6 +105,7 @@ impl Wait<'_> {
         let grace = self.follow.grace.unwrap_or_default();
         let limit = context.global.timeout.unwrap_or(context.wait_timeout() + grace);
         let mut counted_from = context.clock.monotonic();
+        let mut over_since = None;
         loop {
             let revision_before = self.running_operation().map(|operation| operation.revision);
             let outage = match self.read(LONG_POLL.min(limit / 2)).await {
@@ -128,7 +131,11 @@ impl Wait<'_> {
                 (None, Some(operation)) if is_late => return Err(timed_out(&operation, limit)),
                 (None, None) => {
                     report::check_request(self.stack, &self.follow, &self.status)?;
-                    if is_late || (step::is_over(&rows) && self.follow.removed.is_empty()) {
+                    let is_over = step::is_over(&rows) && self.follow.removed.is_empty();
+                    let awaits_site = is_over
+                        && self.has_pending_site()
+                        && now.since(*over_since.get_or_insert(now)) < SITE_WAIT;
+                    if is_late || (is_over && !awaits_site) {
                         return report::conclude(context, self.stack, self.follow, &self.status, &rows).await;
                     }
                 }
@@ -136,6 +143,17 @@ impl Wait<'_> {
             }
             context.clock.sleep(MIN_INTERVAL).await;
         }
+    }
+
+    /// Whether a service's first certificate or DNS records are on their way.
+    fn has_pending_site(&self) -> bool {
+        let is_awaited = |name: &str| self.status.services.iter().any(|service| service.name == name);
+        self.follow.goal == Goal::Healthy
+            && self.status.conditions.iter().any(|one| {
+                one.severity() == ConditionSeverity::Pending
+                    && matches!(one.kind.as_str(), "certificate" | "dns")
+                    && is_awaited(&one.service)
+            })
     }
 
     fn running_operation(&self) -> Option<&StackOperation> {

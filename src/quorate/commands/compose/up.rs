@@ -240,6 +240,11 @@ pub(super) async fn conclude(
         (_, StackHealth::Degraded) => format!("is up after {took:.1}s, but degraded"),
         _ => format!("is up after {took:.1}s"),
     };
-    succeeded(context, &format!("stack {stack} {state}"));
+    let summary = format!("stack {stack} {state}");
+    if outcome.health == StackHealth::Down {
+        warn(&context.global, &summary);
+    } else {
+        succeeded(context, &summary);
+    }
     Ok(())
 }

@@ -115,7 +115,7 @@ impl Desired {
         let mut routes = self.map.services.values().flat_map(|service| service.served_routes());
         match &self.tls {
             Some(tls) => {
-                tls.certificates.iter().all(|certificate| !certificate.pem.is_empty())
+                tls.certificates.iter().all(|certificate| certificate.unissued || !certificate.pem.is_empty())
                     && tls.users.iter().all(|users| !users.htpasswd.is_empty())
             }
             None => !routes.any(|route| route.has_tls() || route.user_secrets().next().is_some()),

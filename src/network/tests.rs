@@ -89,7 +89,8 @@ fn group() -> TaskGroup {
 }
 
 fn tls(pem: &'static str) -> GatewayTls {
-    let certificates = vec![GatewayCertificate { hosts: vec!["shop.test".into()], pem: pem.into() }];
+    let certificates =
+        vec![GatewayCertificate { hosts: vec!["shop.test".into()], pem: pem.into(), unissued: false }];
     GatewayTls { certificates, ..GatewayTls::default() }
 }
 
@@ -108,6 +109,11 @@ fn a_node_behind_nat_reaches_only_its_own_host_tasks_at_its_local_address() {
 #[test]
 fn a_restarted_agent_or_locked_manager_takes_nothing_back() {
     let mut current = sample(|map| map.revision = 9);
+    for unissued in [true, false] {
+        let certificates = vec![GatewayCertificate { unissued, ..Default::default() }];
+        current.set_tls(GatewayTls { certificates, ..Default::default() });
+        assert_eq!(current.has_gateway_secrets(), unissued);
+    }
     current.set_tls(tls("key"));
     current.set_tls(tls(""));
     current.merge(sample(|map| map.revision = 8));

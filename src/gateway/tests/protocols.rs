@@ -117,8 +117,9 @@ async fn the_server_name_selects_the_latest_usable_certificate() {
     for (pem, served) in
         [(first.concat(), &first), (String::new(), &first), ("x".into(), &first), (second.concat(), &second)]
     {
-        let certificates = [("a.test", pem), ("*.b.test", wildcard.concat())]
-            .map(|(host, pem)| GatewayCertificate { hosts: vec![host.into()], pem: pem.into() });
+        let certificates = [("a.test", pem), ("*.b.test", wildcard.concat())].map(|(host, pem)| {
+            GatewayCertificate { hosts: vec![host.into()], pem: pem.into(), unissued: false }
+        });
         gateway.set_tls(&GatewayTls {
             certificates: certificates.into(),
             challenges: [("a.test/t".into(), "proof!".into())].into(),

@@ -24,7 +24,8 @@ fn values(spec: &ContainerSpec) -> FetchSecretsResponse {
 }
 
 fn gateway() -> GatewayTls {
-    let certificate = GatewayCertificate { hosts: vec!["shop.test".into()], pem: VALUE.into() };
+    let certificate =
+        GatewayCertificate { hosts: vec!["shop.test".into()], pem: VALUE.into(), unissued: false };
     GatewayTls { certificates: vec![certificate], ..GatewayTls::default() }
 }
 

@@ -86,7 +86,7 @@ fn inputs_changed(before: &State, view: &State) -> bool {
 }
 
 fn compute(view: &State, key: Option<&DataKey>) -> GatewayTls {
-    let mut by_pem = BTreeMap::<_, Vec<String>>::new();
+    let mut by_pem = BTreeMap::<bytes::Bytes, Vec<String>>::new();
     for (host, site) in sites(view) {
         let pem = key.and_then(|key| match site.secret {
             Some(id) => open(view, key, id),
@@ -99,12 +99,17 @@ fn compute(view: &State, key: Option<&DataKey>) -> GatewayTls {
         });
         by_pem.entry(pem.unwrap_or_default()).or_default().push(host.to_owned());
     }
+    let certificates = by_pem.into_iter().map(|(pem, hosts)| GatewayCertificate {
+        unissued: key.is_some() && pem.is_empty(),
+        hosts,
+        pem,
+    });
     let challenges = view.list::<AcmeCertificate>("").filter_map(|order| {
         let challenge = order.challenge.as_ref().filter(|challenge| !challenge.token.is_empty())?;
         Some((format!("{}/{}", order.host, challenge.token), challenge.response.clone()))
     });
     GatewayTls {
-        certificates: by_pem.into_iter().map(|(pem, hosts)| GatewayCertificate { hosts, pem }).collect(),
+        certificates: certificates.collect(),
         challenges: challenges.collect(),
         users: users(view, key),
     }

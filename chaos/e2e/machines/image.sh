@@ -59,7 +59,7 @@ base() {
         systemctl enable systemd-networkd systemd-resolved
         systemctl disable firewalld apt-daily.timer apt-daily-upgrade.timer
         apt-get update
-        apt-get install -y --download-only docker.io nftables conntrack restic wireguard-go wireguard-tools'
+        apt-get install -y --download-only docker.io nftables conntrack keepalived restic wireguard-go wireguard-tools'
 }
 
 # layer NAME LOWER SCRIPT: keeps what the script changes in the LOWER layers (an overlay lowerdir) as layer NAME.

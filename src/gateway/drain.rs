@@ -9,9 +9,9 @@ use crate::{Backend, pool::Pool};
 pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// For requests to end, while other backends take the new ones.
 const PATIENT: Duration = Duration::from_secs(10);
-/// For responses to begin, while no backend takes new requests.
+/// For ordinary requests to end, while no backend takes new requests.
 const UNTIL_RESPONSE: Duration = Duration::from_secs(3);
-/// For those responses to end. What takes longer is a stream.
+/// For responses of unknown length to end. What takes longer is a stream.
 const UNTIL_END: Duration = Duration::from_millis(250);
 /// For a task that has been signalled to end its streams in its own way.
 const UNTIL_DISCONNECT: Duration = Duration::from_millis(500);
@@ -50,7 +50,7 @@ impl Drained {
     }
 
     /// Ends streams and upgraded connections, because many servers do not exit while one is open. A backend that is
-    /// still working on a response is left alone.
+    /// still working on an ordinary response is left alone.
     pub async fn end_streams(&self) {
         self.wait_while(Pool::awaits_response, PATIENT).await;
         sleep(UNTIL_DISCONNECT).await;

@@ -15,7 +15,7 @@ use std::{
 
 use hyper::{
     Request, Response, Version,
-    body::Incoming,
+    body::{Body as _, Incoming},
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::TokioIo;
@@ -74,7 +74,7 @@ pub(crate) struct Pool {
     pub(crate) cookie: String,
     down: CancellationToken,
     requests: AtomicUsize,
-    /// Those of the requests whose response has not begun.
+    /// Those of the requests that are expected to end: their response has not begun, or has a known length.
     pending: AtomicUsize,
     penalty: AtomicU8,
     /// With the end of their last response, oldest first.
@@ -245,7 +245,8 @@ impl From<TrySendError<Request<Upload>>> for Failure {
 pub(crate) struct Lease {
     pool: Arc<Pool>,
     namespace: Namespace,
-    /// Set when the response begins.
+    /// Whether its response has begun without a known length.
+    is_stream: bool,
     connection: Option<Connection>,
 }
 
@@ -253,7 +254,7 @@ impl Lease {
     pub(crate) fn new(pool: &Arc<Pool>, namespace: Namespace) -> Self {
         pool.requests.fetch_add(1, SeqCst);
         pool.pending.fetch_add(1, SeqCst);
-        Self { pool: pool.clone(), namespace, connection: None }
+        Self { pool: pool.clone(), namespace, is_stream: false, connection: None }
     }
 
     pub(crate) fn backend(&self) -> Backend {
@@ -294,7 +295,9 @@ impl Lease {
             }
             Connection::Http2(sender) => (**sender).clone().try_send_request(request).await?,
         };
-        if self.connection.replace(connection).is_none() {
+        self.connection = Some(connection);
+        if !self.is_stream && response.body().size_hint().exact().is_none() {
+            self.is_stream = true;
             self.pool.pending.fetch_sub(1, SeqCst);
         }
         Ok(response)
@@ -303,7 +306,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if self.connection.is_none() {
+        if !self.is_stream {
             self.pool.pending.fetch_sub(1, SeqCst);
         }
         // A connection with an unfinished exchange is not ready, and so is not reused.

@@ -37,7 +37,8 @@ pub(crate) async fn sweep(mut loaded: watch::Receiver<Loaded>) {
         let current = loaded.borrow().clone().filter(|_| !listing.is_empty());
         if let Some(Inputs { topology, desired, ports, host }) = current {
             let mut filters = flows::stale(&topology, &desired.map, &ports, &listing);
-            filters.extend(flows::proxied(&topology, &host.addresses, &ports, &listing));
+            let local = [host.addresses, crate::floating::addresses()].concat();
+            filters.extend(flows::proxied(&topology, &local, &ports, &listing));
             for filter in filters {
                 // It fails if the flows have expired meanwhile.
                 let _expired = run(&format!("conntrack -D -p udp {filter}"), "").await;

@@ -214,6 +214,7 @@ impl Pool {
         let (sender, connection) = http1::Builder::new()
             .max_headers(MAX_HEADER_FIELDS)
             .allow_spaces_after_header_name_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
             .allow_obsolete_multiline_headers_in_responses(true)
             .handshake(stream)
             .await

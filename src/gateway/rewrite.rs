@@ -6,7 +6,7 @@ use std::{
 };
 
 use hyper::{
-    HeaderMap, Request, StatusCode, Uri, Version,
+    HeaderMap, Method, Request, StatusCode, Uri, Version,
     body::Body as _,
     header::{
         CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, HOST, HeaderName, HeaderValue, TE,
@@ -227,8 +227,12 @@ fn to_http1(request: &mut Request<Upload>) -> Result<(), http::Error> {
         join(request.headers_mut(), &COOKIE, b"; ")?;
     }
     *request.version_mut() = Version::HTTP_11;
-    if !request.body().is_end_stream() && !request.headers().contains_key(CONTENT_LENGTH) {
-        request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    let has_body = !request.body().is_end_stream();
+    // Without a length, some servers respond to these with 411.
+    let needs_length = has_body || matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH);
+    if needs_length && !request.headers().contains_key(CONTENT_LENGTH) {
+        let (name, value) = if has_body { (TRANSFER_ENCODING, "chunked") } else { (CONTENT_LENGTH, "0") };
+        request.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     Ok(())
 }

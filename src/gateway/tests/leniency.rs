@@ -63,3 +63,13 @@ async fn a_paused_upload_is_ended_without_a_response_timeout() {
     let gateway = start(Config { limits, ..Config::default() }, vec![route(&[&task])]);
     assert_eq!(status_of(&gateway, POST.trim_end_matches('x')).await, 408);
 }
+
+#[tokio::test]
+async fn an_empty_post_gets_a_length_and_a_malformed_response_header_is_dropped() {
+    let task = Task::on(1).await;
+    let gateway = start(Config::default(), vec![route(&[&task])]);
+    let (seen, response) =
+        exchange(&gateway, &GET.replace("GET", "POST"), &task, "HTTP/1.1 204 OK\nbad name: 1\n\n").await;
+    assert!(seen.contains("content-length: 0\n"), "{seen}");
+    assert!(response.starts_with("HTTP/1.1 204") && !response.contains("bad"), "{response}");
+}

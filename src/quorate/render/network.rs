@@ -178,7 +178,7 @@ pub(crate) fn service_details(row: &ServiceRow, layout: &Layout, now: Timestamp)
     facts.push(("ingress", ingress(service)));
     facts.extend(service.routes.iter().map(|route| {
         let strip = if route.strip_prefix { ", without the prefix" } else { "" };
-        ("route", format!("{} to port {}{strip}", url(route, row.gateway), route.port))
+        ("route", format!("{}{} to port {}{strip}", url(route, row.gateway), route.qualifier(), route.port))
     }));
     if service.omitted_endpoints > 0 {
         facts

@@ -67,6 +67,19 @@ impl Definitions {
         self.wildcards.contains(&wildcard_of(host))
     }
 
+    /// The host and path of a router that the gateway prefers to a pattern, of whichever service.
+    pub(super) fn preferred_to_pattern(&self, target: &Match) -> Option<String> {
+        let domain = target.host.trim_start_matches('*');
+        self.routed.keys().find_map(|([host, path, ..], _)| {
+            let is_preferred = if *host == target.host {
+                !target.path_pattern.is_empty() && *path != target.path && path.starts_with(&target.path)
+            } else {
+                !target.host_pattern.is_empty() && host.ends_with(domain)
+            };
+            is_preferred.then(|| format!("{host}{path}"))
+        })
+    }
+
     /// Whether a router has a host that the wildcard covers.
     pub(super) fn has_host_in(&self, wildcard: &str) -> bool {
         self.routed.keys().any(|([host, ..], _)| wildcard_of(host) == wildcard)

@@ -151,6 +151,17 @@ fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> 
         matches => matches.ok_or_else(|| unknown_rule(&router))?,
     };
     check_matches(scope, &router)?;
+    let rival = router
+        .matches
+        .iter()
+        .filter(|one| one.is_extended)
+        .find_map(|one| scope.definitions.preferred_to_pattern(one));
+    if let Some(rival) = rival {
+        let why = format!(
+            "requests that also match {rival} go to that more specific router, whatever the priorities"
+        );
+        router.steps.warnings.push(remark(&router.rule, why));
+    }
     router.steps.warnings.extend(dropped_wildcards(scope, settings));
     let priority = number(settings.at("priority"))?;
     if priority != 0 {

@@ -63,8 +63,9 @@ impl Conflict {
     #[must_use]
     pub fn explain(&self, host: &str, zone: &str) -> String {
         let command = format!("quorate gateway dns set {zone}");
-        let choices =
-            format!("replace them with {command} --take-over '{host}', or keep them with --exclude");
+        let choices = format!(
+            "give {command} the flag --take-over '{host}' to replace them, or --exclude to keep them"
+        );
         match self {
             Self::Alias(target) => format!(
                 "{host} has a CNAME record for {target:.253} that the cluster does not own: delete it, or keep it with \

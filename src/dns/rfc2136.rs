@@ -95,13 +95,15 @@ impl Primary {
                 message.add_pre_requisite(absent(host, kind)?);
             }
         }
+        // Knot ignores the TTL of a value that it has already. No query sees the zone between two parts of a message.
+        for record in &change.add {
+            message.add_update(removal(record)?);
+        }
         for record in &change.add {
             message.add_update(encode(record, ttl)?);
         }
         for record in &change.remove {
-            let mut removal = encode(record, 0)?;
-            removal.dns_class = DNSClass::NONE;
-            message.add_update(removal);
+            message.add_update(removal(record)?);
         }
         self.send(message, ResponseCode::NoError).await.map(drop)
     }
@@ -169,6 +171,12 @@ fn absent(name: &str, kind: RecordType) -> Result<rr::Record, Error> {
     let mut record = rr::Record::update0(absolute(name)?, 0, kind);
     record.dns_class = DNSClass::NONE;
     Ok(record)
+}
+
+fn removal(record: &Record) -> Result<rr::Record, Error> {
+    let mut encoded = encode(record, 0)?;
+    encoded.dns_class = DNSClass::NONE;
+    Ok(encoded)
 }
 
 fn encode(record: &Record, ttl: u32) -> Result<rr::Record, Error> {

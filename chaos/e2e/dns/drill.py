@@ -200,16 +200,16 @@ class Drill:
 
     def drain(self) -> None:
         self.knot.stop()
-        quorate("node", "drain", "--detach", "m2")
+        quorate("node", "drain", "--detach", HOSTS[1])
         until_state(SHOP, "failed")
-        draining = next(one for one in document("node", "ls")["nodes"] if one["name"] == "m2")
+        draining = next(one for one in document("node", "ls")["nodes"] if one["name"] == HOSTS[1])
         expect(not draining["drain"].get("complete"), "the drain completed while DNS had the node")
         began = time.monotonic()
         self.knot.start()
-        quorate("node", "drain", "m2")
+        quorate("node", "drain", HOSTS[1])
         expect(time.monotonic() - began >= TTL, "the drain did not wait for resolvers")
-        expect_equal("the addresses after the drain", self.knot.lookup(SHOP), ALL - {address("m2")})
-        quorate("node", "undrain", "m2")
+        expect_equal("the addresses after the drain", self.knot.lookup(SHOP), ALL - {address(HOSTS[1])})
+        quorate("node", "undrain", HOSTS[1])
         self.until_resolves(SHOP, ALL)
         passed("A drain outlasts an outage of the DNS server, and then the TTL")
 

@@ -39,7 +39,13 @@ pub(crate) fn records(found: &GetDnsResponse, layout: &Layout, now: Timestamp) -
         all => draw(RECORD_COLUMNS, all, layout, now)?,
     }];
     let problems = found.records.iter().filter(|one| !one.message.is_empty());
-    parts.extend(problems.map(|one| format!("{}: {}", one.host, printable(&one.message))));
+    parts.extend(problems.map(problem));
     parts.extend(found.warnings.iter().map(|warning| format!("warning: {}", printable(warning))));
     Ok(parts.join("\n\n"))
+}
+
+fn problem(record: &DnsRecord) -> String {
+    let names_host = record.message.starts_with(record.host.as_str());
+    let prefix = if names_host { String::new() } else { format!("{}: ", record.host) };
+    format!("{prefix}{}", printable(&record.message))
 }

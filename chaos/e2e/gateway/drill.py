@@ -2,10 +2,7 @@
 
 import json
 import secrets
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from pathlib import Path
-from threading import Event
 from urllib.request import urlopen
 
 from e2e.gateway import protocols
@@ -122,28 +119,6 @@ def keep_hosts_apart(cluster: LocalCluster, gateway: int) -> None:
     passed("a pattern takes no host of another namespace")
 
 
-def change_limit(cluster: LocalCluster, gateway: int) -> None:
-    large = Case(200, "open.test/", {"Cookie": "a" * 20_000})
-    expect_equal("the status within the default limit", send(gateway, large).status, 200)
-    cluster.kill("n1")
-    cluster.env["QUORATE_AGENT_NETWORK__MAX_HEADER_SIZE"] = "8KiB"
-    applied = Event()
-
-    def keep_requesting() -> None:
-        while not applied.is_set():
-            expect_equal("the status during the change", send(gateway, Case(200, "open.test/")).status, 200)
-
-    with ThreadPoolExecutor(1) as pool:
-        requests = pool.submit(keep_requesting)
-        try:
-            cluster.restart("n1")
-            until_status(gateway, replace(large, status=431))
-        finally:
-            applied.set()
-    requests.result()
-    passed("a limit changes without failing a request")
-
-
 def run(cluster: LocalCluster, project: str) -> None:
     gateway = cluster.port("gateway", "http")
     peer = cluster.port("traefik", "http")
@@ -161,7 +136,6 @@ def run(cluster: LocalCluster, project: str) -> None:
     expect_equal("the tasks after applying the file again", {task["id"] for task in cluster.running()}, tasks)
     lose_authenticator(cluster, gateway, project)
     keep_hosts_apart(cluster, gateway)
-    change_limit(cluster, gateway)
 
 
 def main() -> None:

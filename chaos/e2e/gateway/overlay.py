@@ -1,7 +1,9 @@
 """Authentication through the network daemons of two hosts, one of which runs no task and shares no network with any."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from threading import Event
 
 from e2e.gateway.cases import USERS
 from e2e.harness.bed import HOSTS, address, kill, run, start, until
@@ -41,6 +43,27 @@ def until_everywhere(status: int, site: str, *flags: str) -> None:
     until(f"{site} to respond with {status}", lambda: all(f" {status} " in head(host, site, *flags) for host in HOSTS))
 
 
+def change_limit() -> None:
+    many = [word for number in range(30) for word in ("--header", f"X-{number}: 1")]
+    until_everywhere(401, "basic.test", *many)
+    applied = Event()
+
+    def keep_requesting() -> None:
+        while not applied.is_set():
+            expect_equal("the status during the change", head("m1", "basic.test").split()[1], "401")
+
+    with ThreadPoolExecutor(1) as pool:
+        requests = pool.submit(keep_requesting)
+        try:
+            kill("m1")
+            start("m1", environment={"QUORATE_AGENT_NETWORK__MAX_HEADER_FIELDS": "20"})
+            until("the new limit", lambda: " 431 " in head("m1", "basic.test", *many))
+        finally:
+            applied.set()
+    requests.result()
+    passed("a limit changes without failing a request")
+
+
 def main() -> None:
     quorate("secret", "create", "staff", stdin=USERS.replace(",", "\n"))
     deploy("auth", 9091, namespace="other")
@@ -69,6 +92,7 @@ def main() -> None:
     scrape = "curl", "--silent", "http://127.0.0.1:7481/metrics"
     until("the metrics", lambda: all(series in run("on", host, *scrape) for host in HOSTS))
     passed("each agent exports the totals of its daemon")
+    change_limit()
 
 
 if __name__ == "__main__":

@@ -91,7 +91,10 @@ fn holdings(map: &NetworkMap) -> (Vec<String>, bool) {
         held.extend(service.routes.iter().map(|route| format!("{}{}", route.host, route.path)));
         owners.extend(service.routes.first().map(|_| &service.namespace));
     }
-    held.extend(owners.first().map(|_| "80".to_owned()));
+    // A route that an update has dropped keeps its host, but lets another job publish the gateway's port.
+    let mut routes = map.services.values().flat_map(|service| &service.routes);
+    let has_current_route = routes.any(|route| !route.retired);
+    held.extend(has_current_route.then(|| "80".to_owned()));
     for endpoint in map.endpoints.values() {
         held.push(endpoint.address.clone());
         let ports =

@@ -12,7 +12,7 @@ SELF=$ROOT/chaos/e2e/machines/image.sh
 IMAGE=$(realpath --canonicalize-missing "$1")
 shift
 # Increase this when a layer's contents change, so that cached layers are rebuilt.
-REVISION=2
+REVISION=3
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 

@@ -158,7 +158,7 @@ async fn forward(
     } else if !asked.is_upgrade {
         return Err(NO_RESPONSE);
     }
-    // The client may or may not send the body now, so its next request could not be told from it.
+    // The client may or may not send the body now, so the start of its next request is unknown.
     if expects_continue && !asked.is_upgrade && exchange.upload_phase() == Phase::Unread {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }

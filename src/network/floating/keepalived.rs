@@ -19,7 +19,7 @@ use crate::host::command;
 pub(super) const PROGRAM: &str = "keepalived";
 const PARENT_PID: &str = "keepalived.pid";
 const VRRP_PID: &str = "vrrp.pid";
-/// keepalived resigns at once when it is told to stop, and then lingers for a second.
+/// keepalived resigns at once on its stop signal, and then lingers for a second.
 const RESIGN_TIME: Duration = Duration::from_millis(100);
 
 /// A handle without state of its own, so that it also fits a process that an earlier daemon started.

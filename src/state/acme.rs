@@ -6,6 +6,7 @@ mod tests;
 
 use quorate_model::ClusterVersion;
 
+pub(crate) use self::names::keep_wildcards;
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,

@@ -111,12 +111,17 @@ fn set_zone(tx: &mut Transaction<'_>, change: &DnsZoneChange) -> Result<(), Reje
         let message = format!("a cluster can have at most {MAX_ZONES} DNS zones: remove one");
         return Err(Rejection::new(ErrorKind::QuotaExceeded, message));
     }
-    let epoch = tx.state.epoch().0;
+    let before = tx.state.clone();
+    let epoch = match before.get::<DnsZone>(&zone.name) {
+        Some(old) if change.keep_paused => old.epoch,
+        _ => before.epoch().0,
+    };
     tx.put(DnsZone { epoch, ..zone.clone() });
     for host in &change.take_over {
         let old = tx.state.get::<DnsHost>(host).cloned().unwrap_or_default();
         tx.put(DnsHost { host: host.clone(), zone: zone.name.clone(), take_over: true, ..old });
     }
+    acme::keep_wildcards(tx, &before);
     acme::retry_within(tx, &zone.name);
     Ok(())
 }
@@ -131,6 +136,7 @@ fn delete_zone(tx: &mut Transaction<'_>, name: &str) -> Result<(), Rejection> {
         tx.delete::<DnsChallenge>(&challenge.key());
     }
     tx.delete::<DnsZone>(name);
+    acme::keep_wildcards(tx, &before);
     Ok(())
 }
 

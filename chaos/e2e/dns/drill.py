@@ -223,9 +223,15 @@ class Drill:
         for host in reversed(HOSTS):
             label(host, "none")
         until_state(SHOP, "failed")
+        # Otherwise the host would order its own certificate by HTTP-01, at an address outside the test bed.
+        quorate("gateway", "acme", "off")
         quorate("gateway", "dns", "rm", ZONE)
         expect_equal("the last addresses", self.knot.lookup(SHOP), {"203.0.113.1"})
         passed("Labels choose the addresses, and the last ones stay")
+        listed = document("gateway", "certificates")["certificates"]
+        expect_equal("the certificate's state", next(one["state"] for one in listed if one["host"] == SHOP), "valid")
+        expect_equal("the served certificate", self.names(SHOP), [f"*.{ZONE}"])
+        passed("A host keeps the wildcard of a removed zone")
 
     def secrecy(self) -> None:
         files = [path for path in BED.glob("hosts/*/var/lib/quorate/**/*") if path.is_file()]

@@ -61,7 +61,8 @@ impl DnsApi {
         request_hash_of(&request.request_id, || 0)?;
 
         // Access can be withdrawn while the provider is down.
-        if !input::only_withdraws(&request) {
+        let only_withdraws = input::only_withdraws(&request);
+        if !only_withdraws {
             let client = match request.credentials.as_str() {
                 "" => keys::zones::open(&zone, &keys::data_key(&self.core)?),
                 given => keys::zones::client(&zone, given),
@@ -79,8 +80,10 @@ impl DnsApi {
         // Each retry has a new ciphertext, so the command cannot identify the request.
         let keyed = key.fingerprint("dns/request", &prost::Message::encode_to_vec(&request));
         let idempotency = request_hash_of(&request.request_id, || xxhash_rust::xxh3::xxh3_64(&keyed))?;
-        let command =
-            Action::SetZone(DnsZoneChange { zone: Some(zone), expected_revision, take_over }).into();
+        // Whoever restricts a restored copy does not mean to give it the original's other hosts.
+        let change =
+            DnsZoneChange { zone: Some(zone), expected_revision, take_over, keep_paused: only_withdraws };
+        let command = Action::SetZone(change).into();
         let revision = Box::pin(self.core.submit_operation(principal(), idempotency, command)).await?;
         let view = self.core.node.view();
         let zone = view.get::<DnsZone>(&name).map(listing::zone);

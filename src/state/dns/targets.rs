@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt, net::IpAddr, time::Duration};
 use quorate_base::Timestamp;
 use quorate_model::{Node, NodeStatus};
 
+use super::DnsStatus;
 use crate::{
     State,
     pb::{DnsHost, DnsWithdrawal, DnsZone},
@@ -85,6 +86,8 @@ struct Rank {
 pub enum DnsWait {
     /// A record still has its address.
     Published,
+    /// A record still has its address, and cannot be updated.
+    Failed,
     /// Resolvers may have its address until then.
     Cached(Timestamp),
 }
@@ -95,6 +98,10 @@ impl fmt::Display for DnsWait {
             Self::Published => {
                 f.write_str("DNS records still point at the node: see quorate gateway dns records")
             }
+            Self::Failed => f.write_str(
+                "DNS records that point at the node cannot be updated, so stopping it turns visitors away: see \
+                 quorate gateway dns records",
+            ),
             Self::Cached(until) => write!(f, "DNS resolvers may have the node's address until {until}"),
         }
     }
@@ -162,7 +169,13 @@ impl State {
     pub fn dns_wait(&self, node: &Node, now: Timestamp) -> Option<DnsWait> {
         let drain = node.drain.as_ref().filter(|drain| drain.completed_at.is_none())?;
         let is_overdue = drain.deadline.is_some_and(|deadline| deadline <= now);
-        if self.count::<DnsHost>() == 0 || is_overdue || node.status == NodeStatus::Down {
+        if is_overdue { None } else { self.dns_visitors(node, now) }
+    }
+
+    /// Why DNS still sends visitors to a drained node, even if its drain no longer waits for that.
+    #[must_use]
+    pub fn dns_visitors(&self, node: &Node, now: Timestamp) -> Option<DnsWait> {
+        if self.count::<DnsHost>() == 0 || node.drain.is_none() || node.status == NodeStatus::Down {
             return None;
         }
         let addresses = self.public_addresses(node).ok()?;
@@ -174,7 +187,9 @@ impl State {
             let has_unwanted =
                 addresses.difference(&wanted).any(|one| stored.addresses.contains(&one.to_string()));
             if has_unwanted && !wanted.is_empty() {
-                return Some(DnsWait::Published);
+                let has_failed =
+                    matches!(self.dns_status(routed.namespace, host), Some(DnsStatus::Failed(_)));
+                return Some(if has_failed { DnsWait::Failed } else { DnsWait::Published });
             }
         }
         let withdrawals = addresses.iter().filter_map(|one| self.get::<DnsWithdrawal>(&one.to_string()));

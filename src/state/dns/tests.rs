@@ -7,8 +7,8 @@ use super::*;
 use crate::{
     lab::{self, Lab},
     pb::{
-        NetworkPeer, NodeDrain, NodeLabel, SecretKeyringInit, network_operation, rollout_operation,
-        secret_operation,
+        AcmeIssued, AcmeProgress, AcmeSettings, NetworkPeer, NodeDrain, NodeLabel, SecretKeyringInit,
+        acme_operation, acme_progress, network_operation, rollout_operation, secret_operation,
     },
 };
 
@@ -27,7 +27,7 @@ fn grant(lab: &mut Lab, name: &str, namespace: &str) {
     let namespaces = vec![namespace.into()];
     let zone = Some(DnsZone { name: name.into(), key_id: "k".into(), namespaces, ..Default::default() });
     let expected_revision = zone_revision(&lab.state, name);
-    lab.done(Action::SetZone(DnsZoneChange { zone, expected_revision, take_over: Vec::new() }).into())
+    lab.done(Action::SetZone(DnsZoneChange { zone, expected_revision, ..Default::default() }).into())
         .unwrap();
 }
 
@@ -117,6 +117,52 @@ fn a_drain_waits_for_the_record_and_its_ttl_but_not_past_its_deadline() {
 }
 
 #[test]
+fn records_that_cannot_be_updated_are_reported_past_the_deadline_of_a_drain() {
+    let (mut lab, [n1, ..]) = cluster();
+    publish(&mut lab);
+    drain(&mut lab, "n1");
+    let stored = lab.state.get::<DnsHost>(HOST).unwrap().clone();
+    lab.done(Action::Report(DnsHost { error: "refused".into(), ..stored }).into()).unwrap();
+    let node = lab.state.node(n1).unwrap();
+    let overdue = lab.now.saturating_add(MINUTE * 11);
+    assert_eq!(lab.state.dns_wait(node, overdue), None);
+    assert_eq!(lab.state.dns_visitors(node, overdue), Some(DnsWait::Failed));
+}
+
+fn issue(lab: &mut Lab, name: &str) {
+    let directory = "https://ca.test".to_owned();
+    let settings = AcmeSettings { directory: directory.clone(), ..Default::default() };
+    lab.done(acme_operation::Action::Configure(settings).into()).unwrap();
+    let step = Some(acme_progress::Step::Issued(AcmeIssued { key_id: "k".into(), ..Default::default() }));
+    let progress = AcmeProgress { host: name.into(), directory, step, retry_after_ms: 0 };
+    lab.done(acme_operation::Action::Progress(progress).into()).unwrap();
+}
+
+fn served<'a>(lab: &'a Lab, namespace: &str, host: &str) -> Option<&'a str> {
+    let route = HttpRoute { host: host.into(), acme: true, ..Default::default() };
+    lab.state.served_certificate(namespace, &route).map(|one| one.host.as_str())
+}
+
+#[test]
+fn a_host_that_loses_its_zone_keeps_the_wildcard_until_it_has_its_own_certificate() {
+    for removes_zone in [false, true] {
+        let (mut lab, _) = cluster();
+        issue(&mut lab, "*.example.test");
+        assert_eq!(served(&lab, "default", HOST), Some("*.example.test"));
+        if removes_zone {
+            lab.done(Action::DeleteZone("example.test".into()).into()).unwrap();
+        } else {
+            grant(&mut lab, "example.test", "team");
+        }
+        assert_eq!(served(&lab, "default", HOST), Some("*.example.test"));
+        assert_eq!(served(&lab, "default", "new.example.test"), None);
+        assert_eq!(served(&lab, "guest", HOST), None);
+        issue(&mut lab, HOST);
+        assert_eq!(served(&lab, "default", HOST), Some(HOST));
+    }
+}
+
+#[test]
 fn a_namespace_has_only_the_zones_that_it_was_granted() {
     let (mut lab, _) = cluster();
     grant(&mut lab, "team.example.test", "team");
@@ -142,6 +188,13 @@ fn a_restored_cluster_waits_until_the_zone_is_set_again() {
     let (mut lab, _) = cluster();
     publish(&mut lab);
     lab.state.meta.epoch.0 += 1;
+    let withdrawal = DnsZoneChange {
+        zone: lab.state.get::<DnsZone>("example.test").cloned(),
+        expected_revision: zone_revision(&lab.state, "example.test"),
+        take_over: Vec::new(),
+        keep_paused: true,
+    };
+    lab.done(Action::SetZone(withdrawal).into()).unwrap();
     assert!(matches!(lab.state.dns_status("default", HOST), Some(DnsStatus::Failed(_))));
     grant(&mut lab, "example.test", "default");
     assert_eq!(lab.state.dns_status("default", HOST), Some(DnsStatus::Published));

@@ -155,11 +155,11 @@ impl NodeApi {
     }
 }
 
-/// What keeps a drain open besides its tasks and volumes.
+/// What keeps a drain open besides its tasks and volumes, or would without its deadline.
 fn drain_waits(view: &State, node: &Node, now: Timestamp) -> Vec<String> {
     let is_handing_over = view.address_handover_deadline(node).is_some_and(|deadline| now < deadline);
     let address = is_handing_over.then(|| "a floating address is moving to another node".to_owned());
-    address.into_iter().chain(view.dns_wait(node, now).iter().map(ToString::to_string)).collect()
+    address.into_iter().chain(view.dns_visitors(node, now).iter().map(ToString::to_string)).collect()
 }
 
 fn drain_task(view: &State, entry: DrainTask) -> Option<pb::DrainTask> {

@@ -184,8 +184,12 @@ async fn follow(context: &Context, node: &str, mut remaining: Vec<DrainTask>) ->
         for task in before.iter().filter(|task| remaining.iter().all(|other| other.task != task.task)) {
             display.note(context, &left(task));
         }
-        for wait in plan.waits.iter().filter(|wait| !waits.contains(*wait)) {
-            display.note(context, &format!("waiting: {wait}"));
+        for wait in &plan.waits {
+            if drain.complete {
+                display.note(context, &format!("warning: {wait}"));
+            } else if !waits.contains(wait) {
+                display.note(context, &format!("waiting: {wait}"));
+            }
         }
         waits = plan.waits;
         let volumes_before = std::mem::replace(&mut volumes, plan.volumes);

@@ -174,6 +174,7 @@ impl Generator<'_> {
                     expected_revision: quorate_state::dns::zone_revision(self.state, &zone),
                     zone: Some(pb::DnsZone { name: zone, key_id: self.key_id(), ..Default::default() }),
                     take_over: vec![host],
+                    keep_paused: false,
                 }),
             };
         }

@@ -1,4 +1,4 @@
-//! A provider's settings, as people write them in an environment file.
+//! A provider's settings, as people write them in an environment file or in `environment` of a Compose file.
 
 use crate::Error;
 
@@ -19,10 +19,12 @@ impl Credentials {
 
     fn variables(&self) -> impl Iterator<Item = (String, &str)> {
         self.0.split(['\n', '\r']).filter_map(|line| {
-            let (name, rest) = line.trim().trim_start_matches("export ").split_once('=')?;
+            let entry = line.trim().trim_start_matches("export ").trim_start_matches(['-', ' ', '"', '\'']);
+            let (name, rest) = entry.split_once(['=', ':'])?;
             // No value contains white space, so what follows any is a comment.
             let value = rest.split_whitespace().next()?.trim_matches(['"', '\'']);
-            (!value.is_empty()).then(|| (name.trim().to_ascii_uppercase(), value))
+            let is_unset = value.is_empty() || value == "#";
+            (!is_unset).then(|| (name.trim().to_ascii_uppercase(), value))
         })
     }
 
@@ -60,6 +62,9 @@ mod tests {
     fn a_variable_is_read_in_the_usual_spellings_and_hidden_in_errors() {
         for file in [
             "A_TOKEN=abc/def+g=",
+            "A_TOKEN= # fill in\nA_TOKEN=abc/def+g=",
+            "environment:\n  - \"A_TOKEN=abc/def+g=\"\n",
+            "environment:\n  A_TOKEN: abc/def+g=\n",
             "\u{feff}export A_TOKEN='abc/def+g=' # ours\r\nB=1\r\n",
             "[default]\n# A_TOKEN=old\n a_token = \"abc/def+g=\"\n",
         ] {

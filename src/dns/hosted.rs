@@ -105,6 +105,54 @@ fn explain(error: dns_update::Error) -> Error {
             Error::of("the provider refused the credentials: check the key or token")
         }
         dns_update::Error::NotFound => Error::of("the provider does not have the zone: check its name"),
+        // The library requires a TTL of every record set in a listing, and an alias has none.
+        dns_update::Error::Api(text) if text == "XML parsing error: missing field `TTL`" => Error::of(
+            "Route 53 zones with alias records are not supported: delegate a subdomain to a zone without them",
+        ),
         other => Error(format!("the request to the provider failed: {other}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dns_update::providers::route53::Route53Config;
+    use tokio::{
+        io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    const LISTING_WITH_ALIAS: &str = "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n\
+        <ListResourceRecordSetsResponse><ResourceRecordSets><ResourceRecordSet>\
+        <Name>www.example.test.</Name><Type>A</Type><AliasTarget><DNSName>cdn.test.</DNSName></AliasTarget>\
+        </ResourceRecordSet></ResourceRecordSets><IsTruncated>false</IsTruncated><MaxItems>300</MaxItems>\
+        </ListResourceRecordSetsResponse>";
+
+    async fn respond_once(listener: TcpListener) {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let (reader, mut writer) = stream.split();
+        let mut request = BufReader::new(reader).lines();
+        while request.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+        writer.write_all(LISTING_WITH_ALIAS.as_bytes()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn an_alias_in_route_53_is_named_as_the_cause() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let config = Route53Config {
+            access_key_id: "id".into(),
+            secret_access_key: "secret".into(),
+            session_token: None,
+            hosted_zone_id: Some("Z1".into()),
+            region: None,
+            private_zone_only: None,
+            endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
+        };
+        let api = Api::new(DnsUpdater::new_route53(config).unwrap());
+        let server = respond_once(listener).map(Ok::<(), Error>);
+        let listing = api.list("example.test", "shop.example.test", Kind::A);
+        let error = futures::future::try_join(server, listing).await.unwrap_err();
+        assert!(error.to_string().contains("alias records"), "{error}");
     }
 }

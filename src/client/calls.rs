@@ -179,6 +179,17 @@ macro_rules! calls {
             }
         }
     };
+    (@request Write AddFloatingAddressRequest) => {
+        impl ApiRequest for api::AddFloatingAddressRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn surveys_nodes(&self) -> bool {
+                true
+            }
+        }
+    };
     (@request Write $request:ident) => {
         impl ApiRequest for api::$request {
             fn request_id(&self) -> Option<&str> {
@@ -208,6 +219,11 @@ pub(crate) trait ApiRequest: Clone {
 
     /// Whether the leader calls a DNS provider before responding.
     fn asks_dns_provider(&self) -> bool {
+        false
+    }
+
+    /// Whether the leader has the nodes probe their subnets before responding.
+    fn surveys_nodes(&self) -> bool {
         false
     }
 

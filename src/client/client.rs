@@ -70,13 +70,16 @@ const REGISTRY: Duration = Duration::from_secs(5);
 const BACKUP_TARGET: Duration = Duration::from_secs(10);
 /// Extra time for an attempt that sets a DNS zone. The leader waits up to 8 s for the provider.
 const DNS_PROVIDER: Duration = Duration::from_secs(8);
+/// Extra time for an attempt that adds a floating address. The leader waits up to 6 s for the nodes.
+const SURVEY: Duration = Duration::from_secs(8);
 
-/// How much longer than usual a manager may take, because it waits for a server outside the cluster.
+/// How much longer than usual a manager may take, because it waits for another machine.
 fn extra_time(request: &impl ApiRequest) -> Duration {
     let registry = if request.asks_registry() { REGISTRY } else { Duration::ZERO };
     let target = if request.reads_backups() { BACKUP_TARGET } else { Duration::ZERO };
     let provider = if request.asks_dns_provider() { DNS_PROVIDER } else { Duration::ZERO };
-    registry + target + provider
+    let survey = if request.surveys_nodes() { SURVEY } else { Duration::ZERO };
+    registry + target + provider + survey
 }
 /// A client older than this tracks membership changes.
 const LONG_LIVED: Duration = Duration::from_secs(1);

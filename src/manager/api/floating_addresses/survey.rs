@@ -13,8 +13,8 @@ use quorate_wire::{
 
 use crate::{agents::dispatcher::Dispatcher, core::Core};
 
-/// A node listens to its subnet for over a second. A client's second attempt allows for this limit.
-const TIMEOUT: Duration = Duration::from_secs(3);
+/// A node listens to its subnet for over a second. A client's attempt allows for this limit.
+const TIMEOUT: Duration = Duration::from_secs(6);
 /// How many nodes are asked at a time. The next ones are asked only if none of these can hold the address.
 const CONCURRENCY: usize = 256;
 /// How many nodes or subnets an error lists.

@@ -113,7 +113,8 @@ async fn settled(context: &Context, address: &str) -> Result<FloatingAddressStat
         let is_late = context.clock.monotonic().since(began) >= SETTLE_TIME;
         Ok(found.filter(|status| {
             let works = status.problem.is_empty() && status.starting.is_empty();
-            let is_electing = status.holder.is_empty() && !status.standbys.is_empty();
+            let has_candidates = !status.standbys.is_empty() || !status.starting.is_empty();
+            let is_electing = status.holder.is_empty() && has_candidates;
             works || (is_late && !is_electing)
         }))
     };

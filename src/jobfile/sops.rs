@@ -1,4 +1,4 @@
-//! Recognizes what SOPS has encrypted, so that it is never deployed in place of the value.
+//! Recognizes what SOPS has encrypted, so that it is not deployed in place of the value unnoticed.
 
 /// How every encrypted value begins, in each of SOPS's file formats.
 const PREFIX: &str = "ENC[AES256_GCM,data:";
@@ -8,6 +8,20 @@ const PREFIX: &str = "ENC[AES256_GCM,data:";
 pub fn is_encrypted(text: &str) -> bool {
     let values = text.split(PREFIX).skip(1).filter_map(|rest| rest.split_once(']'));
     values.map(|(fields, _)| fields).any(|fields| fields.contains(",iv:") && fields.contains(",tag:"))
+}
+
+/// Whether it has ciphertext without the metadata of its file, so that no application can decrypt it.
+#[must_use]
+pub fn is_undecryptable(text: &str) -> bool {
+    is_encrypted(text) && !text.contains("lastmodified")
+}
+
+/// The warning for ciphertext that the application may decrypt itself.
+#[must_use]
+pub fn warning(what: &str) -> String {
+    format!(
+        "{what} is encrypted by SOPS, and tasks get it as it is: unless they decrypt it, use `sops decrypt`"
+    )
 }
 
 /// The error for something that [`is_encrypted`].

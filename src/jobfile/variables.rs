@@ -94,7 +94,8 @@ fn read_file(path: &str) -> Result<Values, Problems> {
     let format = Format::of(Path::new(path));
     // Any other extension means dotenv, for which only the decoded text is used.
     let source = Source::read(path, format.or(Some(Format::Yaml)))?;
-    if sops::is_encrypted(&source.text) {
+    // Its metadata is nested in these formats, which would give an obscure error.
+    if format.is_some() && sops::is_encrypted(&source.text) {
         return Err(Problem::of_file(path, sops::refusal("the file")).into());
     }
     let mut report = Report::default();

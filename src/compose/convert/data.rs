@@ -21,7 +21,7 @@ pub(super) fn declare(cx: &mut Context<'_>) {
             let external = node.at("external").is(true) || node.get("driver").is_some();
             let content = if external { None } else { content(cx, node) };
             if let Some((file, content)) = node.get("file").zip(content.as_ref()) {
-                encrypted::check_file(cx, kind, file, content);
+                encrypted::check_file(cx, file, content);
             }
             let name = node.at("name").text().to_owned();
             let labels = cx.labels(node.at("labels")).pairs();

@@ -1,9 +1,8 @@
-//! Refuses what is still encrypted by SOPS. A database would take the ciphertext for its password.
+//! Reports what is still encrypted by SOPS. A database would take the ciphertext for its password.
 
 use std::collections::BTreeSet;
 
 use quorate_jobfile::sops;
-use quorate_model::secret::DataKind;
 
 use super::Context;
 use crate::tree::Node;
@@ -23,23 +22,20 @@ pub(super) fn check_values(cx: &mut Context<'_>) {
     found.sort_by_key(|(key, _)| key.starts_with("sops_"));
     let mut files = BTreeSet::new();
     for (key, node) in found {
-        if files.insert(node.origin.at.as_ref().map(|(source, _)| &source.name)) {
+        if !sops::is_undecryptable(node.text()) {
+            let what = describe(cx, key, node.text());
+            cx.report.warn(node, sops::warning(&what));
+        } else if files.insert(node.origin.at.as_ref().map(|(source, _)| &source.name)) {
             let what = describe(cx, key, node.text());
             refuse(cx, node, sops::refusal(&what));
         }
     }
 }
 
-/// Checks the file of a secret or config.
-pub(super) fn check_file(cx: &mut Context<'_>, kind: DataKind, file: &Node, content: &[u8]) {
-    if !std::str::from_utf8(content).is_ok_and(sops::is_encrypted) {
-        return;
-    }
-    if kind == DataKind::Secret {
-        let refusal = sops::refusal("the file");
-        refuse(cx, file, format!("{refusal}. If the container decrypts it, list it under configs"));
-    } else {
-        cx.report.warn(file, "the file is encrypted by SOPS, and the container gets it as it is");
+/// Only warns of the file of a secret or config, because the application may decrypt it.
+pub(super) fn check_file(cx: &mut Context<'_>, file: &Node, content: &[u8]) {
+    if std::str::from_utf8(content).is_ok_and(sops::is_encrypted) {
+        cx.report.warn(file, sops::warning("the file"));
     }
 }
 

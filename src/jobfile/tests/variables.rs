@@ -100,6 +100,13 @@ fn flags_override_files_which_override_the_environment_and_defaults() {
 }
 
 #[test]
+fn ciphertext_is_refused_only_where_it_is_used() {
+    let vars = ["A=a", "B=ENC[AES256_GCM,data:YQ==,iv:Yg==,tag:Yw==,type:str]"];
+    assert_eq!(app("env: {X: '${A}'}", &vars).env["X"], "a");
+    assert!(with_vars("user: ${B}", &vars).unwrap_err().to_string().contains("B is still encrypted"));
+}
+
+#[test]
 fn defaults_belong_to_one_job() {
     let second = "apiVersion: quorate/v1\nname: b\nimage: ${A:-b}\nargs: [$$]";
     let found = jobs("a.yaml", &format!("{HEAD}variables: {{A: a}}\nimage: ${{A}}\n---\n{second}"));

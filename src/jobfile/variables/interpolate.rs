@@ -6,6 +6,7 @@ use quorate_model::template::{self, is_runtime_variable};
 
 use super::{Values, Variables, read_mapping, split_name, suggestion};
 use crate::document::{Node, Report};
+use crate::sops;
 
 /// How much text variables may insert into one file.
 const MAX_INSERTED_BYTES: usize = 4 << 20;
@@ -84,6 +85,9 @@ impl<'a> Interpolator<'a> {
                 "variable {name} is not set{hint}: pass --var {name}=VALUE, --var-file or --env"
             ));
         };
+        if sops::is_undecryptable(&value) {
+            return Err(sops::refusal(&format!("variable {name}")));
+        }
         self.budget = self.budget.checked_sub(value.len()).ok_or(
             "variables insert more than 4 MiB into this file: move the data into the image or a volume",
         )?;

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::args::{ConfigCommand, SecretCommand};
 use self::args::{RemoveArgs, RotateArgs, ValueArgs};
+use super::job::warn;
 use super::job::write::{Accepted, settle};
 use crate::cli::context::{Context, JobKey};
 use crate::cli::exit;
@@ -76,9 +77,7 @@ fn load(context: &Context, kind: DataKind, args: &ValueArgs) -> Result<Input, Fa
     };
     let value = input::read(&context.global, file, "value")?;
     if kind == DataKind::Secret && std::str::from_utf8(&value).is_ok_and(sops::is_encrypted) {
-        let refusal = sops::refusal(&format!("the value of secret {namespace}/{name}"));
-        return Err(Failure::new(exit::INVALID, refusal)
-            .hint("if the task decrypts it, store it with quorate config create"));
+        warn(&context.global, &sops::warning(&format!("secret {namespace}/{name}")));
     }
     check_object(kind, &name, &labels, value.len())
         .map_err(|list| Failure::new(exit::INVALID, format!("invalid {kind} {namespace}/{name}: {list}")))?;

@@ -63,6 +63,7 @@ struct Context<'a> {
     neighbors: neighbors::Neighbors<'a>,
     machine: machine::Machine<'a>,
     proxies: proxies::Proxies<'a>,
+    protected_routes: Vec<traefik::ProtectedRoute>,
 }
 
 /// How services use each other and their resources. It covers unselected services too.
@@ -166,6 +167,7 @@ pub(crate) fn project(
         neighbors: BTreeMap::new(),
         machine: machine::Machine::default(),
         proxies: proxies::Proxies::default(),
+        protected_routes: Vec::new(),
     };
     if cx.is_current() {
         cx.written_paths = local::written(&cx);
@@ -174,6 +176,7 @@ pub(crate) fn project(
     if cx.is_latest() {
         cx.machine = machine::of_project(&mut cx);
         cx.proxies = proxies::of_project(&mut cx);
+        cx.protected_routes = traefik::protected_routes(&cx);
     }
     encrypted::check_values(&mut cx);
     networks::declare(&mut cx);

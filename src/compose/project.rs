@@ -100,7 +100,9 @@ impl Service {
 pub struct UnconvertedRouter {
     /// The job that would have had the route.
     pub job: Name,
-    /// Which routes it lacks.
+    /// The service that has the labels.
+    pub service: String,
+    /// Which routes the job lacks.
     pub loss: RouteLoss,
     /// The rules that have no effect, as written.
     pub rules: String,
@@ -119,6 +121,8 @@ pub enum RouteLoss {
     Named,
     /// One whose host is empty, as after a variable was not set.
     Unnamed,
+    /// Those of one of its sidecars, which may have been a job of its own.
+    Sidecar,
 }
 
 /// A network that a service joins.

@@ -12,7 +12,7 @@ pub use quorate_proto::{
 };
 
 pub use self::route::route_problem;
-pub use self::rules::{MAX_RULES, is_confidential_label, rule_problem, sticky_problem};
+pub use self::rules::{MAX_RULES, host_matcher, is_confidential_label, rule_problem, sticky_problem};
 use crate::{InvalidList, JobSpec, Name, Port, RuntimeKind, options::format::canonical};
 
 /// The network that every namespace has.

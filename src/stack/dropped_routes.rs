@@ -1,6 +1,6 @@
 //! Keeps a label that cannot be converted from taking a deployed site down.
 
-use quorate_compose::{Project, RouteLoss, UnconvertedRouter};
+use quorate_compose::{Project, RouteLoss, SERVICE_LABEL, UnconvertedRouter};
 use quorate_jobfile::document::Problem;
 use quorate_model::{JobSpec, explain::abbreviate, options::Route};
 
@@ -45,6 +45,7 @@ fn explains(router: &UnconvertedRouter, new: &JobSpec, old: &JobSpec, route: &Ro
         && words.any(|word| word.trim_end_matches('.').eq_ignore_ascii_case(&route.host));
     match router.loss {
         RouteLoss::All => is_same_job || names_host,
+        RouteLoss::Sidecar => old.labels.get(SERVICE_LABEL) == Some(&router.service),
         RouteLoss::Named => names_host,
         RouteLoss::Unnamed => is_same_job && new.job_options.routes.len() < old.job_options.routes.len(),
     }
@@ -84,6 +85,18 @@ mod tests {
         assert!(is_refused("web", &[EMPTY], false));
         assert!(is_refused("web", &["traefik.tcp.routers.a.rule: 'HostSNI(`Shop.test`)'"], false));
         assert!(is_refused("renamed", &[RULE, UNKNOWN], true));
+    }
+
+    #[test]
+    fn a_service_that_becomes_a_sidecar_must_hand_over_its_labels() {
+        let live = [project("web", &[RULE]).services.remove(0).spec];
+        for (labels, refusals) in [("", 1), (RULE, 0)] {
+            let vpn = format!("vpn: {{image: a, expose: [80], labels: {{{labels}}}}}");
+            let web = format!("web: {{image: a, network_mode: 'service:vpn', labels: {{{RULE}}}}}");
+            let text = format!("name: shop\nservices:\n  {vpn}\n  {web}\n");
+            let next = load_isolated("compose.yaml", &text, &Options::default()).unwrap();
+            assert_eq!(dropped_routes(&next, &live, true).len(), refusals);
+        }
     }
 
     #[test]

@@ -99,7 +99,9 @@ fn add_sidecar<'a>(cx: &mut Context<'a>, host: &mut Draft<'a>, name: &'a str) {
     let key = Some(names::slug(name))
         .filter(|key| key.as_str() != MAIN && host.job.at("containers").entry(key.as_str()).is_none());
     let key = key.unwrap_or_else(|| names::of_path(name));
-    let Draft { service, mut job, .. } = start(cx, name, key.clone());
+    let draft = start(cx, name, key.clone());
+    traefik::skip_sidecar(cx, &draft);
+    let Draft { service, mut job, .. } = draft;
     let consequence = format!(
         "the service becomes a sidecar of {0}: it starts before {0} and is restarted whenever it exits; its own deploy \
          policies, ports and routes do not apply",

@@ -8,6 +8,7 @@ mod headers;
 mod labels;
 mod middlewares;
 mod pattern;
+mod priorities;
 mod relay;
 mod routers;
 mod rule;
@@ -17,7 +18,7 @@ mod unconverted;
 
 use std::path::Path;
 
-pub(super) use self::{definitions::Definitions, relay::Relay, setup::Setup};
+pub(super) use self::{definitions::Definitions, priorities::ProtectedRoute, relay::Relay, setup::Setup};
 use self::{
     labels::{Remark, job_value, remark},
     routers::Router,
@@ -68,10 +69,7 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
             declare_port(draft, draft.service, port);
         }
     }
-    let mut labels = labels::tree(draft.service);
-    if labels::is_disabled(&labels) || draft.service.at("x-quorate").entry("routes").is_some() {
-        return;
-    }
+    let Some(mut labels) = effective_labels(draft.service) else { return };
     if cx.is_current() {
         for other in routers::OTHER_PROTOCOLS.into_iter().filter_map(|protocol| labels.get(protocol)) {
             let why = "the gateway routes only HTTP; publish this port under ports";
@@ -79,14 +77,13 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
             unconverted::record(cx, draft, RouteLoss::Named, other, other, why);
         }
     }
-    let has_no_host = |router: &Node| router.at("rule").text().trim() == "Host(``)";
     for router in labels.at("http.routers").children().filter(|router| has_no_host(router)) {
         let why = "the host is empty, so it matches no request, as in Traefik";
         cx.report.warn(router.at("rule"), why);
         unconverted::record(cx, draft, RouteLoss::Unnamed, router, router.at("rule"), why);
     }
-    labels.slot("http").slot("routers").retain(&|_, router| !has_no_host(router));
-    match routes(cx, draft, &labels) {
+    remove_empty_hosts(&mut labels);
+    match checked_routes(cx, draft, &labels) {
         Ok(routes) => routes.into_iter().for_each(|(target, router)| publish(cx, draft, &target, router)),
         Err((at, why)) => {
             cx.report.unsupported(&at, format!("no route to {} is published: {why}", draft.name));
@@ -95,11 +92,60 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     }
 }
 
-fn routes(cx: &Context<'_>, draft: &Draft<'_>, labels: &Node) -> Result<Vec<(Match, Router)>, Remark> {
+/// Records that a sidecar's routers get no route.
+pub(super) fn skip_sidecar(cx: &mut Context<'_>, draft: &Draft<'_>) {
+    if let Some(labels) = effective_labels(draft.service).filter(|_| !cx.proxies.is_reported(draft.name)) {
+        let why = "a sidecar has no routes, so its labels belong on the service whose network it shares";
+        unconverted::record(cx, draft, RouteLoss::Sidecar, &labels, draft.service.at("network_mode"), why);
+    }
+}
+
+/// Those of the whole project, since Traefik compares the priorities of all services.
+pub(super) fn protected_routes(cx: &Context<'_>) -> Vec<ProtectedRoute> {
+    let of_service = |(name, service): (&str, &Node)| {
+        let mut labels = effective_labels(service).filter(|_| !cx.proxies.is_reported(name))?;
+        remove_empty_hosts(&mut labels);
+        Some(ProtectedRoute::among(name, &routes(cx, name, service, &labels).ok()?))
+    };
+    cx.active_services().into_iter().filter_map(of_service).flatten().collect()
+}
+
+/// `None` if they are disabled, or native routes replace them.
+fn effective_labels(service: &Node) -> Option<Node> {
+    let labels = labels::tree(service);
+    (!labels::is_disabled(&labels) && service.at("x-quorate").entry("routes").is_none()).then_some(labels)
+}
+
+fn has_no_host(router: &Node) -> bool {
+    router.at("rule").text().trim() == "Host(``)"
+}
+
+fn remove_empty_hosts(labels: &mut Node) {
+    labels.slot("http").slot("routers").retain(&|_, router| !has_no_host(router));
+}
+
+fn checked_routes(
+    cx: &Context<'_>,
+    draft: &Draft<'_>,
+    labels: &Node,
+) -> Result<Vec<(Match, Router)>, Remark> {
+    let routes = routes(cx, draft.name, draft.service, labels)?;
+    let own = ProtectedRoute::among(draft.name, &routes);
+    let others = cx.protected_routes.iter().filter(|protected| protected.service != draft.name);
+    own.iter().chain(others).try_for_each(|protected| protected.check(draft.name, &routes))?;
+    Ok(routes)
+}
+
+fn routes(
+    cx: &Context<'_>,
+    name: &str,
+    service: &Node,
+    labels: &Node,
+) -> Result<Vec<(Match, Router)>, Remark> {
     let scope = Scope {
         stack: cx.project.name.as_str(),
-        name: draft.name,
-        service: draft.service,
+        name,
+        service,
         labels,
         definitions: &cx.uses.traefik,
         substitutes: cx.setting(MIDDLEWARES),

@@ -184,6 +184,16 @@ pub(crate) fn pattern(text: &str) -> Result<String, String> {
     }
 }
 
+/// Tests hosts against a route's `hostPattern`. As in the gateway, one that does not compile matches all.
+pub fn host_matcher(pattern: &str) -> impl Fn(&str) -> bool + use<> {
+    let regex = regex_lite::RegexBuilder::new(pattern)
+        .size_limit(MAX_PATTERN_BYTES)
+        .case_insensitive(true)
+        .build()
+        .ok();
+    move |host: &str| regex.as_ref().is_none_or(|regex| regex.is_match(host))
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_proto::htpasswd;

@@ -44,7 +44,6 @@ pub(super) fn routes(scope: &Scope<'_>, routers: Vec<Router>) -> Result<Vec<(Mat
             ));
         }
     }
-    check_priorities(&routes)?;
     Ok(routes)
 }
 
@@ -107,44 +106,11 @@ fn add_redirect(scope: &Scope<'_>, routes: &mut Routes, mut router: Router) -> R
     Ok(())
 }
 
-fn has_same_rules(one: &Router, other: &Router) -> bool {
+pub(super) fn has_same_rules(one: &Router, other: &Router) -> bool {
     one.steps.rules.iter().map(Node::to_json).eq(other.steps.rules.iter().map(Node::to_json))
 }
 
 fn is_alike(one: &Router, other: &Router) -> bool {
     let forwarding = |router: &Router| (router.port, router.strip, router.sticky.as_ref().map(Node::to_json));
     forwarding(one) == forwarding(other) && one.transport == other.transport && has_same_rules(one, other)
-}
-
-/// The gateway takes the most specific route, and Traefik the router with the highest priority. Refuses routes of which
-/// the gateway would choose one in place of a protected one.
-fn check_priorities(routes: &[(Match, Router)]) -> Result<(), Remark> {
-    for (guarded, guard) in routes.iter().filter(|(_, router)| router.steps.protects) {
-        let escapes = |(target, other): &&(Match, Router)| {
-            takes_requests_from(target, guarded)
-                && guard.priority >= other.priority
-                && !has_same_rules(guard, other)
-        };
-        if let Some((_, other)) = routes.iter().find(escapes) {
-            let why = "Traefik gives some of this router's requests to a protected one; give it a higher priority if they \
-                       need no protection, or else the same middlewares";
-            return Err(remark(&other.rule, why));
-        }
-    }
-    Ok(())
-}
-
-/// Whether both match some request, for which the gateway chooses `specific`.
-fn takes_requests_from(specific: &Match, general: &Match) -> bool {
-    let contains = |outer: &Match, inner: &Match| !outer.is_exact && inner.path.starts_with(&outer.path);
-    let paths_overlap =
-        specific.path == general.path || contains(general, specific) || contains(specific, general);
-    let rank = |one: &Match| (one.path.len(), one.is_exact, one.host_pattern.len() + one.path_pattern.len());
-    let comes_first = if specific.host == general.host {
-        rank(specific) >= rank(general)
-    } else {
-        general.host.is_empty()
-            || general.host.strip_prefix('*').is_some_and(|domain| specific.host.ends_with(domain))
-    };
-    paths_overlap && comes_first
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use regex_syntax::{
     ParserBuilder, escape,
-    hir::{Dot, Hir, HirKind, Look},
+    hir::{Dot, Hir, HirKind, Look, literal::Extractor},
 };
 
 const MAX_BYTES: usize = 1024;
@@ -69,6 +69,16 @@ pub(super) fn path_prefix(regex: &str) -> Option<String> {
         return Some(prefix.to_owned());
     }
     Some(String::new())
+}
+
+/// Every string that the expression matches begins with one of these.
+pub(super) fn starts(regex: &str) -> Vec<String> {
+    let anchored = parse(regex).filter(|hir| hir.properties().look_set_prefix().contains(Look::Start));
+    let known = anchored.and_then(|hir| {
+        let prefixes = Extractor::new().extract(&hir);
+        prefixes.literals()?.iter().map(|one| String::from_utf8(one.as_bytes().to_vec()).ok()).collect()
+    });
+    known.unwrap_or_else(|| vec![String::new()])
 }
 
 /// The hosts of the routes that an expression needs: names, wildcards, or the empty host for any domain.

@@ -20,6 +20,7 @@ pub(super) fn record(
     }
     let router = UnconvertedRouter {
         job: cx.job_of(draft.name),
+        service: draft.name.to_owned(),
         loss,
         rules: rules.join(" "),
         reason: reason.to_owned(),

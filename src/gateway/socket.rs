@@ -8,7 +8,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -16,6 +16,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
+    time::Sleep,
 };
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
@@ -23,6 +24,8 @@ use crate::{Namespace, Share};
 
 const KEEPALIVE: Duration = Duration::from_secs(20);
 const BACKEND_STALL: Duration = Duration::from_secs(60);
+/// How long a response can still be read after its backend has reset the connection.
+const RESET_GRACE: Duration = Duration::from_secs(1);
 
 /// Makes the kernel end a connection whose peer has vanished, or has accepted no data for `stall`.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
@@ -67,6 +70,8 @@ impl Breaker {
 pub(crate) struct BackendStream {
     stream: TcpStream,
     down: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Starts with the first write that meets a reset.
+    grace: Option<Pin<Box<Sleep>>>,
     _share: Share<Namespace>,
 }
 
@@ -80,7 +85,24 @@ impl BackendStream {
         let attempt = tokio::time::timeout(limit, TcpStream::connect(address));
         let stream = breaker.broken.run_until_cancelled(attempt).await.ok_or_else(node_down)???;
         tune(&stream, BACKEND_STALL)?;
-        Ok(Self { stream, down: Box::pin(breaker.broken.clone().cancelled_owned()), _share: share })
+        let down = Box::pin(breaker.broken.clone().cancelled_owned());
+        Ok(Self { stream, down, grace: None, _share: share })
+    }
+
+    /// A backend that refuses an upload responds and closes, which resets the connection. hyper gives up at the first
+    /// failed write, so that failure waits for the response to be read. If there is none, reading fails at once.
+    fn after_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        polled: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Err(error)) = &polled
+            && matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+        {
+            let grace = self.grace.get_or_insert_with(|| Box::pin(tokio::time::sleep(RESET_GRACE)));
+            ready!(grace.as_mut().poll(cx));
+        }
+        self.unless_down(cx, polled)
     }
 
     fn unless_down<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -102,7 +124,7 @@ impl AsyncRead for BackendStream {
 impl AsyncWrite for BackendStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, data);
-        self.unless_down(cx, polled)
+        self.after_write(cx, polled)
     }
 
     fn poll_write_vectored(
@@ -111,7 +133,7 @@ impl AsyncWrite for BackendStream {
         data: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, data);
-        self.unless_down(cx, polled)
+        self.after_write(cx, polled)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -27,6 +27,21 @@ async fn the_task_decides_whether_an_upload_continues() {
 }
 
 #[tokio::test]
+async fn a_refusal_during_an_upload_reaches_the_client() {
+    let task = Task::on(1).await;
+    let gateway = start(Config::default(), vec![route(&[&task])]);
+    // The reset races with the gateway's next write.
+    for _ in 0..20 {
+        let client = send(&gateway, "PUT / HTTP/1.1\nhost: a.test\ncontent-length: 1000000000\n\n").await;
+        let (mut response, mut upload) = client.into_split();
+        gateway.0.tasks.spawn(async move { tokio::io::copy(&mut tokio::io::repeat(0), &mut upload).await });
+        task.respond("HTTP/1.1 413 Too Large\ncontent-length: 0\n\n").await;
+        let line = read(&mut response, "\n").await;
+        assert!(line.starts_with("HTTP/1.1 413"), "{line}");
+    }
+}
+
+#[tokio::test]
 async fn every_target_of_a_connection_is_escaped_and_no_body() {
     let task = Task::on(1).await;
     let gateway = start(Config::default(), vec![route(&[&task])]);

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use quorate_base::TaskGroup;
 use quorate_gateway::{Backend, Config, Gateway, Route, Transport};
 use quorate_proto::agent::{MapEndpoint, MapService};
-use quorate_proto::common::HttpRoute;
+use quorate_proto::common::{HttpRoute, RouteRule};
 use quorate_proto::route::AuthTarget;
 
 use self::withdrawal::Withdrawal;
@@ -198,7 +198,7 @@ fn routes(map: &Map, id: u32, host: &str) -> Vec<Route> {
             host: route.host.clone(),
             path: route.path.clone(),
             partial_match: route.partial_match,
-            strip_prefix: recipients.strip_prefix,
+            strip_prefix: recipients.model.strip_prefix,
             exact_path: route.exact_path,
             host_pattern: route.host_pattern.clone(),
             path_pattern: route.path_pattern.clone(),
@@ -209,7 +209,7 @@ fn routes(map: &Map, id: u32, host: &str) -> Vec<Route> {
             backends: recipients.backends,
             timeout: (route.timeout_ms != 0)
                 .then(|| std::time::Duration::from_millis(route.timeout_ms.into())),
-            rules: route.rules.clone(),
+            rules: rules(route, recipients.model),
             authenticators: route
                 .forward_auths()
                 .filter_map(|auth| Some((auth.url.clone(), authenticators(map, service, &auth.url)?)))
@@ -233,35 +233,58 @@ fn transport(route: &HttpRoute) -> Transport {
     Transport::new(route.h2c, route.backend_tls.as_ref())
 }
 
-/// The ready tasks of a route, each with the port and protocol of its own version.
-#[derive(Default)]
-struct Recipients {
-    backends: Vec<Backend>,
-    other_transports: BTreeMap<Backend, Transport>,
-    strip_prefix: bool,
+/// The rules of `route`, with the path changes of `model` in place of its own.
+fn rules(route: &HttpRoute, model: &HttpRoute) -> Vec<RouteRule> {
+    let mut rules = route.rules.clone();
+    if route.path_rules().ne(model.path_rules()) {
+        let first = rules.iter().position(RouteRule::changes_path).unwrap_or(rules.len());
+        rules.retain(|rule| !rule.changes_path());
+        rules.splice(first..first, model.path_rules().cloned());
+    }
+    rules
 }
 
-impl Recipients {
+/// Ready tasks of a route that expect the same paths, each with the port and protocol of its own version.
+struct Recipients<'a> {
+    /// The route as the version of one of them has it.
+    model: &'a HttpRoute,
+    backends: Vec<Backend>,
+    other_transports: BTreeMap<Backend, Transport>,
+}
+
+impl<'a> Recipients<'a> {
+    const fn new(model: &'a HttpRoute) -> Self {
+        Self { model, backends: Vec::new(), other_transports: BTreeMap::new() }
+    }
+
     /// `None` if the route is retired, and only tasks without it are ready.
-    fn of(map: &Map, service: u32, route: &HttpRoute) -> Option<Self> {
+    fn of(map: &'a Map, service: u32, route: &'a HttpRoute) -> Option<Self> {
         let ready = || map.tasks_of(service).filter(|task| task.ready);
-        let mut same_prefix = Self { strip_prefix: route.strip_prefix, ..Self::default() };
-        let mut other_prefix = Self { strip_prefix: !route.strip_prefix, ..Self::default() };
+        let mut groups = vec![Self::new(route)];
         for task in ready() {
             let Some(own) = task.own_route(route) else { continue };
             let Some(address) = task.route_target(route, map.node_address(task)) else { continue };
             let backend = Backend { address, node: task.node.into() };
-            let group =
-                if own.strip_prefix == route.strip_prefix { &mut same_prefix } else { &mut other_prefix };
+            let known = groups.iter().position(|group| group.expects_paths_of(own));
+            let index = known.unwrap_or_else(|| {
+                groups.push(Self::new(own));
+                groups.len() - 1
+            });
+            let group = &mut groups[index];
             group.backends.push(backend);
             if own.h2c != route.h2c || own.backend_tls != route.backend_tls {
                 group.other_transports.insert(backend, transport(own));
             }
         }
-        // A path is rewritten once for all attempts, so versions that disagree on it cannot share the requests.
-        let larger = std::cmp::max_by_key(other_prefix, same_prefix, |group| group.backends.len());
-        let lacks_tasks = route.port != 0 && larger.backends.is_empty();
+        // A path is rewritten once for all attempts, so versions that disagree on it cannot share the requests. The
+        // order makes the newest win a tie.
+        let largest = groups.into_iter().rev().max_by_key(|group| group.backends.len())?;
+        let lacks_tasks = route.port != 0 && largest.backends.is_empty();
         let is_superseded = route.retired && lacks_tasks && ready().next().is_some();
-        (!is_superseded).then_some(larger)
+        (!is_superseded).then_some(largest)
+    }
+
+    fn expects_paths_of(&self, route: &HttpRoute) -> bool {
+        self.model.strip_prefix == route.strip_prefix && self.model.path_rules().eq(route.path_rules())
     }
 }

@@ -103,6 +103,12 @@ impl RouteRule {
         all.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name)
     }
 
+    /// Whether it changes the path that a task gets.
+    #[must_use]
+    pub fn changes_path(&self) -> bool {
+        self.rewrite.is_some() || !self.strip_prefix.is_empty() || !self.add_prefix.is_empty()
+    }
+
     /// Whether no request gets past it.
     #[must_use]
     pub fn is_final(&self) -> bool {
@@ -152,6 +158,14 @@ impl Selector<'_> {
         }
         text
     }
+
+    /// How a node's warning begins if TLS fails with all of the route's tasks. Managers parse it, so it cannot be reworded.
+    #[must_use]
+    pub fn tls_warning_prefix(&self) -> String {
+        let host = if self.host.is_empty() { "*" } else { self.host };
+        let path = self.path.trim_end_matches('/');
+        format!("TLS fails with the tasks of route {host}{path}{}: ", self.qualifier())
+    }
 }
 
 impl Route {
@@ -181,6 +195,11 @@ impl HttpRoute {
     #[must_use]
     pub fn qualifier(&self) -> String {
         self.selector().qualifier()
+    }
+
+    /// The rules that change the path, and so belong to one version of the job.
+    pub fn path_rules(&self) -> impl Iterator<Item = &RouteRule> {
+        self.rules.iter().filter(|rule| rule.changes_path())
     }
 
     /// The secrets that hold its users.

@@ -2,7 +2,7 @@
 
 use quorate_gateway::{Route, Transport};
 use quorate_proto::agent::NetworkMap;
-use quorate_proto::common::{HttpRoute, TaskPort};
+use quorate_proto::common::{HttpRoute, RouteRule, TaskPort};
 
 use super::sample;
 use crate::Map;
@@ -50,6 +50,18 @@ fn the_prefix_changes_with_the_tasks() {
     assert!(!served(&route(80), &stripping, &[2]).unwrap().strip_prefix);
     let both = served(&route(80), &stripping, &[2, 3]).unwrap();
     assert!(both.strip_prefix);
+    assert_eq!(addresses(&both), ["10.210.2.3:80"]);
+}
+
+#[test]
+fn only_the_rules_that_change_the_path_follow_the_tasks() {
+    let prefix = |path: &str| RouteRule { add_prefix: path.into(), ..RouteRule::default() };
+    let allow = RouteRule { allow: vec!["192.0.2.1".into()], ..RouteRule::default() };
+    let old = HttpRoute { rules: vec![prefix("/v1")], ..route(80) };
+    let new = HttpRoute { rules: vec![prefix("/v2"), allow.clone()], ..route(80) };
+    assert_eq!(served(&old, &new, &[2]).unwrap().rules, [prefix("/v1"), allow]);
+    let both = served(&old, &new, &[2, 3]).unwrap();
+    assert_eq!(both.rules, new.rules);
     assert_eq!(addresses(&both), ["10.210.2.3:80"]);
 }
 

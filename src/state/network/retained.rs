@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::{ClusterVersion, JobSpec};
-use quorate_proto::common::{HttpRoute, IngressPort};
+use quorate_proto::common::{HttpRoute, IngressPort, RouteRule};
 
 use super::{
     claims::{self, PortId, ports_of},
@@ -78,7 +78,10 @@ fn unused_parts(range: &IngressPort, used: &BTreeSet<PortId>) -> Vec<IngressPort
 fn add_routes(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut ServiceRecord) {
     let published: BTreeSet<PortId> = new.ingress.iter().flat_map(ports_of).chain(host_ports(spec)).collect();
     for route in old.routes.iter().chain(&old.reserved_routes) {
-        if new.routes.iter().any(|kept| kept.selector() == route.selector()) {
+        if let Some(kept) = new.routes.iter_mut().find(|kept| kept.selector() == route.selector()) {
+            if serves_earlier_versions(state) {
+                add_protection(route, kept);
+            }
             continue;
         }
         let listeners = claims::gateway_ports(state.network_settings(), std::slice::from_ref(route));
@@ -87,6 +90,35 @@ fn add_routes(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut Serv
             new.routes.push(HttpRoute { retired: true, ..route.clone() });
         } else {
             new.reserved_routes.push(route.clone());
+        }
+    }
+}
+
+/// How a rule restricts who gets through.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protection {
+    Address,
+    Login,
+}
+
+impl Protection {
+    fn of(rule: &RouteRule) -> Option<Self> {
+        if rule.basic_auth.is_some() || rule.forward_auth.is_some() {
+            Some(Self::Login)
+        } else {
+            (!rule.allow.is_empty()).then_some(Self::Address)
+        }
+    }
+}
+
+/// The new version may need no protection because it has its own login, which the old tasks lack. A protection that is
+/// replaced is not kept, since visitors may be unable to pass both.
+fn add_protection(old: &HttpRoute, new: &mut HttpRoute) {
+    let present: Vec<Protection> = new.rules.iter().filter_map(Protection::of).collect();
+    for (index, rule) in old.rules.iter().enumerate() {
+        if Protection::of(rule).is_some_and(|kind| !present.contains(&kind)) {
+            new.rules.insert(index.min(new.rules.len()), rule.clone());
+            new.partial_match |= old.partial_match;
         }
     }
 }

@@ -26,14 +26,14 @@ fn counterpart<'a>(earlier: &'a [HttpRoute], route: &HttpRoute) -> Option<&'a Ht
     same.or_else(|| wider.max_by_key(|old| old.path.len()))
 }
 
-/// Whether `wide` matches every request of `narrow`, and forwards its path unchanged.
+/// Whether `wide` matches every request of `narrow`, and does not strip a prefix of another length.
 fn covers(wide: &HttpRoute, narrow: &HttpRoute) -> bool {
     let rest = narrow.path.strip_prefix(wide.path.trim_end_matches('/'));
     let has_prefix = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     wide.host == narrow.host && has_prefix && wide.qualifier().is_empty() && !wide.strip_prefix
 }
 
-/// The requests of `route`, with the port, protocol and prefix of `model`.
+/// The requests of `route`, with the port, protocol and path changes of `model`.
 fn forwarded_like(route: &HttpRoute, model: &HttpRoute) -> HttpRoute {
     HttpRoute {
         host: route.host.clone(),
@@ -46,6 +46,7 @@ fn forwarded_like(route: &HttpRoute, model: &HttpRoute) -> HttpRoute {
         h2c: model.h2c,
         backend_tls: model.backend_tls.clone(),
         strip_prefix: model.strip_prefix,
+        rules: model.path_rules().cloned().collect(),
         ..HttpRoute::default()
     }
 }

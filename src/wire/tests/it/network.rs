@@ -56,6 +56,9 @@ fn spec(key: &str, words: &str) -> JobSpec {
                 let (host, path) = value.split_at(value.find('/').unwrap_or(value.len()));
                 spec.job_options.routes.push(from_value(json!({"host": host, "path": path})).unwrap());
             }
+            "prefix" => {
+                spec.job_options.routes[0].rules.push(from_value(json!({"addPrefix": value})).unwrap())
+            }
             "auth" => {
                 let rules = json!([{"forwardAuth": {"url": format!("http://{value}/")}}]);
                 let route = json!({"host": format!("{name}.{namespace}.example"), "rules": rules});

@@ -58,6 +58,26 @@ fn a_dropped_route_is_served_until_the_deployment_succeeds() {
 }
 
 #[test]
+fn an_old_task_keeps_the_rules_that_change_its_paths() {
+    let lab = &mut deployed("overlay", "route=a.test prefix=/v1");
+    let map = release(lab, "image=next route=a.test prefix=/v2");
+    assert_eq!(map.endpoints.values().next().unwrap().own_routes[0].rules[0].add_prefix, "/v1");
+}
+
+#[test]
+fn a_login_is_replaced_at_once_but_removed_only_with_the_old_tasks() {
+    let logins = |map: NetworkMap| -> Vec<String> {
+        let routes = map.services.values().flat_map(|service| service.served_routes());
+        routes.flat_map(|route| route.forward_auths()).map(|auth| auth.url.clone()).collect()
+    };
+    let lab = &mut deployed("overlay", "auth=first");
+    assert_eq!(logins(release(lab, "port=9090 auth=second")), ["http://second/"]);
+    assert_eq!(logins(release(lab, "port=7070 route=web.a.example")), ["http://second/"]);
+    succeed(lab, "a/web");
+    assert!(logins(network_map(&lab.state)).is_empty());
+}
+
+#[test]
 fn every_old_ingress_port_stays_open() {
     for (words, expected) in [("ingress=82", vec![(82, 1), (81, 1), (83, 2)]), ("host=81", vec![(81, 4)])] {
         let map = release(&mut deployed("overlay", "ingress=81 count=4"), words);

@@ -38,6 +38,11 @@ impl Balancer {
         Some(Lease::new(pool, self.namespace.clone()))
     }
 
+    /// Why TLS fails, if it does with every backend. Otherwise requests go to the others.
+    pub(crate) fn tls_failure(&self) -> Option<String> {
+        self.pools.iter().map(|pool| pool.tls_failure()).collect::<Option<Vec<_>>>()?.pop()
+    }
+
     /// The backend that a sticky cookie names if it is reachable, or else the next in turn.
     pub(crate) fn lease_preferring(&self, cookie: Option<&str>) -> Option<Lease> {
         let named = cookie.and_then(|cookie| self.pools.iter().find(|pool| pool.cookie == cookie));

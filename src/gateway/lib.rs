@@ -63,6 +63,8 @@ pub use self::{
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The responses that are compressed at once. Each takes about 300 KiB.
 const MAX_COMPRESSORS: usize = 512;
+/// The cluster keeps no more warnings of a node.
+const MAX_TLS_WARNINGS: usize = 8;
 
 /// Returns a non-blocking socket that already listens on an address, if the owner has one.
 pub type Inherited = Box<dyn Fn(SocketAddr) -> Option<std::net::TcpListener> + Send + Sync>;
@@ -192,6 +194,16 @@ impl Gateway {
     pub fn problems(&self) -> Vec<String> {
         let of_log = self.0.access_log.as_ref().and_then(|log| log.problem());
         lock(&self.0.problems).values().cloned().chain(of_log).collect()
+    }
+
+    /// A warning for each of the first few routes with whose tasks TLS fails. It reads all routes.
+    pub fn tls_warnings(&self) -> Vec<String> {
+        let table = self.0.table();
+        let warnings = table.entries().filter_map(|entry| {
+            let cause = entry.backends.tls_failure()?;
+            Some(entry.route.selector().tls_warning_prefix() + &cause)
+        });
+        warnings.take(MAX_TLS_WARNINGS).collect()
     }
 
     /// Copies of the listening sockets, so that a successor can take over without refusing a connection.

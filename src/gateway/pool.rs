@@ -49,6 +49,8 @@ const MAX_HEADER_FIELDS: usize = 1000;
 const MAX_HEADER_BYTES: u32 = 400 << 10;
 /// For how many sweeps a backend is avoided after a failure to connect.
 const PENALTY: u8 = 5;
+/// How long a failed handshake is reported. No later request may come to show that the task has recovered.
+const TLS_FAILURE_TIME: Duration = Duration::from_secs(600);
 
 /// The requests on an HTTP/2 connection each hold a reference.
 type Multiplexed = Arc<http2::SendRequest<Upload>>;
@@ -68,6 +70,8 @@ pub(crate) struct Pool {
     transport: Transport,
     /// Made on first use, since reading the system's roots must not hold up the table.
     connector: OnceLock<io::Result<Connector>>,
+    /// Why handshakes fail, and when the last one did.
+    tls_failure: Mutex<Option<(String, Mono)>>,
     /// The backend's address, formatted once for the access log.
     address: String,
     /// The value of a sticky cookie that names it.
@@ -93,6 +97,7 @@ impl Pool {
             backend,
             transport,
             connector: OnceLock::new(),
+            tls_failure: Mutex::default(),
             address,
             cookie,
             down: down.child_token(),
@@ -107,6 +112,10 @@ impl Pool {
 
     pub(crate) fn is_unreachable(&self) -> bool {
         self.penalty.load(Relaxed) > 0
+    }
+
+    pub(crate) fn tls_failure(&self) -> Option<String> {
+        lock(&self.tls_failure).as_ref().map(|(cause, _)| cause.clone())
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -133,6 +142,7 @@ impl Pool {
         self.penalty.store(self.penalty.load(Relaxed).saturating_sub(1), Relaxed);
         lock(&self.idle).retain(|(idle, since)| !idle.sender.is_closed() && now.since(*since) < idle_time);
         lock(&self.breakers).retain(|breaker| breaker.strong_count() > 0);
+        lock(&self.tls_failure).take_if(|(_, last)| now.since(*last) >= TLS_FAILURE_TIME);
         let mut first = !is_scarce;
         lock(&self.multiplexed).retain(|sender| {
             !sender.is_closed() && (std::mem::take(&mut first) || Arc::strong_count(sender) > 1)
@@ -180,7 +190,21 @@ impl Pool {
             Ok(connector) => connector.connect(stream, version).await,
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
         };
+        self.record_handshake(encrypted.as_ref().err());
         self.start(client, encrypted.inspect_err(|error| self.penalize(error))?, version, breaker).await
+    }
+
+    fn record_handshake(&self, error: Option<&io::Error>) {
+        let mut failure = lock(&self.tls_failure);
+        match error {
+            None => *failure = None,
+            Some(error) if error.kind() == io::ErrorKind::InvalidData => {
+                // The text can contain the time, and the cluster stores every change of it.
+                let cause = failure.take().map_or_else(|| error.to_string(), |(first, _)| first);
+                *failure = Some((cause, Clock::system().monotonic()));
+            }
+            Some(_) => {}
+        }
     }
 
     fn penalize(&self, error: &io::Error) {

@@ -43,6 +43,8 @@ pub struct DataPlane {
     budget: Budget,
     /// Whether the last update had a fault that may pass by itself.
     needs_retry: bool,
+    /// Those of the gateway, as of the last audit.
+    tls_warnings: Vec<String>,
 }
 
 impl DataPlane {
@@ -82,6 +84,7 @@ impl DataPlane {
             faults,
             budget,
             needs_retry: false,
+            tls_warnings: Vec::new(),
         }
     }
 
@@ -165,6 +168,10 @@ impl DataPlane {
         // The cluster keeps only the first few, and tells from them whether the gateway works.
         next.warnings.splice(..0, of_gateway.into_iter().chain(lasting));
         let gateway = self.routes.gateway().filter(|_| audit);
+        if let Some(gateway) = gateway {
+            self.tls_warnings = gateway.tls_warnings();
+        }
+        next.warnings.extend_from_slice(&self.tls_warnings);
         let metrics = gateway.map(quorate_gateway::Gateway::metrics);
         self.status.send_if_modified(|status| {
             next.routes = metrics.unwrap_or_else(|| status.routes.clone());

@@ -3,6 +3,7 @@
 //! To add a kind of condition, write a module with a `check` function and list it in [`CHECKS`]. A check reads only
 //! the stack's own objects and the nodes, so that its cost does not grow with the number of stacks.
 
+mod backend_tls;
 mod backups;
 mod certificates;
 mod condition;

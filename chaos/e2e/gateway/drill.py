@@ -129,6 +129,7 @@ def run(cluster: LocalCluster, project: str) -> None:
         until_serving(peer)
         compare(gateway, peer)
         protocols.compare(protocols.Proxy(gateway, cluster.home), protocols.Proxy(peer, cluster.home))
+    until("the report of failing TLS", lambda: "TLS with its tasks fails" in cluster.run("gateway routes"))
     observe(cluster, gateway)
     tasks = {task["id"] for task in cluster.running()}
     cluster.run("compose up --detach")

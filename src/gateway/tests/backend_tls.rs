@@ -59,6 +59,9 @@ async fn a_task_is_verified_unless_the_route_skips_that() {
             response = read(&mut client, "never") => assert!(response.contains(expected), "{tls:?}: {response}"),
             () = Box::pin(serve(task, served.concat())) => panic!("the task stopped listening"),
         }
+        let is_reported =
+            gateway.tls_warnings().concat().starts_with("TLS fails with the tasks of route a.test: ");
+        assert_eq!(is_reported, !expected.starts_with("secure"), "{tls:?}");
     }
 }
 

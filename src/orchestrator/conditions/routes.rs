@@ -19,8 +19,7 @@ pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
         let Some(record) = stack.view.service(service.job) else { continue };
         // A retired route is meant to lose its tasks.
         for route in record.routes.iter().filter(|route| !route.retired) {
-            let host = if route.host.is_empty() { "*" } else { &route.host };
-            let subject = format!("route {host}{}", route.path);
+            let subject = subject(route);
             let forwards_requests = route.port != 0;
             if forwards_requests && targets(stack.view, record, route).next().is_none() {
                 all.extend(unserved(stack, service, &subject));
@@ -31,6 +30,11 @@ pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
         }
     }
     all
+}
+
+pub(super) fn subject(route: &HttpRoute) -> String {
+    let host = if route.host.is_empty() { "*" } else { &route.host };
+    format!("route {host}{}", route.path)
 }
 
 /// The condition of a route or port that leads to no task.

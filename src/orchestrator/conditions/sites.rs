@@ -1,4 +1,4 @@
-//! What keeps visitors from reaching a route, apart from its tasks. It is the same for a job that is in no stack.
+//! What keeps visitors from reaching a route, although its tasks are ready. It is the same for a job that is in no stack.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -6,7 +6,9 @@ use quorate_base::time::Timestamp;
 use quorate_state::State;
 use quorate_wire::common::HttpRoute;
 
-use super::{Condition, ReadCertificate, Severity, Stack, certificates, dns, floating, gateways};
+use super::{
+    Condition, ReadCertificate, Severity, Stack, backend_tls, certificates, dns, floating, gateways,
+};
 
 /// Judges routes. It reads all nodes once.
 pub struct Sites<'a> {
@@ -44,6 +46,7 @@ impl<'a> Sites<'a> {
             all.extend(self.addresses.iter().filter_map(floating::for_routes));
             all.extend(dns::of_host(self.view, namespace, &route.host));
             all.extend(certificates::of_route(self.view, self.now, namespace, route, read));
+            all.extend(backend_tls::of_route(self.view, route));
         }
         all.sort_by_key(|one| Reverse(one.severity));
         let mut seen = BTreeSet::new();

@@ -248,6 +248,15 @@ fn a_site_needs_the_dns_records_that_the_cluster_keeps() {
 }
 
 #[test]
+fn a_site_is_down_while_tls_with_its_tasks_fails() {
+    let mut s = site(|route| route.protocol = "https".into());
+    for (route, expected) in [("shop.test", "Down route/backend-tls"), ("shop.test/other", "Healthy")] {
+        announce(&mut s, 0, &[&format!("TLS fails with the tasks of route {route}: unknown issuer")]);
+        assert_eq!(summary(&s.cluster), expected);
+    }
+}
+
+#[test]
 fn a_site_needs_a_network_daemon() {
     let mut s = site(|_| {});
     for (node, expected) in [(0, "Degraded port/no-gateway"), (1, "Down port/no-gateway!")] {

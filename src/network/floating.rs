@@ -12,6 +12,7 @@ mod interfaces;
 mod keepalived;
 mod member;
 mod probe;
+pub(crate) mod rival;
 mod standing;
 
 use std::collections::BTreeMap;

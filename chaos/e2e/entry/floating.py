@@ -15,6 +15,7 @@ from e2e.harness.bed import BED, HOSTS, OUTSIDE, address, has_exited, kill, run,
 from e2e.harness.checks import Failure, exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import attempt, quorate, until_healthy
 from e2e.harness.commands import run_command
+from e2e.harness.wait import Wait
 
 KEEPALIVED = "/usr/sbin/keepalived"
 OWNERS_ADDRESS = "10.0.0.99"
@@ -202,6 +203,18 @@ def blocked_vrrp() -> None:
     passed("a firewall that drops VRRP is reported, and leaves one holder")
 
 
+def one_way_vrrp() -> None:
+    site.move_to("m1")
+    with dropping("m1", "-i eth0 -p 112"):
+        quorate("node", "drain", "m1", "--ignore-global", "--yes")
+        try:
+            until_moved_from("m1")
+            until("the route", lambda: not fetch(ROUTE, NAME))
+        finally:
+            quorate("node", "undrain", "m1")
+    passed("the address leaves a drained node whose firewall lets VRRP out but not in")
+
+
 def ipv6() -> None:
     floating = "fd00::100"
     run("ip", "address", "add", "fd00::fe/64", "dev", "bed", "nodad")
@@ -244,6 +257,12 @@ def provider() -> None:
     until("the holder to call the provider again", lambda: not fetch(plain(floating), NAME))
     passed("the holder reclaims the address from a node that was cut off")
 
+    with dropping("n1", "-i eth0 -p 112", "-o eth0 -p 112"):
+        until("two holders", lambda: len(holders(floating)) == 2)
+        Wait(120).until("one of them to yield", lambda: len(holders(floating)) == 1)
+        until("the remaining holder to call the provider", lambda: not fetch(plain(floating), NAME))
+    passed("without VRRP, the provider ends up routing to the node that keeps the address")
+
     remove(floating)
     refusals = [BED / f"refuse-{host}" for host in ("n1", "n2")]
     for file in refusals:
@@ -278,7 +297,7 @@ def tear_down() -> None:
     passed("rm stops the cluster's keepalived, and no other")
 
 
-STEPS = [drains, restarts, shutdown, crashes, stale_map, no_quorum, blocked_vrrp, ipv6, provider, removal]
+STEPS = [drains, restarts, shutdown, crashes, stale_map, no_quorum, blocked_vrrp, one_way_vrrp, ipv6, provider, removal]
 
 
 def main() -> None:

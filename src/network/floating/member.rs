@@ -12,6 +12,7 @@ use super::hook::Hook;
 use super::interfaces::{Interfaces, Placement, check_programs};
 use super::keepalived::Keepalived;
 use super::probe::{Audience, Findings, Probe};
+use super::rival::{Fitness, Rival};
 use super::standing::{Facts, Standing, Tracker};
 use super::{config, handover};
 use crate::Node;
@@ -24,10 +25,6 @@ const PROBE_TICKS: u32 = 7;
 const REST_TICKS: u32 = 20;
 /// keepalived runs its check every second. After this long without one, it is frozen or has failed to start.
 const SILENT_TICKS: u32 = 60;
-/// How many probes in a row must find a rival. Two holders are normal for a moment.
-const RIVAL_PROBES: u32 = 3;
-/// The same for a provider's address, whose rivals are known only from the map. It outlasts a dead holder's lease.
-const REPORTED_RIVAL_PROBES: u32 = 60;
 
 /// The input of one step.
 pub(super) struct Surroundings<'s> {
@@ -59,8 +56,7 @@ pub(super) struct Member {
     down_members: usize,
     probe: Option<Probe>,
     rest_ticks: u32,
-    /// Who else has the address, and how many probes in a row have found that.
-    rival: Option<(String, u32)>,
+    rival: Rival,
     logged_problem: String,
 }
 
@@ -80,7 +76,7 @@ impl Member {
             down_members: 0,
             probe: None,
             rest_ticks: 0,
-            rival: None,
+            rival: Rival::default(),
             logged_problem: String::new(),
         }
     }
@@ -143,9 +139,10 @@ impl Member {
         if self.holds
             && let Some(findings) = self.probe(around, placement)?
         {
-            self.count_rival(findings.user.or_else(|| reported_rival(around)));
-            self.rest_ticks = if self.rival.is_some() { 0 } else { REST_TICKS };
-            if self.must_yield(around) {
+            let is_heard = findings.router_ids.contains(&election.router_id);
+            self.rival.record(findings.user.or_else(|| reported_rival(around)), is_heard);
+            self.rest_ticks = if self.rival.is_present() { 0 } else { REST_TICKS };
+            if self.rival.prevails(election, self.fitness(around.now)) {
                 tracing::warn!(address = %election.address, "leaving the floating address to its other holder");
                 self.stop().await;
             }
@@ -172,7 +169,7 @@ impl Member {
         } else if self.holds != is_local(address) {
             self.holds = !self.holds;
             self.probe = None;
-            self.rival = None;
+            self.rival = Rival::default();
             tracing::info!(%address, "{} the floating address", if self.holds { "took" } else { "released" });
         }
     }
@@ -191,11 +188,12 @@ impl Member {
         check_programs(&around.node.config)?;
         let Some(findings) = self.probe(around, placement)? else { return Ok(()) };
         let hears_holder = findings.router_ids.contains(&election.router_id);
-        self.count_rival(findings.user.or_else(|| reported_rival(around)).filter(|_| !hears_holder));
+        let unheard_holder = findings.user.or_else(|| reported_rival(around)).filter(|_| !hears_holder);
+        self.rival.record(unheard_holder, hears_holder);
         // Only a current map tells whether a provider's address is free, and still the cluster's.
         let can_tell =
             if election.is_providers { around.node.has_leaders_map } else { placement.has_carrier };
-        if hears_holder || (can_tell && self.rival.is_none()) {
+        if hears_holder || (can_tell && !self.rival.is_present()) {
             self.set_priority(around).await?;
             self.keepalived.configure(&config::render(election, placement))?;
             self.keepalived.start()?;
@@ -249,28 +247,12 @@ impl Member {
         Ok(None)
     }
 
-    fn count_rival(&mut self, found: Option<String>) {
-        let earlier = self.rival.take().map_or(0, |(_, count)| count);
-        self.rival = found.map(|rival| (rival, earlier.saturating_add(1)));
-    }
-
-    /// The rival, if it has outlasted the usual number of probes by `extra`.
-    fn lasting_rival(&self, election: &Election, extra: u32) -> Option<&str> {
-        let needed = if election.is_providers { REPORTED_RIVAL_PROBES } else { RIVAL_PROBES };
-        self.rival.as_ref().filter(|(_, count)| *count >= needed + extra).map(|(rival, _)| rival.as_str())
-    }
-
-    /// Of two holders that do not hear each other, the one without a leader yields, or else the newer node. A node with
-    /// a current map never yields to a machine outside the cluster.
-    fn must_yield(&self, around: &Surroundings<'_>) -> bool {
-        let election = around.election;
-        if self.standing.is_out_of_touch(around.now) {
-            // Both may be without a leader, and must not yield at the same time.
-            return self.lasting_rival(election, 2 * u32::from(election.rank())).is_some();
+    fn fitness(&self, now: Mono) -> Fitness {
+        match self.standing.current {
+            _ if self.standing.is_out_of_touch(now) => Fitness::OutOfTouch,
+            Some(Standing::Serving) => Fitness::Serving,
+            _ => Fitness::Unfit,
         }
-        // A dead machine's last report may say that it holds the address. A live holder also reports its rival.
-        let is_outranked = election.other_holder().is_some_and(|other| other.is_older && other.has_problem);
-        is_outranked && self.lasting_rival(election, 0).is_some()
     }
 
     fn run_hook(&mut self, around: &Surroundings<'_>) -> bool {
@@ -278,7 +260,8 @@ impl Member {
         // A member that is cut off takes the address too, and may still reach the provider.
         let down = election.others.iter().filter(|other| other.is_down).count();
         let has_lost_member = std::mem::replace(&mut self.down_members, down) < down;
-        let is_contested = self.keepalived.take_contest() || has_lost_member;
+        let has_lost_rival = self.rival.take_departure();
+        let is_contested = self.keepalived.take_contest() || has_lost_member || has_lost_rival;
         self.hook.step(around.node, election.address, self.holds, is_contested, around.now)
     }
 
@@ -291,7 +274,7 @@ impl Member {
                 "keepalived does not start: see network/daemon.log in the agent's directory".to_owned(),
             );
         }
-        if let Some(rival) = self.lasting_rival(around.election, 0) {
+        if let Some(rival) = self.rival.lasting(around.election) {
             return Some(format!(
                 "{rival} has the address and sends no VRRP here: allow IP protocol 112 between the nodes, or free the address"
             ));

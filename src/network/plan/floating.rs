@@ -42,7 +42,7 @@ pub(crate) struct OtherMember {
     pub(crate) is_down: bool,
     pub(crate) has_problem: bool,
     holds: bool,
-    is_ready: bool,
+    pub(crate) is_ready: bool,
 }
 
 impl Election {

@@ -3,6 +3,7 @@ use quorate_proto::common::{FloatingAddress, FloatingReport};
 
 use super::{sample, topology};
 use crate::Desired;
+use crate::floating::rival::{Fitness, Rival};
 use crate::plan::floating::{api_proxies, elections};
 use crate::plan::ports::Ports;
 use crate::plan::reach::Host;
@@ -11,7 +12,7 @@ use crate::plan::{control, rules};
 const ADDRESS: &str = "10.0.0.100";
 
 /// Both nodes are managers and members.
-fn floating(change: impl FnOnce(&mut NetworkMap)) -> Desired {
+pub(super) fn floating(change: impl FnOnce(&mut NetworkMap)) -> Desired {
     sample(|map| {
         map.floating_addresses.push(FloatingAddress {
             address: ADDRESS.into(),
@@ -69,4 +70,52 @@ fn the_api_is_served_by_the_local_manager_or_else_the_proxy() {
     let private = floating(|map| map.floating_addresses[0].no_api = true);
     assert!(script(&private).contains("ip daddr 10.0.0.100 tcp dport 9000 reject"));
     assert!(!script(&private).contains(rule) && api_proxies(&private).is_empty());
+}
+
+/// After how many probes `node` yields while both nodes hold the address. `problem` is what the other one reports.
+fn probes_until_yield(node: &str, own: Fitness, is_heard: bool, problem: &str) -> Option<u32> {
+    let mut desired = floating(|map| {
+        for report in map.peers.values_mut().flat_map(|peer| &mut peer.floating) {
+            report.holds = true;
+            report.ready = problem.is_empty();
+            report.problem = problem.into();
+        }
+    });
+    desired.node.name = node.into();
+    let election = elections(&desired).remove(0);
+    let mut rival = Rival::default();
+    (1..100).find(|_| {
+        rival.record(Some("the other node".into()), is_heard);
+        rival.prevails(&election, own)
+    })
+}
+
+#[test]
+fn of_two_holders_that_hear_nothing_only_the_newer_yields() {
+    for own in [Fitness::Serving, Fitness::Unfit] {
+        assert_eq!(probes_until_yield("n1", own, false, "a rival"), None);
+        assert!(probes_until_yield("n2", own, false, "a rival").is_some());
+    }
+    assert_eq!(probes_until_yield("n2", Fitness::Serving, false, ""), None, "the report may be stale");
+}
+
+#[test]
+fn a_drained_holder_behind_a_firewall_yields_before_its_successor() {
+    let drained = probes_until_yield("n1", Fitness::Unfit, false, "").unwrap();
+    let successor = probes_until_yield("n2", Fitness::Serving, true, "a rival").unwrap();
+    assert!(drained < successor);
+}
+
+#[test]
+fn the_departure_of_a_rival_is_noticed_once_and_not_in_an_ordinary_move() {
+    for (probes, is_noticed) in [(1, false), (60, true)] {
+        let mut rival = Rival::default();
+        for _ in 0..probes {
+            rival.record(Some("the other node".into()), false);
+        }
+        assert!(!rival.take_departure());
+        rival.record(None, false);
+        assert_eq!(rival.take_departure(), is_noticed);
+        assert!(!rival.take_departure());
+    }
 }

@@ -7,8 +7,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::Ipv4Net;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A part of the reserved 240.0.0.0/4, which is neither private nor anybody's. Every node routes it to itself.
-pub(crate) const RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(247, 0, 0, 0), 8);
+/// The former range of 6to4 relays, which no client has. Common libraries count the larger reserved ranges as private.
+/// Every node routes it to itself.
+pub(crate) const RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(192, 88, 99, 0), 24);
 
 /// The backends whose replies to [`RANGE`] come back to this node. The default, for bridge mode, has none.
 #[derive(Clone, Debug, Default)]
@@ -26,18 +27,16 @@ impl Scope {
     }
 }
 
-/// It is the same on every node, and the clients of one network share a /24. A private client needs none.
+/// It is the same on every node, and for a whole IPv6 /64. A private client needs none.
 fn of_client(client: IpAddr) -> Option<Ipv4Addr> {
-    let (network, whole) = match client.to_canonical() {
+    let hash = match client.to_canonical() {
         IpAddr::V4(ip) if ip.is_loopback() || ip.is_private() || ip.is_link_local() => return None,
         IpAddr::V6(ip) if ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local() => {
             return None;
         }
-        IpAddr::V4(ip) => (xxh3_64(&ip.octets()[..3]), xxh3_64(&ip.octets())),
-        IpAddr::V6(ip) => (xxh3_64(&ip.octets()[..8]), xxh3_64(&ip.octets())),
+        IpAddr::V4(ip) => xxh3_64(&ip.octets()),
+        IpAddr::V6(ip) => xxh3_64(&ip.octets()[..8]),
     };
-    let [first, ..] = RANGE.addr().octets();
-    let [second, third, ..] = network.to_be_bytes();
-    let [fourth, ..] = whole.to_be_bytes();
-    Some(Ipv4Addr::new(first, second, third, fourth))
+    let [host, ..] = hash.to_be_bytes();
+    Some(Ipv4Addr::from_bits(RANGE.addr().to_bits() | u32::from(host)))
 }

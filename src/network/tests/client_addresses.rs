@@ -43,11 +43,10 @@ fn public_clients_get_a_pseudo_address_where_replies_can_return() {
     for private in ["::1", "::ffff:127.0.0.1", "192.168.1.9", "fd00::9", "fe80::9"] {
         assert_eq!(source(private, "10.210.2.3"), None, "{private}");
     }
-    let [first, neighbour, other] =
-        ["2001:db8::1", "2001:db8::2", "2001:db8:1::1"].map(|client| source(client, "10.210.2.3").unwrap());
-    assert!(RANGE.contains(&first) && first != neighbour);
-    assert_eq!(first.octets()[..3], neighbour.octets()[..3]);
-    assert_ne!(first.octets()[..3], other.octets()[..3]);
+    assert_eq!(source("2001:db8::1", "10.210.2.3"), source("2001:db8::2", "10.210.2.3"));
+    let of_networks: BTreeSet<_> =
+        (1..=20).map(|network| source(&format!("2001:db8:{network}::1"), "10.210.2.3").unwrap()).collect();
+    assert!(of_networks.len() > 10 && of_networks.iter().all(|address| RANGE.contains(address)));
     assert!(source("::ffff:203.0.113.7", "10.0.0.1").is_some());
     assert_eq!(source("203.0.113.7", "10.0.0.2"), None);
 }

@@ -23,7 +23,7 @@ fn only_missing_and_stale_routes_are_changed() {
         links::routes(&topology(&sample(|_| {})), &devices, &observed),
         [
             "route delete 10.210.7.0/24 proto 81",
-            "route replace local 247.0.0.0/8 dev qr-gw table main src 10.210.1.1 proto 81",
+            "route replace local 192.88.99.0/24 dev qr-gw table main src 10.210.1.1 proto 81",
             "route replace 10.210.1.0/24 dev qr-gw via 10.210.1.0 onlink src 10.210.1.1 proto 81",
             "route replace 10.210.1.2 dev qr-t0ad20102 src 10.210.1.1 proto 81"
         ]

@@ -5,6 +5,7 @@ mod firewall;
 pub(crate) mod forwarding;
 pub(crate) mod needs;
 pub(crate) mod remedy;
+pub(crate) mod transit;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::daemon::files::HostClaim;
 use crate::dns::Resolver;
-use crate::doctor::forwarding;
+use crate::doctor::{self, forwarding};
 use crate::host::wireguard::Key;
 use crate::host::{self, command, conntrack, firewall, links, nft, uplink};
 use crate::listeners::Listeners;
@@ -43,6 +43,8 @@ pub(crate) struct Overlay {
     topology: Option<(Desired, Arc<Topology>)>,
     /// Whether the host supports [`transit`], once that has been tried.
     supports_transit: Option<bool>,
+    /// What keeps the transit device from working on a host that supports it.
+    transit_obstacle: Option<String>,
     host: Host,
     warnings: Vec<String>,
     resolver: Arc<Resolver>,
@@ -74,6 +76,7 @@ impl Overlay {
             established: None,
             topology: None,
             supports_transit: None,
+            transit_obstacle: None,
             host: Host::default(),
             warnings: Vec::new(),
             resolver: Arc::default(),
@@ -156,7 +159,9 @@ impl Overlay {
         let prepared = Box::pin(self.prepare(desired, audit)).await;
         status.address = self.uplink.as_ref().map(|(_, uplink)| uplink.announced);
         status.wireguard_key = self.key.as_ref().map(|key| key.public.clone()).unwrap_or_default();
-        let Some(topology) = Box::pin(self.topology(desired, prepared?)).await else { return Ok(()) };
+        let uplink = prepared?;
+        Box::pin(self.check_transit(desired, audit)).await;
+        let Some(topology) = Box::pin(self.topology(desired, uplink)).await else { return Ok(()) };
         status.control_addresses = self.control_addresses(desired, &topology);
 
         // The rules come first, so that the tunnel is never open without them.
@@ -191,8 +196,29 @@ impl Overlay {
         status.gateway = Some(gateway);
         status.keeps_client_addresses = Some(topology.keeps_client_addresses);
         status.mtu = topology.mtu;
-        status.warnings.extend(self.warnings.iter().cloned());
+        status.warnings.extend(self.warnings.iter().chain(&self.transit_obstacle).cloned());
         Ok(())
+    }
+
+    /// Looks for an obstacle before the transit device is first used, and at every audit.
+    async fn check_transit(&mut self, desired: &Desired, audit: bool) {
+        if !desired.settings().is_wireguard() {
+            self.transit_obstacle = None;
+            return;
+        }
+        let is_checked = self.linked.as_ref().is_some_and(|topology| topology.wireguard);
+        if is_checked && !audit {
+            return;
+        }
+        match doctor::transit::obstacle(desired).await {
+            Ok(obstacle) if obstacle == self.transit_obstacle => {}
+            Ok(obstacle) => {
+                self.transit_obstacle = obstacle;
+                self.topology = None;
+            }
+            // A table can vanish between two listings.
+            Err(error) => tracing::debug!(error, "cannot check the firewall for the transit device"),
+        }
     }
 
     /// Parses the peers only if the topology can have changed.
@@ -225,7 +251,7 @@ impl Overlay {
             }
         }
         let is_port_taken = topology.wireguard && topology.port == u32::from(TRANSIT_PORT);
-        self.supports_transit == Some(true) && !is_port_taken
+        self.supports_transit == Some(true) && !is_port_taken && self.transit_obstacle.is_none()
     }
 
     /// Checks everything that can be checked before the host is changed.

@@ -3,12 +3,14 @@
 The task runs on n1, so what enters at m1 crosses the tunnel. The bed plays the public client.
 """
 
+import os
 import shutil
+import signal
 import socket
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
-from e2e.harness.bed import BED, HOSTS, TIMEOUT, address, run, until
+from e2e.harness.bed import BED, HOSTS, TIMEOUT, address, run, spawn, until
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import cli, quorate
 from e2e.harness.commands import run_command
@@ -22,7 +24,7 @@ CLIENT_V6 = "2001:db8::7"
 NARROW_CLIENT = "203.0.113.8"
 # A further address of m1, as a floating one is.
 SECOND_ADDRESS = "10.0.0.100"
-PSEUDO_ADDRESSES = ip_network("247.0.0.0/8")
+PSEUDO_ADDRESSES = ip_network("192.88.99.0/24")
 PROTOCOLS = ("tcp", "udp")
 PORT = 8000
 
@@ -69,6 +71,7 @@ def check_paths(tunnel: str) -> None:
 
     aliases = {seen(protocol, CLIENT_V6, address_v6(host)) for protocol in PROTOCOLS for host in HOSTS}
     expect(len(aliases) == 1 and ip_address(min(aliases)) in PSEUDO_ADDRESSES, f"an IPv6 client appeared as {aliases}")
+    expect(not ip_address(min(aliases)).is_private, "a pseudo address counts as private")
     passed(f"{tunnel}: a public IPv6 client has one pseudo address, {min(aliases)}")
 
 
@@ -82,6 +85,27 @@ def check_shared_source_port(tunnel: str) -> None:
             response, (sender, _) = client.recvfrom(100)
             expect_equal("the client and the responding node", (response.decode().split()[1], sender), (CLIENT, entry))
     passed(f"{tunnel}: a client with one source port gets each response from the address that it asked")
+
+
+def until_served(keeps_address: bool) -> None:
+    """Waits until connections cross the tunnel, with or without their client's address."""
+    until("the port's new path", lambda: (seen("tcp", CLIENT, address("m1")) == CLIENT) == keeps_address)
+
+
+def check_transit_obstacles() -> None:
+    rules = "table inet own { chain input { type filter hook input priority 0; udp dport 7422 drop; }; }"
+    run("on", "n1", "nft", rules)
+    until_served(keeps_address=False)
+    until("the firewall's warning", lambda: "inet own input" in quorate("network", "status"))
+    until("the transit device to go", lambda: "qr-in" not in shell("n1", "ip link"))
+    listen = "import signal, socket; udp = socket.socket(type=socket.SOCK_DGRAM); udp.bind(('', 7422)); signal.pause()"
+    listener = spawn("n1", "listener", "/usr/bin/python3", "-c", listen)
+    until("the port's warning", lambda: "7422 is in use" in quorate("network", "status"))
+    shell("n1", "nft delete table inet own")
+    until_served(keeps_address=False)
+    os.kill(listener, signal.SIGKILL)
+    until_served(keeps_address=True)
+    passed("WireGuard: a node whose transit port is blocked or taken says so, and still serves")
 
 
 def check_host_network() -> None:
@@ -105,6 +129,7 @@ def main() -> None:
     quorate("job", "restart", "echo")
     check_paths("WireGuard")
     check_shared_source_port("WireGuard")
+    check_transit_obstacles()
     check_host_network()
 
 

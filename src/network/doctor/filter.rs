@@ -14,6 +14,9 @@ use ipnet::{IpNet, Ipv4Net};
 /// The kernel's own limit on nested jumps.
 const MAX_DEPTH: usize = 16;
 
+/// The protocol of a [`Packet`] that has no port.
+pub(crate) const VRRP_NAME: &str = "vrrp";
+
 /// The sender or receiver of a packet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Party {

@@ -4,29 +4,35 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::filter::Filter;
+use super::filter::{Filter, Packet};
 use super::needs::{self, Purpose};
 use super::remedy::{self, Context};
 use crate::Desired;
 use crate::host::command;
 
-/// Describes each such chain, with the remedy. The daemon calls this at every audit, so it lists only the tables that matter.
+/// Describes each such chain, with the remedy.
 pub(crate) async fn warnings(desired: &Desired) -> Result<Vec<String>, String> {
+    Ok(findings(&foreign_rules(&["forward"]).await?, desired))
+}
+
+/// The daemon calls this at every audit, so it lists only the tables that filter at one of `hooks`.
+pub(super) async fn foreign_rules(hooks: &[&str]) -> Result<Filter, String> {
     let chains: Value = command::json("nft --json list chains").await?;
     let mut objects = Vec::new();
-    for (family, table) in foreign_forward_tables(&chains) {
+    for (family, table) in foreign_tables(&chains, hooks) {
         let listed: Value = command::json(&format!("nft --json --terse list table {family} {table}")).await?;
         objects.extend(listed["nftables"].as_array().into_iter().flatten().cloned());
     }
-    Ok(findings(&Filter { nftables: json!({ "nftables": objects }), iptables: None }, desired))
+    Ok(Filter { nftables: json!({ "nftables": objects }), iptables: None })
 }
 
-/// The tables with a forward hook, except the daemon's own and that of iptables, in which it exempts the tasks itself.
-fn foreign_forward_tables(listing: &Value) -> BTreeSet<(&str, &str)> {
+/// The tables with one of `hooks`, except the daemon's own and that of iptables, in which it exempts the tasks itself.
+fn foreign_tables<'l>(listing: &'l Value, hooks: &[&str]) -> BTreeSet<(&'l str, &'l str)> {
     let chains =
         listing["nftables"].as_array().into_iter().flatten().filter_map(|object| object.get("chain"));
-    let forwarding = chains.filter(|chain| chain["hook"] == "forward" && chain["type"] == "filter");
-    let tables = forwarding.filter_map(|chain| Some((chain["family"].as_str()?, chain["table"].as_str()?)));
+    let filtering =
+        chains.filter(|chain| hooks.iter().any(|hook| chain["hook"] == *hook) && chain["type"] == "filter");
+    let tables = filtering.filter_map(|chain| Some((chain["family"].as_str()?, chain["table"].as_str()?)));
     // The name becomes part of a command.
     let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
     let is_foreign = |table: &(&str, &str)| !matches!(table, (_, "quorate") | ("ip", "filter"));
@@ -38,7 +44,12 @@ fn foreign_forward_tables(listing: &Value) -> BTreeSet<(&str, &str)> {
 pub(crate) fn findings(filter: &Filter, desired: &Desired) -> Vec<String> {
     let mut needs = needs::of_tasks(desired, None).unwrap_or_default();
     needs.retain(|(purpose, packet)| *purpose == Purpose::Overlay && packet.output.is_some());
+    describe(filter, &needs, desired)
+}
+
+/// What blocks any of `needs`, with the remedy.
+pub(super) fn describe(filter: &Filter, needs: &[(Purpose, Packet)], desired: &Desired) -> Vec<String> {
     let context =
         Context { task_range: desired.settings().task_range, is_daemon_running: true, ..Context::default() };
-    remedy::findings(filter, &needs, &context).into_iter().map(|check| check.detail).collect()
+    remedy::findings(filter, needs, &context).into_iter().map(|check| check.detail).collect()
 }

@@ -4,9 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use quorate_proto::own_port;
 
-use super::filter::{Packet, Party};
+use super::filter::{Packet, Party, VRRP_NAME};
 use crate::Desired;
-use crate::plan::{self, DNS_PORT, ECHO_PORT, VXLAN_DEVICE, WIREGUARD_DEVICE, task_device};
+use crate::plan::floating::{API_PROXY_PORT, elections};
+use crate::plan::{
+    self, DNS_PORT, ECHO_PORT, TRANSIT_DEVICE, TRANSIT_PORT, VXLAN_DEVICE, WIREGUARD_DEVICE, task_device,
+};
 
 /// Stands for any port of a task.
 const ANY_PORT: u16 = 49_151;
@@ -41,23 +44,29 @@ pub(crate) enum Purpose {
     Member,
     /// Among tasks, and from them to the name server.
     Overlay,
+    /// VRRP, from another node that can hold a floating address.
+    Election,
     /// To the manager, from a machine that may join later.
     FutureControl,
     /// The same for the tunnel.
     FutureTunnel,
     Outbound,
     PublishedPort,
+    /// Through the transit device within WireGuard.
+    Transit,
     Gateway,
+    /// To the API on a floating address, while its holder runs no manager.
+    ApiProxy,
 }
 
 impl Purpose {
     /// Whether the node is broken without it. An operator may block the others on purpose.
     pub(crate) const fn is_essential(self) -> bool {
-        matches!(self, Self::Member | Self::Overlay)
+        matches!(self, Self::Member | Self::Overlay | Self::Election)
     }
 
     pub(crate) const fn involves_tasks(self) -> bool {
-        matches!(self, Self::Overlay | Self::Outbound | Self::PublishedPort)
+        matches!(self, Self::Overlay | Self::Outbound | Self::PublishedPort | Self::Transit)
     }
 }
 
@@ -91,6 +100,7 @@ pub(crate) fn all(
     }
     if let Some(desired) = overlay {
         needs.extend(of_overlay(desired, &peers, host, outside).unwrap_or_default());
+        needs.extend(of_floating_addresses(desired, host, outside));
     }
     needs
 }
@@ -154,6 +164,22 @@ fn of_overlay(
     Some(needs)
 }
 
+fn of_floating_addresses(desired: &Desired, host: &dyn Entrances, outside: Party) -> Vec<(Purpose, Packet)> {
+    let mut needs = Vec::new();
+    for election in elections(desired) {
+        let Some(entrance) = election.source.and_then(|source| host.at(source)) else { continue };
+        for other in &election.others {
+            let IpAddr::V4(source) = other.source else { continue };
+            needs.push((Purpose::Election, to_host(entrance.clone(), Party::Address(source), VRRP_NAME, 0)));
+        }
+        if election.serves_api {
+            let request = to_host(entrance, outside, "tcp", API_PROXY_PORT);
+            needs.push((Purpose::ApiProxy, Packet { is_dnat: true, ..request }));
+        }
+    }
+    needs
+}
+
 pub(super) fn of_tasks(desired: &Desired, uplink: Option<&str>) -> Option<Vec<(Purpose, Packet)>> {
     let settings = desired.settings();
     let [task_range, _] = plan::ranges(&settings).ok()?;
@@ -178,6 +204,11 @@ pub(super) fn of_tasks(desired: &Desired, uplink: Option<&str>) -> Option<Vec<(P
         (Purpose::Overlay, Packet { is_dnat: true, ..query }),
         (Purpose::Overlay, to_host((tunnel.to_owned(), gateway), remote, "udp", ECHO_PORT)),
     ];
+    if settings.is_wireguard() {
+        let frame = to_host((tunnel.to_owned(), gateway), remote, "udp", TRANSIT_PORT);
+        needs.push((Purpose::Transit, Packet { state: "untracked", ..frame }));
+        needs.push((Purpose::Transit, forwarded(TRANSIT_DEVICE, remote, &device, task)));
+    }
     if let Some(uplink) = uplink {
         needs.push((Purpose::Outbound, forwarded(&device, task, uplink, outside)));
         needs.push((

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::filter::{Blocker, Filter, Packet, Party};
+use super::filter::{Blocker, Filter, Packet, Party, VRRP_NAME};
 use super::needs::Purpose;
 use super::{Check, Outcome};
+use crate::plan::TRANSIT_DEVICE;
+use crate::plan::floating::VRRP;
 
 pub(super) const NAME: &str = "firewall";
 
@@ -35,6 +37,8 @@ pub(crate) fn findings(filter: &Filter, needs: &[(Purpose, Packet)], context: &C
     for ((purpose, blocker), packets) in blocked {
         let commands = if purpose.involves_tasks() {
             trust_tasks(&blocker, &packets, context)
+        } else if purpose == Purpose::Election {
+            allow_vrrp(&blocker, &packets, context)
         } else {
             open(&blocker, &packets, context)
         };
@@ -88,10 +92,15 @@ fn subject(purpose: Purpose, packets: &[&Packet]) -> String {
     match purpose {
         Purpose::Member => format!("{ports} from the node at {source}"),
         Purpose::Overlay => "the overlay network's traffic".to_owned(),
+        Purpose::Election => {
+            format!("VRRP from the node at {source}, so a floating address cannot move safely")
+        }
         Purpose::FutureControl => format!("{ports}, on which clients and other nodes reach a manager"),
         Purpose::FutureTunnel => format!("{ports}, on which other nodes reach the tunnel"),
         Purpose::Outbound => "connections from tasks to the outside".to_owned(),
         Purpose::PublishedPort => "published ports".to_owned(),
+        Purpose::Transit => format!("the traffic of {TRANSIT_DEVICE}"),
+        Purpose::ApiProxy => format!("{ports}, through which a floating address serves the API"),
         Purpose::Gateway => format!("the gateway's {ports} from outside"),
     }
 }
@@ -107,12 +116,20 @@ fn firewalld(zone_option: &str, ports: &BTreeSet<String>) -> String {
 
 /// Chains commands whose effect ends at the next boot, with a reminder in the form of a shell comment.
 fn until_reboot(commands: impl Iterator<Item = String>) -> String {
-    let commands = Vec::from_iter(commands.collect::<BTreeSet<_>>());
-    format!("{}  # and add the same to the saved rules", commands.join(" && "))
+    format!("{}  # and add the same to the saved rules", chained(commands))
+}
+
+/// Chains the distinct commands.
+fn chained(commands: impl Iterator<Item = String>) -> String {
+    Vec::from_iter(commands.collect::<BTreeSet<_>>()).join(" && ")
 }
 
 fn nft_accept(chain: &str, condition: &str) -> String {
     format!("sudo nft 'insert rule {} {condition} accept'", chain.replace('\'', r"'\''"))
+}
+
+fn zone_option(packet: &Packet, context: &Context) -> String {
+    context.zones.get(&packet.input).map(|zone| format!("--zone={zone} ")).unwrap_or_default()
 }
 
 fn open(blocker: &Blocker, packets: &[&Packet], context: &Context) -> String {
@@ -122,8 +139,7 @@ fn open(blocker: &Blocker, packets: &[&Packet], context: &Context) -> String {
         Blocker::Firewalld => {
             let mut by_zone = BTreeMap::<_, Vec<&Packet>>::new();
             for packet in each {
-                let option = context.zones.get(&packet.input).map(|zone| format!("--zone={zone} "));
-                by_zone.entry(option.unwrap_or_default()).or_default().push(packet);
+                by_zone.entry(zone_option(packet, context)).or_default().push(packet);
             }
             Vec::from_iter(by_zone.iter().map(|(zone, packets)| firewalld(zone, &ports(packets))))
                 .join(" && ")
@@ -135,6 +151,28 @@ fn open(blocker: &Blocker, packets: &[&Packet], context: &Context) -> String {
         }
         Blocker::Nftables(chain) => {
             until_reboot(each.map(|one| nft_accept(chain, &format!("{} dport {}", one.protocol, one.port))))
+        }
+    }
+}
+
+fn allow_vrrp(blocker: &Blocker, packets: &[&Packet], context: &Context) -> String {
+    match blocker {
+        // Not every version of ufw can name the protocol.
+        Blocker::Ufw => chained(packets.iter().filter_map(|packet| match packet.source {
+            Party::Address(node) => Some(format!("sudo ufw allow from {node}")),
+            Party::Outside(_) => None,
+        })),
+        Blocker::Firewalld => {
+            let zones = packets.iter().map(|packet| zone_option(packet, context));
+            let additions =
+                zones.map(|zone| format!("sudo firewall-cmd --permanent {zone}--add-protocol={VRRP_NAME}"));
+            format!("{} && sudo firewall-cmd --reload", chained(additions))
+        }
+        Blocker::Iptables => {
+            until_reboot(std::iter::once(format!("sudo iptables -I INPUT -p {VRRP} -j ACCEPT")))
+        }
+        Blocker::Nftables(chain) => {
+            until_reboot(std::iter::once(nft_accept(chain, &format!("meta l4proto {VRRP}"))))
         }
     }
 }

@@ -2,11 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use serde_json::json;
+
+use super::floating::floating;
 use super::sample;
 use crate::doctor::filter::Filter;
-use crate::doctor::forwarding;
 use crate::doctor::needs::{self, ControlPort, Entrance, Entrances};
 use crate::doctor::remedy::{Context, findings};
+use crate::doctor::{forwarding, transit};
 
 const UFW: &str = include_str!("firewalls/ufw.txt");
 const FIREWALLD: &str = include_str!("firewalls/firewalld.json");
@@ -127,4 +130,45 @@ fn the_daemon_warns_only_of_a_firewall_that_drops_forwarded_traffic() {
     let closed = warnings(FIREWALLD);
     assert!(matches!(&closed[..], [one] if one.starts_with("firewalld blocks the overlay")), "{closed:?}");
     assert_eq!(warnings(include_str!("firewalls/firewalld-opened.json")), [""; 0]);
+}
+
+#[test]
+fn a_floating_address_needs_vrrp_and_the_port_of_its_proxy() {
+    let needs = needs::all(&[], Some(&floating(|_| {})), &OneInterface);
+    let remedies = |filter: Filter| -> Vec<String> {
+        let found = findings(&filter, &needs, &Context::default());
+        let relevant = found.iter().filter(|check| check.detail.contains("floating address"));
+        relevant.map(|check| check.detail.split_once("Run: ").unwrap().1.to_owned()).collect()
+    };
+    assert_eq!(remedies(iptables(UFW)), ["sudo ufw allow from 10.0.0.2", "sudo ufw allow 7454/tcp"]);
+    assert!(remedies(nftables(FIREWALLD))[0].contains("--add-protocol=vrrp"));
+    for protocol in ["112", "vrrp"] {
+        assert_eq!(remedies(iptables(&format!("-A INPUT -p {protocol} -j DROP"))).len(), 1);
+        let opened = format!("-A INPUT -p {protocol} -j ACCEPT\n{UFW}");
+        assert_eq!(remedies(iptables(&opened)), ["sudo ufw allow 7454/tcp"]);
+    }
+}
+
+#[test]
+fn transit_is_given_up_only_behind_a_firewall_that_passes_the_rest_of_the_overlay() {
+    let desired = sample(|map| map.settings.as_mut().unwrap().tunnel = "wireguard".into());
+    let interface = json!({"meta": {"key": "iifname"}});
+    let port = json!({"payload": {"protocol": "udp", "field": "dport"}});
+    for (hook, field, accepted, is_given_up) in [
+        ("input", &interface, json!("qr-*"), false),
+        ("input", &port, json!({"range": [7453, 7454]}), true),
+        ("forward", &interface, json!("qr-*"), false),
+        ("forward", &interface, json!({"set": ["qr-wg", "qr-t*"]}), true),
+        ("forward", &interface, json!("lo"), false),
+    ] {
+        let statements = json!([{"match": {"op": "==", "left": field, "right": accepted}}, {"accept": null}]);
+        let rules = json!({"nftables": [
+            {"chain": {"family": "inet", "table": "own", "name": hook, "type": "filter", "hook": hook, "policy": "drop"}},
+            {"rule": {"family": "inet", "table": "own", "chain": hook, "expr": statements}},
+        ]});
+        let found = transit::blockage(&nftables(&rules.to_string()), &desired);
+        assert_eq!(found.is_some(), is_given_up, "{hook} accepts {accepted}: {found:?}");
+    }
+    let as_documented = nftables(include_str!("firewalls/firewalld-opened.json"));
+    assert_eq!(transit::blockage(&as_documented, &desired), None);
 }

@@ -42,8 +42,9 @@ fn cause(view: &State, spec: &JobSpec, port: &Port) -> Option<String> {
     }
     let lacking = linked.iter().filter(|(_, peer)| peer.keeps_client_addresses != Some(true));
     let names: Vec<String> = lacking.map(|(name, _)| name.to_string()).collect();
-    (!names.is_empty())
-        .then(|| format!("the release or kernel of {} cannot carry it between nodes", abbreviate(&names)))
+    (!names.is_empty()).then(|| {
+        format!("the release, firewall or kernel of {} cannot carry it between nodes", abbreviate(&names))
+    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Reads the output of `iptables -S`.
 
-use super::{Applies, Blocker, Chains, Packet, Verdict, names_interface};
+use super::{Applies, Blocker, Chains, Packet, VRRP_NAME, Verdict, names_interface};
+use crate::plan::floating::VRRP;
 
 pub(super) fn blocker(listing: &str, packet: &Packet) -> Option<Blocker> {
     let mut chains = Chains::default();
@@ -64,6 +65,7 @@ fn matches(option: &str, value: &str, packet: &Packet) -> Option<bool> {
     match option {
         "-m" if ["tcp", "udp", "multiport", "conntrack", "state", "comment"].contains(&value) => Some(true),
         "--comment" => Some(true),
+        "-p" if value.parse::<u8>() == Ok(VRRP) => Some(packet.protocol == VRRP_NAME),
         "-p" => value.parse::<u8>().is_err().then_some(value == packet.protocol),
         "-i" => Some(names_interface(value, '+', &packet.input)),
         "-o" => Some(names_interface(value, '+', packet.output.as_deref().unwrap_or_default())),

@@ -154,12 +154,16 @@ impl State {
                 )),
             }
         }
-        let best_on = |port: u32| -> BTreeSet<IpAddr> {
-            let serving = candidates.iter().filter(|(_, gateway, _)| gateway.fault_on(port).is_none());
+        let best_among = |port: u32, is_wanted: fn(&IpAddr) -> bool| -> BTreeSet<IpAddr> {
+            let serving = candidates.iter().filter(|(_, gateway, addresses)| {
+                gateway.fault_on(port).is_none() && addresses.iter().any(is_wanted)
+            });
             let best = serving.clone().map(|(rank, ..)| *rank).min();
             let chosen = serving.filter(|(rank, ..)| Some(*rank) == best).take(MAX_PUBLISHED_NODES);
-            chosen.flat_map(|(.., addresses)| addresses.iter().copied()).collect()
+            chosen.flat_map(|(.., addresses)| addresses.iter().copied()).filter(is_wanted).collect()
         };
+        // Many visitors have no IPv6, so a gateway without IPv4 does not replace one that has it.
+        let best_on = |port: u32| &best_among(port, |_| true) | &best_among(port, IpAddr::is_ipv4);
         let settings = self.network_settings();
         DnsTargets { http: best_on(settings.http_port), https: best_on(settings.https_port), all, warnings }
     }

@@ -61,6 +61,12 @@ fn drain(lab: &mut Lab, node: &str) {
     lab.done(rollout_operation::Kind::Drain(drain).into()).unwrap();
 }
 
+fn label(lab: &mut Lab, node: &str, addresses: &str) {
+    let set = [(PUBLIC_ADDRESS_LABEL.into(), addresses.into())].into();
+    let label = NodeLabel { node: node.into(), set, remove: Vec::new() };
+    lab.done(rollout_operation::Kind::Label(label).into()).unwrap();
+}
+
 fn targets(lab: &Lab) -> Vec<String> {
     lab.state.dns_targets(lab.now).of(&DnsZone::default(), true).iter().map(ToString::to_string).collect()
 }
@@ -86,13 +92,21 @@ fn a_drained_or_new_gateway_is_only_the_last_resort() {
 }
 
 #[test]
+fn the_last_ipv4_address_stays_while_its_node_is_drained() {
+    let (mut lab, _) = cluster();
+    label(&mut lab, "n1", "203.0.113.1, 2001:db8::1");
+    label(&mut lab, "n2", "2001:db8::2");
+    drain(&mut lab, "n1");
+    assert_eq!(targets(&lab), ["203.0.113.1", "2001:db8::2"]);
+    label(&mut lab, "n3", "203.0.113.3");
+    assert_eq!(targets(&lab), ["203.0.113.3", "2001:db8::2"]);
+}
+
+#[test]
 fn private_addresses_are_not_published_beside_public_ones() {
     let (mut lab, _) = cluster();
-    for (node, value) in [("n1", "203.0.113.1, 2001:DB8::1"), ("n2", "None")] {
-        let set = [(PUBLIC_ADDRESS_LABEL.into(), value.into())].into();
-        let label = NodeLabel { node: node.into(), set, remove: Vec::new() };
-        lab.done(rollout_operation::Kind::Label(label).into()).unwrap();
-    }
+    label(&mut lab, "n1", "203.0.113.1, 2001:DB8::1");
+    label(&mut lab, "n2", "None");
     assert_eq!(targets(&lab), ["203.0.113.1", "2001:db8::1"]);
     let warnings = lab.state.dns_targets(lab.now).warnings;
     assert!(matches!(&warnings[..], [one] if one.starts_with("node n3 is not published")), "{warnings:?}");

@@ -1,12 +1,13 @@
 """The machine drill: three Debian 13 machines under systemd-nspawn, set up over SSH with the real package."""
 
-from e2e.machines import boot_steps, host_steps, network_steps, ssh_steps, storage_steps, upgrade_step
+from e2e.machines import address_step, boot_steps, host_steps, network_steps, ssh_steps, storage_steps, upgrade_step
 from e2e.machines.steps import run_steps
 
 STEPS = {
     "repeat": ssh_steps.repeat,
     "restart": boot_steps.restart,
     "rolling-reboot": boot_steps.rolling_reboot,
+    "floating-address": address_step.floating_address,
     "reboot-all": boot_steps.reboot_all,
     "hung-docker": boot_steps.hung_docker,
     "needrestart": host_steps.needrestart,

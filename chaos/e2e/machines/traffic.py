@@ -46,12 +46,13 @@ def probe(machine: Machine, port: int) -> str:
 
 
 class Client(threading.Thread):
-    """Sends requests to one port of one machine."""
+    """Sends requests to one port of one machine, or of another `address` in its lab."""
 
-    def __init__(self, machine: Machine, port: int) -> None:
+    def __init__(self, machine: Machine, port: int, address: str = "") -> None:
         super().__init__(daemon=True)
         self.machine = machine
         self.port = port
+        self.address = address
         self.stopping = threading.Event()
         self.sent = 0
         self.slowest = 0.0
@@ -62,8 +63,8 @@ class Client(threading.Thread):
         while not self.stopping.wait(PAUSE):
             clock = time.strftime("%T")
             began = time.monotonic()
-            if error := request(self.machine.address, self.port):
-                self.failures.append(f"{clock} {self.machine.name}:{self.port} {error}")
+            if error := request(self.address or self.machine.address, self.port):
+                self.failures.append(f"{clock} {self.address or self.machine.name}:{self.port} {error}")
             self.slowest = max(self.slowest, time.monotonic() - began)
             self.sent += 1
 
@@ -77,8 +78,8 @@ class Load:
             for port in ports:
                 self.add(machine, port)
 
-    def add(self, machine: Machine, port: int) -> None:
-        self.clients.append(Client(machine, port))
+    def add(self, machine: Machine, port: int, address: str = "") -> None:
+        self.clients.append(Client(machine, port, address))
         self.clients[-1].start()
 
     def remove(self, machine: Machine | None = None) -> None:

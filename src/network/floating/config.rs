@@ -10,6 +10,8 @@ use crate::plan::floating::Election;
 
 pub(super) const VRRP_GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 pub(super) const VRRP_GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
+/// keepalived 2.3 refuses a program below a symbolic link, and `/bin` is one on most systems.
+const ENV: &str = "/usr/bin/env";
 
 /// A standby takes over after three missed advertisements, which is about 0.8 s. A failing check leaves the lowest
 /// priority instead of a fault, because the kernel serves published ports without the daemon.
@@ -33,7 +35,7 @@ global_defs {{
     dynamic_interfaces
 }}
 vrrp_script daemon {{
-    script "/bin/sh {dir}/{CHECK}"
+    script "{ENV} sh {dir}/{CHECK}"
     interval 1
     timeout 4
     weight -253
@@ -50,7 +52,7 @@ vrrp_instance quorate_{router_id} {{
     garp_master_delay 1
     garp_master_refresh 5
     higher_prio_send_advert true
-    notify_master_rx_lower_pri "/bin/touch {dir}/{CONTESTED}"
+    notify_master_rx_lower_pri "{ENV} touch {dir}/{CONTESTED}"
     unicast_src_ip {source}
     check_unicast_src
     unicast_peer {{

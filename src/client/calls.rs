@@ -185,7 +185,19 @@ macro_rules! calls {
                 Some(&self.request_id)
             }
 
-            fn surveys_nodes(&self) -> bool {
+            fn is_relayed(&self) -> bool {
+                true
+            }
+        }
+    };
+    (@request Ask ListProcessesRequest) => { calls!(@relayed ListProcessesRequest); };
+    (@request Ask GetContainerImageRequest) => { calls!(@relayed GetContainerImageRequest); };
+    (@request Ask GetContainerStatsRequest) => { calls!(@relayed GetContainerStatsRequest); };
+    (@request Ask CallAdminRouteRequest) => { calls!(@relayed CallAdminRouteRequest); };
+    (@request Ask TestNotificationTargetRequest) => { calls!(@relayed TestNotificationTargetRequest); };
+    (@relayed $request:ident) => {
+        impl ApiRequest for api::$request {
+            fn is_relayed(&self) -> bool {
                 true
             }
         }
@@ -222,8 +234,8 @@ pub(crate) trait ApiRequest: Clone {
         false
     }
 
-    /// Whether the leader has the nodes probe their subnets before responding.
-    fn surveys_nodes(&self) -> bool {
+    /// Whether the leader waits for a node or a webhook before responding.
+    fn is_relayed(&self) -> bool {
         false
     }
 

@@ -70,16 +70,16 @@ const REGISTRY: Duration = Duration::from_secs(5);
 const BACKUP_TARGET: Duration = Duration::from_secs(10);
 /// Extra time for an attempt that sets a DNS zone. The leader waits up to 8 s for the provider.
 const DNS_PROVIDER: Duration = Duration::from_secs(8);
-/// Extra time for an attempt that adds a floating address. The leader waits up to 6 s for the nodes.
-const SURVEY: Duration = Duration::from_secs(8);
+/// Extra time for an attempt that a node or a webhook answers. The leader reports their silence as final.
+const RELAY: Duration = Duration::from_secs(8);
 
 /// How much longer than usual a manager may take, because it waits for another machine.
 fn extra_time(request: &impl ApiRequest) -> Duration {
     let registry = if request.asks_registry() { REGISTRY } else { Duration::ZERO };
     let target = if request.reads_backups() { BACKUP_TARGET } else { Duration::ZERO };
     let provider = if request.asks_dns_provider() { DNS_PROVIDER } else { Duration::ZERO };
-    let survey = if request.surveys_nodes() { SURVEY } else { Duration::ZERO };
-    registry + target + provider + survey
+    let relay = if request.is_relayed() { RELAY } else { Duration::ZERO };
+    registry + target + provider + relay
 }
 /// A client older than this tracks membership changes.
 const LONG_LIVED: Duration = Duration::from_secs(1);
@@ -506,6 +506,16 @@ pub(crate) fn permanent_error(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_attempt_waits_longer_only_for_what_the_leader_has_to_ask_for() {
+        use quorate_wire::api;
+
+        assert_eq!(extra_time(&api::GetContainerStatsRequest::default()), RELAY);
+        assert_eq!(extra_time(&api::TestNotificationTargetRequest::default()), RELAY);
+        assert_eq!(extra_time(&api::AddFloatingAddressRequest::default()), RELAY);
+        assert_eq!(extra_time(&api::WhoAmIRequest::default()), Duration::ZERO);
+    }
 
     fn told(cluster: &str, revision: u64) -> ResponseMeta {
         ResponseMeta {

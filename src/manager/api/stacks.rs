@@ -5,6 +5,7 @@ mod commit;
 mod draft;
 mod images;
 mod input;
+mod moved_routes;
 mod operations;
 mod prepare;
 mod preview;

@@ -19,6 +19,7 @@ use super::{
     draft::{Draft, Step},
     images::{self, Tags},
     input::Stack,
+    moved_routes,
     operations::{self, FollowUp, anonymous_volumes},
     survey::{self, Survey},
 };
@@ -79,6 +80,7 @@ impl Prepared {
             change.warnings.extend(next.and_then(|next| client_addresses::warning(&after, next.spec()?)));
             change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
         }
+        warn_of_moved_routes(&self.view, &mut steps);
         name_renewed_volumes(&after, stack, &mut steps);
         warn_of_void_standby(&after, stack, &mut steps);
         let follow_up = if after.has_stacks() { follow_up(&self.view, &after, stack)? } else { None };
@@ -89,6 +91,14 @@ impl Prepared {
         };
         let is_needed = steps.iter().any(Step::writes) || follow_up.is_some() || lacks_revision();
         Ok(Writes { steps, follow_up, is_needed, after })
+    }
+}
+
+fn warn_of_moved_routes(before: &State, steps: &mut [Step]) {
+    for step in steps {
+        if let Some(spec) = &step.spec {
+            step.change.warnings.extend(moved_routes::warnings(before, spec));
+        }
     }
 }
 

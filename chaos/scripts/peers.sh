@@ -30,6 +30,7 @@ systems=$(compare "$@" --list)
 had_cgroups=$(find /sys/fs/cgroup -maxdepth 2 -name 'nomad*')
 trap clean_up EXIT
 need_bed
-need_commands openssl
+need_balancers
+need_commands openssl /usr/sbin/keepalived:keepalived
 [[ $systems != *nomad* ]] || need_nomad
 compare "$@"

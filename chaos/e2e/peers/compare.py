@@ -69,13 +69,31 @@ def machine() -> dict[str, object]:
 
 
 def measure(system: str, plan: Plan) -> Any:
+    """Measures every row of one system. Returns None if it fails."""
+    beds: list[tuple[Plan, list[str]]] = []
+    if rows := [row for row in plan.rows if row != "power-loss"]:
+        beds.append((replace(plan, rows=rows), ["--dedicated", "--agents", "3"]))
+    if "power-loss" in plan.rows:
+        # Its three managers run the tasks, and a round leaves one of them dead.
+        beds += [(replace(plan, rows=["power-loss"]), ["--agents", "0"])] * plan.rounds
+    samples: dict[str, list[float]] = {}
+    for part, hosts in beds:
+        result = measure_in_bed(system, part, hosts)
+        if result is None:
+            return None
+        for row, values in result["samples"].items():
+            samples.setdefault(row, []).extend(values)
+    return result | {"samples": samples}
+
+
+def measure_in_bed(system: str, plan: Plan, hosts: list[str]) -> Any:
     """Runs one system on fresh hosts. Returns None if it fails."""
     # Settings in the caller's environment would change Quorate's defaults.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")} | {
         "QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT": "100",
         "QUORATE_AGENT_PRESSURE__DISK_FREE": "0B",
     }
-    bed = [os.environ["CHAOS"], "--quorate", os.environ["QUORATE"], "bed", "--empty", "--dedicated", "--agents", "3"]
+    bed = [os.environ["CHAOS"], "--quorate", os.environ["QUORATE"], "bed", "--empty", *hosts]
     with tempfile.NamedTemporaryFile() as file:
         script = [sys.executable, "-B", "-P", "-m", "e2e.peers.measure", system, json.dumps(asdict(plan)), file.name]
         done = subprocess.run([*bed, "--", *script], env=environment, check=False)

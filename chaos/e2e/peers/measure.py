@@ -12,6 +12,7 @@ from e2e.harness.bed import MANAGERS, address, run
 from e2e.harness.checks import exit_on_failure, expect
 from e2e.peers.endpoints import engine
 from e2e.peers.leader_loss import FAULTS, lose_leader
+from e2e.peers.power_loss import interruption
 from e2e.peers.results import Plan
 from e2e.peers.serving import Observer, fetch
 from e2e.peers.system_engine import Engine
@@ -148,6 +149,10 @@ def measure(system: System, plan: Plan) -> Samples:
                 yield from failovers(system, row, plan)
         if "submissions" in plan.rows:
             yield from submissions(system, plan)
+        if "power-loss" in plan.rows:
+            system.serve_site()
+            settle(system)
+            yield "power-loss", interruption(system)
 
 
 def main(name: str, plan: str, output: str) -> None:
@@ -155,11 +160,11 @@ def main(name: str, plan: str, output: str) -> None:
     system = SYSTEMS[name]()
     version = system.form()
     system.ready()
+    info = engine(WORKERS[0], "GET", "/info")
     samples: dict[str, list[float]] = {}
     for row, value in measure(system, Plan(**json.loads(plan))):
         print(f"  {name} {row}: {value:.3f}", flush=True)
         samples.setdefault(row, []).append(round(value, 4))
-    info = engine(WORKERS[0], "GET", "/info")
     result = {"version": version, "engine": f"{info['ServerVersion']}, {info['Driver']}", "samples": samples}
     Path(output).write_text(json.dumps(result))
 

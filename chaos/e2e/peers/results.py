@@ -11,6 +11,7 @@ ROWS = {
     "submissions": "Job submissions, {} clients",
     "start": "{} containers, submit to serving",
     "node-death": "Node death to replacement serving",
+    "power-loss": "Leader and address lose power, to served again",
 }
 NAMES = {
     "quorate": "Quorate",

@@ -1,10 +1,12 @@
 """Nomad: three servers and a client on each worker, with mutual TLS for HTTP and RPC."""
 
 import os
+from typing import Any
 
 from e2e.harness.bed import BED, HOSTS, MANAGERS, address, run
 from e2e.peers.endpoints import CA, Endpoint, issue
-from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator
+from e2e.peers.front_end import start_front_end
+from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, SITE, SITE_COMMAND, WORKERS, Orchestrator
 
 COMMON = """
 data_dir = "/var/lib/nomad"
@@ -63,9 +65,13 @@ class Nomad(Orchestrator):
         self.endpoints = {host: Endpoint(address(host), 4646, CA, client) for host in MANAGERS}
         servers = ", ".join(f'"{address(host)}"' for host in MANAGERS)
         for host in HOSTS:
-            role, section = ("server", SERVER) if host in MANAGERS else ("client", CLIENT)
-            identity = issue(host, f"DNS:{role}.global.nomad,IP:{address(host)}")
-            settings = (COMMON + section).format(address=address(host), ca=CA, identity=identity, servers=servers)
+            roles = {"server": SERVER} if host in MANAGERS else {}
+            if host in WORKERS:
+                roles["client"] = CLIENT
+            names = ",".join(f"DNS:{role}.global.nomad" for role in roles)
+            identity = issue(host, f"{names},IP:{address(host)}")
+            template = COMMON + "".join(roles.values())
+            settings = template.format(address=address(host), ca=CA, identity=identity, servers=servers)
             (BED / f"{host}.hcl").write_text(settings)
             self.start(host)
         return str(run("on", "m1", os.environ["NOMAD"], "version").split()[1].removeprefix("v"))
@@ -81,7 +87,7 @@ class Nomad(Orchestrator):
             return None
         return next((server["Name"].removesuffix(".global") for server in voters if server["Leader"]), None)
 
-    def job(self, name: str, replicas: int) -> object:
+    def job(self, name: str, replicas: int) -> Any:
         task = {
             "Name": "main",
             "Driver": "docker",
@@ -92,6 +98,14 @@ class Nomad(Orchestrator):
         network = {"DynamicPorts": [{"Label": "http", "To": PORT}]}
         group = {"Name": "main", "Count": replicas, "Networks": [network], "Tasks": [task]}
         return {"Job": {"ID": name, "TaskGroups": [group]}}
+
+    def serve_site(self) -> None:
+        job = self.job(SITE, len(HOSTS))
+        [group] = job["Job"]["TaskGroups"]
+        group["Networks"] = [{"ReservedPorts": [{"Label": "http", "Value": PORT, "To": PORT}]}]
+        group["Tasks"][0]["Config"]["entrypoint"] = SITE_COMMAND
+        self.api.call("POST", self.submit_path, job)
+        start_front_end(self)
 
     def job_names(self) -> list[str]:
         return [job["ID"] for job in self.api.call("GET", "/v1/jobs")]

@@ -1,13 +1,27 @@
 """Quorate as `cluster init` and `cluster join` set it up, called with an operator's token."""
 
+import json
 import re
 import subprocess
 from typing import Any
 
+from e2e.entry.site import until_settled
 from e2e.harness.bed import BED, HOSTS, MANAGERS, TIMEOUT, address
 from e2e.harness.cli import quorate
 from e2e.peers.endpoints import Endpoint
-from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator, eventually
+from e2e.peers.systems import (
+    COMMAND,
+    FLOATING,
+    IMAGE,
+    MEMORY,
+    PORT,
+    SITE,
+    SITE_COMMAND,
+    SITE_HOST,
+    WORKERS,
+    Orchestrator,
+    eventually,
+)
 
 
 class Quorate(Orchestrator):
@@ -31,7 +45,7 @@ class Quorate(Orchestrator):
         return str(quorate("--version").split()[1])
 
     def enrol(self, host: str, *words: str) -> None:
-        role = ["--dedicated"] if host in MANAGERS else []
+        role = ["--dedicated"] if host not in WORKERS else []
         self.launch(host, "quorate", "cluster", *words, *role, "--foreground", "--advertise", address(host))
         eventually(f"{host} to be ready", lambda: " is ready as " in (BED / f"{host}.log").read_text())
 
@@ -60,6 +74,25 @@ class Quorate(Orchestrator):
         }
         ports = {"http": {"container": PORT, "options": {"publish": {"mode": "host"}}}}
         return {"spec": {"name": name, "service": {"replicas": replicas}, "containers": {"main": main}, "ports": ports}}
+
+    def serve_site(self) -> None:
+        job = {
+            "apiVersion": "quorate/v1",
+            "name": SITE,
+            "replicas": len(HOSTS),
+            "image": IMAGE,
+            "imagePull": "never",
+            "command": SITE_COMMAND,
+            "resources": {"limit": {"memory": f"{MEMORY}B"}},
+            "ports": {"http": {"container": PORT}},
+            "routes": [{"host": SITE_HOST}],
+        }
+        quorate("run", "-", stdin=json.dumps(job))
+        quorate("gateway", "address", "add", FLOATING)
+        holder = until_settled(FLOATING)
+        self.ready()
+        if self.leader != holder:
+            quorate("cluster", "transfer-leader", holder)
 
     def job_names(self) -> list[str]:
         names, token = [], ""

@@ -1,11 +1,13 @@
-"""Docker Swarm: three drained managers whose engine API needs a client certificate, and the workers' engines."""
+"""Docker Swarm: the workers' engines, and for each dedicated manager one whose API needs a client certificate."""
 
 import json
 from functools import partial
+from typing import Any
 
 from e2e.harness.bed import BED, HOSTS, MANAGERS, address, spawn
 from e2e.peers.endpoints import CA, Endpoint, engine, issue
-from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, WORKERS, Orchestrator, eventually
+from e2e.peers.front_end import start_front_end
+from e2e.peers.systems import COMMAND, IMAGE, MEMORY, PORT, SITE, SITE_COMMAND, WORKERS, Orchestrator, eventually
 
 
 class Swarm(Orchestrator):
@@ -15,14 +17,14 @@ class Swarm(Orchestrator):
         # Swarm tries to pull any image that is not named by its ID.
         self.image = engine(WORKERS[0], "GET", f"/images/{IMAGE}/json")["Id"]
         client = issue("client", "DNS:client")
-        for host in MANAGERS:
+        for host in (host for host in MANAGERS if host not in WORKERS):
             self.endpoints[host] = Endpoint(address(host), 2376, CA, client)
             self.configure(host)
             self.start(host)
         for host in HOSTS:
             eventually(f"the engine of {host}", partial(engine, host, "GET", "/version"))
             self.join(host)
-        return str(self.api.call("GET", "/version")["Version"])
+        return str(engine(self.leader, "GET", "/version")["Version"])
 
     def configure(self, host: str) -> None:
         """Gives a manager an engine like the workers', with a TLS port."""
@@ -41,27 +43,28 @@ class Swarm(Orchestrator):
         spawn(host, f"{host}-containerd", "containerd", "--config", model / "containerd.toml")
 
     def join(self, host: str) -> None:
-        role, availability = ("Manager", "drain") if host in MANAGERS else ("Worker", "active")
+        role = "Manager" if host in MANAGERS else "Worker"
+        availability = "active" if host in WORKERS else "drain"
         request = {"ListenAddr": address(host), "AdvertiseAddr": address(host), "Availability": availability}
         if host == self.leader:
             # The default pool contains the hosts' addresses.
             engine(host, "POST", "/swarm/init", request | {"DefaultAddrPool": ["10.99.0.0/16"], "SubnetSize": 24})
         else:
-            token = self.api.call("GET", "/swarm")["JoinTokens"][role]
-            engine(host, "POST", "/swarm/join", request | {"JoinToken": token, "RemoteAddrs": [self.api.address]})
+            token = engine(self.leader, "GET", "/swarm")["JoinTokens"][role]
+            engine(host, "POST", "/swarm/join", request | {"JoinToken": token, "RemoteAddrs": [address(self.leader)]})
 
     def start(self, host: str) -> None:
         (BED / "hosts" / host / "docker.pid").unlink(missing_ok=True)
         self.launch(host, "dockerd", "--config-file", BED / "hosts" / host / "daemon.json")
 
     def healthy_leader(self) -> str | None:
-        nodes = [node for node in self.api.call("GET", "/nodes") if node["Status"]["State"] == "ready"]
+        nodes = [node for node in engine(self.leader, "GET", "/nodes") if node["Status"]["State"] == "ready"]
         managers = {node["Description"]["Hostname"]: node["ManagerStatus"] for node in nodes if "ManagerStatus" in node}
         if len(nodes) < len(HOSTS) or any(one["Reachability"] != "reachable" for one in managers.values()):
             return None
         return next((host for host, one in managers.items() if one.get("Leader")), None)
 
-    def job(self, name: str, replicas: int) -> object:
+    def job(self, name: str, replicas: int) -> Any:
         return {
             "Name": name,
             "Mode": {"Replicated": {"Replicas": replicas}},
@@ -71,6 +74,13 @@ class Swarm(Orchestrator):
             },
             "EndpointSpec": {"Ports": [{"TargetPort": PORT, "PublishMode": "host"}]},
         }
+
+    def serve_site(self) -> None:
+        job = self.job(SITE, len(HOSTS))
+        job["EndpointSpec"]["Ports"][0]["PublishedPort"] = PORT
+        job["TaskTemplate"]["ContainerSpec"]["Command"] = SITE_COMMAND
+        engine(self.leader, "POST", self.submit_path, job)
+        start_front_end(self)
 
     def job_names(self) -> list[str]:
         return [service["Spec"]["Name"] for service in self.api.call("GET", "/services")]

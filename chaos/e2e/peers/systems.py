@@ -7,13 +7,19 @@ from e2e.harness.bed import HOSTS, MANAGERS, TIMEOUT, spawn
 from e2e.harness.wait import Wait
 from e2e.peers.endpoints import FAILURES, Endpoint
 
-WORKERS = [host for host in HOSTS if host not in MANAGERS]
+# In a bed without other hosts, the managers run the tasks.
+WORKERS = [host for host in HOSTS if host not in MANAGERS] or MANAGERS
 IMAGE = "quorate-test/busybox:1"
 PORT = 8080
 MEMORY = 64 << 20
 HARNESS = ("10.0.0.254", 9000)
 # httpd detaches once it listens. The container then reports its address, so that nothing has to be polled.
 COMMAND = ["sh", "-c", f"httpd -p {PORT} -h /www && hostname -i | nc {HARNESS[0]} {HARNESS[1]} && exec sleep 3600"]
+# The job of the row `power-loss`, which only its visitors observe.
+SITE = "site"
+SITE_HOST = "site.example.test"
+SITE_COMMAND = ["httpd", "-f", "-p", str(PORT), "-h", "/www"]
+FLOATING = "10.0.0.100"
 
 
 # Failed requests do not end a wait.
@@ -66,6 +72,10 @@ class Orchestrator(System):
 
     @abstractmethod
     def job_names(self) -> list[str]: ...
+
+    @abstractmethod
+    def serve_site(self) -> None:
+        """Runs a replica of SITE on each host, behind port 80 of FLOATING, whose holder leads."""
 
     @property
     def api(self) -> Endpoint:

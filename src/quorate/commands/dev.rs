@@ -12,7 +12,8 @@ use crate::cli::failure::Failure;
 use crate::cli::print::{print, say};
 
 const EXAMPLES: &str = "\
-Needs no configuration and no root access. Runs processes, and containers if a Docker engine is reachable.
+Needs no configuration. Runs processes as your user.
+Containers need access to a Docker engine, which means root or the group docker.
 
 Examples:
   # Start a temporary cluster; Ctrl-C stops its tasks and deletes its state

@@ -101,6 +101,10 @@ macro_rules! calls {
     };
     (@request Read PlanStackRequest) => {
         impl ApiRequest for api::PlanStackRequest {
+            fn simulates_losses(&self) -> bool {
+                true
+            }
+
             fn asks_registry(&self) -> bool {
                 true
             }
@@ -119,6 +123,10 @@ macro_rules! calls {
     };
     (@request Write ApplyStackRequest) => {
         impl ApiRequest for api::ApplyStackRequest {
+            fn simulates_losses(&self) -> bool {
+                true
+            }
+
             fn request_id(&self) -> Option<&str> {
                 Some(&self.request_id)
             }
@@ -195,6 +203,15 @@ macro_rules! calls {
     (@request Ask GetContainerStatsRequest) => { calls!(@relayed GetContainerStatsRequest); };
     (@request Ask CallAdminRouteRequest) => { calls!(@relayed CallAdminRouteRequest); };
     (@request Ask TestNotificationTargetRequest) => { calls!(@relayed TestNotificationTargetRequest); };
+    (@request Read CheckStackRequest) => { calls!(@simulated CheckStackRequest); };
+    (@request Read CheckClusterRequest) => { calls!(@simulated CheckClusterRequest); };
+    (@simulated $request:ident) => {
+        impl ApiRequest for api::$request {
+            fn simulates_losses(&self) -> bool {
+                true
+            }
+        }
+    };
     (@relayed $request:ident) => {
         impl ApiRequest for api::$request {
             fn is_relayed(&self) -> bool {
@@ -239,6 +256,11 @@ pub(crate) trait ApiRequest: Clone {
         false
     }
 
+    /// Whether a manager may simulate the loss of every machine before responding.
+    fn simulates_losses(&self) -> bool {
+        false
+    }
+
     /// Whether a node has to read a backup target before the managers respond.
     fn reads_backups(&self) -> bool {
         false
@@ -277,6 +299,8 @@ calls! {
     Read plan_stack(PlanStackRequest) -> PlanStackResponse, StackServiceClient;
     /// Returns a stack's health, conditions and services.
     Read get_stack(GetStackRequest) -> GetStackResponse, StackServiceClient;
+    /// Reports what the loss of each machine would do to a stack.
+    Read check_stack(CheckStackRequest) -> CheckStackResponse, StackServiceClient;
     /// Lists one page of stacks with their health.
     Read list_stacks(ListStacksRequest) -> ListStacksResponse, StackServiceClient;
     /// Says what to delete, and in which order, to remove or prune a stack.
@@ -423,6 +447,8 @@ calls! {
     Read explain_task(ExplainTaskRequest) -> ExplainTaskResponse, SchedulingServiceClient;
     /// Simulates the loss of nodes or zones.
     Read plan_outage(PlanOutageRequest) -> PlanOutageResponse, SchedulingServiceClient;
+    /// Reports what the loss of each machine and each zone would do to all jobs.
+    Read check_cluster(CheckClusterRequest) -> CheckClusterResponse, SchedulingServiceClient;
     /// Suggests moves that even out services.
     Read plan_rebalance(PlanRebalanceRequest) -> PlanRebalanceResponse, SchedulingServiceClient;
     /// Lists the latest rebalance of each job.

@@ -72,14 +72,17 @@ const BACKUP_TARGET: Duration = Duration::from_secs(10);
 const DNS_PROVIDER: Duration = Duration::from_secs(8);
 /// Extra time for an attempt that a node or a webhook answers. The leader reports their silence as final.
 const RELAY: Duration = Duration::from_secs(8);
+/// Extra time for an attempt that simulates the loss of every machine. A retry would only start that work again.
+const SIMULATION: Duration = Duration::from_secs(8);
 
-/// How much longer than usual a manager may take, because it waits for another machine.
+/// How much longer than usual a manager may take, because it waits for another machine or has much to compute.
 fn extra_time(request: &impl ApiRequest) -> Duration {
     let registry = if request.asks_registry() { REGISTRY } else { Duration::ZERO };
     let target = if request.reads_backups() { BACKUP_TARGET } else { Duration::ZERO };
     let provider = if request.asks_dns_provider() { DNS_PROVIDER } else { Duration::ZERO };
     let relay = if request.is_relayed() { RELAY } else { Duration::ZERO };
-    registry + target + provider + relay
+    let simulation = if request.simulates_losses() { SIMULATION } else { Duration::ZERO };
+    registry + target + provider + relay + simulation
 }
 /// A client older than this tracks membership changes.
 const LONG_LIVED: Duration = Duration::from_secs(1);
@@ -508,12 +511,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_waits_longer_only_for_what_the_leader_has_to_ask_for() {
+    fn an_attempt_waits_longer_only_for_what_the_leader_has_to_ask_for_or_simulate() {
         use quorate_wire::api;
 
         assert_eq!(extra_time(&api::GetContainerStatsRequest::default()), RELAY);
         assert_eq!(extra_time(&api::TestNotificationTargetRequest::default()), RELAY);
         assert_eq!(extra_time(&api::AddFloatingAddressRequest::default()), RELAY);
+        assert_eq!(extra_time(&api::CheckStackRequest::default()), SIMULATION);
+        assert_eq!(extra_time(&api::CheckClusterRequest::default()), SIMULATION);
         assert_eq!(extra_time(&api::WhoAmIRequest::default()), Duration::ZERO);
     }
 

@@ -66,6 +66,8 @@ responses!(
     PlanDrainResponse,
     ExplainTaskResponse,
     PlanOutageResponse,
+    CheckClusterResponse,
+    CheckStackResponse,
     PlanRebalanceResponse,
     ListRebalancesResponse,
     ControlRebalanceResponse,

@@ -18,6 +18,7 @@ pub(crate) mod print;
 pub(crate) mod sites;
 pub(crate) mod stacks;
 mod suggest;
+pub(crate) mod survival;
 pub(crate) mod time;
 mod trace;
 pub(crate) mod wait;

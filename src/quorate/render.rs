@@ -28,6 +28,7 @@ pub(crate) mod scheduling;
 pub(crate) mod secret;
 pub(crate) mod stack;
 pub(crate) mod style;
+pub(crate) mod survival;
 pub(crate) mod table;
 pub(crate) mod task;
 pub(crate) mod task_screen;

@@ -20,7 +20,7 @@ pub(crate) const DENIED: u8 = 8;
 pub(crate) const UNAVAILABLE: u8 = 9;
 /// A plan has changes.
 pub(crate) const PLAN_CHANGES: u8 = 10;
-/// A plan leaves some tasks without a node.
+/// A plan leaves some tasks without a node, or a simulated loss leaves a service down.
 pub(crate) const PLAN_UNPLACED: u8 = 11;
 /// The managers are one failure or one step away from losing quorum.
 pub(crate) const QUORUM_AT_RISK: u8 = 12;

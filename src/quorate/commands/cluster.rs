@@ -1,5 +1,6 @@
 //! `cluster`
 
+mod check;
 #[cfg(feature = "server")]
 mod init;
 #[cfg(feature = "server")]
@@ -49,6 +50,8 @@ pub(crate) enum ClusterCommand {
     /// Show the health of every manager; works without a leader
     #[command(after_help = status::EXAMPLES)]
     Status,
+    /// Show what the loss of each machine or zone would do to all jobs
+    Check(check::CheckArgs),
     /// List the managers with their roles and addresses; works without a leader
     #[command(alias = "ls", alias = "list", after_help = members::LIST_EXAMPLES)]
     Members,
@@ -88,6 +91,7 @@ pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Token(command) => with_client(global, command, token::run),
         ClusterCommand::Keyring(command) => keyring::dispatch(global, command),
         ClusterCommand::Status => with_client(global, (), async |context, ()| status::run(context).await),
+        ClusterCommand::Check(args) => with_client(global, args, check::run),
         ClusterCommand::Members => with_client(global, (), async |context, ()| members::list(context).await),
         ClusterCommand::Add(args) => with_client(global, args, members::add),
         ClusterCommand::Promote(args) => with_client(global, args, async |context, args| {

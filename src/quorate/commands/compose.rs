@@ -3,6 +3,7 @@
 mod attach;
 mod backup;
 mod build;
+mod check;
 mod config;
 mod containers;
 mod convert;
@@ -75,6 +76,8 @@ enum ComposeCommand {
     Down(down::DownArgs),
     #[command(flatten)]
     Lifecycle(lifecycle::LifecycleCommand),
+    /// Show what the loss of each machine would do to a stack
+    Check(check::CheckArgs),
     /// List the revisions of a stack
     History(history::HistoryArgs),
     /// Restore an earlier revision of a stack, but not its data
@@ -137,6 +140,7 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
         ComposeCommand::Create(args) => up::dispatch(global, outer, dry_run, args.into()),
         ComposeCommand::Down(args) => down::dispatch(global, outer, dry_run, args),
         ComposeCommand::Lifecycle(command) => lifecycle::dispatch(global, outer, dry_run, command),
+        ComposeCommand::Check(args) => check::dispatch(global, outer, args),
         ComposeCommand::History(mut args) => {
             args.project = outer.merge(args.project);
             with_client(global, args, history::run)

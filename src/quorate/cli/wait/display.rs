@@ -128,10 +128,15 @@ impl Display {
 
 /// Reports that a wait has ended well.
 pub(crate) fn succeeded(context: &Context, text: &str) {
+    announce(context, &context.global.style().good("✔"), text);
+}
+
+/// Reports an outcome where progress goes. A JSON record has no `label`.
+pub(crate) fn announce(context: &Context, label: &str, text: &str) {
     match context.global.progress {
         _ if context.global.quiet => {}
         Progress::Json => say(&noted(context, text)),
-        _ => say(&format!("{} {text}", context.global.style().good("✔"))),
+        _ => say(&format!("{label} {text}")),
     }
 }
 

@@ -16,15 +16,18 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
+use crate::cli::survival;
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
 use crate::render;
+use crate::render::survival::Scope;
 
 /// `plan` for a Compose file. Returns whether anything would change, and whether any task would be unplaced.
 pub(crate) async fn preview(context: &Context, project: Project) -> Result<(bool, bool), Failure> {
     let args = UpArgs { dry_run: true, ..UpArgs::default() };
     let Prepared { project, plan, .. } = Box::pin(prepare(context, &project, &args)).await?;
     show(context, &project, &plan)?;
+    show_forecast(context, &plan)?;
     let unplaced = plan.changes.iter().filter_map(|change| change.plan.as_ref()).any(|job| job.unplaced > 0);
     Ok((has_writes(&plan), unplaced))
 }
@@ -121,6 +124,14 @@ pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackRespons
         return context.printer.object(plan, &name);
     }
     show_changes(context, &name, plan.changes.clone())
+}
+
+/// Shows what the loss of each machine would do after the plan. A document has that already.
+pub(super) fn show_forecast(context: &Context, plan: &PlanStackResponse) -> Result<(), Failure> {
+    let is_text = !context.json() && !context.names_only();
+    let Some(forecast) = plan.survival.as_ref().filter(|_| is_text) else { return Ok(()) };
+    print("\nForecast, once this plan is applied and its copies are made:")?;
+    survival::show(context, forecast, Scope::Stack)
 }
 
 pub(super) fn show_changes(

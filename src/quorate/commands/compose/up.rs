@@ -2,6 +2,8 @@
 
 mod args;
 pub(super) mod attached;
+mod patience;
+mod survival;
 
 use quorate_base::Mono;
 use quorate_compose::{Options, Project};
@@ -12,6 +14,7 @@ use quorate_wire::api::{
 };
 
 pub(crate) use self::args::{Pull, UpArgs, leave_out};
+use self::survival::Ending;
 use super::deployed::Stack;
 use super::follow::{self, Follow, Goal};
 use super::lifecycle::start;
@@ -93,8 +96,9 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     }
     let stack = Stack::of(&project);
     if args.dry_run {
-        return Ok(());
+        return plan::show_forecast(context, &plan);
     }
+    let ending = Ending::of(args, &project, &plan);
     let writes = plan::has_writes(&plan);
     if args.plan_first && (writes || plan.needs_apply) {
         confirm(&context.global, "Apply this plan?")?;
@@ -110,17 +114,12 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
         context.printer.object(&applied, &name)?;
     }
     if args.attach.is_attached() {
-        let applied_for = context.clock.monotonic().since(applying_since);
-        return Box::pin(attached::run(
-            context,
-            &project,
-            args,
-            awaited(&applied, Goal::Started),
-            applied_for,
-        ))
-        .await;
+        let start = awaited(&applied, Goal::Started);
+        return Box::pin(attached::run(context, &project, args, start, ending, applying_since)).await;
     }
-    let outcome = Box::pin(conclude(context, &stack, &applied, args.goal(), began)).await;
+    // The promise also holds after a failed update has been rolled back, which must not pass for a success.
+    let goal = if ending == Ending::Promise { Goal::Healthy } else { args.goal() };
+    let outcome = Box::pin(conclude(context, &stack, &applied, goal, began)).await;
     // A file that was not delivered may be why a service has failed.
     let reported = Box::pin(files::report_conflicts(context, &project)).await;
     outcome.and(reported)?;
@@ -130,7 +129,7 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     if text && writes && args.goal() == Goal::Healthy {
         stack.locations(context).await.iter().try_for_each(|line| print(line))?;
     }
-    Ok(())
+    Box::pin(ending.run(context, &stack, applying_since)).await
 }
 
 /// Deletes the records of `compose pull` that have been acted on. One that stays only causes another lookup.

@@ -11,3 +11,4 @@ mod migration;
 mod reachability;
 mod service;
 mod setup;
+mod survival;

@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, args: ScaleArgs) -> Result<(), Failur
     let selection = Selection::of(context, &project, &services).await?;
     if !selection.absent.is_empty() {
         let args = UpArgs { services, project, scale: counts, no_deps, dry_run, ..UpArgs::default() };
-        return Box::pin(up::run(context, UpArgs { no_recreate: true, ..args })).await;
+        return Box::pin(up::run(context, UpArgs { no_recreate: true, skips_survival: true, ..args })).await;
     }
     let replicas = selection.chosen.iter().filter_map(|service| {
         let (_, count) = counts.iter().rfind(|(name, _)| service.is_named(name, &selection.all))?;

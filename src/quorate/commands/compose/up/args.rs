@@ -17,6 +17,7 @@ use crate::commands::compose::{build, no_meaning};
 
 const EXAMPLES: &str = "\
 Validates the whole stack before it writes, and changes only what differs. Exits with 4 if a service fails or is rolled back.
+With survive: node-loss, it waits until the stack would survive the loss of a machine, even with --detach.
 
 Examples:
   # Deploy the compose.yaml of this directory
@@ -111,6 +112,9 @@ pub(crate) struct UpArgs {
     /// Whether the data of the stack is about to be restored, and so need not exist.
     #[arg(skip)]
     pub(crate) is_for_restore: bool,
+    /// Whether the deployment is a step of another command, which neither reports nor awaits the stack's survival.
+    #[arg(skip)]
+    pub(crate) skips_survival: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -4,12 +4,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_base::Mono;
 use quorate_compose::Project;
 use quorate_model::stack::guests;
 use quorate_wire::api::Job;
 use quorate_wire::api::lifecycle::{Exit, Since, is_one_shot};
+use tokio::sync::Notify;
 
 use super::UpArgs;
+use super::survival::Ending;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -112,13 +115,27 @@ pub(super) async fn run(
     project: &Project,
     args: &UpArgs,
     start: Follow,
-    applied_for: Duration,
+    ending: Ending,
+    applying_since: Mono,
 ) -> Result<(), Failure> {
     let stack = Stack::of(project);
-    let mut logs = Box::pin(show_logs(context, project, args, applied_for));
-    let mut work = Box::pin(supervise(context, project, &stack, args, start));
+    let promise_settled = Notify::new();
+    let mut logs = Box::pin(async {
+        if ending == Ending::Promise {
+            promise_settled.notified().await;
+        }
+        show_logs(context, project, args, context.clock.monotonic().since(applying_since)).await;
+    });
+    let survival = Box::pin(async {
+        let outcome = ending.run(context, &stack, applying_since).await;
+        promise_settled.notify_one();
+        outcome
+    });
+    let mut work = Box::pin(supervise(context, project, &stack, args, start, survival));
     tokio::select! {
         outcome = &mut work => {
+            // A container may have exited before the promise held.
+            promise_settled.notify_one();
             let _late = tokio::time::timeout(LOG_PATIENCE, logs).await;
             outcome
         }
@@ -132,6 +149,7 @@ async fn supervise(
     stack: &Stack,
     args: &UpArgs,
     mut start: Follow,
+    once_started: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     if args.renew_anon_volumes {
         // The services are stopped until their volumes are renewed, and those exits do not count.
@@ -156,6 +174,7 @@ async fn supervise(
     });
     let cannot_start = async {
         follow::run(context, stack, Follow { is_quiet: true, ..start }).await?;
+        once_started.await?;
         std::future::pending::<Result<Infallible, Failure>>().await
     };
     let ended = interruptible(async {

@@ -72,6 +72,7 @@ impl<'a> WatchedService<'a> {
             detach: true,
             no_deps: true,
             force_recreate: true,
+            skips_survival: true,
             ..UpArgs::default()
         };
         let rules = rules.iter().map(|rule| Watched::new(context, rule)).collect::<Result<_, _>>()?;

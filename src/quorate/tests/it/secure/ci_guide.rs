@@ -104,6 +104,8 @@ fn the_pipeline_deploys_updates_and_fails_with_a_bad_update_or_a_revoked_token()
     let (machine, runner) = set_up();
     let (code, output) = runner.deploy(COMPOSE_FILE);
     assert_eq!(code, Some(0), "{output}");
+    let (code, output) = runner.run_line(block("Check that it survives", "sh"));
+    assert!(code == Some(11) && output.contains("stays down"), "one machine is not enough\n{output}");
     runner.home.write("key.txt", "two");
     let (code, output) = runner.deploy(&COMPOSE_FILE.replace("web:1", "web:2").replace("hunter2", "hunter3"));
     assert!(code == Some(0) && output.contains("web:2") && !output.contains("hunter"), "{output}");

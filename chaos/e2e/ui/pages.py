@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from playwright.sync_api import Route, expect
 
 from e2e.harness.cluster import Cluster
-from e2e.ui import scheduling_pages
+from e2e.ui import scheduling_pages, survival_pages
 from e2e.ui.browser import Tab
 from e2e.ui.workload import MARKUP, SECRET, deploy_web, populate, write_log
 
@@ -268,6 +268,7 @@ STEPS = (
     a_lost_response_is_retried_and_a_concurrent_edit_is_refused,
     invalid_files,
     plan_and_apply,
+    *survival_pages.STEPS,
     *scheduling_pages.STEPS,
     confined_reader,
 )

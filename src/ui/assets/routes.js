@@ -11,6 +11,7 @@ import { secretsPage } from "./pages/secrets.js";
 import { servicesPage } from "./pages/services.js";
 import { stackPage, stacksPage } from "./pages/stacks.js";
 import { submitPage } from "./pages/submit.js";
+import { survivalPage } from "./pages/survival.js";
 import { taskPage, tasksPage } from "./pages/tasks.js";
 import { topologyPage } from "./pages/topology.js";
 import { volumePage, volumesPage } from "./pages/volumes.js";
@@ -19,6 +20,7 @@ import { volumePage, volumesPage } from "./pages/volumes.js";
 export const SECTIONS = [
   { path: "", title: "Overview", key: "o", list: overviewPage },
   { path: "topology", title: "Topology", key: "p", list: topologyPage },
+  { path: "survival", title: "Survival", key: "u", list: survivalPage },
   { path: "stacks", title: "Stacks", key: "s", list: stacksPage, item: stackPage },
   { path: "jobs", title: "Jobs", key: "j", list: jobsPage, item: jobPage },
   { path: "tasks", title: "Tasks", key: "t", list: tasksPage, item: taskPage },

@@ -372,6 +372,37 @@ interface LogLine {
   data?: string;
   cursor: string;
 }
+interface CheckedService {
+  namespace: string;
+  job: string;
+  service: string;
+  survive?: string;
+}
+interface LossScenario {
+  kind: string;
+  name: string;
+  verdict?: string;
+  quorumLost?: boolean;
+  impacts?: (CheckedService & { effect: string; interruption?: string; message?: string; lossMessage?: string })[];
+  omittedImpacts?: number;
+}
+interface SurvivalGap extends Partial<CheckedService> {
+  severity: string;
+  machines?: string[];
+  zones?: string[];
+  message: string;
+  remedy?: string;
+}
+interface SurvivalReport {
+  verdict?: string;
+  summary: string;
+  services?: CheckedService[];
+  scenarios?: LossScenario[];
+  gaps?: SurvivalGap[];
+  omittedServices?: number;
+  omittedScenarios?: number;
+  omittedGaps?: number;
+}
 
 /** The response of each method, or a message of its stream. */
 interface Responses extends Record<OperationMethod, { operation: StackOperation }> {
@@ -391,6 +422,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "JobFileService/ParseJobFile": { jobs?: JobSpec[]; errors?: Problem[]; warnings?: Problem[]; isCompose?: boolean };
   "JobFileService/PlanComposeFile": {
     spec?: Named;
+    survival?: SurvivalReport;
     changes?: StackChange[];
     errors?: Problem[];
     warnings?: Problem[];
@@ -427,6 +459,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "QuotaService/ListQuotas": { quotas?: Quota[] };
   "RaftService/GetRaftStatus": { meta: Meta; members?: Member[]; divergences?: { manager: string }[] };
   "RaftService/GetReplication": { meta: Meta; committedIndex?: string; members: Member[]; failureTolerance?: number };
+  "SchedulingService/CheckCluster": { report: SurvivalReport };
   "SchedulingService/ExplainTask": {
     summary: string;
     nodes?: { node: string; current?: boolean; rank?: number; reason?: string; scores?: { detail: string }[] }[];
@@ -434,6 +467,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "SecretService/ListSecrets": { secrets?: DataObject[] };
   "StackService/ApplyStack": { changes?: StackChange[]; warnings?: string[] };
   "StackService/BackupStack": Started;
+  "StackService/CheckStack": { report: SurvivalReport };
   "StackService/GetStack": { stack: Stack };
   "StackService/GetStackOperation": { operation: StackOperation };
   "StackService/ListStackBackups": { backups?: StackBackup[] };

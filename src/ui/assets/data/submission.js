@@ -7,7 +7,7 @@ import { ApiError } from "./transport.js";
 /** @typedef {{namespace: string, fileName: string, content: string, variables: string[]}} JobFile */
 /** @typedef {{spec: JobSpec, plan: Plan}} Planned */
 /** @typedef {{projectName: string, removeOrphans: boolean}} StackOptions */
-/** @typedef {{spec: Named, changes: StackChange[]}} PlannedStack */
+/** @typedef {{spec: Named, changes: StackChange[], survival?: SurvivalReport}} PlannedStack */
 /** @typedef {{jobs?: Planned[], stack?: PlannedStack, isCompose?: boolean, errors?: Problem[], warnings?: Problem[], notes?: Problem[]}} Outcome */
 
 /** @param {Blob} file */
@@ -55,8 +55,13 @@ export const assignments = (lines) => lines.map((line) => line.trim()).filter(Bo
 
 /** @param {JobFile} file @param {StackOptions} options @returns {Promise<Outcome>} */
 async function planCompose(file, options) {
-  const { spec, changes = [], ...problems } = await call("JobFileService/PlanComposeFile", { ...file, ...options });
-  return { ...problems, stack: spec && { spec, changes }, isCompose: true };
+  const {
+    spec,
+    changes = [],
+    survival,
+    ...problems
+  } = await call("JobFileService/PlanComposeFile", { ...file, ...options });
+  return { ...problems, stack: spec && { spec, changes, survival }, isCompose: true };
 }
 
 /** @param {JobFile} typed @param {StackOptions} options @returns {Promise<Outcome>} */

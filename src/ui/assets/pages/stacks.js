@@ -14,10 +14,12 @@ import {
   worstCondition,
 } from "../components/stacks.js";
 import { empty, loaded, notFound } from "../components/states.js";
+import { survivalCards } from "../components/survival.js";
 import { listing, table } from "../components/table.js";
 import { getStack, isOneOff, listStacks, revisionsOf, serviceName } from "../data/stacks.js";
 import { isTemplate, severity, status } from "../data/status.js";
 import { objects } from "../data/store.js";
+import { checkStack } from "../data/survival.js";
 import { fullName, natural, shortName, word } from "../lib/format.js";
 import { retain } from "../lib/render.js";
 import { serviceTables } from "./services.js";
@@ -114,6 +116,7 @@ export function stackPage(namespace, name) {
       conditionCard(stack),
       hasRoutes && routes,
       verdictCard(stack),
+      survivalCards(checkStack(stack), ({ service }) => service, cli("compose", "-p", name, "-n", namespace, "check")),
       mergedLogs(stack, jobs),
       historyCard(stack),
       Boolean(volumes.data?.length) && volumeTable(volumes),

@@ -5,6 +5,7 @@ import { announce, obstacle } from "../components/dialog.js";
 import { editor, goTo } from "../components/editor.js";
 import { planView, stackPlanView } from "../components/plan.js";
 import { empty, loaded } from "../components/states.js";
+import { forecastNotice } from "../components/survival.js";
 import { namespace } from "../data/session.js";
 import { applyPlans, applyStack, assignments, looksLikeCompose, planFile, readFile } from "../data/submission.js";
 import { h } from "../lib/dom.js";
@@ -131,6 +132,7 @@ export function submitPage() {
           errors.map((one) => problemView("bad", one)),
           warnings.map((one) => problemView("warn", one)),
           jobs?.map(({ spec, plan }) => planView(shortName(spec), plan)),
+          stack?.survival && forecastNotice(stack.survival),
           stack && stackPlanView(stack.changes),
           notes.length > 0 &&
             h(

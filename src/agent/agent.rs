@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_base::{Clock, Rng, ShutdownReport, TaskGroup, TaskKind};
 use quorate_model::{Name, TaskId, TaskStatus};
+use quorate_network::fencing::Store;
 use quorate_pki::Membership;
 use quorate_runtime::Runtime;
 use quorate_runtime::docker::DockerRuntime;
@@ -137,7 +138,7 @@ impl Agent {
             reporter: Reporter::default(),
             prepared: Prepared::default(),
             runtimes,
-            lease: Lease::open(data_dir.as_ref().map(DataDir::lease), clock.clone()),
+            lease: Lease::open(data_dir.as_ref().map(DataDir::lease), lease_store(&config), clock.clone()),
             orphans: Orphans::new(config.orphan_grace),
             consoles: Consoles::new(clock.clone(), tasks.child("consoles")),
             volumes: Volumes::open(&config, &clock),
@@ -271,13 +272,20 @@ impl Agent {
         let report = self.tasks.shutdown(SHUTDOWN).await;
         // As after the boot, a single instance must not start without the leader, which may have promoted its copy.
         if self.worker.halting().borrow().is_some() {
-            self.core.lease.renew(self.core.clock.monotonic());
+            self.core.lease.end();
         }
         self.core.ledger.flush().await;
         // Release the directory lock last.
         drop(self.data_dir);
         report
     }
+}
+
+/// Where the leases are published. That needs root, and an agent that may leave processes behind.
+fn lease_store(config: &AgentConfig) -> Option<Store> {
+    let Storage::Directory(dir) = &config.storage else { return None };
+    let is_possible = config.network.daemon.is_some() && nix::unistd::geteuid().is_root();
+    is_possible.then(|| Store::of(&dir.join(quorate_network::daemon::DIRECTORY)))
 }
 
 fn open_storage(
@@ -359,6 +367,11 @@ fn spawn_loops(tasks: &TaskGroup, core: &Arc<Core>, worker: Arc<Worker>, machine
     let rng = core.fork("ledger");
     tasks.spawn(TaskKind::critical("ledger"), async move {
         owned.ledger.write(&owned.clock, rng).await;
+        Ok::<_, Infallible>(())
+    });
+    let owned = Arc::clone(core);
+    tasks.spawn(TaskKind::critical("leases"), async move {
+        Box::pin(owned.lease.maintain(&owned.ledger)).await;
         Ok::<_, Infallible>(())
     });
     let measuring = Arc::clone(&worker);

@@ -1,4 +1,4 @@
-//! Probes, hooks and the timing of single-instance leases.
+//! Probes and hooks.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,15 +17,6 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 const MAX_HOOKS: usize = 16;
 /// The longest path or header of an HTTP probe, in bytes.
 const MAX_HTTP_BYTES: usize = 8192;
-/// Covers clock drift and the time that a runtime takes to deliver signals.
-const FENCING_MARGIN: Duration = Duration::from_secs(5);
-
-/// How long a single-instance task may run after its agent sent a heartbeat that the leader confirmed. Finding the
-/// successor of a frozen leader can take more than one node lease.
-#[must_use]
-pub fn instance_lease(node_lease: Duration) -> Duration {
-    node_lease.saturating_mul(3)
-}
 
 /// The reason with which an agent ends a single-instance task that has lost its lease. Managers recognise it, so it cannot be
 /// reworded.
@@ -35,14 +26,6 @@ pub const LEASE_LAPSED: &str = "stopped because the agent's lease lapsed (onNode
 pub const POST_START_RUNNING: &str = "waiting for postStart";
 /// The same for the start of the output after one of them has failed.
 pub const POST_START_FAILED: &str = "postStart hook ";
-
-/// How long after its node was marked down a working agent has stopped a single-instance task. A node is marked down
-/// no sooner than one node lease after its last heartbeat.
-#[must_use]
-pub fn fencing_delay(spec: &JobSpec, node_lease: Duration) -> Duration {
-    let grace = spec.containers.values().map(|container| container.stop.grace).max().unwrap_or_default();
-    instance_lease(node_lease).saturating_sub(node_lease).saturating_add(grace).saturating_add(FENCING_MARGIN)
-}
 
 /// The schedule of a probe, with defaults applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -255,15 +238,6 @@ mod tests {
         ] {
             let found = errors(&probe, "bridge");
             assert!(found.contains(text), "{probe}: {found}");
-        }
-    }
-
-    #[test]
-    fn the_leader_waits_longer_than_the_agent_takes() {
-        for lease in [3, 5, 600].map(Duration::from_secs) {
-            assert!(
-                lease + fencing_delay(&service(1), lease) > instance_lease(lease) + Duration::from_secs(10)
-            );
         }
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::listeners::Listeners;
 use crate::socket::spawn;
-use crate::{DataPlane, Desired, Status, floating};
+use crate::{DataPlane, Desired, Status, fencing, floating};
 
 /// The daemon's directory within the agent's.
 pub const DIRECTORY: &str = "network";
@@ -67,6 +67,7 @@ async fn run(dir: &Path, input: Desired) -> io::Result<()> {
     let mut plane = DataPlane::overlay(dir.to_owned(), sockets, status.clone(), &tasks);
     spawn(&control, "save", keep_saved(dir.to_owned(), desired.subscribe(), control.clone()));
     spawn(&control, "floating", floating::run(dir.to_owned(), desired.subscribe(), status.clone()));
+    spawn(&control, "fencing", fencing::Filter::maintain(fencing::Store::of(dir)));
     spawn(&control, "accept", accept(listener, desired.clone(), status, control.clone()));
     tokio::select! {
         () = plane.run(desired.subscribe()) => {}

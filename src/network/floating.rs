@@ -55,6 +55,7 @@ pub(crate) fn inherited_reports(desired: &Desired) -> Vec<FloatingReport> {
 pub(crate) async fn run(dir: PathBuf, mut desired: watch::Receiver<Desired>, status: watch::Sender<Status>) {
     let mut members = BTreeMap::<IpAddr, Member>::new();
     let mut interfaces = Interfaces::default();
+    let leases = crate::fencing::Store::of(&dir);
     for tick in (0..REFRESH_TICKS).cycle() {
         if members.is_empty() && addresses().is_empty() {
             let has_addresses = |now: &Desired| !now.map.head.floating_addresses.is_empty();
@@ -68,7 +69,9 @@ pub(crate) async fn run(dir: PathBuf, mut desired: watch::Receiver<Desired>, sta
                 files::show_life();
                 interfaces = Interfaces::read().unwrap_or(interfaces);
             }
-            let current = desired.borrow().clone();
+            let mut current = desired.borrow().clone();
+            // A frozen agent keeps its connection, and cannot say that its map is stale.
+            current.node.has_leaders_map &= leases.has_leader() != Some(false);
             Box::pin(step(&mut members, &current, &interfaces, &status)).await;
         }
         tokio::time::sleep(TICK).await;

@@ -7,6 +7,7 @@ mod budget;
 pub mod daemon;
 mod dns;
 pub mod doctor;
+pub mod fencing;
 pub mod floating;
 mod gateway_limits;
 pub mod host;

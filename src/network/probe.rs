@@ -1,6 +1,7 @@
 //! Measures the path through the tunnel to another node.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
@@ -25,13 +26,16 @@ pub(crate) fn response_size(datagram: &[u8]) -> Option<u32> {
     (datagram.first() == Some(&RESPONSE)).then_some(length + HEADERS)
 }
 
-pub(crate) async fn respond(socket: UdpSocket) {
+/// Echoes probes, and passes the port's other datagrams on.
+pub(crate) async fn respond(socket: Arc<UdpSocket>, other: impl Fn(&[u8], SocketAddr)) {
     let mut buffer = vec![0; MAX_DATAGRAM];
     loop {
-        if let Ok((length @ 1.., peer)) = socket.recv_from(&mut buffer).await
-            && std::mem::replace(&mut buffer[0], RESPONSE) == REQUEST
-        {
+        let Ok((length @ 1.., peer)) = socket.recv_from(&mut buffer).await else { continue };
+        if buffer[0] == REQUEST {
+            buffer[0] = RESPONSE;
             let _lost = socket.send_to(&buffer[..length], peer).await;
+        } else {
+            other(&buffer[..length], peer);
         }
     }
 }

@@ -107,6 +107,8 @@ pub struct Details {
     pub shell: Vec<String>,
     /// Whether it is paused.
     pub paused: bool,
+    /// Its first process, if the agent can see that. Killing it ends the container.
+    pub pid: Option<u32>,
 }
 
 impl Details {

@@ -343,7 +343,13 @@ impl Runtime for ProcessRuntime {
     }
 
     fn details<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {
-        Box::pin(async move { Ok(Details::on_node(self.is_paused(&work.unit))) })
+        Box::pin(async move {
+            let pid = match self.dirs.of(&work.unit).state() {
+                Ok(Some(State::Running(process))) if process.is_alive() => u32::try_from(process.pid).ok(),
+                _ => None,
+            };
+            Ok(Details { pid, ..Details::on_node(self.is_paused(&work.unit)) })
+        })
     }
 
     fn usage<'a>(&'a self, units: &'a [Unit]) -> BoxFuture<'a, BTreeMap<TaskId, Counters>> {

@@ -109,12 +109,19 @@ sometimes! {
     OperationInherited: "an operation succeeded under a later leader",
     StackRemoved: "a stack was removed",
     StackRestarted: "the replicas of a stack were restarted in place",
+    // Only seeds of the fencing workload reach these.
+    RanOnConfirmations: "a fenced task outlasted its grant on confirmations",
+    KilledByWatchdog: "a lease was enforced without the agent",
+    CopyPromoted: "a task started on a standby copy",
+    SuccessorHeld: "a successor waited for its node's own confirmation to end",
 }
 
 impl Sometimes {
     /// The workload that must reach it.
     fn workload(self) -> Workload {
-        if self >= Self::OperationSuperseded {
+        if self >= Self::RanOnConfirmations {
+            Workload::Fencing
+        } else if self >= Self::OperationSuperseded {
             Workload::Stacks
         } else if self >= Self::PassedMoveWithoutRoom {
             Workload::Drains

@@ -79,6 +79,10 @@ impl Relays {
                 Box::pin(volumes.require_at_rest(&order.volumes)).await?;
             }
             MirrorMode::Paused => {
+                // This pass makes a copy promotable. The leases must name its node by then, as any later grant does.
+                if !order.atomic {
+                    self.core.lease.next_grant().await;
+                }
                 sender.run(Sender::send_live).await?;
                 if clock.monotonic().since(began) > LONG_PASS {
                     sender.run(Sender::send_live).await?;

@@ -9,7 +9,6 @@ use prost::Message as _;
 use quorate_base::sync::lock;
 use quorate_base::{Mono, Timestamp};
 use quorate_model::TaskId;
-use quorate_model::health::instance_lease;
 use quorate_pki::LeaderPath;
 use quorate_wire::agent::{
     AssignmentSet, Heard, Heartbeat, Report, SessionRequest, SetWanted, StatusBatch, session_request,
@@ -104,6 +103,8 @@ impl Session {
             contact.session_started(clock.monotonic(), welcome.heartbeat, welcome.lease);
             contact.proxied_leader = (link.path != LeaderPath::Direct).then(|| address.to_owned());
         });
+        self.core.lease.follow_leader(welcome.lease, 1);
+        self.core.lease.read_promises().await;
         let mut exchange = Exchange::new(clock.monotonic(), welcome, applier);
         lock(&self.set).begin();
         let end = loop {
@@ -186,7 +187,7 @@ impl Session {
     /// Follows up on a set that has been applied.
     fn applied(&self, exchange: &mut Exchange<'_>, address: &str, link: &Link) {
         let is_first = !std::mem::replace(&mut exchange.established, true);
-        if (is_first || self.core.lease.is_lapsed()) && self.worker.needs_lease() {
+        if self.core.lease.is_needed() && (is_first || self.core.lease.lacks_grant()) {
             exchange.beat = self.core.clock.monotonic();
         }
         if is_first {
@@ -212,7 +213,7 @@ impl Session {
     /// Builds a heartbeat, and schedules the next.
     fn heartbeat(&self, exchange: &mut Exchange<'_>) -> Heartbeat {
         let now = self.core.clock.monotonic();
-        let needs_lease = self.worker.needs_lease();
+        let needs_lease = self.core.lease.is_needed();
         // The single-instance lease is never stretched, so neither are its renewals and the search for a new leader.
         let stretch = if needs_lease { 1 } else { exchange.stretch };
         let Welcome { heartbeat, lease, .. } = exchange.welcome;
@@ -238,6 +239,7 @@ impl Session {
         Heartbeat {
             lease_request: if requests_lease { u64::try_from(elapsed + 1).unwrap_or(0) } else { 0 },
             warnings: ledger_error.into_iter().chain(proxy_warning).collect(),
+            confirmed_ago_ms: self.core.lease.confirmed_ago_ms().into_iter().collect(),
             applied_sequence: exchange.applied.number,
             set_hash: exchange.applied.hash,
             usage: usage.map(|usage| usage.usage),
@@ -306,18 +308,16 @@ impl Session {
         Ok(())
     }
 
-    fn take_heard(&self, exchange: &mut Exchange<'_>, heard: Heard) {
+    fn take_heard(&self, exchange: &mut Exchange<'_>, mut heard: Heard) {
         self.advance(heard.position);
         self.contact.send_modify(Contact::acknowledged);
-        self.learn(heard.managers);
+        self.learn(std::mem::take(&mut heard.managers));
         self.worker.follow_version(heard.cluster_version);
         self.core.orphans.expire(|unit| heard.replaced_orphans.contains(&unit.to_string()));
         exchange.stretch = heard.stretch.max(1);
+        self.core.lease.follow_leader(exchange.welcome.lease, exchange.stretch);
         if let Some(elapsed) = heard.lease_granted.checked_sub(1) {
-            // The lease counts from its request, however long the grant took.
-            let sent = exchange.began.saturating_add(Duration::from_millis(elapsed));
-            let lease = instance_lease(exchange.welcome.lease);
-            self.core.lease.renew(sent.min(self.core.clock.monotonic()).saturating_add(lease));
+            self.core.lease.renew(exchange.began.saturating_add(Duration::from_millis(elapsed)), &heard);
         }
     }
 

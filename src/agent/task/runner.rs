@@ -166,7 +166,7 @@ impl Runner {
             self.view.halt = halt;
             self.view.unconfirmed = unconfirmed;
             self.view.outage = self.outage();
-            self.view.lease_lapsed = self.workload.spec.single_instance.then(|| self.core.lease.is_lapsed());
+            self.view.lease_lapsed = self.core.lease.is_lapsed(self.id);
             let Some(Decision { action, durable, over, change }) = self.decide() else { return };
             if durable {
                 // A slow disk must not keep a single instance running past its lease.
@@ -205,6 +205,8 @@ impl Runner {
         let advance = |contents: &mut Contents| {
             let Some(entry) = contents.tasks.get_mut(&self.id) else { return (None, false) };
             self.goal.control = entry.control_of(&self.unit.container);
+            let limit = entry.assigned.control.max_restart_delay();
+            self.goal.restart.max_delay = limit.unwrap_or(self.workload.spec.restart.max_delay);
             let own = entry.record_mut(&self.unit.container);
             let Step { mut record, action } = step(&self.goal, own, &self.view, now);
             let news = needs_report(&own.status, &record.status);

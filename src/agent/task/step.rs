@@ -36,6 +36,9 @@ fn is_endless(attempts: u32) -> bool {
     attempts as usize > MAX_REMEMBERED
 }
 
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
+
 /// Exit times kept: the final exit and the two that delimit the previous run.
 const MAX_ENDS: usize = 3;
 
@@ -578,7 +581,8 @@ impl Transition<'_> {
         }
         self.record_exit(exit);
         // A run that the agent had to stop has failed, whatever its exit code.
-        let cause = self.record.stop_cause.take();
+        let is_by_watchdog = self.lease_lapsed && exit.code == Some(KILLED);
+        let cause = self.record.stop_cause.take().or_else(|| is_by_watchdog.then(|| LEASE_LAPSED.to_owned()));
         let is_failure = exit.is_failure() || cause.is_some();
         let text = cause.unwrap_or_else(|| exit.text());
         // The leader may have started a replacement by now.

@@ -67,8 +67,6 @@ pub(crate) struct Worker {
     started: Timestamp,
     /// The highest cluster version seen since then.
     version: AtomicU32,
-    /// False if no task needs the single-instance lease. It changes only under the ledger's lock.
-    may_need_lease: AtomicBool,
     /// See [`Worker::verify_next_set`].
     verifies_next_set: AtomicBool,
     /// The epoch of the last complete set. Until there is one, no container counts as an orphan.
@@ -85,7 +83,6 @@ impl Worker {
         Self {
             started: core.clock.now(),
             version: AtomicU32::new(1),
-            may_need_lease: AtomicBool::new(true),
             verifies_next_set: AtomicBool::new(false),
             core,
             node,
@@ -99,6 +96,7 @@ impl Worker {
 
     /// Resumes the tasks in the ledger. Needs no manager.
     pub(crate) fn resume(self: &Arc<Self>) {
+        self.core.lease.follow_ledger(&self.core.ledger, false);
         let entry: Vec<TaskEntry> = self.core.ledger.read().tasks.values().cloned().collect();
         for entry in entry {
             if entry.record.status.state.may_be_reported() {
@@ -115,21 +113,10 @@ impl Worker {
         self.core.ledger.read().tasks.len()
     }
 
-    /// Whether a task needs the single-instance lease.
-    pub(crate) fn needs_lease(&self) -> bool {
-        let contents = self.core.ledger.read();
-        let mut live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-        let is_needed = self.may_need_lease.load(Relaxed)
-            && live.any(|entry| {
-                entry.assigned.workload.as_ref().is_some_and(|workload| workload.spec.single_instance)
-            });
-        self.may_need_lease.store(is_needed, Relaxed);
-        is_needed
-    }
-
     /// Tells the runtimes the cluster version. Reports health again when it rises, because version 1 discards that.
     pub(crate) fn follow_version(&self, version: u32) {
         self.core.runtimes.follow_version(version);
+        self.core.lease.follow_version(version);
         if self.version.fetch_max(version, Relaxed) >= version {
             return;
         }
@@ -162,6 +149,7 @@ impl Worker {
         lock(&self.awaited).extend(&awaited);
         let (touched, change) = self.core.ledger.change(|contents| self.merge(contents, changes, &adopted));
         *lock(&self.awaited) = awaited;
+        self.core.lease.follow_ledger(&self.core.ledger, true);
         self.core.ledger.durable(change).await;
         if complete_epoch.is_some() && complete_epoch != *self.synced_epoch.borrow() {
             // Runners must know the orphans in their slots before they start anything.
@@ -293,7 +281,6 @@ impl Worker {
             for name in workload.spec.containers.keys() {
                 entry.record_mut(name).restart_generation = entry.control_of(name).restart_generation;
             }
-            self.may_need_lease.fetch_or(workload.spec.single_instance, Relaxed);
         }
         contents.tasks.insert(entry.assigned.id, entry);
         true

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::files::{self, HostClaim};
 use super::protocol;
 use crate::host::{command, firewall, links};
-use crate::{Desired, Status, floating, plan};
+use crate::{Desired, Status, fencing, floating, plan};
 
 /// A daemon that is silent for this long is killed.
 const SILENCE: Duration = Duration::from_secs(30);
@@ -251,6 +251,7 @@ pub async fn remove(dir: &Path) -> Result<(), String> {
         if command::run("nft --terse list table inet quorate", "").await.is_ok() {
             command::run("nft -f -", plan::ruleset::DELETE).await?;
         }
+        Box::pin(fencing::Filter::remove(&fencing::Store::of(dir))).await?;
         claim.release();
     }
     std::fs::remove_dir_all(dir).map_err(|error| format!("cannot delete {}: {error}", dir.display()))

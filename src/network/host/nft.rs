@@ -1,6 +1,7 @@
 //! Keeps the nftables table equal to the plan.
 
 use std::io::Read as _;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use nix::libc;
 use socket2::{Socket, Type};
@@ -34,6 +35,19 @@ pub(crate) async fn dry_run(script: &str) -> Result<(), String> {
     run("nft --check -f -", script).await.map(drop)
 }
 
+/// How many transactions [`load_other_table`] has committed.
+static OTHER_LOADS: AtomicU32 = AtomicU32::new(0);
+/// Locked while that count may be behind.
+static OTHER_LOAD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+/// Runs a script for another of Quorate's tables, which [`Table::check`] does not take for a foreign change.
+pub(crate) async fn load_other_table(script: &str) -> Result<(), String> {
+    let _loading = OTHER_LOAD.lock().await;
+    run("nft -f -", script).await?;
+    OTHER_LOADS.fetch_add(1, SeqCst);
+    Ok(())
+}
+
 /// The kernel's table.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
@@ -47,6 +61,7 @@ impl Table {
     /// Forgets the contents if they may have been changed, so that the next load replaces them. This is much cheaper
     /// than listing the table, and a needless replacement disturbs no traffic.
     pub(crate) fn check(&mut self) -> bool {
+        let Ok(_not_loading) = OTHER_LOAD.try_lock() else { return true };
         if self.is_current && (self.expected.is_none() || generation() != self.expected) {
             tracing::debug!("another program changed the firewall");
             self.is_current = false;
@@ -76,7 +91,7 @@ impl Table {
     }
 }
 
-/// The number of nftables transactions in this namespace. `nft` has no command that prints it.
+/// The number of nftables transactions in this namespace, less [`OTHER_LOADS`]. `nft` has no command that prints it.
 fn generation() -> Option<u32> {
     const GET_GENERATION: u16 = (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_GETGEN) as u16;
     const NEW_GENERATION: u16 = (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_NEWGEN) as u16;
@@ -90,7 +105,8 @@ fn generation() -> Option<u32> {
     let mut response = [0; 256];
     let length = socket.read(&mut response).ok()?;
     let generation = u32::from_be_bytes(response[24..28].try_into().ok()?);
-    (length >= 28 && response[4..6] == NEW_GENERATION.to_ne_bytes()).then_some(generation)
+    (length >= 28 && response[4..6] == NEW_GENERATION.to_ne_bytes())
+        .then(|| generation.wrapping_sub(OTHER_LOADS.load(SeqCst)))
 }
 
 #[cfg(test)]

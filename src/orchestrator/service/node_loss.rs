@@ -4,7 +4,10 @@
 //! ready, and takes its slot back if its node returns before that (ADR 0033).
 
 use quorate_model::Task;
-use quorate_state::pb::{SlotAction, SlotChange};
+use quorate_state::{
+    fencing,
+    pb::{SlotAction, SlotChange},
+};
 
 use super::{
     Context,
@@ -23,6 +26,10 @@ pub(super) fn replace(context: &Context<'_>, replica: &Replica<'_>) -> Option<Sl
     // Draining a down node is the operator's order to stop waiting for it.
     if replica.draining {
         return Some(start(SlotAction::Refill));
+    }
+    // It may outlast its lease, and a replacement could only wait for its data. A promotion stops it.
+    if fencing::successors(context.view, task).is_some() {
+        return None;
     }
     // No replacement of a single instance may start before this time anyway, and by then the agent has stopped the task.
     if let Some(fenced_at) = context.tick.fenced_at(context.view, task) {

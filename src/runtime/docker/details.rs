@@ -16,6 +16,13 @@ use crate::work::Work;
 /// The engine's default time limit for a health check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The engine may number processes on another machine or in another PID namespace.
+fn visible_pid(container: &ContainerInspectResponse) -> Option<u32> {
+    let pid = u32::try_from(container.state.as_ref()?.pid?).ok()?;
+    let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    cgroups.contains(container.id.as_deref()?).then_some(pid)
+}
+
 impl DockerRuntime {
     pub(super) async fn describe(&self, work: &Work) -> Result<Details, Fault> {
         let container = self.inspect_container(&work.unit).await?;
@@ -48,6 +55,7 @@ impl DockerRuntime {
                 .filter(|_| self.is_local()),
             shell: container.config.as_ref().and_then(|config| config.shell.clone()).unwrap_or_default(),
             paused: super::pause::is_paused(&container),
+            pid: visible_pid(&container),
             impaired: impairment(&container, connected),
             lost_holder: main.is_some()
                 && holder::run_of(&container)

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{
     Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState,
-    health::fencing_delay,
+    fencing::{fencing_delay, lapse_grace},
 };
 
 use crate::State;
@@ -166,8 +166,12 @@ impl State {
     /// For a single-instance task, how long after its node went down the agent has certainly stopped it.
     #[must_use]
     pub fn fencing_delay(&self, task: &Task) -> Option<Duration> {
-        let spec = self.spec_of(task).filter(|spec| spec.single_instance())?;
-        Some(fencing_delay(spec, self.settings().node_lease))
+        let spec = self.spec_of(task).filter(|_| self.is_fenced(task))?;
+        let periods = spec.containers.values().map(|container| container.stop.grace);
+        Some(fencing_delay(
+            self.settings().node_lease,
+            lapse_grace(periods, crate::promise::fences::is_confirmed(task)),
+        ))
     }
 
     /// Why a task is not placed or not replaced, where the scheduler's explanation does not say.
@@ -195,7 +199,11 @@ impl State {
         if task.tracking.role == SlotRole::Displaced {
             return Some("its node is down; it stays wanted until its replacement is ready".to_owned());
         }
-        if let Some(delay) = self.fencing_delay(task) {
+        let successors = crate::fencing::successors(self, task);
+        if successors.as_ref().is_some_and(|nodes| !nodes.is_empty()) {
+            return Some("waiting for its node to return, or for its standby copy to be promoted".to_owned());
+        }
+        if let Some(delay) = self.fencing_delay(task).filter(|_| successors.is_none()) {
             let wait = format_duration(delay.max(spec.replace_after()));
             return Some(format!(
                 "its node is down, and the job allows a single instance: replaced after {wait}"

@@ -13,6 +13,8 @@ pub enum Workload {
     Drains,
     /// Operations on one stack overtake each other.
     Stacks,
+    /// Fenced tasks with standby copies meet lost quorums, partitions and frozen agents.
+    Fencing,
 }
 
 impl Workload {
@@ -25,6 +27,7 @@ impl Workload {
             Self::Combined => 2_000_000_000_000_000,
             Self::Drains => 3_000_000_000_000_000,
             Self::Stacks => 4_000_000_000_000_000,
+            Self::Fencing => 5_000_000_000_000_000,
         }
     }
 
@@ -36,7 +39,7 @@ impl Workload {
     /// The workload of a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
-        let later = [Self::Stacks, Self::Drains, Self::Combined, Self::Tenants];
+        let later = [Self::Fencing, Self::Stacks, Self::Drains, Self::Combined, Self::Tenants];
         later.into_iter().find(|workload| seed >= workload.first_seed()).unwrap_or(Self::Basic)
     }
 }

@@ -55,7 +55,7 @@ impl Runner {
     /// Waits until the task is a single instance without a lease.
     pub(super) fn fenced(&self) -> BoxFuture<'static, ()> {
         let core = Arc::clone(&self.core);
-        let lapsed = self.workload.spec.single_instance.then_some(false);
-        Box::pin(async move { core.lease.changed_from(lapsed).await })
+        let task = self.id;
+        Box::pin(async move { core.lease.wait_until(task, |lapsed| lapsed == Some(true)).await })
     }
 }

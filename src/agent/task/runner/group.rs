@@ -111,7 +111,7 @@ impl GroupRunner {
         let mut backoff = FAULT_BACKOFF.delays(self.core.fork("release"));
         let mut release_tried = false;
         loop {
-            let lapsed = self.workload.spec.single_instance.then(|| self.core.lease.is_lapsed());
+            let lapsed = self.core.lease.is_lapsed(self.unit.task);
             let Seen { running, given_up } = seen.borrow_and_update().clone();
             let inspected = running.len() == intents.len();
             let stopped = !running.values().any(|runs| *runs);
@@ -148,7 +148,7 @@ impl GroupRunner {
             tokio::select! {
                 _ = self.intent.changed() => {}
                 _ = seen.changed() => {}
-                () = self.core.lease.changed_from(lapsed) => {}
+                () = self.core.lease.changed_from(self.unit.task, lapsed) => {}
             }
         }
     }
@@ -158,13 +158,13 @@ impl GroupRunner {
     fn update(&self, entry: &mut TaskEntry, now: Situation<'_>, intents: &Intents) -> Option<(bool, bool)> {
         let Intent { desired, removed, restarts_asked, .. } = now.intent;
         let containers = &self.workload.spec.containers;
+        let is_fenced = entry.assigned.is_fenced();
         let control = &entry.assigned.control;
         let has_revived =
             !now.release_tried && entry.members.revive(containers, control, self.core.clock.now());
         let group = Group::new(containers, &entry.members, desired, restarts_asked)?;
         let status = &mut entry.record.status;
-        let given_up =
-            now.given_up && group.is_ending() && (group.has_ended() || !self.workload.spec.single_instance);
+        let given_up = now.given_up && group.is_ending() && (group.has_ended() || !is_fenced);
         // The task ends after its holder is removed, so that its replacement finds the host ports free.
         let mut new =
             if now.release_tried || given_up { group.final_status(status) } else { group.status(status) };

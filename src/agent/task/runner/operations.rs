@@ -18,6 +18,7 @@ use crate::task::step::Action;
 
 /// An operation that takes longer is shown as the task's reason. Quicker ones are not worth a write to the log.
 const SLOW: Duration = Duration::from_secs(5);
+const PREDECESSOR_POLL: Duration = Duration::from_millis(200);
 
 impl Runner {
     /// Performs an action that calls the runtime.
@@ -86,8 +87,29 @@ impl Runner {
         self.record_result("create", seen);
     }
 
+    /// Waits until no earlier task of a fenced slot can be running. Returns false if the intent changes first.
+    async fn await_predecessor(&mut self) -> bool {
+        let core = Arc::clone(&self.core);
+        let task = self.id;
+        if !core.lease.has_predecessor(task) {
+            return true;
+        }
+        let stopped = Box::pin(async move {
+            while core.lease.has_predecessor(task) {
+                core.clock.sleep(PREDECESSOR_POLL).await;
+            }
+            Ok(())
+        });
+        let stopped = self.call("waiting until its predecessor has certainly stopped", stopped);
+        let result = tokio::select! {
+            _ = self.intent.changed() => return false,
+            result = stopped => result,
+        };
+        result.map_err(|fault| self.cannot_proceed(fault)).is_ok()
+    }
+
     async fn start_container(&mut self) {
-        if !Box::pin(self.await_client()).await {
+        if !Box::pin(self.await_predecessor()).await || !Box::pin(self.await_client()).await {
             return;
         }
         let work = self.core.orphans.vacate(&self.unit).map(|()| self.work());
@@ -107,7 +129,7 @@ impl Runner {
         if !Box::pin(self.connect_console(&work)).await {
             return;
         }
-        if self.workload.spec.single_instance && self.core.lease.is_lapsed() {
+        if self.core.lease.is_lapsed(self.id) == Some(true) {
             return;
         }
         self.volume_run = self.core.begin_run(&work);

@@ -27,11 +27,12 @@ impl Runner {
     async fn signal_and_wait(&mut self) -> Result<Observed, Fault> {
         let usual = self.work().spec.stop;
         let fenced = self.fenced();
-        let clock = self.core.clock.clone();
-        // The leader waits only for the spec's grace period before it replaces a single instance.
+        let core = std::sync::Arc::clone(&self.core);
+        let task = self.id;
+        // The leader waits only for the lease's grace period before it replaces a fenced task.
         let mut overdue = pin!(async {
             fenced.await;
-            clock.sleep(usual.grace).await;
+            core.clock.sleep(core.lease.grace(task).unwrap_or(usual.grace).min(usual.grace)).await;
         });
         let mut policy = usual.clone();
         let mut applied = 0;

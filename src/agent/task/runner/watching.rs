@@ -41,6 +41,7 @@ impl Runner {
         self.view.drift = None;
         self.view.paused = false;
         let Some(run) = self.view.seen.clone() else { return };
+        self.core.lease.observe(&self.unit, matches!(run, Observed::Running { .. }));
         let checks = self.checks.take();
         let Observed::Running { instance, since } = &run else { return };
         if matches!(self.role, Role::Prestart | Role::Poststop) {
@@ -55,6 +56,7 @@ impl Runner {
             Ok(details) => details,
             Err(fault) => return self.record_result("inspect", Err(Fault::unavailable(fault.message))),
         };
+        self.core.lease.guard(&self.unit, details.pid);
         self.view.paused = details.paused;
         target.address = details.address;
         let current =
@@ -132,7 +134,7 @@ impl Runner {
         let ended = tokio::select! {
             biased;
             _ = self.intent.changed() => None,
-            () = core.lease.changed_from(self.view.lease_lapsed) => None,
+            () = core.lease.changed_from(self.id, self.view.lease_lapsed) => None,
             ended = until => ended,
             Some(()) = async move { changes?.changed().await.ok() } => None,
             Some(()) = async move { checks?.monitor.changed().map(Some).await } => None,

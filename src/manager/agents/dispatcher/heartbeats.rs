@@ -1,10 +1,14 @@
 //! Heartbeat data, kept in the leader's memory for the duration of a session and never replicated.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use prost::Message as _;
-use quorate_base::sync::lock;
+use quorate_base::{
+    sync::lock,
+    time::{Mono, Timestamp},
+};
 use quorate_model::{NodeId, task::cut};
+use quorate_orchestrator::volumes::standby::confirmations::LastConfirmed;
 use quorate_wire::{
     agent as pb,
     common::{NodeUsage, TaskProgress},
@@ -30,6 +34,8 @@ pub(crate) struct HeartbeatData {
     pub(crate) admin_address: String,
     /// Current problems of the node.
     pub(crate) warnings: Vec<String>,
+    /// When the last heartbeat arrived, and its `confirmed_ago_ms`.
+    confirmed: Option<(Mono, BTreeMap<u32, u64>)>,
 }
 
 /// The latest heartbeat data of all agents.
@@ -62,6 +68,30 @@ impl HeartbeatCache {
         data.progress.shrink_to_fit();
         data.orphans.truncate(MAX_ENTRIES);
         data.orphans.shrink_to_fit();
+    }
+
+    /// Records how many milliseconds before `now` the node last confirmed tasks of others.
+    pub(super) fn record_confirmed(&self, node: NodeId, ago_ms: BTreeMap<u32, u64>, now: Mono) {
+        lock(&self.0).entry(node).or_default().confirmed = Some((now, ago_ms));
+    }
+
+    /// When `witness` last confirmed a task of `node`, by a heartbeat within `lease`. `now` is one moment on both clocks.
+    pub(crate) fn last_confirmed(
+        &self,
+        witness: NodeId,
+        node: NodeId,
+        lease: Duration,
+        now: (Mono, Timestamp),
+    ) -> LastConfirmed {
+        let nodes = lock(&self.0);
+        let last = nodes.get(&witness).and_then(|data| data.confirmed.as_ref());
+        let Some((heard, ago_ms)) = last.filter(|(heard, _)| now.0.since(*heard) < lease) else {
+            return LastConfirmed::Unknown;
+        };
+        let heard_at = now.1.saturating_sub(now.0.since(*heard));
+        let confirmed_at =
+            ago_ms.get(&node.0).map(|ago| heard_at.saturating_sub(Duration::from_millis(*ago)));
+        confirmed_at.map_or(LastConfirmed::Never, LastConfirmed::At)
     }
 
     /// Drops a node's data when its session ends.

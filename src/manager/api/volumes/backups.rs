@@ -189,7 +189,7 @@ fn plan_restore(
 ) -> Result<(RestoreStart, Vec<String>), ApiError> {
     let pb::RestoreVolumeRequest { backup_id, new_name, node, limit_rate, .. } = request;
     let history = History::of(view, namespace, name, &listing.backups);
-    let Choice { backup, warnings } = if backup_id.is_empty() {
+    let Choice { backup, mut warnings } = if backup_id.is_empty() {
         choose(&history, &Wish::default(), listing, name)?
     } else {
         let backup = find(listing, name, backup_id)?;
@@ -197,6 +197,7 @@ fn plan_restore(
     };
     let saved = backup.volume(name).ok_or_else(|| missing(listing, name, &format!("{} ", backup.id)))?;
     let start = if new_name.is_empty() {
+        warnings.extend(quorate_state::fencing::overlap_warning(view, namespace, name));
         let names = restores::companions(view, namespace, backup, name);
         restores::start(view, namespace, listing, backup, &names, node, *limit_rate)?
     } else {

@@ -9,7 +9,7 @@ use quorate_model::{
 };
 use quorate_orchestrator::volumes::{
     first_name,
-    standby::{self, Next},
+    standby::{self, Next, confirmations},
 };
 use quorate_state::{
     State,
@@ -66,7 +66,13 @@ pub(super) struct Update {
 
 pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Group<'_>) {
     let name = first_name(group);
-    match standby::next(view, namespace, group, duty.moment()) {
+    let at = duty.moment();
+    let last_confirmed = |witness, home| {
+        let now = (duty.core().clock.monotonic(), at.now);
+        duty.copies.dispatcher.heartbeats().last_confirmed(witness, home, view.settings().node_lease, now)
+    };
+    let pending = confirmations::pending(view, namespace, group, last_confirmed);
+    match pending.unwrap_or_else(|| standby::next(view, namespace, group, at)) {
         Next::Rest | Next::Blocked(_) => {}
         Next::Propose(action) => {
             if matches!(*action, Action::Promote(_)) {
@@ -183,12 +189,18 @@ impl Update {
         // It covers the report too, so that reports are recorded in the order of their updates.
         let _turn = turn.lock().await;
         let nodes = [self.source_node.as_str(), self.node.as_str()];
+        let clock = &duty.core().clock;
+        let began = clock.monotonic();
         let copy = self.mirror(duty, limit_rate, progress).boxed();
         let result = duty.watch(&nodes, &|view| self.is_wanted(view), copy).await;
         if !self.is_wanted(&duty.view()) {
             return Err(ApiError::new(Reason::AgentUnreachable, "the copy was interrupted"));
         }
-        duty.propose(Action::StandbyReport(self.report(&result, duty.moment().now.as_millis()))).await;
+        let mut report = self.report(&result, duty.moment().now.as_millis());
+        if self.is_complete {
+            report.update_ms = clock.monotonic().since(began).as_millis() as u64;
+        }
+        duty.propose(Action::StandbyReport(report)).await;
         result.and_then(|done| if done.differs { Err(differs(&self.node)) } else { Ok(done) })
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{Node, Task, TaskEventKind, protection::promotion_limit};
 use quorate_state::{
+    fencing,
     pb::{PromotionCause as Cause, VolumePromote, VolumeRecord, volume_operation::Action},
     volume::{
         self,
@@ -35,6 +36,9 @@ impl<'a> Protected<'a, '_> {
     pub(super) fn fail_over(&self, at: Moment) -> Next<'a> {
         match self.judge_failover(at) {
             None => Next::Rest,
+            Some(Ok(())) if self.awaits_turn(at) => Next::Blocked(
+                "not promoted automatically: another copy on its node needs the room".to_owned(),
+            ),
             Some(Ok(())) => Next::Propose(Box::new(Action::Promote(self.promotion(String::new())))),
             Some(Err(Obstacle::Wait(why) | Obstacle::Refusal(why))) => {
                 Next::Blocked(format!("not promoted automatically: {why}"))
@@ -96,8 +100,9 @@ impl<'a> Protected<'a, '_> {
         let (view, group) = (self.view, self.group);
         let set = standby::promotable(view, group, first_name(group)).map_err(Obstacle::Refusal)?;
         let is_lossless = shutdown::is_lossless(view, group, &set);
-        self.judge_set(&set, Some(home.status_since).filter(|_| !is_lossless)).map_err(Obstacle::Refusal)?;
-        let down_for = at.now.since(home.status_since.max(at.takeover));
+        let lost_at = fencing::lost_at(home, &set.copies);
+        self.judge_set(&set, Some(lost_at).filter(|_| !is_lossless)).map_err(Obstacle::Refusal)?;
+        let down_for = at.now.since(lost_at.max(at.takeover));
         let tasks = group.tasks(view);
         if !tasks.iter().any(|task| task.is_live()) {
             return Err(Obstacle::Wait("no task is waiting for it".to_owned()));

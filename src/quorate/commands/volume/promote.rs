@@ -58,7 +58,7 @@ pub(super) async fn run(context: &Context, args: PromoteArgs) -> Result<(), Fail
         warn(
             context,
             &format!(
-                "if the old node is only cut off, it still runs {tasks}, because the job lacks onNodeLoss.singleInstance"
+                "if the old node is only cut off, it still runs {tasks}, because the job lacks onNodeLoss.singleInstance or a standby copy on a ready node"
             ),
         );
     }

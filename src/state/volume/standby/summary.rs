@@ -7,7 +7,7 @@ use quorate_model::NodeStatus;
 
 use super::{Set, automatic_cause, is_lost, shutdown};
 use crate::{
-    State,
+    State, fencing,
     pb::{Promotion, PromotionCause, VolumePromote, VolumeRecord},
     volume::{self, groups::Group},
 };
@@ -42,6 +42,10 @@ pub(super) fn of<'a>(
                     "no write was lost, unless {home} has started its tasks again without reaching a manager"
                 )
             }
+            Some(old) if !volume::is_ready(state, home) => {
+                let writes = lost_writes(state, old, copy);
+                format!("{writes} are lost, and if {home} is only cut off, those until its tasks stop")
+            }
             Some(old) => format!("{} are lost", lost_writes(state, old, copy)),
         };
         let node = copy.home().unwrap_or_default();
@@ -64,7 +68,8 @@ fn lost_writes(state: &State, old: &VolumeRecord, copy: &VolumeRecord) -> String
     }
     let from = Timestamp::from_millis(copy.copied_ms);
     let home = old.home().and_then(|home| volume::node(state, home));
-    let down_since = home.filter(|node| node.status == NodeStatus::Down).map(|node| node.status_since);
+    let down_since =
+        home.filter(|node| node.status == NodeStatus::Down).map(|node| fencing::lost_at(node, &[copy]));
     let until = down_since.unwrap_or(state.now()).max(from);
     let span =
         format_duration(Duration::from_secs(until.as_millis().abs_diff(copy.copied_ms).div_ceil(1000)));

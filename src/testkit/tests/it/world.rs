@@ -11,16 +11,21 @@ const FIXED_SEEDS: u64 = 256;
 /// Seeds per shard with `QUORATE_FRESH_SEEDS=1`. They follow from `PROPTEST_RNG_SEED`.
 const FRESH_SEEDS: u64 = 1_024;
 
-fn setting(name: &str, default: u64) -> u64 {
+pub(crate) fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
 }
 
-fn shard(number: u64, workload: Workload) {
+/// The first of the fresh seeds, if those are asked for.
+pub(crate) fn fresh_base() -> Option<u64> {
     let fresh = std::env::var("QUORATE_FRESH_SEEDS").is_ok_and(|value| value == "1");
-    let count = if fresh { FRESH_SEEDS } else { FIXED_SEEDS };
+    fresh.then(|| Rng::seeded(setting("PROPTEST_RNG_SEED", 1)).below(1 << 48))
+}
+
+fn shard(number: u64, workload: Workload) {
+    let count = if fresh_base().is_some() { FRESH_SEEDS } else { FIXED_SEEDS };
     // A run of another workload takes several times as long.
     let count = setting("QUORATE_SEEDS", if workload == Workload::Basic { count } else { count / 2 });
-    let base = if fresh { Rng::seeded(setting("PROPTEST_RNG_SEED", 1)).below(1 << 48) } else { 0 };
+    let base = fresh_base().unwrap_or(0);
     let first = workload.first_seed() + base + number * count;
     println!("seeds {first}..{}", first + count);
     let batch = seeds::run(first, count).unwrap_or_else(|failure| panic!("{failure}"));
@@ -61,6 +66,11 @@ fn seeds_with_stuck_drains_keep_every_invariant() {
 #[test]
 fn seeds_with_operations_on_a_stack_keep_every_invariant() {
     shard(0, Workload::Stacks);
+}
+
+#[test]
+fn seeds_with_fenced_tasks_keep_every_invariant() {
+    shard(0, Workload::Fencing);
 }
 
 #[test]

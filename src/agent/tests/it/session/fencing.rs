@@ -55,6 +55,28 @@ async fn a_lease_counts_from_its_request_and_only_a_grant_extends_it() {
 }
 
 #[tokio::test]
+async fn only_a_task_that_nothing_can_succeed_outlasts_its_grant_unconfirmed() {
+    let manager = Manager::start().await;
+    let store = FakeStore::new();
+    let clock = Clock::manual(Timestamp::EPOCH);
+    let config = config(Storage::Memory, &store, &[&manager.address]);
+    let agent = Agent::start(config, clock.clone(), group()).await.unwrap();
+    let mut conn = manager.accept_as_leader(1).await;
+    conn.complete(vec![single(1), single(2)]).await;
+    let lease_granted = conn.heartbeat(|beat| beat.lease_request != 0).await.lease_request;
+    let successors =
+        [(1, vec![]), (2, vec![9])].map(|(task, nodes)| (task, quorate_wire::agent::Successors { nodes }));
+    conn.send(Body::Heard(Heard { lease_granted, successors: successors.into(), ..Heard::default() })).await;
+    let are = |wanted: [TaskState; 2]| {
+        agent.status().tasks.iter().map(|(_, status)| status.state).eq(wanted).then_some(())
+    };
+    until("both to run", || are([TaskState::Running; 2])).await;
+    clock.advance(Duration::from_secs(3_600));
+    until("the second to end", || are([TaskState::Running, TaskState::Failed])).await;
+    assert!(runs(&store, 1).await);
+}
+
+#[tokio::test]
 async fn a_requested_grace_period_does_not_outlast_the_lease() {
     let manager = Manager::start().await;
     let store = FakeStore::new();

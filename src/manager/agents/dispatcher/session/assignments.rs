@@ -37,12 +37,8 @@ type Message = (&'static str, Body);
 
 /// An agent asks for the lease of its single-instance tasks only once it has the leader's set, so it cannot wait for that.
 pub(super) fn set_urgency(view: &State, node: NodeId) -> Urgency {
-    let mut previous = None;
-    let tasks = view.tasks_on(node).filter(|task| task.holds_resources());
-    let mut specs = tasks
-        .filter(|task| previous.replace((task.job, task.version)) != Some((task.job, task.version)))
-        .filter_map(|task| view.spec_of(task));
-    if specs.any(|spec| spec.single_instance()) { Urgency::HIGHEST } else { Urgency::SESSION }
+    let mut tasks = view.tasks_on(node).filter(|task| task.holds_resources());
+    if tasks.any(|task| view.needs_lease(task)) { Urgency::HIGHEST } else { Urgency::SESSION }
 }
 
 impl Session {

@@ -4,7 +4,7 @@ use std::{convert::Infallible, sync::Mutex};
 
 use quorate_base::{sync::lock, time::Mono};
 use quorate_model::{NodeId, TaskId};
-use quorate_state::State;
+use quorate_state::{State, fencing};
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{self as pb, session_response};
 use tokio::sync::Notify;
@@ -77,6 +77,9 @@ impl Session {
         beat.warnings.extend(heartbeats.claim.beat(now));
         let request = beat.lease_request;
         let is_own = |task| view.task(TaskId(task)).is_some_and(|task| task.node == Some(open.node));
+        let confirmed = std::mem::take(&mut beat.confirmed_ago_ms).into_iter();
+        let of_known_nodes = confirmed.filter(|(node, _)| view.node(NodeId(*node)).is_some());
+        self.dispatcher.heartbeats.record_confirmed(open.node, of_known_nodes.collect(), now);
         self.dispatcher.heartbeats.record(open.node, beat, is_own);
         let mut due = lock(&open.responses.due);
         if request != 0 {
@@ -149,6 +152,7 @@ impl Session {
         let heard = pb::Heard {
             managers: if managers == due.managers { Vec::new() } else { agent_addresses(view) },
             lease_granted,
+            successors: (lease_granted != 0).then(|| successors(view, node)).into_iter().flatten().collect(),
             replaced_orphans: self.dispatcher.heartbeats.replaced_orphans(view, node),
             cluster_version: view.settings().version.0,
             stretch: liveness::stretch(view),
@@ -160,4 +164,10 @@ impl Session {
             due.beats = 0;
         }
     }
+}
+
+/// For `Heard.successors`.
+fn successors(view: &State, node: NodeId) -> impl Iterator<Item = (u64, pb::Successors)> {
+    fencing::successors_on(view, node)
+        .map(|(task, nodes)| (task.0, pb::Successors { nodes: Vec::from_iter(nodes) }))
 }

@@ -90,6 +90,9 @@ impl Trial<'_> {
         let scope = self.scope;
         let namespace = scope.namespace.as_str();
         let Part { repository, backup, names, warnings } = part;
+        let overlap = names
+            .first()
+            .and_then(|name| quorate_state::fencing::overlap_warning(&self.state, namespace, name));
         for name in names {
             let step = pb::RestoreVolumeRequest {
                 namespace: namespace.to_owned(),
@@ -143,7 +146,7 @@ impl Trial<'_> {
             source: Some(StackBackup { target: listing.location(), ..described }),
             node: restore.node.clone(),
             replaces_data: names.iter().any(|name| has_data(name)),
-            warnings: warnings.clone(),
+            warnings: warnings.iter().cloned().chain(overlap).collect(),
         };
 
         let step = StackTransfers {

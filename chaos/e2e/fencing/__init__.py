@@ -1,0 +1,1 @@
+"""Fenced tasks under lost quorums, frozen agents and partitions."""

@@ -30,6 +30,7 @@ mod scheduling;
 mod secrets;
 mod snapshots;
 mod stacks;
+mod survival;
 mod tasks;
 mod transfers;
 mod volumes;

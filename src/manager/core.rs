@@ -11,6 +11,7 @@ pub mod proposer;
 mod reads;
 pub(crate) mod routing;
 pub(crate) mod scans;
+mod survival;
 
 use std::time::Duration;
 
@@ -34,6 +35,9 @@ use self::{
 };
 use crate::request::{RETRY_AFTER, deadline};
 
+/// A member that has not responded to the leader for this long counts as lost.
+pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+
 /// Shared by services and duties; cheap to clone.
 #[derive(Clone)]
 pub struct Core {
@@ -51,6 +55,8 @@ pub struct Core {
     pub(crate) backups: BackupStatus,
     /// The plans that are being computed.
     pub(crate) plans: Plans,
+    /// See [`crate::ManagerConfig::suspect_for`].
+    pub(crate) suspect_for: Option<Duration>,
     /// The clock, checked against the other managers'.
     pub clock: Clock,
     /// Cancelled when this manager starts draining.
@@ -76,6 +82,7 @@ impl Core {
             keys,
             backups: BackupStatus::default(),
             plans: Plans::default(),
+            suspect_for: None,
             clock,
             leaving: CancellationToken::new(),
         }

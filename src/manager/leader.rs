@@ -15,6 +15,7 @@ mod members;
 mod notifications;
 mod one_offs;
 mod peer_health;
+mod promises;
 mod stack_operations;
 #[cfg(test)]
 mod tests;
@@ -69,8 +70,6 @@ pub(crate) struct DutiesConfig {
     pub(crate) initial: Settings,
     /// The interval between consistency checks.
     pub(crate) compare: Duration,
-    /// See [`crate::ManagerConfig::suspect_for`].
-    pub(crate) suspect_for: Option<Duration>,
 }
 
 impl Duties {
@@ -137,7 +136,7 @@ impl Duties {
         }
         let view = self.core.node.view();
         let fence = Fence { epoch: view.epoch(), term };
-        let liveness = Arc::new(Liveness::new(self.core.clock.clone(), self.config.suspect_for));
+        let liveness = Arc::new(Liveness::new(self.core.clock.clone(), self.core.suspect_for));
         if let Some(unheard) = unheard.take() {
             liveness.inherit(unheard);
         }
@@ -172,6 +171,7 @@ impl Duties {
             devices::run(self.core.clone(), self.dispatcher.clone(), term),
         );
         stack_operations::start(&self.core, &self.dispatcher, term, group);
+        group.spawn(TaskKind::best_effort("promises"), promises::run(self.core.clone(), term));
         notifications::start(&self.core, &self.dispatcher, term, group);
         self.dispatcher.start_term(term, group);
         self.leading.send_replace(Some(leading));

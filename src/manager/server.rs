@@ -207,6 +207,7 @@ impl Manager {
         let (node, hub) = starting.await.map_err(no_threads)??;
         let keys = KeyStore::open(&config.data_dir);
         let core = Core::start(config.name.clone(), node, config.security.clone(), keys, clock, &group);
+        let core = Core { suspect_for: config.suspect_for, ..core };
         let (leading, duties_on) = watch::channel::<Option<Leading>>(None);
         let dispatcher = Dispatcher::new(core.clone(), duties_on, config.resync);
         let process = threads.process();
@@ -215,11 +216,7 @@ impl Manager {
         let calls = group.child("calls");
         let connections = [&listeners.api, &listeners.agents].map(Listener::connections);
         ports::serve(&config, &core, &dispatcher, listeners, sources, &threads, (&group, &calls)).await?;
-        let duties = DutiesConfig {
-            initial: config.settings.clone(),
-            compare: config.compare,
-            suspect_for: config.suspect_for,
-        };
+        let duties = DutiesConfig { initial: config.settings.clone(), compare: config.compare };
         Duties::start(core.clone(), dispatcher, duties, leading, &group);
         info!(manager = %core.name, api = %addresses.api, agents = %addresses.agents, raft = %addresses.raft,
               admin = %addresses.admin, "manager started");

@@ -53,7 +53,7 @@ impl Replica {
         let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), group.clone());
         let jobs = JobApi::new(core.clone(), router, relays);
         let watches = WatchApi::new(core.clone(), hub, WatchLimits::DEFAULT, group.clone());
-        let duties = DutiesConfig { initial: Settings::default(), compare: COMPARE, suspect_for: None };
+        let duties = DutiesConfig { initial: Settings::default(), compare: COMPARE };
         Duties::start(core.clone(), dispatcher, duties, leading, group);
         Ok((Self { core, jobs, watches }, baseline))
     }

@@ -1,5 +1,5 @@
 //! What users ask of a task's containers beyond its desired state: to pause, stop or restart one, or to stop with another
-//! signal or grace period.
+//! signal or grace period. What `survive` asks of a task travels the same way, so that it needs no restart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,24 @@ impl Control {
     #[must_use]
     pub fn generation(&self) -> u32 {
         self.0.as_ref().map_or(0, |control| control.generation)
+    }
+
+    /// Whether the task must stop without a lease, although its spec may not say so.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.fenced_since().is_some()
+    }
+
+    /// The generation that an agent must have reached to know of the fence.
+    #[must_use]
+    pub fn fenced_since(&self) -> Option<u32> {
+        self.0.as_ref()?.fenced_since
+    }
+
+    /// What replaces the `restart.maxDelay` of the task's spec.
+    #[must_use]
+    pub fn max_restart_delay(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.0.as_ref()?.max_restart_delay_ms)).filter(|limit| !limit.is_zero())
     }
 
     /// What is asked of one container.

@@ -196,6 +196,8 @@ impl JobSpec {
         } else {
             1
         });
+        // An older agent would ignore a fence, and keeps no images.
+        let task = if self.survives_node_loss() { task.max(ClusterVersion::V4.0) } else { task };
         let containers = self.containers.values().map(|container| container.options.required_version());
         let ports = self.ports.values().map(|port| port.options.required_version());
         let volumes = self.volumes.values().filter_map(|volume| match volume {
@@ -228,6 +230,7 @@ impl JobSpec {
     pub fn newest_agent_fields(&self) -> String {
         match self.agent_version() {
             ClusterVersion::V1 => String::new(),
+            ClusterVersion::V4 if self.survives_node_loss() => "survive".to_owned(),
             version => {
                 introduced_in(version, self.task_fields(), self.other_agent_feature().map(str::to_owned))
             }

@@ -104,7 +104,7 @@ fn doubling(first: Duration, most: Duration, attempt: u32) -> Duration {
 }
 
 /// The maximum for any configured delay: one week.
-const MAX_WAIT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub(crate) fn check(restart: &RestartPolicy, reschedule: &ReschedulePolicy, out: &mut InvalidList) {
     for (path, value) in [

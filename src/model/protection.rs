@@ -22,7 +22,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(600);
 const DEFAULT_HOOK_TIMEOUT: Duration = Duration::from_secs(600);
 const DEFAULT_VERIFY_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// Each update of a standby copy is a write to the Raft log.
-const MIN_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_TARGET_BYTES: usize = 1024;
 const MAX_WORD_BYTES: usize = 255;
 
@@ -145,6 +145,11 @@ pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
         check_backup(backup, out);
     }
     let Some(standby) = &spec.job_options.standby else { return };
+    if spec.survives_node_loss() {
+        let mut completed = StandbyOptions::clone(standby);
+        crate::survival::complete_standby(&mut completed);
+        return check_standby(&completed, out);
+    }
     check_standby(standby, out);
     // A default for all services of a stack also reaches those without data.
     let has_volumes = spec.volume_requests().next().is_some();

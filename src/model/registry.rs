@@ -89,6 +89,12 @@ pub fn image_id(reference: &str) -> Option<&str> {
     }
 }
 
+/// See [`ContainerSpec::copy_id`].
+#[must_use]
+pub fn copy_id(reference: &str) -> &str {
+    image_id(reference).unwrap_or(reference)
+}
+
 impl ContainerSpec {
     /// Its reference with the pinned digest, if any. An engine then ignores the tag.
     #[must_use]
@@ -105,6 +111,12 @@ impl ContainerSpec {
     pub fn image_id(&self) -> Option<&str> {
         let image = self.image.as_deref().filter(|_| self.runtime == RuntimeKind::Docker)?;
         self.digest.as_deref().or_else(|| image_id(image))
+    }
+
+    /// What the copies of its image are recorded under: [`Self::image_id`], or else its tag.
+    #[must_use]
+    pub fn copy_id(&self) -> Option<&str> {
+        self.image_id().or(self.image.as_deref().filter(|_| self.runtime == RuntimeKind::Docker))
     }
 
     /// Its reference, if that is a mutable tag that Docker may pull.

@@ -56,6 +56,17 @@ impl JobSpec {
         })
     }
 
+    /// Those that its application replicates.
+    pub fn replicated_volumes(&self) -> impl Iterator<Item = Request<'_>> {
+        self.volume_requests().filter(|request| request.options.is_replicated())
+    }
+
+    /// Whether its application replicates any volume.
+    #[must_use]
+    pub fn replicates_data(&self) -> bool {
+        self.replicated_volumes().next().is_some()
+    }
+
     /// Whether it has a local volume that only the engine knows, so that the slot's history must locate the data.
     #[must_use]
     pub fn has_engine_volume(&self) -> bool {
@@ -71,7 +82,7 @@ impl JobSpec {
         let is_from_compose =
             || !self.job_options.stack.is_empty() && self.labels.contains_key(crate::job::SERVICE_LABEL);
         match self.job_options.image_volumes.as_str() {
-            "" => !self.kind.is_batch() && is_from_compose(),
+            "" => !self.kind.is_batch() && (is_from_compose() || self.promises_data()),
             choice => choice == "keep",
         }
     }
@@ -158,7 +169,26 @@ pub fn check_options(prefix: &str, options: &VolumeOptions, out: &mut InvalidLis
     check_labels(&format!("{prefix}labels"), &options.labels, out);
 }
 
+fn check_replication(spec: &JobSpec, out: &mut InvalidList) {
+    for (key, volume) in &spec.volumes {
+        let Volume::Named { options, .. } = volume else { continue };
+        let reason = if !options.is_replicated() {
+            continue;
+        } else if !options.per_slot {
+            "each replica needs a volume of its own: add perSlot: true"
+        } else if !options.is_local() {
+            "shared storage is not lost with a node: remove replication"
+        } else if spec.kind.is_global() || spec.kind.is_batch() {
+            "a global job or a batch has no fixed replicas: use a service with replicas"
+        } else {
+            continue;
+        };
+        out.push(format!("volumes.{key}.replication"), reason);
+    }
+}
+
 pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
+    check_replication(spec, out);
     let mut seen = BTreeMap::new();
     for request in spec.volume_requests() {
         let Request { key, source, options } = request;

@@ -8,6 +8,7 @@ mod certificates;
 mod crashes;
 mod jobs;
 mod machines;
+mod promises;
 mod sites;
 mod stacks;
 mod survey;
@@ -106,6 +107,7 @@ pub fn transitions(view: &State, seen: &Observations) -> Vec<AlertTransition> {
     backups::judge(&mut survey, view, seen);
     volumes::judge(&mut survey, view, seen.now);
     jobs::judge(&mut survey, view, seen.now);
+    promises::judge(&mut survey, view);
     sites::judge(&mut survey, seen);
     stacks::judge(&mut survey, seen);
     let mut all = survey.finish();

@@ -1,8 +1,8 @@
 //! Chains the scheduler's moves into batches for the leader, and into suggestions for users.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_model::{Job, JobId, Node, Task, TaskId};
+use quorate_model::{Job, JobId, Node, NodeId, Task, TaskId};
 pub use quorate_scheduler::Move;
 use quorate_scheduler::next_move;
 use quorate_state::{State, pb::Rebalance};
@@ -58,6 +58,45 @@ impl<'a> Balancer<'a> {
             moves.push(found);
         }
         moves
+    }
+
+    /// Plans one move that takes a replica off the most crowded node, and none for the sake of load.
+    pub(crate) fn spreading_move(
+        &mut self,
+        job: &Job,
+        tasks: Vec<&Task>,
+        accept: &dyn Fn(&Node) -> bool,
+    ) -> Vec<Move> {
+        let crowding = Crowding::of(self.view, job.id);
+        let source = tasks.into_iter().filter_map(|task| Some((task.node?, task)));
+        let Some((from, task)) = source.max_by_key(|(node, _)| crowding.on(*node)) else { return Vec::new() };
+        let is_better = |node: &Node| node.takes_tasks() && crowding.is_eased(from, node.id);
+        if !self.view.nodes().any(|node| is_better(node)) {
+            return Vec::new();
+        }
+        self.batch(job, &mut vec![task], &|node| is_better(node) && accept(node))
+    }
+}
+
+/// How many replicas of a job each node runs.
+pub(crate) struct Crowding(BTreeMap<NodeId, usize>);
+
+impl Crowding {
+    pub(crate) fn of(view: &State, job: JobId) -> Self {
+        let mut counts = BTreeMap::new();
+        for node in view.tasks_of(job).filter(|task| task.is_live()).filter_map(|task| task.node) {
+            *counts.entry(node).or_default() += 1;
+        }
+        Self(counts)
+    }
+
+    pub(crate) fn on(&self, node: NodeId) -> usize {
+        self.0.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Whether moving one replica leaves the two nodes more even.
+    pub(crate) fn is_eased(&self, from: NodeId, to: NodeId) -> bool {
+        self.on(to) + 1 < self.on(from)
     }
 }
 

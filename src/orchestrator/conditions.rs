@@ -18,6 +18,7 @@ mod ports;
 pub mod routes;
 mod sites;
 mod standby;
+mod survival;
 mod tasks;
 
 use std::{cmp::Reverse, collections::BTreeMap};
@@ -54,6 +55,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("image", images::check),
     ("backup", backups::check),
     ("standby", standby::check),
+    ("survival", survival::check),
 ];
 
 /// What a status depends on besides the state.

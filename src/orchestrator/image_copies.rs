@@ -15,8 +15,10 @@ use quorate_model::{
 };
 use quorate_state::{
     Resource as _, State,
+    device_paths::DeviceNeeds,
     image::copies,
     pb::{ImageCopy, ImagePlatforms, ImageRecord, StackPin},
+    placement_group::PlacementGroup,
     volume::standby,
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -25,6 +27,8 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) const COPIES: usize = 2;
 /// How many nodes are asked to be a job's spare while they all fail.
 const MAX_SPARES_TRIED: usize = 3;
+/// How many nodes are asked for an image that only nodes have.
+const MAX_SEARCHED: usize = 64;
 /// A batch that is no part of a stack gets a spare once a task has run for this long.
 const LONG_BATCH: Duration = Duration::from_secs(60);
 /// How long a copy stays after its release, so that others can still fetch from it.
@@ -83,6 +87,13 @@ fn standby_nodes(view: &State) -> BTreeMap<JobId, BTreeSet<NodeId>> {
             }
         }
     }
+    // The rest of a placement group follows its data.
+    for (job, nodes) in by_job.clone() {
+        let together = view.job(job).and_then(|job| PlacementGroup::of(view, job.spec()?));
+        for member in together.into_iter().flat_map(|together| together.members) {
+            by_job.entry(member.job.id).or_default().extend(&nodes);
+        }
+    }
     by_job
 }
 
@@ -103,18 +114,27 @@ struct Use<'a> {
     container: &'a ContainerSpec,
 }
 
-fn is_keepable(container: &ContainerSpec) -> bool {
+fn is_keepable(view: &State, job: &Job, container: &ContainerSpec) -> bool {
     let is_upload = container.image.as_deref().is_some_and(|image| image.starts_with(PREFIX));
-    container.image_id().is_some() && (is_upload || container.pull != ImagePull::Never)
+    if container.image_id().is_some() && (is_upload || container.pull != ImagePull::Never) {
+        return true;
+    }
+    // After the promise is withdrawn, a task may still run from a copy that no registry could replace.
+    let was_copied = || copies::of(view, &job.namespace, container).next().is_some();
+    container.copy_id().is_some() && (is_promising(job) || was_copied())
+}
+
+fn is_promising(job: &Job) -> bool {
+    job.spec().is_some_and(|spec| spec.survives_node_loss())
 }
 
 fn image_ids(spec: &JobSpec) -> BTreeSet<&str> {
-    spec.containers.values().filter_map(|container| container.image_id()).collect()
+    spec.containers.values().filter_map(|container| container.copy_id()).collect()
 }
 
-fn uses(job: &Job, version: JobVersion) -> impl Iterator<Item = Use<'_>> {
+fn uses<'a>(view: &'a State, job: &'a Job, version: JobVersion) -> impl Iterator<Item = Use<'a>> {
     job.specs.get(&version).into_iter().flat_map(move |spec| {
-        let keepable = spec.containers.iter().filter(|(_, container)| is_keepable(container));
+        let keepable = spec.containers.iter().filter(move |(_, container)| is_keepable(view, job, container));
         keepable.map(move |(name, container)| Use { job, version, spec, name, container })
     })
 }
@@ -135,8 +155,9 @@ fn can_keep(node: &Node) -> bool {
 
 impl<'a> Planner<'a> {
     fn add_job(&mut self, job: &'a Job) {
+        let view = self.view;
         let has_images =
-            |spec: &Arc<JobSpec>| spec.containers.values().any(|container| is_keepable(container));
+            |spec: &Arc<JobSpec>| spec.containers.values().any(|container| is_keepable(view, job, container));
         let Some(spec) = job.spec().filter(|spec| spec.task_options.one_off.is_none()) else { return };
         if !job.specs.values().any(has_images) {
             return;
@@ -151,11 +172,11 @@ impl<'a> Planner<'a> {
             hosts.entry(task.version).or_default().extend(task.node);
         }
         for (version, hosts) in &hosts {
-            uses(job, *version).for_each(|one| self.add_serving(one, hosts));
+            uses(view, job, *version).for_each(|one| self.add_serving(one, hosts));
         }
         if !is_passing {
             let versions = [Some(job.version), previous_version(job, spec)];
-            for one in versions.into_iter().flatten().flat_map(|version| uses(job, version)) {
+            for one in versions.into_iter().flatten().flat_map(|version| uses(view, job, version)) {
                 self.add_idle(one);
             }
         }
@@ -192,12 +213,22 @@ impl<'a> Planner<'a> {
             match hosts.find(|node| can_keep(node)) {
                 Some(host) => self.want(one, host.id),
                 None if one.spec.is_template() => {}
+                None if is_promising(one.job) && one.container.image_id().is_none() => {
+                    return self.search(one);
+                }
                 // It is not known to exist.
                 None => return,
             }
         }
         let nodes = self.wanted_nodes(one);
         self.add_spares(one, &nodes, COPIES.saturating_sub(nodes.len()));
+    }
+
+    /// Asks the nodes for a tag that no registry has resolved. The task may be waiting on a node that lacks it.
+    fn search(&mut self, one: Use<'a>) {
+        for node in self.view.nodes().filter(|node| can_keep(node)).take(MAX_SEARCHED) {
+            self.want(one, node.id);
+        }
     }
 
     /// Wants the nodes that already have the image, until enough wanted ones do.
@@ -221,18 +252,23 @@ impl<'a> Planner<'a> {
         let view = self.view;
         let rules = one.job.rules_for(one.version).unwrap_or(one.spec);
         let platforms = view.platform_needs(rules, false);
+        let devices = DeviceNeeds::of(view, rules);
         let is_candidate = |node: &&Arc<Node>| {
             can_keep(node)
                 && node.takes_tasks()
                 && !taken.contains(&node.id)
                 && rules.placement.violated_by(node).is_none()
+                && devices.missing_on(node).is_none()
                 && platforms.iter().all(|need| need.admits(node))
         };
         let mut candidates: Vec<&Arc<Node>> = view.nodes().filter(is_candidate).collect();
         // The hash spreads the jobs of one node over many spares, and changes for few of them when a node joins.
         candidates.sort_by_cached_key(|node| {
             let lacks_room = !rules.reserve().fits(node.facts.allocatable().minus(view.usage(node.id)));
-            (lacks_room, xxh3_64(&[one.job.id.0.to_le_bytes(), node.id.0.to_le_bytes()].concat()))
+            let has_port_taken =
+                view.host_ports_on(node.id).any(|taken| rules.host_ports().any(|port| port == taken));
+            let is_unfit = lacks_room || has_port_taken || !crate::successors::could_ever_hold(node, rules);
+            (is_unfit, xxh3_64(&[one.job.id.0.to_le_bytes(), node.id.0.to_le_bytes()].concat()))
         });
         for node in candidates.into_iter().take(MAX_SPARES_TRIED) {
             self.want(one, node.id);
@@ -293,7 +329,7 @@ fn release(view: &State, now: Timestamp, plan: &mut Plan) {
     let pinned = pinned_after_down(view);
     let retained = retained(view);
     for copy in view.list::<ImageCopy>("") {
-        let image = (copy.namespace.as_str(), registry::image_id(&copy.image).unwrap_or_default());
+        let image = (copy.namespace.as_str(), registry::copy_id(&copy.image));
         let Some(node) = view.node(NodeId(copy.node)) else {
             plan.expired.push(copy.clone());
             continue;

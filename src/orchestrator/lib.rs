@@ -30,15 +30,20 @@ mod periodic;
 mod placement;
 mod precedence;
 pub mod preparation;
+pub mod promises;
 mod quota;
 mod reaper;
+mod rebuild;
 mod restart;
 mod retention;
 mod service;
+pub mod silence;
 mod slot;
 pub mod stack;
 mod stretch;
 mod successors;
+pub mod survival;
+mod timeline;
 mod track;
 mod vacated;
 mod victims;
@@ -192,6 +197,7 @@ pub fn registry() -> Vec<Box<dyn Reconciler>> {
         Box::new(periodic::Periodic),
         Box::new(retention::Retention),
         Box::new(placement::Placement),
+        Box::new(rebuild::Rebuild),
         Box::new(reaper::Reaper),
     ]
 }

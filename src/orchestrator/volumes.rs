@@ -11,7 +11,7 @@ pub mod standby;
 use std::collections::BTreeSet;
 
 use quorate_base::time::Timestamp;
-use quorate_model::Name;
+use quorate_model::{Job, Name};
 use quorate_state::{
     State,
     pb::VolumeRecord,
@@ -57,10 +57,15 @@ pub fn configured_in<'a>(view: &'a State, namespace: &str) -> Vec<Group<'a>> {
         record.spec().copy.is_some()
             || record.backup.as_ref().is_some_and(|status| status.staged || status.job_settings.is_some())
     };
-    let mut options = view.jobs_by_name(Some(&name), None).filter_map(|job| Some(&job.spec()?.job_options));
+    let has_settings = |job: &Job| {
+        let options = job.spec().map(|spec| &spec.job_options);
+        // The promise of an earlier version may have left fences.
+        options.is_some_and(|options| options.backup.is_some() || options.standby.is_some())
+            || job.specs.values().any(|spec| spec.promises_data())
+    };
     let is_protected = view.list::<VolumePolicy>(&prefix).next().is_some()
         || view.list::<VolumeRecord>(&prefix).any(is_leftover)
-        || options.any(|options| options.backup.is_some() || options.standby.is_some());
+        || view.jobs_by_name(Some(&name), None).any(|job| has_settings(job));
     if is_protected { groups::of_namespace(view, namespace) } else { Vec::new() }
 }
 

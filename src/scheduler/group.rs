@@ -228,7 +228,7 @@ impl Need {
             ports: spec.host_ports().collect(),
             limit: (per_node > 0).then_some(PerNodeLimit { job: group.job, per_node }),
             rules: rules::required(view, group),
-            strategy: spec.placement.strategy.unwrap_or(view.settings().strategy),
+            strategy: spec.strategy(view.settings().strategy),
             volume_obstacles: volumes::obstacles(ledger, group),
             machine_obstacles: machine::obstacles(ledger, group),
         }

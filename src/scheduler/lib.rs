@@ -19,6 +19,7 @@ mod ledger;
 mod machine;
 mod place;
 mod preempt;
+mod promotions;
 mod queue;
 mod rebalance;
 mod relocation;
@@ -40,6 +41,7 @@ use claims::Claims;
 use group::Need;
 use ledger::Ledger;
 pub use preempt::{Preemptions, preempt};
+use promotions::Promotions;
 pub use rebalance::{Move, next_move};
 pub use relocation::Relocation;
 pub use room::room;
@@ -96,15 +98,16 @@ pub fn schedule_around(
             claims.hold(&mut ledger, left);
         }
     }
-    // From here on nodes only fill up, so a need that failed once will fail again.
+    let mut promotions = Promotions::reserve(&mut ledger);
+    // From here on nodes only fill up, so a need that failed once will fail again, unless it may use reserved room.
     let mut hopeless: BTreeMap<Need, Vec<TaskId>> = BTreeMap::new();
     for group in others {
         let need = Need::of(view, &ledger, group);
-        if let Some(waiting) = hopeless.get_mut(&need) {
+        if let Some(waiting) = hopeless.get_mut(&need).filter(|_| promotions.is_empty()) {
             waiting.extend(&group.tasks);
             continue;
         }
-        let done = place::place(&mut ledger, group, &need, &mut placed);
+        let done = promotions.place(&mut ledger, group, &need, &mut placed);
         if done < group.tasks.len() && need.follows_a_job() {
             // That job may be placed later in this pass, which causes another one.
             unplaced.push((Arc::new(explain::explain(&mut ledger, &need)), group.tasks[done..].to_vec()));

@@ -26,6 +26,7 @@ mod device;
 pub mod device_paths;
 pub mod dns;
 pub mod event;
+pub mod fencing;
 pub mod image;
 #[cfg(feature = "lab")]
 pub mod lab;
@@ -36,6 +37,7 @@ mod operation;
 pub mod outcome;
 pub mod placement_group;
 pub mod preemption;
+pub mod promise;
 pub mod quota;
 pub mod record;
 mod renewal;

@@ -29,11 +29,11 @@ impl State {
     }
 
     /// Whether any of a slot's tasks is still stopping, so that a successor must wait. A task on a down node counts
-    /// only if its job allows a single instance.
+    /// only if it is fenced.
     pub fn is_stopping<'a>(&self, tasks: impl IntoIterator<Item = &'a Task>) -> bool {
         let mut tasks = tasks.into_iter();
-        let single = |task: &Task| self.spec_of(task).is_some_and(|spec| spec.single_instance());
-        tasks.any(|t| !t.is_live() && !t.status.state.is_terminal() && (!self.is_lost(t) || single(t)))
+        tasks
+            .any(|t| !t.is_live() && !t.status.state.is_terminal() && (!self.is_lost(t) || self.is_fenced(t)))
     }
 
     /// Decides what replaces `newest`, the latest task of a slot without a live task.
@@ -76,7 +76,7 @@ impl State {
         let failure = batch || newest.status.state.is_failure();
         let attempt = if ran_long(newest, spec) { 1 } else { newest.attempt.saturating_add(1) };
         if spec.restart.covers(failure) && spec.reschedule.allows(attempt) {
-            Replacement::Replace(attempt, spec.reschedule.wait(attempt))
+            Replacement::Replace(attempt, spec.reschedule_delay(attempt))
         } else {
             Replacement::GivenUp
         }

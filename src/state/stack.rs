@@ -24,12 +24,12 @@ use crate::{
     Command, ErrorKind, Receipt, Rejection, State,
     apply::Transaction,
     network::handover,
-    pb::{StackOperation, StackRevision, stack_operation::Action},
+    pb::{BrokenPromise, StackOperation, StackRevision, stack_operation::Action},
     resource::Kind,
     rollout::{dependencies, find_job},
 };
 
-pub(crate) const KINDS: &[Kind] = &[Kind::of::<StackRevision>()];
+pub(crate) const KINDS: &[Kind] = &[Kind::of::<StackRevision>(), Kind::of::<BrokenPromise>()];
 
 impl State {
     /// Whether the cluster version allows stored stacks. The index of their jobs works at any version.
@@ -55,6 +55,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &StackOperation) -> Res
             Ok(crate::apply::job::receipt(&job, false, !has_changed))
         }
         Some(Action::StartTransfers(start)) => transfers::start(tx, start),
+        Some(Action::RecordPromises(changes)) => Ok(crate::promise::record(tx, changes)),
         None => Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
 }
@@ -73,6 +74,9 @@ pub(crate) fn summary(operation: &StackOperation) -> String {
         Some(Action::StartTransfers(start)) => {
             let verb = if start.restores.is_empty() { "back up" } else { "restore" };
             format!("{verb} stack {}/{}", start.namespace, start.stack)
+        }
+        Some(Action::RecordPromises(changes)) => {
+            format!("record promises (broken: {}, ended: {})", changes.broken.len(), changes.ended.len())
         }
         None => String::new(),
     }

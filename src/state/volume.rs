@@ -13,6 +13,7 @@ pub mod moves;
 mod placement;
 pub mod policies;
 pub mod reach;
+pub mod replicated;
 mod reports;
 pub mod standby;
 mod submit;
@@ -150,7 +151,7 @@ fn may_have_volumes(state: &State, spec: &JobSpec) -> bool {
 }
 
 /// The names of the cluster volumes and written locations that a task mounts or waits for.
-fn mounted_by<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = String> + 'a {
+pub(crate) fn mounted_by<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = String> + 'a {
     let requested = state
         .spec_of(task)
         .into_iter()
@@ -188,7 +189,10 @@ impl From<Action> for Command {
 /// The cluster version from which the operation may be proposed.
 pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
     match &operation.action {
-        Some(Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::Accept(_)) => ClusterVersion::V4,
+        Some(
+            Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::SyncFences(_) | Action::Accept(_),
+        ) => ClusterVersion::V4,
+        Some(Action::RebuildReplica(_)) => ClusterVersion::V4,
         Some(Action::Locate(locate)) if locate.written || !locate.stack.is_empty() => ClusterVersion::V4,
         Some(Action::StartBackup(start)) if start.scheduled => ClusterVersion::V4,
         Some(Action::StartRestore(start)) if backups::restore_needs_v4(start) => ClusterVersion::V4,
@@ -236,7 +240,9 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::DeletePolicy(scope)) => policies::delete(tx, scope)?,
         Some(Action::ReportShutdown(report)) => standby::shutdown::report(tx, report)?,
         Some(Action::KeepStandby(keep)) => standby::emptied::keep(tx, keep)?,
+        Some(Action::SyncFences(sync)) => crate::promise::fences::sync(tx, sync),
         Some(Action::Accept(accept)) => standby::emptied::accept(tx, accept)?,
+        Some(Action::RebuildReplica(rebuild)) => replicated::rebuild(tx, rebuild)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
     Ok(Receipt::Done)
@@ -268,7 +274,11 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
         Some(Action::DeletePolicy(policy)) => format!("delete the policy of {}", scope(policy)),
         Some(Action::ReportShutdown(report)) => format!("record the shutdown of {}", report.node),
         Some(Action::KeepStandby(keep)) => format!("set standby copies aside in {}", keep.namespace),
+        Some(Action::SyncFences(one)) => {
+            format!("update the fences of volume {}/{}", one.namespace, one.name)
+        }
         Some(Action::Accept(one)) => format!("accept the content of volume {}/{}", one.namespace, one.name),
+        Some(Action::RebuildReplica(one)) => format!("rebuild slot {} of job {}", one.slot, one.job),
         None => String::new(),
     }
 }

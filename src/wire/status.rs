@@ -230,6 +230,9 @@ catalogue! {
     /// The object's current state does not allow the operation.
     WrongState "WRONG_STATE" FailedPrecondition CallerReReads 7
         ["check the current state, then retry"];
+    /// The cluster could not keep the promise of `survive: node-loss`. Nothing was changed.
+    PromiseUnmet "PROMISE_UNMET" FailedPrecondition CallerReReads 5
+        ["close the gaps above, or exempt a service with `survive: none`"];
     /// The write would raise a namespace's usage above its quota. Nothing was changed.
     QuotaExceeded "QUOTA_EXCEEDED" ResourceExhausted CallerReReads 1
         ["quorate quota inspect {namespace}    show which jobs use the quota",

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{
     Constraint, ContainerSpec, JobKind, JobSpec, Name, Placement, Port, PortOptions, ReschedulePolicy,
-    RestartCondition, RestartPolicy, Strategy, Volume, VolumeOptions,
+    RestartCondition, RestartPolicy, Strategy, Volume, VolumeOptions, survival::NODE_LOSS,
 };
 use quorate_proto::fields::Options;
 
 use super::{DEFAULT_CONTAINER, by_name, container, duration, name, options, string, string_map};
-use crate::document::{Entry, Node, Report};
+use crate::document::{Entry, Node, Report, Value};
 use crate::grammar::CONTAINER;
 use crate::resolve::parse_range;
 
@@ -26,6 +26,7 @@ pub(crate) fn build(root: &Node, namespace: Option<&Name>, errors: &mut Report) 
         mount.read_only |= read_only.contains(mount.volume.as_str());
     }
     let kind = kind(root, errors);
+    check_promotion(root, errors);
     Some(JobSpec {
         namespace: namespace_of(root.field("namespace"), namespace, errors),
         priority: root.field("priority").as_integer().unwrap_or(50),
@@ -45,6 +46,16 @@ pub(crate) fn build(root: &Node, namespace: Option<&Name>, errors: &mut Report) 
         name: name(root.field("name"))?,
         kind: kind?,
     })
+}
+
+/// A spec cannot tell `false` from unset, so the copy would be promoted against the file's word.
+fn check_promotion(root: &Node, errors: &mut Report) {
+    let is_promising = root.field("survive").as_str() == Some(NODE_LOSS);
+    let choice = root.field("standby.autoPromote");
+    if is_promising && choice.value != Value::Null && !choice.is_true() {
+        let reason = "survive: node-loss promotes the copy automatically: remove this, or set survive: none";
+        errors.push(choice.at, format!("standby.autoPromote: {reason}"));
+    }
 }
 
 fn namespace_of(node: &Node, requested: Option<&Name>, errors: &mut Report) -> Name {

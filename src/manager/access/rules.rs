@@ -139,6 +139,7 @@ rules! { |c, r|
         // The handlers hide the details that need further permissions.
         No GetStack(GetStackRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
         No ListStacks(ListStacksRequest) => c.listing(&r.namespace, "").needs(ReadJob);
+        No CheckStack(CheckStackRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
         // The handler checks each object against the rule of its own method.
         No PlanStack(PlanStackRequest) => stack(c, r.spec.unwrap_or_default());
         Once ApplyStack(ApplyStackRequest) => stack(c, r.spec.unwrap_or_default());
@@ -196,6 +197,11 @@ rules! { |c, r|
         No ExplainTask(ExplainTaskRequest) => c.task(&r.task, ReadTask).needs(ReadNode);
         // The handler checks each spec as a PlanJob, and leaves out the tasks that the caller may not read.
         No PlanOutage(PlanOutageRequest) => c.needs(ReadNode);
+        // The handler leaves out the jobs that the caller may not read.
+        No CheckCluster(CheckClusterRequest) => match r.namespace.as_str() {
+            "" => c.needs(ReadNode),
+            namespace => c.object(namespace, "").needs(ReadJob),
+        };
         No PlanRebalance(PlanRebalanceRequest) => c.listing(&r.namespace, &r.job).needs(ReadTask).needs(ReadNode);
         No ListRebalances(ListRebalancesRequest) => c.listing(&r.namespace, &r.job).needs(ReadTask);
         Once ControlRebalance(ControlRebalanceRequest) => c.listing(&r.namespace, &r.job).needs(WriteTask)

@@ -146,6 +146,7 @@ impl JobApi {
         if expect == Some(view.job_named(&ns, &job_name).map_or(Revision(0), |job| job.edited)) {
             as_planned(&images, &spec, &lookups)?;
         }
+        let forecast = Box::pin(self.admit_promise(&view, &spec, &lookups)).await?;
         let devices = spec.device_paths().map(str::to_owned).collect();
         // The merge is only valid for the revision that was read.
         let command = Command::ApplyJob { spec: Arc::new(spec), expect: expect.or(edited) };
@@ -161,7 +162,9 @@ impl JobApi {
                 WriteError::Rejected(refusal) => refused(refusal),
                 error => self.core.write_failed(error),
             })?;
-        Ok(self.applied(&committed.receipt, committed.revision, (&ns, &job_name), &lookups))
+        let mut response = self.applied(&committed.receipt, committed.revision, (&ns, &job_name), &lookups);
+        response.warnings.extend(forecast.as_ref().and_then(super::survival::warning));
+        Ok(response)
     }
 
     /// The response to a successful apply, whether by this attempt or an earlier one.

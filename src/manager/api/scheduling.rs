@@ -61,6 +61,13 @@ impl SchedulingService for JobApi {
         Ok(Response::new(outage::plan(self, request.into_inner()).await?))
     }
 
+    async fn check_cluster(
+        &self,
+        request: Request<pb::CheckClusterRequest>,
+    ) -> Result<Response<pb::CheckClusterResponse>, Status> {
+        Ok(Response::new(super::survival::check_cluster(self, request).await?))
+    }
+
     async fn plan_rebalance(
         &self,
         request: Request<pb::PlanRebalanceRequest>,

@@ -89,6 +89,13 @@ impl StackService for JobApi {
         status::list(&self.core, &self.router, request).await
     }
 
+    async fn check_stack(
+        &self,
+        request: Request<pb::CheckStackRequest>,
+    ) -> Result<Response<pb::CheckStackResponse>, Status> {
+        Ok(Response::new(super::survival::check_stack(self, request).await?))
+    }
+
     async fn plan_stack(
         &self,
         request: Request<pb::PlanStackRequest>,

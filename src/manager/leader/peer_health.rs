@@ -14,10 +14,8 @@ use quorate_model::RaftId;
 use quorate_raft::MemberStatus;
 use tracing::{info, warn};
 
-use crate::core::Core;
+use crate::core::{Core, UNREACHABLE_AFTER};
 
-/// Silence after which a manager counts as unreachable. A normal restart takes less.
-pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

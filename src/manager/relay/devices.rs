@@ -13,6 +13,11 @@ use super::{Relays, locate};
 use crate::{agents::dispatcher::Dispatcher, core::Core};
 
 impl Relays {
+    /// What [`Self::record_devices`] would record, for a plan.
+    pub(crate) async fn find_devices(&self, view: &State, paths: BTreeSet<String>) -> DeviceOperation {
+        DeviceOperation { paths: Box::pin(changes(&self.core, &self.dispatcher, view, paths)).await }
+    }
+
     /// Records where the paths are. It precedes the write of their jobs, whose first tasks would otherwise try any node.
     pub(crate) async fn record_devices(&self, paths: BTreeSet<String>) -> Result<(), ApiError> {
         let core = &self.core;

@@ -235,8 +235,8 @@ pub(super) fn check_container(view: &State, task: &Task, name: &str) -> Result<(
 fn never_restarted(task: &Task, container: &str) -> bool {
     let mut all = task.status.containers.iter();
     let own = all.find(|one| if container.is_empty() { one.hook.is_empty() } else { one.name == container });
-    // Restarts through the task's control are not counted.
-    let is_controlled = task.control().generation() > 0;
+    // Restarts through the task's control are not counted. A fence changes the control too, but is no user's edit.
+    let is_controlled = task.control().generation() > 0 && task.edit.is_some();
     own.map_or(task.status.restarts, |one| one.restarts) == 0 && task.restarts_asked == 0 && !is_controlled
 }
 

@@ -77,7 +77,7 @@ fn jobs_by_namespace(view: &State) -> BTreeMap<&str, Vec<&Job>> {
         view.list::<VolumeRecord>("").map(|record| (record.spec().namespace.as_str(), Vec::new()));
     let mut all: BTreeMap<&str, Vec<&Job>> = of_volumes.collect();
     for job in view.jobs().filter(|job| job.status.wants_tasks()) {
-        let has_settings = job.spec().is_some_and(|spec| spec.job_options.standby.is_some());
+        let has_settings = job.spec().is_some_and(|spec| spec.has_standby_settings());
         all.entry(job.namespace.as_str()).or_default().extend(has_settings.then_some(job.as_ref()));
     }
     all

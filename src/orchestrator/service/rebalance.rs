@@ -176,7 +176,11 @@ fn next_batch<'a>(
     let is_stable =
         |node: &Node| node_delay.is_none_or(|delay| context.reached(node.status_since.saturating_add(delay)));
     let mut tasks = balancer.candidates(context.job);
-    let moves = balancer.batch(context.job, &mut tasks, &is_stable);
+    let moves = if is_automatic && !context.spec.rebalances_for_load() {
+        balancer.spreading_move(context.job, tasks, &is_stable)
+    } else {
+        balancer.batch(context.job, &mut tasks, &is_stable)
+    };
     // The state machine creates the replacement, and fills in its ID.
     let record = |found: &Move| RebalanceMove { task: found.task.0, node: found.to.0, replacement: 0 };
     Some(moves.iter().map(record).collect())

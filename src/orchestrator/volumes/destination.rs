@@ -2,11 +2,11 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorate_model::{Node, explain::abbreviate};
+use quorate_model::{Explanation, Node, TaskId, explain::abbreviate};
 use quorate_scheduler::Relocation;
 use quorate_state::{
     State,
-    volume::{NodeVolume, Trial, copies, groups::Group},
+    volume::{NodeVolume, Trial, copies, groups::Group, replicated},
 };
 
 /// A trial placement looks at every node, so only the most promising ones get one.
@@ -27,6 +27,14 @@ pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> 
     if let Some(why) = excluded(group, node) {
         return Some(why);
     }
+    if replicated::has_peer_on(view, group, node.name.as_str()) {
+        return Some("has another replica of the data".to_owned());
+    }
+    misfit(view, group, node).map(|(task, why)| format!("cannot run task {task}: {why}"))
+}
+
+/// The first of the group's tasks that the scheduler would not place on a node with its volumes, and why.
+pub(crate) fn misfit(view: &State, group: &Group<'_>, node: &Node) -> Option<(TaskId, Explanation)> {
     let mut trial = Trial(view.clone());
     trial.relocate(&group.volumes, node);
     if let Some(job) = group.jobs.first() {
@@ -37,7 +45,7 @@ pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> 
     let mut leaving = tasks.iter().filter(|task| task.is_live() && task.node != Some(node.id));
     leaving.find_map(|task| {
         let why = relocation.reserve_on(task, node.id).err()?;
-        Some(format!("cannot run task {}: {why}", task.id))
+        Some((task.id, why))
     })
 }
 
@@ -45,11 +53,11 @@ pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> 
 ///
 /// # Errors
 /// Why no node will do.
-pub fn choose<'a>(
+pub fn choose<'a, R: Ord + Copy>(
     view: &'a State,
     group: &Group<'_>,
     volumes: &[&NodeVolume],
-    rank: impl Fn(&Node) -> Option<u8>,
+    rank: impl Fn(&Node) -> Option<R>,
 ) -> Result<&'a Node, String> {
     let mut obstacles = BTreeMap::<String, Vec<String>>::new();
     let mut refuse = |node: &Node, why: String| obstacles.entry(why).or_default().push(node.name.to_string());

@@ -1,8 +1,12 @@
 //! Keeps one standby copy of each group that asks for it, and promotes it when that is safe.
 
+pub mod confirmations;
+pub mod lag;
 mod placement;
 pub mod problems;
 mod promotion;
+mod room;
+mod spreading;
 pub mod warnings;
 
 use std::time::Duration;
@@ -12,7 +16,8 @@ use quorate_model::{ClusterVersion, options::StandbyOptions, protection::standby
 use quorate_state::{
     State,
     notification::with_reason,
-    pb::{StandbyKeep, StandbyRelease, volume_operation::Action},
+    pb::{FenceSync, StandbyKeep, StandbyRelease, volume_operation::Action},
+    promise::fences,
     stack::awaited_restore,
     volume::{
         self, VolumeTransferKind,
@@ -23,7 +28,7 @@ use quorate_state::{
     },
 };
 
-use super::{Moment, protected};
+use super::{Moment, first_name, protected};
 
 /// How long the copy of an emptied volume is held, in case its files come back, before it is set aside and a new one is made.
 const EMPTIED_HOLD: Duration = Duration::from_secs(60);
@@ -55,6 +60,11 @@ struct Protected<'a, 'b> {
 /// The next step for a group.
 #[must_use]
 pub fn next<'a>(view: &'a State, namespace: &str, group: &Group<'a>, at: Moment) -> Next<'a> {
+    // A node that is away could not confirm the change.
+    if is_available(view, group) && !fences::outdated(view, namespace, group).is_empty() {
+        let sync = FenceSync { namespace: namespace.to_owned(), name: first_name(group).to_owned() };
+        return Next::Propose(Box::new(Action::SyncFences(sync)));
+    }
     if let Some(protected) = Protected::new(view, namespace, group) {
         return protected.next(at);
     }
@@ -121,7 +131,10 @@ impl<'a, 'b> Protected<'a, 'b> {
         }
 
         // A complete set whose node has returned wins over its unfinished replacement.
-        let suitable = sets.iter().enumerate().filter(|(_, set)| self.suits(set, at));
+        let suitable = sets
+            .iter()
+            .enumerate()
+            .filter(|(_, set)| self.suits(set, at) && !self.is_outranked(set, &sets, at));
         let best = suitable.max_by_key(|(_, set)| (volume::is_ready(view, set.node()), set.copied_ms()));
         let Some(position) = best.map(|(position, _)| position) else {
             return match (self.create(&sets, at), fallback) {
@@ -134,7 +147,11 @@ impl<'a, 'b> Protected<'a, 'b> {
         if is_proven && !sets.is_empty() && !is_moving(view, self.namespace, group) {
             return release(self.namespace, &sets);
         }
-        self.update(current, at)
+        // Updates go first, so that a move which keeps being refused cannot hold them up.
+        match self.update(current.clone(), at) {
+            Next::Rest => self.spread_onto(&current, at).unwrap_or(Next::Rest),
+            next => next,
+        }
     }
 
     fn update(&self, set: Set<'a>, at: Moment) -> Next<'a> {

@@ -1,7 +1,7 @@
 //! Copies images between the engines of two nodes.
 //!
 //! An engine knows the digest of an image only from a pull. A copy therefore has a name that is derived from the digest, and
-//! that belongs to one namespace like that of an upload.
+//! that belongs to one namespace like that of an upload. The copy of an image without a digest is named after its tag.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,12 +9,14 @@ use std::sync::Mutex;
 
 use bollard::Docker;
 use bollard::models::ImageInspect;
+use bollard::query_parameters::RemoveImageOptionsBuilder;
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::bytes::Bytes;
 use quorate_base::pipe::{self, Piece};
 use quorate_base::sync::lock;
 use quorate_model::image::PREFIX;
 use quorate_model::platform::Platform;
+use quorate_model::registry::{copy_id, image_id};
 use quorate_model::{ContainerSpec, Name};
 use quorate_pki::Checksum;
 use quorate_wire::agent::HeldImage;
@@ -40,13 +42,13 @@ pub(super) struct Configurations(Mutex<BTreeMap<String, String>>);
 
 /// The last part of the name of a copy. No job has a dot in its name, so no upload has this one.
 pub(super) fn base_name(image: &str, platform: &str) -> Option<String> {
-    let (_, digest) = image.split_once('@')?;
+    let id = Some(copy_id(image)).filter(|id| !id.starts_with(PREFIX))?;
     let mut checksum = Checksum::default();
-    checksum.update(format!("{digest} {}", Platform::parse(platform).architecture).as_bytes());
+    checksum.update(format!("{id} {}", Platform::parse(platform).architecture).as_bytes());
     Some(format!("image.copy:{}", checksum.hex()))
 }
 
-/// The name of a namespace's copy of an image. `None` if the reference has no digest.
+/// The name of a namespace's copy of an image. `None` for an upload.
 pub(super) fn name(namespace: &Name, image: &str, platform: &str) -> Option<String> {
     Some(format!("{PREFIX}{namespace}/{}", base_name(image, platform)?))
 }
@@ -198,6 +200,14 @@ impl DockerRuntime {
         if let Ok(engine) = self.engine().await
             && let Ok(Some((name, _))) = self.held(&engine, image).await
         {
+            // The tag may have moved, so its copy must not be found again even if a container still runs it.
+            let is_copy_of_tag = name.starts_with(PREFIX) && image_id(&image.image).is_none();
+            if is_copy_of_tag {
+                let untag = RemoveImageOptionsBuilder::new().force(true).build();
+                if let Err(error) = engine.remove_image(&name, Some(untag), None).await {
+                    tracing::warn!(image = image.image, %error, "cannot remove the copy of the image");
+                }
+            }
             self.pulled.collect(&engine, needed, Some(&name)).await;
         }
     }

@@ -165,9 +165,11 @@ impl DockerRuntime {
             }
         }
         if *policy == ImagePull::Never {
-            return Err(Fault::permanent(format!(
-                "image {image} is not on this node, and the pull policy is never"
-            )));
+            let missing =
+                Fault::permanent(format!("image {image} is not on this node, and the pull policy is never"));
+            // The policy rules out the registry. Other nodes offer the image only if a job must survive them.
+            let copied = Box::pin(self.copy_from_cluster(engine, request, platform, &progress.layers)).await;
+            return with_fallback(missing, copied);
         }
         let fetched = Box::pin(self.fetch(engine, key, (request, secret), progress)).await;
         match (fetched, current) {

@@ -76,9 +76,12 @@ pub fn missing<'a>(
     if changes_hooks(state, spec) {
         needs.push((Permission::ExecTask, "a change of backup.before or backup.after"));
     }
-    let changes_standby = stored.is_some_and(|old| old.job_options.standby != spec.job_options.standby);
+    let changes_standby = stored.is_some_and(|old| {
+        let changes_promise = old.promises_data() != spec.promises_data() && !spec.volumes.is_empty();
+        changes_promise || old.job_options.standby != spec.job_options.standby
+    });
     // Settings reach the paths of the stack through any volume that the job mounts, even read-only.
-    let has_settings = wanted != BackupOptions::default() || spec.job_options.standby.is_some();
+    let has_settings = wanted != BackupOptions::default() || spec.has_standby_settings();
     let may_join = stored
         .is_none_or(|old| old.job_options.stack != spec.job_options.stack || old.volumes != spec.volumes);
     if (replaced.is_some() || changes_standby || (has_settings && may_join))

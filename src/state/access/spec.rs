@@ -106,6 +106,7 @@ fn route_with_secret(options: &JobOptions) -> Option<usize> {
         routes,
         // See `super::backups`.
         backup: _,
+        survive: _,
         // They describe paths, which need a permission themselves.
         shared_paths: _,
         scratch_paths: _,
@@ -119,6 +120,7 @@ fn route_with_secret(options: &JobOptions) -> Option<usize> {
         stack: _,
         service: _,
         image_volumes: _,
+        failover_time: _,
         indexed: _,
         deadline: _,
         keep_finished: _,
@@ -172,6 +174,7 @@ fn of_cluster_volume(
         external: _,
         shared: _,
         labels: _,
+        replication: _,
     } = options;
     let stem = if *per_slot { format!("{}.{source}", spec.name) } else { source.to_owned() };
     let named = state.volume(spec.namespace.as_str(), &stem);

@@ -111,14 +111,15 @@ pub(crate) fn assign(
         state.attach_network(task.job, allocation);
         crate::volume::bind(state, &task, *node, events);
         let status = TaskStatus::by_manager(TaskState::Assigned, state.now());
-        let task = state.put_task(Task {
+        let task = Task {
             node: Some(*node),
             tracking: crate::device::record(tracking::observe(state, at, &task, &status), devices),
             status,
             explanation: None,
             changed: at,
             ..(*task).clone()
-        });
+        };
+        let task = state.put_task(crate::promise::fences::assigned(state, task));
         neighbors.record(state, &task);
         events.push(event(at, Change::Updated, Object::Task(task)));
         changed += 1;

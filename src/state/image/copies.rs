@@ -17,7 +17,7 @@ impl Resource for ImageCopy {
 /// What the keys of all copies of an image begin with.
 #[must_use]
 pub fn image_key(copy: &ImageCopy) -> String {
-    prefix(&copy.namespace, registry::image_id(&copy.image).unwrap_or_default(), &copy.platform)
+    prefix(&copy.namespace, registry::copy_id(&copy.image), &copy.platform)
 }
 
 fn prefix(namespace: &str, image_id: &str, platform: &str) -> String {
@@ -30,7 +30,7 @@ pub fn of<'a>(
     namespace: &Name,
     container: &ContainerSpec,
 ) -> impl Iterator<Item = &'a ImageCopy> + use<'a> {
-    let prefix = container.image_id().map(|id| prefix(namespace.as_str(), id, container.platform()));
+    let prefix = container.copy_id().map(|id| prefix(namespace.as_str(), id, container.platform()));
     prefix.map(|prefix| state.list::<ImageCopy>(&prefix)).into_iter().flatten()
 }
 
@@ -48,8 +48,11 @@ pub fn holders_of_all(state: &State, spec: &JobSpec) -> BTreeSet<NodeId> {
     let holders = |container: &ContainerSpec| -> BTreeSet<NodeId> {
         of(state, &spec.namespace, container).filter_map(|copy| Some(holder(state, copy)?.id)).collect()
     };
-    let identified = spec.containers.values().filter(|container| container.image_id().is_some());
-    identified.map(|container| holders(container)).reduce(|all, next| &all & &next).unwrap_or_default()
+    let is_recorded = |container: &ContainerSpec| {
+        container.image_id().is_some() || (spec.survives_node_loss() && container.copy_id().is_some())
+    };
+    let recorded = spec.containers.values().filter(|container| is_recorded(container));
+    recorded.map(|container| holders(container)).reduce(|all, next| &all & &next).unwrap_or_default()
 }
 
 /// The copies from which `receiver` can get a container's image.

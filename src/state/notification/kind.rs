@@ -33,11 +33,13 @@ pub enum AlertKind {
     GatewayFailed,
     /// Visitors cannot reach a route of a job that is in no stack.
     SiteUnhealthy,
+    /// A stack or a job would not survive the loss of a machine, although it promises to.
+    PromiseBroken,
 }
 
 impl AlertKind {
     /// Every kind.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::DeploymentFailed,
         Self::CrashLoop,
         Self::RunFailed,
@@ -53,6 +55,7 @@ impl AlertKind {
         Self::VolumePromoted,
         Self::GatewayFailed,
         Self::SiteUnhealthy,
+        Self::PromiseBroken,
     ];
 
     /// Its name in messages and filters.
@@ -74,6 +77,7 @@ impl AlertKind {
             Self::VolumePromoted => "volume-promoted",
             Self::GatewayFailed => "gateway-failed",
             Self::SiteUnhealthy => "site-unhealthy",
+            Self::PromiseBroken => "promise-broken",
         }
     }
 

@@ -174,6 +174,9 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
     if let Some(start) = start {
         deployment::start(tx, &job, start);
     }
+    if spec.restart_delay_limit() != stored.restart_delay_limit() {
+        crate::promise::fences::limit_restart_delays(tx, &job);
+    }
     crate::batch::sync(tx.state, Some(old), &job);
     crate::network::service::sync(tx, &job);
     job::receipt(&job, false, false)

@@ -29,6 +29,7 @@ impl State {
             if members.is_empty() {
                 self.stacks.remove(&stack);
                 history::forget(self, &stack.0, &stack.1);
+                crate::promise::forget_stack(self, stack.0.as_str(), &stack.1);
             }
         }
     }
@@ -41,6 +42,15 @@ impl State {
     ) -> impl Iterator<Item = &'a Arc<Job>> + use<'a> {
         let members = self.stacks.get(&(namespace.clone(), stack.to_owned()));
         members.into_iter().flatten().filter_map(|(_, id)| self.job(*id))
+    }
+
+    /// A job and the others of its stack, if it has one.
+    #[must_use]
+    pub fn with_stack_jobs<'a>(&'a self, job: &'a Job) -> Vec<&'a Job> {
+        match stack_of(job) {
+            Some((namespace, stack)) => self.stack_jobs(&namespace, &stack).map(AsRef::as_ref).collect(),
+            None => vec![job],
+        }
     }
 
     /// The jobs that a stack declares: not its one-off commands, the runs of its batches, or jobs that are being purged.

@@ -54,6 +54,12 @@ impl<'a> Group<'a> {
         self.volumes.first()?.home()
     }
 
+    /// Whether it is a volume on shared storage.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        self.volumes.iter().any(|record| record.spec().shared)
+    }
+
     /// The unfinished tasks that mount a member or wait for it.
     #[must_use]
     pub fn tasks(&self, state: &'a State) -> Vec<&'a Task> {
@@ -74,7 +80,7 @@ impl<'a> Group<'a> {
     /// Those of [`Self::tasks`] that go on running if their lost node is only cut off.
     #[must_use]
     pub fn unfenced_tasks(&self, state: &'a State) -> Vec<String> {
-        let is_unfenced = |task: &&Task| state.is_lost(task) && state.fencing_delay(task).is_none();
+        let is_unfenced = |task: &&Task| crate::fencing::may_run_on(state, task);
         self.tasks(state).into_iter().filter(is_unfenced).map(|task| task.id.to_string()).collect()
     }
 

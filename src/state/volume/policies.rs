@@ -5,6 +5,7 @@ use quorate_model::{
     protection::{check_policy, inherit_backup, inherit_standby, scope, secrets},
     proto::timestamp,
     secret::DataKind,
+    survival::complete_standby,
 };
 use quorate_proto::common::{JobProtection, VolumePolicy};
 
@@ -111,7 +112,23 @@ pub fn standby<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> Stan
             inherit_standby(&mut options, &StandbyOptions { disabled, ..wider.clone() });
         }
     }
+    if !options.disabled && is_promised(state, group) {
+        complete_standby(&mut options);
+    }
     options
+}
+
+/// Whether `survive` asks for a standby copy of a group. Shared storage, and data that its application replicates, outlive a
+/// node without one.
+#[must_use]
+pub fn is_promised(state: &State, group: &Group<'_>) -> bool {
+    let mut specs = group.jobs.iter().filter_map(|job| job.spec());
+    let is_promising = specs.any(|spec| {
+        let has_other_replicas = || spec.kind.width() > 1 && super::replicated::covers(group);
+        let opts_out = spec.job_options.standby.as_ref().is_some_and(|own| own.disabled);
+        spec.promises_data() && !opts_out && !has_other_replicas() && reach::of_job(state, spec, group)
+    });
+    is_promising && !group.is_shared()
 }
 
 /// # Errors

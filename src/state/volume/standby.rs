@@ -7,7 +7,7 @@ mod summary;
 
 use std::collections::BTreeMap;
 
-use quorate_model::ClusterVersion;
+use quorate_model::{ClusterVersion, Task};
 use quorate_proto::{
     agent::NodeVolume,
     common::{CopyRole, VolumeTransferKind},
@@ -121,6 +121,28 @@ pub fn sets<'a>(state: &'a State, group: &Group<'a>) -> Vec<Set<'a>> {
     sets.into_values().collect()
 }
 
+/// A record that stands for the local data of a task. The rest of its group is on the same node, and is copied with it.
+#[must_use]
+pub fn data_of<'a>(state: &'a State, task: &Task) -> Option<&'a VolumeRecord> {
+    let namespace = state.job(task.job)?.namespace.as_str();
+    let mut mounted = super::mounted_by(state, task).filter_map(|name| state.volume(namespace, &name));
+    let record = mounted.find(|record| record.home().is_some())?;
+    Some(super::locations::holder(state, record).unwrap_or(record))
+}
+
+/// The newest standby copy of [`data_of`]. It is cheaper to find than the task's group.
+#[must_use]
+pub fn copy_for<'a>(state: &'a State, task: &Task) -> Option<&'a VolumeRecord> {
+    let all = copies::of(state, data_of(state, task)?.spec(), CopyRole::Standby);
+    all.filter(|copy| !copies::is_occupied(copy)).max_by_key(|copy| set_number(copy))
+}
+
+/// Orders copies by their creation.
+#[must_use]
+pub fn set_number(copy: &VolumeRecord) -> u64 {
+    copy.spec().copy.as_ref().map_or(0, |of| of.set)
+}
+
 /// The set that a promotion of this volume uses: the most recent one that can be read.
 ///
 /// # Errors
@@ -231,6 +253,11 @@ fn named(state: &State, namespace: &str, names: &[String]) -> Result<Vec<VolumeR
 
 pub(super) fn report(tx: &mut Transaction<'_>, report: &StandbyReport) -> Result<(), Rejection> {
     for mut copy in named(tx.state, &report.namespace, &report.copies)? {
+        if report.confirmed_ms > 0 && tx.state.has_stacks() {
+            copy.confirmed_ms = tx.state.limit_past(report.confirmed_ms);
+            tx.put(copy);
+            continue;
+        }
         copy.copied_ms = report.copied_ms.map_or(copy.copied_ms, |at| tx.state.limit_past(at));
         copy.copy_error = clip(&report.error);
         if tx.state.has_stacks() {
@@ -245,6 +272,7 @@ fn record_details(copy: &mut VolumeRecord, report: &StandbyReport) {
     copy.last_update = shutdown::last_update(copy, report);
     if report.error.is_empty() {
         copy.pause_ms = report.pause_ms;
+        copy.update_ms = report.update_ms;
         copy.copy_warnings.clone_from(&report.warnings);
         copy.receiver_errors = 0;
     } else if report.is_receiver_error {

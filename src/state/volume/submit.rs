@@ -18,6 +18,7 @@ const CHECKED_SLOTS: u32 = 64;
 /// # Errors
 /// A volume is missing, differs from the request, or fits on no node.
 pub fn resolve(state: &State, spec: &Arc<JobSpec>) -> Result<Arc<JobSpec>, Rejection> {
+    check_image_volumes(state, spec)?;
     if !spec.volumes.values().any(|volume| matches!(volume, Volume::Named { .. })) {
         return Ok(spec.clone());
     }
@@ -70,6 +71,22 @@ pub fn resolve(state: &State, spec: &Arc<JobSpec>) -> Result<Arc<JobSpec>, Rejec
         check(state, &resolved).map_err(|invalid| Rejection::JobInvalid(invalid.into()))?;
     }
     Ok(Arc::new(resolved))
+}
+
+/// Withdrawing the promise must not give the next task empty volumes.
+fn check_image_volumes(state: &State, spec: &JobSpec) -> Result<(), Rejection> {
+    let stored = state.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec());
+    let has_data =
+        |old: &Arc<JobSpec>| old.promises_data() && !super::image_volumes::of_job(state, old).is_empty();
+    if spec.job_options.image_volumes.is_empty()
+        && !spec.keeps_image_volumes()
+        && stored.is_some_and(has_data)
+    {
+        let reason =
+            "is missing: survive has kept the data in the image's volumes, so choose keep or discard";
+        return Err(Rejection::JobInvalid(Invalid::new("imageVolumes", reason).into()));
+    }
+    Ok(())
 }
 
 fn mounts_from_engine(spec: &JobSpec, name: &str) -> bool {

@@ -41,6 +41,15 @@ pub struct AssignedTask {
     pub trace: Option<TraceContext>,
 }
 
+impl AssignedTask {
+    /// Whether it must stop without a lease. That can change while it runs.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.control.is_fenced()
+            || self.workload.as_ref().is_some_and(|workload| workload.spec.single_instance)
+    }
+}
+
 /// Builds a task's assignment with its whole spec; `None` if its job is missing, which should not happen.
 #[must_use]
 pub fn assignment(state: &State, task: &Task) -> Option<pb::Assignment> {

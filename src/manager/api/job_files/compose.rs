@@ -94,6 +94,7 @@ impl JobFileApi {
         let mut response = pb::PlanComposeFileResponse {
             spec: Some(quorate_stack::with_sources(spec, &project)),
             changes: plan.changes,
+            survival: plan.survival,
             ..Default::default()
         };
         let general = quorate_stack::dropped_volumes(&project, &deployed);

@@ -14,6 +14,7 @@ use crate::{
     api::{
         JobApi, common,
         jobs::{merged, settle_stop_signals},
+        survival,
     },
     relay::image_fingerprints,
 };
@@ -27,8 +28,13 @@ impl JobApi {
         let view = self.core.view(request.read.as_ref()).await?;
         let (mut spec, _) = merged(&view, request.spec, &request.update_mask.unwrap_or_default().paths)?;
         self.admit(&view, &spec)?;
-        let mut warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
+        let lookups = self.relays.pin(&view, &mut spec).await;
+        let mut warnings = lookups.warnings(&spec);
         settle_stop_signals(&view, &mut spec);
+        if let Some(forecast) = Box::pin(self.admit_promise(&view, &spec, &lookups)).await? {
+            let loss = forecast.max_lost_writes.map(|_| format!("the job {}", forecast.summary));
+            warnings.extend(survival::warning(&forecast).or(loss));
+        }
         warnings.extend(self.dependency_warnings(&spec)?);
         warnings.extend(common::conditions::site_warnings(&self.core, &view, &spec));
         warnings.extend(common::client_addresses::warning(&view, &spec));

@@ -16,7 +16,7 @@ use quorate_wire::{
 use super::{draft::Step, input::Stack, operations, prepare::Writes, sources, stepwise};
 use crate::{
     access::principal,
-    api::{JobApi, common::replayed},
+    api::{JobApi, common::replayed, survival},
     core::proposer::WriteError,
     keys,
     request::request_hash_of,
@@ -96,11 +96,12 @@ impl JobApi {
             // Resolving images can take seconds, and permissions depend on jobs outside the stack too.
             prepared.view = self.core.node.view();
         }
-        let Writes { steps, follow_up, is_needed, .. } = prepared.writes(self.core.clock.now())?;
+        let Writes { steps, follow_up, is_needed, after } = prepared.writes(self.core.clock.now())?;
         let stack = &prepared.stack;
         if !prepared.view.has_stacks() {
             return stepwise::commit(&self.core, &stack.namespace, steps, request_id).await.map(Some);
         }
+        let forecast = if is_needed { Box::pin(self.forecast(&prepared, after)).await? } else { None };
         let images = (prepared.images != ImageOperation::default()).then(|| prepared.images.into());
         if !is_needed && images.is_none() && stack.restore.is_none() {
             return Ok(Some(self.unchanged(&prepared.view, stack, steps)));
@@ -135,6 +136,7 @@ impl JobApi {
             &committed.receipt,
         );
         response.warnings.extend(warning);
+        response.warnings.extend(forecast.as_ref().and_then(survival::warning));
         Ok(Some(response))
     }
 

@@ -27,6 +27,7 @@ use crate::{
     api::{
         JobApi,
         common::{apply_to, client_addresses},
+        survival,
     },
     keys::{self, sealing},
 };
@@ -175,6 +176,30 @@ impl JobApi {
         let is_unchanged = !steps.iter().any(Step::writes) && images::choices(&stack) == drafted;
         let unchanged = is_unchanged.then_some(steps);
         Ok(Prepared { stack, view, key, basis, images, warnings, survey, unchanged })
+    }
+
+    /// What the loss of a machine would do to the stack in the state `after` its writes, if it promises to survive that.
+    ///
+    /// # Errors
+    /// `PROMISE_UNMET`, except for a rollback or a restore, which may be the way out of an outage.
+    pub(super) async fn forecast(
+        &self,
+        prepared: &Prepared,
+        after: State,
+    ) -> Result<Option<pb::SurvivalReport>, ApiError> {
+        let Prepared { stack, view, images, .. } = prepared;
+        let Some(judged) = self.judge_promise(view, after, &stack.jobs, images).await? else {
+            return Ok(None);
+        };
+        if stack.is_rollback() || stack.is_restore || stack.restore.is_some() {
+            return Ok(Some(judged.forecast));
+        }
+        let path = |gap: &pb::SurvivalGap| {
+            let own = stack.jobs.iter().position(|spec| spec.name.as_str() == gap.job);
+            let promising = stack.jobs.iter().position(JobSpec::survives_node_loss).unwrap_or(0);
+            own.map_or_else(|| format!("jobs[{promising}].survive"), |index| format!("jobs[{index}]"))
+        };
+        survival::admit(judged, &format!("stack {}", stack.name), path).map(Some)
     }
 
     /// Asks the nodes about the data of the jobs that change.

@@ -26,14 +26,15 @@ impl JobApi {
         let now = self.core.clock.now();
         let capabilities = survey::common_capabilities(&view);
         let mut prepared = self.prepare(stack, view, &[StackAction::Update]).await?;
-        let Writes { steps, is_needed, .. } = prepared.writes(now)?;
+        let Writes { steps, is_needed, after, .. } = prepared.writes(now)?;
+        let survival = Box::pin(self.forecast(&prepared, after)).await?;
         let changes = if steps.iter().any(Step::writes) {
             let place = move |view: &State| with_placement(view.clone(), steps, now);
             self.core.plans.compute(&prepared.view, Some(&prepared.stack.namespace), place).await??
         } else {
             Step::changes(steps)
         };
-        Ok(pb::PlanStackResponse { meta, changes, capabilities, needs_apply: is_needed })
+        Ok(pb::PlanStackResponse { meta, changes, capabilities, needs_apply: is_needed, survival })
     }
 }
 

@@ -171,8 +171,13 @@ fn request_for(
 /// revision had other settings.
 fn keep_protection(spec: &mut JobSpec, current: &JobSpec) -> Option<String> {
     let options = &mut spec.job_options;
+    // Any other value would withdraw the standby copy and the fence.
+    let drops_promise = current.survives_node_loss() && options.survive != current.job_options.survive;
+    if drops_promise {
+        options.survive.clone_from(&current.job_options.survive);
+    }
     if options.backup == current.job_options.backup && options.standby == current.job_options.standby {
-        return None;
+        return drops_promise.then(|| format!("job {} keeps survive: node-loss", spec.name));
     }
     options.backup.clone_from(&current.job_options.backup);
     options.standby.clone_from(&current.job_options.standby);

@@ -9,10 +9,11 @@ use std::{
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_base::time::Mono;
-use quorate_model::{JobSpec, Slot, image::is_digest};
+use quorate_model::{ImagePull, JobSpec, Slot, image::is_digest, registry::image_id};
 use quorate_orchestrator::image_copies::{self, Plan, Wanted};
 use quorate_state::{
     Resource as _,
+    image::copies::image_key,
     pb::{ImageCopy, ImageOperation},
 };
 use quorate_wire::agent::{PullPurpose, relay_order::Order};
@@ -132,6 +133,18 @@ async fn release(duty: &Duty, copy: &ImageCopy) {
     let _unknown = tokio::time::timeout(RELEASE_TIMEOUT, asked).await;
 }
 
+/// Has the other nodes give up their copies of a tag that now names another image, so that they fetch that.
+async fn drop_outdated(duty: &Duty, current: &ImageCopy) {
+    let is_outdated =
+        |other: &&ImageCopy| other.node != current.node && other.configuration != current.configuration;
+    let outdated: Vec<ImageCopy> =
+        duty.view().list(&image_key(current)).filter(is_outdated).cloned().collect();
+    for copy in &outdated {
+        release(duty, copy).await;
+    }
+    duty.propose(ImageOperation { delete_copies: outdated, ..Default::default() }).await;
+}
+
 impl Keeper<'_> {
     /// Gives the orders that are due, and notes how they end. Cancel safe.
     async fn work(&mut self) -> Infallible {
@@ -186,6 +199,11 @@ async fn keep(duty: &Duty, wanted: Wanted) -> Outcome {
     spec.containers.retain(|name, _| *name == wanted.container);
     // The node has no business with the job's settings yet.
     spec.containers.values_mut().for_each(|container| container.env.clear());
+    let is_tag = image_id(&wanted.copy.image).is_none();
+    if is_tag {
+        // A registry may have another image under the tag than the tasks run.
+        spec.containers.values_mut().for_each(|container| container.pull = ImagePull::Never);
+    }
     let task = Upcoming { spec: Arc::new(spec), version: wanted.version, slot: Slot(0) };
     let progress = Progress::default();
     let result = tokio::select! {
@@ -203,6 +221,10 @@ async fn keep(duty: &Duty, wanted: Wanted) -> Outcome {
         problem: failure.as_ref().map(|failure| failure.reason.clone()).unwrap_or_default(),
         ..known.clone().unwrap_or(wanted.copy)
     };
+    let has_moved = |known: &ImageCopy| known.problem.is_empty() && known.configuration != copy.configuration;
+    if is_tag && failure.is_none() && !result.fetched && known.as_ref().is_some_and(has_moved) {
+        drop_outdated(duty, &copy).await;
+    }
     let is_recorded = known.as_ref() == Some(&copy)
         || duty.propose(ImageOperation { put_copies: vec![copy], ..Default::default() }).await;
     match failure {

@@ -27,9 +27,8 @@ use tracing::warn;
 use super::submit;
 use crate::{
     agents::dispatcher::Dispatcher,
-    core::{Core, scans},
+    core::{Core, UNREACHABLE_AFTER, scans},
     keys::{self, host_certificates::host_certificates},
-    leader::peer_health::UNREACHABLE_AFTER,
     stack_reports,
 };
 

@@ -14,4 +14,5 @@ mod stack_history;
 mod stack_operations;
 mod stack_status;
 mod stacks;
+mod survival;
 mod worst_case;

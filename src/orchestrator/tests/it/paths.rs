@@ -21,7 +21,7 @@ use crate::{
     volumes::{database, has, scenario},
 };
 
-fn mount(mut spec: JobSpec, volume: Volume, read_only: bool) -> JobSpec {
+pub(crate) fn mount(mut spec: JobSpec, volume: Volume, read_only: bool) -> JobSpec {
     let key: Name = format!("v{}", spec.volumes.len()).parse().unwrap();
     let target = format!("/{key}");
     spec.containers.values_mut().next().unwrap().mounts.push(Mount {
@@ -34,28 +34,28 @@ fn mount(mut spec: JobSpec, volume: Volume, read_only: bool) -> JobSpec {
 }
 
 /// Mounts a path, as a service from a Compose file does.
-fn following(mut spec: JobSpec, path: &str, read_only: bool) -> JobSpec {
+pub(crate) fn following(mut spec: JobSpec, path: &str, read_only: bool) -> JobSpec {
     spec.job_options.placement.get_or_insert_default().with_data.push(normalize(path));
     mount(spec, Volume::Bind { source: path.into() }, read_only)
 }
 
-fn writing(path: &str) -> JobSpec {
+pub(crate) fn writing(path: &str) -> JobSpec {
     let mut spec = following(service(1), path, false);
     let options = MountOptions { target: "/v0".into(), holds_data: true, ..MountOptions::default() };
     spec.containers.values_mut().next().unwrap().options.mount_options.push(options);
     spec
 }
 
-fn named(name: &str, spec: JobSpec) -> JobSpec {
+pub(crate) fn named(name: &str, spec: JobSpec) -> JobSpec {
     JobSpec { name: name.parse().unwrap(), ..spec }
 }
 
-fn only_on(node: &str, mut spec: JobSpec) -> JobSpec {
+pub(crate) fn only_on(node: &str, mut spec: JobSpec) -> JobSpec {
     spec.placement.constraints = vec![Constraint::parse("", &format!("node.name == {node}")).unwrap()];
     spec
 }
 
-fn locate(location: &str, node: &str, written: bool) -> Action {
+pub(crate) fn locate(location: &str, node: &str, written: bool) -> Action {
     let namespace = "default".into();
     let location = location.into();
     Action::Locate(pb::VolumeLocate { namespace, location, node: node.into(), written, ..Default::default() })

@@ -13,7 +13,7 @@ use quorate_state::{
     },
 };
 
-use super::{Next, Protected};
+use super::{Next, Protected, room::Drawback};
 use crate::volumes::{Moment, destination, first_name};
 
 /// How long the node of a copy may be down before another gets one. That is enough for its agent to restart.
@@ -44,6 +44,29 @@ impl<'a> Protected<'a, '_> {
             && !is_lost
     }
 
+    /// Whether the tasks could fail over better to another node than to that of `set`. Until then, any copy is worth keeping.
+    pub(super) fn is_outranked(&self, set: &Set<'_>, sets: &[Set<'_>], at: Moment) -> bool {
+        let drawback = |set: &Set<'_>| {
+            let node = volume::node(self.view, set.node());
+            node.map_or(Drawback::NoRoom, |node| self.drawback(node, set.copies.first().copied()))
+        };
+        let own = drawback(set);
+        if own == Drawback::None {
+            return false;
+        }
+        let is_better = |node: &Node| {
+            let name = node.name.as_str();
+            // A copy that works is not given up for a node on which one has failed.
+            let is_untried =
+                !standby::failed_nodes(sets).contains(&name) && sets.iter().all(|one| one.node() != name);
+            is_untried && self.is_candidate(name) && self.drawback(node, None) < own
+        };
+        let has_better_set = sets.iter().any(|other| self.suits(other, at) && drawback(other) < own);
+        // Choosing runs trial placements, so the cheap test comes first.
+        let has_better_node = || self.view.nodes().any(|node| node.takes_tasks() && is_better(node));
+        has_better_set || (has_better_node() && self.choose(sets).is_ok_and(is_better))
+    }
+
     /// Starts the replacement of `sets`, of which none suits.
     pub(super) fn create(&self, sets: &[Set<'_>], at: Moment) -> Next<'a> {
         let transfer = self.group.names().find_map(|name| transfers::active(self.view, self.namespace, name));
@@ -72,7 +95,8 @@ impl<'a> Protected<'a, '_> {
         })))
     }
 
-    /// The best node for a new copy: one where none has failed, or longest ago, and then one in another zone.
+    /// The best node for a new copy: one where none has failed, or longest ago, then one with the least
+    /// [`Drawback`], and then one in another zone.
     pub(super) fn choose(&self, sets: &[Set<'_>]) -> Result<&'a Node, String> {
         let (view, group) = (self.view, self.group);
         if let Some(why) = self.unknown_node() {
@@ -87,8 +111,8 @@ impl<'a> Protected<'a, '_> {
                 sets.iter().any(|set| set.node() == name && set.fault().is_some() && !set.is_lost());
             let recency = failed.iter().position(|one| *one == name).map_or(0, |position| position + 1);
             let shares_zone = zone.is_some() && node.label("zone") == zone;
-            let rank = u8::try_from(2 * recency + usize::from(shares_zone)).unwrap_or(u8::MAX);
-            (self.is_candidate(name) && !is_failing).then_some(rank)
+            (self.is_candidate(name) && !is_failing)
+                .then(|| (recency, self.drawback(node, None), shares_zone))
         };
         destination::choose(view, group, &destination::specs(group), rank)
             .map_err(|why| format!("no node can take a copy: {why}"))

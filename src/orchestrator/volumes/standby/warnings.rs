@@ -10,7 +10,7 @@ use quorate_state::{
     volume::{
         VolumePolicy, coverage,
         groups::{self, Group},
-        standby,
+        policies, standby,
     },
 };
 
@@ -69,7 +69,7 @@ pub fn of_policy(view: &State, policy: &VolumePolicy) -> Vec<String> {
 #[must_use]
 pub fn with_bare_jobs<'a>(mut groups: Vec<Group<'a>>, jobs: &[&'a Job]) -> Vec<Group<'a>> {
     for job in jobs.iter().copied() {
-        let asks = job.spec().is_some_and(|spec| spec.job_options.standby.is_some());
+        let asks = job.spec().is_some_and(|spec| spec.has_standby_settings());
         if asks && !groups.iter().flat_map(|group| &group.jobs).any(|member| member.id == job.id) {
             groups.push(Group { jobs: vec![job], ..Group::default() });
         }
@@ -153,7 +153,9 @@ impl Protected<'_, '_> {
     pub(super) fn limitations(&self) -> Vec<String> {
         let active: Vec<&Job> =
             self.group.jobs.iter().copied().filter(|job| job.status.wants_tasks()).collect();
-        let is_unfenced = |job: &&&Job| job.spec().is_some_and(|spec| !spec.single_instance());
+        let is_promised = policies::is_promised(self.view, self.group);
+        let is_unfenced =
+            |job: &&&Job| !is_promised && job.spec().is_some_and(|spec| !spec.single_instance());
         let is_promoted = promotion_limit(&self.options).is_some() && self.group.names().next().is_some();
         let unfenced = active.iter().filter(|_| is_promoted).filter(is_unfenced).map(|job| {
             format!(

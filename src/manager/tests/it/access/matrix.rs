@@ -93,7 +93,7 @@ const EXPECTED: &[(Level, &str)] = &[
     (Admin, "CreateJoinToken ListJoinTokens RevokeJoinToken GetUnlockKey UpdateKeyring UnlockKeyring"),
     (Admin, "CreateToken ListTokens RevokeToken ApplyPolicy ListPolicies DeletePolicy"),
     (Reader, "GetGateway"),
-    (Reader, "GetStack ListStacks"),
+    (Reader, "GetStack ListStacks CheckStack CheckCluster"),
     (Admin, "UpdateGateway"),
     (Admin, "GetNotifications SetNotificationTarget DeleteNotificationTarget TestNotificationTarget"),
     (Reader, "GetDns"),

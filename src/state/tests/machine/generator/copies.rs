@@ -34,6 +34,7 @@ impl Generator<'_> {
             }
             12..=15 => Action::Step(pb::TransferStep { saved: Some(saved), ..self.transfer_step() }),
             16 => Action::Cancel(pb::TransferCancel { namespace, name }),
+            17 if self.flag() => Action::SyncFences(pb::FenceSync { namespace, name }),
             17 => Action::BackupReport(pb::BackupReport {
                 namespace,
                 names: vec![name],

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use quorate_state::{
     Command,
     pb::{
-        BackupStart, HeldVolume, RestoreHold, RestoreStart, RestoredVolume, StackApply, StackHandover,
-        StackSkip, StackTransfers, stack_operation::Action,
+        BackupStart, BrokenPromise, HeldVolume, PromiseChanges, RestoreHold, RestoreStart, RestoredVolume,
+        StackApply, StackHandover, StackSkip, StackTransfers, stack_operation::Action,
     },
     stack::write_of,
 };
@@ -40,6 +40,15 @@ impl Generator<'_> {
         match self.rng.below(5) {
             0 => {
                 Action::HandOver(StackHandover { job: self.job_id(), claims: vec!["ingress/80/tcp".into()] })
+            }
+            1 if self.flag() => {
+                let promise = BrokenPromise {
+                    namespace: namespace(),
+                    subject: "stack shop".into(),
+                    ..Default::default()
+                };
+                let (broken, ended) = [promise].into_iter().partition(|_| self.flag());
+                Action::RecordPromises(PromiseChanges { broken, ended })
             }
             1 => Action::SkipDependencies(StackSkip {
                 namespace: namespace(),

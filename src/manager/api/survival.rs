@@ -1,0 +1,173 @@
+//! `CheckStack`, `CheckCluster`, and the admission of jobs that set `survive: node-loss`.
+
+use std::sync::Arc;
+
+use quorate_model::{InvalidList, Job, JobSpec, explain::abbreviate, survival::NODE_LOSS};
+use quorate_orchestrator::{
+    promises::{
+        admission::{self, Admission},
+        cause, fatal_gaps,
+    },
+    survival::{Inputs, Scope, report, unrecorded_images},
+};
+use quorate_state::{Command, ErrorKind, Rejection, State, access::Permission, pb::ImageOperation, promise};
+use quorate_wire::{
+    api::{
+        self as pb, SurvivalGap, SurvivalReport, namespace,
+        scheduling_service_client::SchedulingServiceClient, stack_service_client::StackServiceClient,
+    },
+    status::{ApiError, Reason},
+};
+use tonic::Request;
+
+use super::{JobApi, common::apply_to};
+use crate::{access, core::Core, relay::Lookups, request::name};
+
+pub(super) async fn check_stack(
+    api: &JobApi,
+    request: Request<pb::CheckStackRequest>,
+) -> Result<pb::CheckStackResponse, ApiError> {
+    let core = &api.core;
+    let body = request.get_ref().clone();
+    let namespace = namespace(&body.namespace)?;
+    let stack = name("name", &body.name)?;
+    let view = core.view(body.read.as_ref()).await?;
+    if view.stack_services(&namespace, stack.as_str()).next().is_none() {
+        let text = format!("there is no stack {namespace}/{stack}: see quorate compose ls");
+        return Err(Rejection::new(ErrorKind::NotFound, text).into());
+    }
+    let images = unrecorded_images(&view, Scope::Stack { namespace: &namespace, name: stack.as_str() });
+    let forward =
+        |channel, request| async move { StackServiceClient::new(channel).check_stack(request).await };
+    if let Some(leader) = better_informed(core, &view, !images.is_empty())
+        && let Ok(response) = Box::pin(api.router.forward_to(&leader, request, forward)).await
+    {
+        return Ok(response.into_inner());
+    }
+    let inputs =
+        Inputs { found_images: api.relays.find_images(&view, &images).await, ..core.survival_inputs(&view) };
+    let work = move |view: &State| {
+        report(view, &inputs, Scope::Stack { namespace: &namespace, name: stack.as_str() })
+    };
+    let report = Some(core.plans.check(&view, work).await?);
+    Ok(pb::CheckStackResponse { meta: Some(core.meta(&view)), report })
+}
+
+pub(super) async fn check_cluster(
+    api: &JobApi,
+    request: Request<pb::CheckClusterRequest>,
+) -> Result<pb::CheckClusterResponse, ApiError> {
+    let core = &api.core;
+    let body = request.get_ref().clone();
+    let only = if body.namespace.is_empty() { None } else { Some(namespace(&body.namespace)?) };
+    let view = core.view(body.read.as_ref()).await?;
+    // The work runs outside the call, where every permission is granted.
+    let grants = access::grants();
+    let includes = move |job: &Job| {
+        only.as_ref().is_none_or(|only| *only == job.namespace)
+            && grants.allows(Permission::ReadJob, Some(job.namespace.as_str()))
+    };
+    let images = unrecorded_images(&view, Scope::Jobs { includes: &includes, zones: true });
+    let forward =
+        |channel, request| async move { SchedulingServiceClient::new(channel).check_cluster(request).await };
+    if let Some(leader) = better_informed(core, &view, !images.is_empty())
+        && let Ok(response) = Box::pin(api.router.forward_to(&leader, request, forward)).await
+    {
+        return Ok(response.into_inner());
+    }
+    let inputs =
+        Inputs { found_images: api.relays.find_images(&view, &images).await, ..core.survival_inputs(&view) };
+    let work = move |view: &State| report(view, &inputs, Scope::Jobs { includes: &includes, zones: true });
+    let report = Some(core.plans.check(&view, work).await?);
+    Ok(pb::CheckClusterResponse { meta: Some(core.meta(&view)), report })
+}
+
+/// The leader, if this is a follower and the check needs what only the leader can find out: which nodes have an image, or
+/// whether a manager without a node responds. If the leader fails, the follower reports what it knows.
+fn better_informed(core: &Core, view: &State, asks_nodes: bool) -> Option<String> {
+    let has_dedicated_manager = view.managers().any(|manager| view.node_named(&manager.name).is_none());
+    let leadership = core.node.leadership().borrow().clone();
+    let is_needed = !leadership.me && (asks_nodes || has_dedicated_manager);
+    leadership.leader.filter(|_| is_needed).map(|leader| leader.name)
+}
+
+impl JobApi {
+    /// Judges a change to `specs`, which are one job or belong to one stack. `None` if that makes no promise `after` it.
+    pub(super) async fn judge_promise(
+        &self,
+        before: &State,
+        mut after: State,
+        specs: &[JobSpec],
+        images: &ImageOperation,
+    ) -> Result<Option<Admission>, ApiError> {
+        let job = specs.first().and_then(|spec| after.job_named(&spec.namespace, &spec.name));
+        let promising = job.filter(|job| after.with_stack_jobs(job).into_iter().any(promise::is_made_by));
+        let Some(spec) = promising.and_then(|job| job.spec()).cloned() else { return Ok(None) };
+        // What the nodes know is recorded only together with the jobs, but decides where those can run.
+        let paths = specs.iter().flat_map(|spec| spec.device_paths()).map(str::to_owned).collect();
+        let devices = self.relays.find_devices(before, paths).await;
+        for command in [devices.into(), images.clone().into()] {
+            apply_to(&mut after, self.core.clock.now(), command)?;
+        }
+        let inputs = self.core.survival_inputs(before);
+        let namespace = spec.namespace.clone();
+        let work = move |before: &State| {
+            admission::judge(before, &after, &inputs, &spec.namespace, &promise::subject(&spec))
+        };
+        self.core.plans.compute(before, Some(&namespace), work).await.map(Some)
+    }
+
+    /// The forecast for a job that makes the promise.
+    ///
+    /// # Errors
+    /// `PROMISE_UNMET`
+    pub(super) async fn admit_promise(
+        &self,
+        view: &State,
+        spec: &JobSpec,
+        lookups: &Lookups,
+    ) -> Result<Option<SurvivalReport>, ApiError> {
+        if !spec.survives_node_loss() {
+            return Ok(None);
+        }
+        let mut after = view.clone();
+        let command = Command::ApplyJob { spec: Arc::new(spec.clone()), expect: None };
+        apply_to(&mut after, self.core.clock.now(), command)?;
+        let images = ImageOperation { put_platforms: lookups.platforms.clone(), ..Default::default() };
+        let judged = self.judge_promise(view, after, std::slice::from_ref(spec), &images).await?;
+        judged
+            .map(|judged| admit(judged, &format!("job {}", spec.name), |_| "survive".to_owned()))
+            .transpose()
+    }
+}
+
+/// The forecast, unless the change introduces a gap. `path` locates a gap in the request.
+pub(super) fn admit(
+    Admission { forecast, introduced }: Admission,
+    subject: &str,
+    path: impl Fn(&SurvivalGap) -> String,
+) -> Result<SurvivalReport, ApiError> {
+    let Some(first) = introduced.first() else { return Ok(forecast) };
+    let mut violations = InvalidList::default();
+    for gap in &introduced {
+        violations.push(path(gap), describe(&forecast, gap));
+    }
+    let text =
+        format!("{subject} cannot keep its promise, so nothing was changed: {}", describe(&forecast, first));
+    Err(ApiError { violations, ..ApiError::new(Reason::PromiseUnmet, text) })
+}
+
+/// Says that a change is applied although its promise does not hold.
+pub(super) fn warning(forecast: &SurvivalReport) -> Option<String> {
+    fatal_gaps(forecast).next().map(|gap| format!("the promise does not hold: {}", describe(forecast, gap)))
+}
+
+/// A gap of the whole cluster concerns every service that promises.
+fn describe(forecast: &SurvivalReport, gap: &SurvivalGap) -> String {
+    let promising = forecast.services.iter().filter(|one| one.survive == NODE_LOSS);
+    let services = match gap.service.as_str() {
+        "" => abbreviate(&Vec::from_iter(promising.map(|one| one.service.clone()))),
+        service => service.to_owned(),
+    };
+    format!("{services} would not survive {}; {}", cause(gap), gap.remedy)
+}

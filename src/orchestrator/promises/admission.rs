@@ -1,0 +1,73 @@
+//! Refuses a change that makes a promise which cannot hold, but never a fix for a stack whose promise is broken anyway.
+
+use quorate_model::{ClusterVersion, Job, JobStatus, Name, NodeStatus, job::SERVICE_LABEL};
+use quorate_state::{State, promise};
+use quorate_wire::api::{GapSeverity, SurvivalGap, SurvivalReport, SurvivalVerdict};
+
+use super::fatal_gaps;
+use crate::survival::{Inputs, Scope, forecast};
+
+/// The kinds of gaps that a service has by its own settings. Any other may be due to a machine that is away.
+const SELF_INFLICTED: [&str; 3] = ["constraint", "device", "policy"];
+
+/// The judgement of a change.
+#[derive(Debug, Clone)]
+pub struct Admission {
+    /// What the loss of a machine would do once the change is deployed.
+    pub forecast: SurvivalReport,
+    /// The gaps for which the change is refused.
+    pub introduced: Vec<SurvivalGap>,
+}
+
+/// Judges the change from `before` to `after` for one [`promise::subject`].
+#[must_use]
+pub fn judge(before: &State, after: &State, inputs: &Inputs, namespace: &Name, subject: &str) -> Admission {
+    let includes = |job: &Job| {
+        job.namespace == *namespace && job.spec().is_some_and(|spec| promise::subject(spec) == subject)
+    };
+    let scope = Scope::Jobs { includes: &includes, zones: false };
+    let expected = forecast(after, inputs, scope);
+    let members = || after.jobs_by_name(Some(namespace), None).filter(|job| includes(job));
+    let stored = |job: &Job| {
+        before.job(job.id).filter(|old| old.status != JobStatus::Purging).and_then(|old| old.spec())
+    };
+    let has_promised = |job: &Job| stored(job).is_some_and(|spec| spec.survives_node_loss());
+
+    let newcomers = members().filter(|job| promise::is_made_by(job) && !has_promised(job));
+    let on_old_agents: Vec<SurvivalGap> = newcomers.filter_map(|job| old_agent(after, job)).collect();
+    if !on_old_agents.is_empty() {
+        return Admission { forecast: expected, introduced: on_old_agents };
+    }
+    let mut introduced: Vec<SurvivalGap> = fatal_gaps(&expected).cloned().collect();
+    if members().all(|job| stored(job) == job.spec()) {
+        introduced.clear();
+    } else if !introduced.is_empty() && members().any(|job| has_promised(job)) {
+        let earlier = forecast(before, inputs, scope);
+        let is_machine_away =
+            before.nodes().any(|node| node.status == NodeStatus::Down || node.drain.is_some());
+        let is_outage = is_machine_away && earlier.promise() != SurvivalVerdict::Survives;
+        introduced.retain(|gap| {
+            let is_known = fatal_gaps(&earlier).any(|old| old.kind == gap.kind && old.job == gap.job);
+            let is_excused = is_outage && !SELF_INFLICTED.contains(&gap.kind.as_str());
+            !is_known && !is_excused
+        });
+    }
+    Admission { forecast: expected, introduced }
+}
+
+/// A task on such a node could get no fence, and its successor no place beside its data.
+fn old_agent(view: &State, job: &Job) -> Option<SurvivalGap> {
+    let mut nodes = view.tasks_of(job.id).filter(|task| task.is_live()).filter_map(|task| view.node_of(task));
+    let node = nodes.find(|node| !node.facts.supports(ClusterVersion::V4))?;
+    Some(SurvivalGap {
+        kind: "policy".to_owned(),
+        severity: GapSeverity::Fatal.into(),
+        namespace: job.namespace.to_string(),
+        job: job.name.to_string(),
+        service: job.spec()?.labels.get(SERVICE_LABEL).cloned().unwrap_or_else(|| job.name.to_string()),
+        message: format!("it runs on {}, whose agent is too old for survive", node.name),
+        remedy: format!("upgrade {}", node.name),
+        breaks_promise: true,
+        ..SurvivalGap::default()
+    })
+}

@@ -1,6 +1,7 @@
 //! Inspects and programs the host's network stack, through `ip`, `bridge`, `nft`, `iptables`, `wg` and `conntrack`.
 
 mod attach;
+pub(crate) mod challenges;
 pub(crate) mod command;
 pub(crate) mod conntrack;
 pub(crate) mod firewall;

@@ -27,6 +27,8 @@ pub struct Map {
     pub endpoints: OrdMap<u64, Arc<MapEndpoint>>,
     /// The addresses of the tasks that this node avoids because their tunnel is dead. No message carries them.
     pub(crate) unreachable: OrdSet<Ipv4Addr>,
+    /// The nodes to which this node's tunnel is dead. No message carries them.
+    pub(crate) dead_tunnels: OrdSet<u32>,
     /// This node's ID and own address, if it is behind NAT and may not reach the one that it announces. No message carries them.
     local_address: Option<(u32, Arc<str>)>,
     tasks_by_service: OrdSet<(u32, u64)>,

@@ -14,15 +14,16 @@ use crate::daemon::files::HostClaim;
 use crate::dns::Resolver;
 use crate::doctor::{self, forwarding};
 use crate::host::wireguard::Key;
-use crate::host::{self, command, conntrack, firewall, links, nft, uplink};
+use crate::host::{self, challenges, command, conntrack, firewall, links, nft, uplink};
 use crate::listeners::Listeners;
 use crate::plan::incremental::{Inputs, RulePlanner};
+use crate::plan::losses::Losses;
 use crate::plan::ports::Ports;
 use crate::plan::reach::Host;
 use crate::plan::rules::transit;
 use crate::plan::{self, DNS_PORT, ECHO_PORT, TRANSIT_PORT, Topology, Uplink, control};
 use crate::socket::spawn;
-use crate::{Desired, Faults, Map, Node, Status, monitor, probe};
+use crate::{Desired, Faults, Map, Node, Status, fencing, monitor, probe};
 
 pub(crate) struct Overlay {
     dir: PathBuf,
@@ -51,6 +52,7 @@ pub(crate) struct Overlay {
     sockets: Listeners,
     servers: Option<(Ipv4Addr, TaskGroup)>,
     loaded: watch::Sender<conntrack::Loaded>,
+    losses: watch::Sender<Losses>,
 }
 
 impl Overlay {
@@ -63,6 +65,8 @@ impl Overlay {
         let (loaded, changes) = watch::channel(None);
         monitor::start(&dir, changes.clone(), faults, tasks);
         spawn(tasks, "conntrack", conntrack::sweep(changes));
+        let losses = watch::Sender::new(Losses::default());
+        spawn(tasks, "challenges", challenges::follow(losses.subscribe()));
         Self {
             dir,
             tasks: tasks.clone(),
@@ -83,6 +87,7 @@ impl Overlay {
             sockets,
             servers: None,
             loaded,
+            losses,
         }
     }
 
@@ -177,6 +182,8 @@ impl Overlay {
             *loaded = Some(inputs);
             has_removals
         });
+        let losses = Losses::of(&desired.map);
+        self.losses.send_if_modified(|known| std::mem::replace(known, losses) != *known);
         if audit || self.linked.as_ref() != Some(&topology) {
             Box::pin(self.link(&topology)).await?;
             match Box::pin(forwarding::warnings(desired)).await {
@@ -311,10 +318,13 @@ impl Overlay {
         self.close().await;
         let udp = self.sockets.udp((address, DNS_PORT).into()).await?;
         let tcp = self.sockets.tcp((address, DNS_PORT).into()).await?;
-        let echo = self.sockets.udp((address, ECHO_PORT).into()).await?;
+        let echo = Arc::new(self.sockets.udp((address, ECHO_PORT).into()).await?);
         let group = self.tasks.child("servers");
+        let store = fencing::Store::of(&self.dir);
+        fencing::ask(store.clone(), address, self.loaded.subscribe(), &group).await?;
+        let responder = fencing::Responder::start(store, Arc::clone(&echo), self.loaded.subscribe(), &group);
         self.resolver.serve(udp, tcp, &group);
-        spawn(&group, "echo", probe::respond(echo));
+        spawn(&group, "echo", probe::respond(echo, move |datagram, from| responder.take(datagram, from)));
         self.servers = Some((address, group));
         Ok(())
     }

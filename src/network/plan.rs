@@ -3,12 +3,14 @@
 //! Every value is parsed before it is used, so no text from the map reaches a command.
 
 pub(crate) mod avoidance;
+pub(crate) mod challenges;
 pub(crate) mod control;
 pub(crate) mod firewall;
 pub(crate) mod floating;
 pub(crate) mod flows;
 pub(crate) mod incremental;
 pub(crate) mod links;
+pub(crate) mod losses;
 pub(crate) mod merged;
 pub(crate) mod ports;
 pub(crate) mod pseudo_address;

@@ -9,6 +9,7 @@ mod floating;
 mod incremental;
 mod links;
 mod listeners;
+mod losses;
 mod monitor;
 mod proxy;
 mod reach;

@@ -11,6 +11,8 @@ use crate::{Fault, Faults, Map};
 
 /// Leaves each service the ready tasks with the best tunnels, however bad those are.
 pub(crate) fn apply(map: &mut Map, faults: &Faults) {
+    map.dead_tunnels =
+        faults.iter().filter(|(_, fault)| **fault == Fault::Dead).map(|(node, _)| *node).collect();
     let affected: BTreeSet<u32> =
         faults.keys().flat_map(|node| map.tasks_on(*node)).map(|task| task.service).collect();
     for service in affected {

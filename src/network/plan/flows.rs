@@ -10,13 +10,19 @@ use super::ports::{Port, Ports};
 use super::{DNS_PORT, Topology};
 use crate::Map;
 
-/// The source, the requested destination and the actual destination in a line of `conntrack -L`.
+/// The source and the destination of one direction in a line of `conntrack -L`.
+pub(super) fn tuple(line: &str, is_reply: bool) -> Option<(SocketAddrV4, SocketAddrV4)> {
+    let field =
+        |key: &str| line.split(' ').filter_map(|word| word.strip_prefix(key)).nth(usize::from(is_reply));
+    let socket = |ip, port| Some(SocketAddrV4::new(field(ip)?.parse().ok()?, field(port)?.parse().ok()?));
+    Some((socket("src=", "sport=")?, socket("dst=", "dport=")?))
+}
+
+/// A flow's source, its requested destination and its actual destination.
 fn parse(line: &str) -> Option<(Ipv4Addr, SocketAddrV4, SocketAddrV4)> {
-    let field = |key: &str, index| line.split(' ').filter_map(|word| word.strip_prefix(key)).nth(index);
-    let socket = |ip, port, index| {
-        Some(SocketAddrV4::new(field(ip, index)?.parse().ok()?, field(port, index)?.parse().ok()?))
-    };
-    Some((field("src=", 0)?.parse().ok()?, socket("dst=", "dport=", 0)?, socket("src=", "sport=", 1)?))
+    let (source, requested) = tuple(line, false)?;
+    let (actual, _) = tuple(line, true)?;
+    Some((*source.ip(), requested, actual))
 }
 
 /// The `conntrack -D` filters for the stale flows of `listing`.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::losses::Losses;
 use super::merged::Merged;
 use super::ports::{self, Claim, Port, Ports, Target};
 use super::reach::Host;
@@ -64,6 +65,7 @@ impl Inputs {
             && self.desired.node == other.desired.node
             && self.desired.map.head == other.desired.map.head
             && self.desired.map.peers == other.desired.map.peers
+            && Losses::of(&self.desired.map) == Losses::of(&other.desired.map)
     }
 
     fn service(&self, id: u32) -> Ruleset {

@@ -14,8 +14,8 @@ pub(crate) struct Replica<'m> {
     pub(crate) address: Ipv4Addr,
     /// The tasks of its slot that it leads to.
     pub(crate) own: Vec<Ipv4Addr>,
-    /// Other replicas, which answer for it while it is replaced on purpose. A client that has cached the address then sees no
-    /// failure.
+    /// Other replicas, which answer for it while it is replaced on purpose or its machine is lost. A client that has cached
+    /// the address then keeps working.
     pub(crate) stand_ins: Vec<Ipv4Addr>,
     /// All tasks of its slot, if the service has other replicas and no update is under way. A connection to any other task is
     /// left over from a stand-in.
@@ -43,6 +43,11 @@ pub(crate) fn of_service(map: &Map, id: u32) -> Vec<Replica<'_>> {
         .collect()
 }
 
+fn is_out_of_reach(map: &Map, task: &MapEndpoint) -> bool {
+    let is_avoided = address_of(map, task).is_some_and(|address| map.unreachable.contains(&address));
+    is_avoided || map.peers.get(&task.node).is_some_and(|peer| peer.down)
+}
+
 fn replica<'m>(
     map: &Map,
     service: &MapService,
@@ -60,8 +65,9 @@ fn replica<'m>(
     let is_stopping = own.is_empty() && tasks.iter().any(|task| task.slot == slot && !task.primary);
     // A refusal sends a client that has cached the address to its next one, without a timeout.
     own.retain(|task| !map.unreachable.contains(task));
-    // After a crash nobody stands in, so that whoever watches the replica notices.
-    let is_replaced = !is_ready && (service.updating || is_stopping);
+    let has_lost_node = tasks.iter().any(|task| task.slot == slot && is_out_of_reach(map, task));
+    // After a crash of the task alone nobody stands in, so that whoever watches the replica notices.
+    let is_replaced = !is_ready && (service.updating || is_stopping || has_lost_node);
     if is_replaced && !service.replicas_have_data {
         let stand_ins = addresses(&|task| task.ready);
         return Replica { address, own, stand_ins, settled: Vec::new(), members: tasks.to_vec() };

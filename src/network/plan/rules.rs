@@ -10,6 +10,7 @@ mod admission;
 mod balancer;
 mod filter;
 mod floating;
+mod losses;
 pub(crate) mod transit;
 mod translation;
 
@@ -18,6 +19,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use ipnet::Ipv4Net;
 
 use self::balancer::{BOUND_PORTS, Backend, PORTS, VIPS};
+use super::losses::Losses;
 use super::ports::{Port, Ports, Target};
 use super::reach::{self, Host};
 use super::ruleset::Ruleset;
@@ -62,7 +64,7 @@ pub(crate) fn plan(topology: &Topology, desired: &Desired, ports: &Ports, host: 
     table
 }
 
-/// The part that depends on no service, endpoint or port.
+/// The part that depends on no service, endpoint or port, except through [`Losses`].
 pub(super) fn base(topology: &Topology, desired: &Desired, host: &Host) -> Ruleset {
     let mut table = Ruleset::default();
     for (name, declaration) in DECLARATIONS {
@@ -76,6 +78,7 @@ pub(super) fn base(topology: &Topology, desired: &Desired, host: &Host) -> Rules
     transit::plan(&mut table, topology);
     admission::plan(&mut table, topology);
     reach::plan(&mut table, topology, desired, host);
+    losses::plan(&mut table, &Losses::of(&desired.map));
     filter::plan(&mut table, topology);
     floating::plan(&mut table, desired, host);
     table

@@ -8,7 +8,7 @@ use crate::Desired;
 use crate::Fault::{self, Dead, DropsLarge};
 use crate::plan::{self, avoidance};
 
-fn avoiding(faults: &[(u32, Fault)], change: impl FnOnce(&mut NetworkMap)) -> Desired {
+pub(super) fn avoiding(faults: &[(u32, Fault)], change: impl FnOnce(&mut NetworkMap)) -> Desired {
     let mut desired = sample(change);
     avoidance::apply(&mut desired.map, &faults.iter().copied().collect());
     desired
@@ -22,7 +22,9 @@ fn ready(desired: &Desired) -> Vec<u64> {
 fn the_rules_lose_a_replica_but_not_an_only_backend() {
     let withdrawn = sample(|map| map.endpoints.get_mut(&3).unwrap().ready = false);
     for fault in [Dead, DropsLarge] {
-        assert_eq!(table(&avoiding(&[(2, fault)], |_| {})).replacement(), table(&withdrawn).replacement());
+        let mut rules = table(&avoiding(&[(2, fault)], |_| {}));
+        rules.chain("losses", "", String::new());
+        assert_eq!(rules.replacement(), table(&withdrawn).replacement());
     }
 }
 
@@ -41,15 +43,16 @@ fn a_task_stays_if_it_needs_no_tunnel_or_nothing_can_take_its_place() {
         |map| map.endpoints.get_mut(&2).unwrap().ports.clear(),
     ];
     for change in changes {
-        assert_eq!(avoiding(&[(2, Dead)], change).map, sample(change).map);
+        assert_eq!(avoiding(&[(2, Dead)], change).map.endpoints, sample(change).map.endpoints);
     }
 }
 
 #[test]
-fn a_stable_address_is_refused_only_behind_a_dead_tunnel() {
+fn the_address_of_a_replica_with_data_is_refused_only_behind_a_dead_tunnel() {
     let stable = Ipv4Addr::new(10, 211, 0, 9);
     let named = |map: &mut NetworkMap| {
         map.services.get_mut(&1).unwrap().replica_addresses.insert(3, stable.to_string());
+        map.services.get_mut(&1).unwrap().replicas_have_data = true;
     };
     let narrow = avoiding(&[(2, DropsLarge)], named).map;
     let dead = avoiding(&[(2, Dead)], named).map;

@@ -75,6 +75,36 @@ fn a_replica_has_a_stand_in_during_an_update_but_not_after_a_crash() {
 }
 
 #[test]
+fn a_replica_on_a_lost_machine_has_a_stand_in_until_its_successor_is_ready() {
+    let mut silent = named(|_| {});
+    plan::avoidance::apply(&mut silent.map, &[(2, crate::Fault::Dead)].into());
+    assert_eq!(backends(&silent, SECOND), ["10.210.1.2"]);
+    for (is_ready, backend) in [(false, "10.210.1.2"), (true, "10.210.1.5")] {
+        let replaced = named(|map| {
+            map.peers.get_mut(&2).unwrap().down = true;
+            task(map, 3).ready = false;
+            map.endpoints.extend([endpoint(5, 1, 1)]);
+            task(map, 5).slot = 1;
+            task(map, 5).ready = is_ready;
+        });
+        assert_eq!(backends(&replaced, SECOND), [backend]);
+    }
+}
+
+#[test]
+fn the_host_name_of_an_absent_replica_does_not_lead_to_the_next_one() {
+    let without_first = |hostname: &str| {
+        named(|map| {
+            map.endpoints.remove(&2);
+            task(map, 3).hostname = hostname.into();
+        })
+    };
+    assert_eq!(resolve(&without_first("other"), 4, "web-1"), [SECOND]);
+    assert!(resolve(&without_first("web-2"), 4, "web-1").is_empty());
+    assert_eq!(resolve(&without_first("web-2"), 4, "1.web"), [SECOND]);
+}
+
+#[test]
 fn a_replica_with_its_own_data_has_no_stand_in() {
     let updating = named(|map| {
         task(map, 3).ready = false;

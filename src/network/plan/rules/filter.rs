@@ -3,6 +3,7 @@
 //! The chains see a destination after its translation. The first rule that accepts, drops or refuses a packet decides, and a
 //! packet that reaches the end of a hook's chain is accepted.
 
+use super::losses;
 use crate::plan::ruleset::Ruleset;
 use crate::plan::{DNS_PORT, ECHO_PORT, Topology, pseudo_address};
 
@@ -43,9 +44,10 @@ fn forward(table: &mut Ruleset, topology: &Topology) {
     let Topology { task_range, port, .. } = topology;
     let rules: &[&str] = &[
         &format!("udp dport {port} jump tunnel_forward"),
-        // These two end established connections, so they come before those are accepted.
+        // These end established connections, so they come before those are accepted.
         &refuse_detached_address(topology),
         REFUSE_FORMER_STAND_IN,
+        losses::JUMP,
         "ct state established,related accept",
         r#"iifname "qr-*" ct state invalid drop"#,
         &refuse_without_backend(topology),
@@ -63,7 +65,8 @@ fn forward(table: &mut Ruleset, topology: &Topology) {
 
 /// Packets from the host itself. It is trusted, so only destinations that lead nowhere are refused.
 fn output(table: &mut Ruleset, topology: &Topology) {
-    let rules = [refuse_detached_address(topology), refuse_without_backend(topology)];
+    let rules =
+        [refuse_detached_address(topology), refuse_without_backend(topology), losses::JUMP.to_owned()];
     table.chain("filter_output", "filter hook output priority -10", rules.join("\n"));
 }
 

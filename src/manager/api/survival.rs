@@ -147,13 +147,14 @@ pub(super) fn admit(
     subject: &str,
     path: impl Fn(&SurvivalGap) -> String,
 ) -> Result<SurvivalReport, ApiError> {
-    let Some(first) = introduced.first() else { return Ok(forecast) };
+    if introduced.is_empty() {
+        return Ok(forecast);
+    }
     let mut violations = InvalidList::default();
     for gap in &introduced {
         violations.push(path(gap), describe(&forecast, gap));
     }
-    let text =
-        format!("{subject} cannot keep its promise, so nothing was changed: {}", describe(&forecast, first));
+    let text = format!("{subject} cannot keep the promise of survive: node-loss, so nothing was changed");
     Err(ApiError { violations, ..ApiError::new(Reason::PromiseUnmet, text) })
 }
 

@@ -11,13 +11,15 @@ impl Core {
     /// Only the leader hears from every member. Another manager goes by the members' nodes.
     pub(crate) fn survival_inputs(&self, view: &State) -> Inputs {
         let status = self.node.status();
-        let is_leader = self.node.leadership().borrow().me;
+        let leadership = self.node.leadership().borrow().clone();
         let limit = self.node.extend_deadline(UNREACHABLE_AFTER);
         let member = |one: &MemberStatus| {
-            let is_healthy = if is_leader {
+            let is_healthy = if leadership.me {
                 one.last_answer.is_some_and(|ago| ago < limit)
             } else {
-                volume::node(view, &one.name).is_none_or(|node| node.status == NodeStatus::Ready)
+                // Without a leader, no node is marked down.
+                leadership.leader.is_some()
+                    && volume::node(view, &one.name).is_none_or(|node| node.status == NodeStatus::Ready)
             };
             Member {
                 name: one.name.clone(),

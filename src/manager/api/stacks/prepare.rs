@@ -188,6 +188,10 @@ impl JobApi {
         after: State,
     ) -> Result<Option<pb::SurvivalReport>, ApiError> {
         let Prepared { stack, view, images, .. } = prepared;
+        // A one-off command promises nothing, and may be the repair.
+        if stack.jobs.iter().any(|spec| spec.task_options.one_off.is_some()) {
+            return Ok(None);
+        }
         let Some(judged) = self.judge_promise(view, after, &stack.jobs, images).await? else {
             return Ok(None);
         };

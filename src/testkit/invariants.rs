@@ -42,7 +42,7 @@ mod untouched;
 mod fixture;
 
 use quorate_model::{ClusterVersion, Task, Term};
-use quorate_state::{Applied, Envelope, Position, State};
+use quorate_state::{Applied, Envelope, Position, State, volume};
 
 pub use self::progress::Wait;
 pub(crate) use self::progress::waits;
@@ -77,6 +77,16 @@ impl Step<'_> {
     /// Older cluster versions must behave as their releases did, faults included.
     fn planned_at_newest_version(&self) -> bool {
         self.planned_on.settings().version == ClusterVersion::NEWEST
+    }
+
+    /// Whether the task's volume is being moved to spread the replicas, while another replica serves.
+    fn moves_with_data(&self, task: &Task) -> bool {
+        let Some(namespace) = self.before.job(task.job).map(|job| job.namespace.as_str()) else {
+            return false;
+        };
+        let is_frozen = |name: &str| self.after.volume(namespace, name).is_some_and(|record| record.frozen);
+        volume::users(self.before, namespace).iter().any(|(name, user)| user.id == task.id && is_frozen(name))
+            && self.after.tasks_of(task.job).any(|other| self.after.is_ready(other))
     }
 
     /// The container of a task.

@@ -10,6 +10,7 @@ pub mod counters;
 pub mod generate;
 pub mod invariants;
 pub mod seeds;
+pub mod survival;
 mod tenant_jobs;
 pub mod trace;
 pub mod world;

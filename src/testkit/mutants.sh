@@ -4,7 +4,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # The first seed of each workload that a mutant can name.
-declare -A first_seed=([combined]=2000000000000000 [drains]=3000000000000000 [stacks]=4000000000000000)
+declare -A first_seed=([combined]=2000000000000000 [drains]=3000000000000000 [stacks]=4000000000000000
+    [fencing]=5000000000000000)
 count=256
 # The rarest mutant shows in about one seed of 120, so a single batch can miss it.
 max_batches=4

@@ -6,10 +6,14 @@
 mod agent;
 mod combined;
 mod controller;
+mod copies;
 mod dispatcher;
 mod drains;
 mod faults;
+mod fencing;
+mod images;
 mod journal;
+mod leases;
 mod log;
 mod observe;
 mod observe_combined;
@@ -17,8 +21,10 @@ mod observe_tenants;
 mod operators;
 mod orders;
 mod outages;
+mod power;
 mod queue;
 mod runtime;
+mod script;
 mod stacks;
 mod tenants;
 mod users;
@@ -38,11 +44,14 @@ use crate::{
 
 pub use agent::{Agent, Container, TaskEntry};
 pub use controller::Leader;
+pub use copies::Rollback;
 pub use faults::Profile;
 pub use journal::{Journal, Preemptor};
 pub use orders::{Order, Orders, Reach, release_of};
 use outages::Pause;
+pub(crate) use power::ELECTION_MS;
 use queue::{Event, Queue};
+pub(crate) use script::STARTUP_LABEL;
 use users::Users;
 pub use wishes::{Wishes, intent_action};
 pub use workload::Workload;
@@ -101,6 +110,8 @@ pub struct Summary {
 pub struct World {
     seed: u64,
     workload: Workload,
+    /// See [`script`].
+    is_scripted: bool,
     /// Milliseconds since the start.
     now: u64,
     rng: Rng,
@@ -115,12 +126,18 @@ pub struct World {
     pause: Option<Pause>,
     leaders: Vec<Leader>,
     agents: Vec<Agent>,
+    power: power::Power,
+    pub(crate) disks: copies::Disks,
+    pub(crate) images: images::Images,
+    leases: leases::Leases,
     users: Users,
     journal: Journal,
     counters: Counters,
     trace: Trace,
     events: u64,
     entries: u64,
+    /// The entries other than updates of standby copies. What depends only on the others is not computed again in between.
+    changes: u64,
     failure: Option<Failure>,
     transcript: Option<Vec<String>>,
 }
@@ -144,9 +161,10 @@ impl World {
         let mut rng = Rng::seeded(seed);
         let profile = Profile::draw(&mut rng);
         let agents = (0..AGENTS).map(|index| Agent::new(index, &mut rng)).collect();
-        let mut world = Self {
+        Self {
             seed,
             workload: Workload::of(seed),
+            is_scripted: false,
             now: 0,
             rng,
             profile,
@@ -157,20 +175,29 @@ impl World {
             pause: None,
             leaders: Vec::new(),
             agents,
+            power: power::Power::default(),
+            disks: copies::Disks::default(),
+            images: images::Images::default(),
+            leases: leases::Leases::default(),
             users: Users::default(),
             journal: Journal::default(),
             counters: Counters::default(),
             trace: Trace::default(),
             events: 0,
             entries: 0,
+            changes: 0,
             failure: None,
             transcript,
-        };
-        world.begin();
-        world
+        }
     }
 
     fn run(mut self) -> (Option<Vec<String>>, Result<Summary, Failure>) {
+        if self.workload == Workload::Fencing {
+            let mut world = Self::for_fencing(self.seed, self.transcript.is_some());
+            let result = world.run_fencing();
+            return (world.transcript.take(), result.map(|()| world.summary()));
+        }
+        self.begin();
         while let (Some(event), None) = (self.next_event(), &self.failure) {
             match self.pause_delay(&event) {
                 Some(delay) => self.at(delay, event),
@@ -188,7 +215,7 @@ impl World {
     }
 
     /// Adds a line to the transcript, if enabled.
-    fn line(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn line(&mut self, text: impl FnOnce() -> String) {
         if let Some(transcript) = &mut self.transcript {
             transcript.push(format!("{:>7} {}", self.now, text()));
         }
@@ -207,7 +234,7 @@ impl World {
         self.at(SAFETY_MS / 20, Event::Fault);
         self.at(SAFETY_MS, Event::Heal);
         match self.workload {
-            Workload::Basic => {}
+            Workload::Basic | Workload::Fencing => {}
             Workload::Tenants => {
                 for agent in &mut self.agents {
                     agent.facts.devices = gpus(self.rng.below(4));
@@ -265,7 +292,17 @@ impl World {
     }
 
     fn healed(&self) -> bool {
-        self.now >= SAFETY_MS
+        self.is_scripted || self.now >= SAFETY_MS
+    }
+
+    fn agent_named(&self, name: &str) -> Option<usize> {
+        self.agents.iter().position(|agent| agent.name.as_str() == name)
+    }
+
+    /// Whether the leader of a term can give orders to an agent.
+    fn is_reachable(&self, term: Term, agent: usize) -> bool {
+        let agent = &self.agents[agent];
+        agent.healthy() && agent.welcomed && agent.session == Some(term)
     }
 
     /// Wall-clock time without skew.
@@ -304,6 +341,10 @@ impl World {
             Event::StackUser => self.stack_user_acts(),
             Event::Outage => self.outage(),
             Event::Wake => self.wake(),
+            Event::Copies => self.plan_copies(),
+            Event::Copied { term, update } => self.finish_update(term, *update),
+            Event::Images => self.plan_images(),
+            Event::Fencing(event) => self.handle_lease_event(*event),
             Event::Audit => self.audit(),
             Event::Send { request } => self.send_request(request),
         }

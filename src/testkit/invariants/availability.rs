@@ -53,7 +53,9 @@ fn check_job(step: &Step<'_>, job: &Job, spec: &JobSpec) -> Verdict {
         let promoted = step.before.deployment(job).is_none_or(|deployment| deployment.promoted);
         let primary = step.before.tasks_of_slot(job.id, task.slot).find(|t| t.is_live()).map_or(*task, |t| t);
         let single = spec.single_instance() || job.specs[&primary.version].single_instance();
-        let stops_first = single || (!job.is_current(primary.version) && !policy.start_first && promoted);
+        let stops_first = single
+            || step.moves_with_data(task)
+            || (!job.is_current(primary.version) && !policy.start_first && promoted);
         let budget = if stops_first { policy.parallelism.of(desired) as usize } else { 0 };
         // Scaling down has no budget, but may share a step with replacements that do.
         let minimum = (desired as usize).saturating_sub(if closed(task) { replaced } else { budget });

@@ -1,6 +1,6 @@
 //! The replacement of a failed task continues the slot's attempt count.
 
-use quorate_model::TaskState;
+use quorate_model::{TaskState, health::LEASE_LAPSED};
 use quorate_state::{Change, Object};
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -28,7 +28,9 @@ fn check(step: &Step<'_>) -> Verdict {
         }
         let same = newest.is_none_or(|old| {
             let failed = matches!(old.status.state, TaskState::Failed | TaskState::Rejected);
-            failed && old.desired <= TaskState::Running && old.version == *version
+            // A lapsed lease is not the task's fault.
+            let was_fenced = old.status.reason.starts_with(LEASE_LAPSED);
+            failed && !was_fenced && old.desired <= TaskState::Running && old.version == *version
         });
         let job = step.after.job(task.job);
         let edited = step.journal.last_edit.get(&task.job).is_some_and(|edit| edit >= at);

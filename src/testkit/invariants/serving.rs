@@ -87,6 +87,7 @@ impl<'a> Stop<'a> {
             || timed_out
             || fenced
             || self.slot_still_serves()
+            || self.step.moves_with_data(self.task)
         {
             return Ok(());
         }

@@ -4,7 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Name, NodeId, NodeStatus, Revision, Settings, Term};
-use quorate_orchestrator::{Outcome, Passes, stack};
+use quorate_orchestrator::{
+    Outcome, Passes,
+    silence::{Counts, Policy},
+    stack,
+};
 use quorate_state::{Applied, Command, Receipt, State};
 
 use super::{
@@ -99,16 +103,17 @@ impl World {
     }
 
     pub(super) fn elect(&mut self) {
-        if self.leader().is_some() {
+        if self.leader().is_some() || !self.has_powered_quorum() {
             return;
         }
         self.term = Term(self.term.0 + self.rng.between(1, 2));
         let term = self.term;
         self.torn = false;
+        self.locate_leader();
         self.observe_election();
         self.meet_every_job(Operation::LeaderChange);
         self.journal.stable_since = Some(self.now);
-        if self.entries == 0 {
+        if self.entries == 0 && !self.is_scripted {
             self.choose_settings(term);
         }
         self.leaders.push(Leader::new(term, self.now, self.state.applied().index));
@@ -242,22 +247,32 @@ impl World {
     }
 
     fn silence(&self, term: Term, view: &State) -> Silence {
-        let expired = self.silent_nodes(term, view, 0);
-        if self.workload != Workload::Combined || expired.len() < 2 {
-            return Silence { overdue: expired, suspected: Vec::new() };
-        }
-        let overdue = self.silent_nodes(term, view, HOLD_MS);
+        let lease = view.settings().node_lease;
+        let expired = self.silent_nodes(term, view, lease);
+        let hold = match self.workload {
+            Workload::Combined if expired.len() >= 2 => Duration::from_millis(HOLD_MS),
+            Workload::Basic if self.is_scripted && !expired.is_empty() => self.default_hold(term, view),
+            _ => return Silence { overdue: expired, suspected: Vec::new() },
+        };
+        let overdue = self.silent_nodes(term, view, lease + hold);
         let suspected = expired.into_iter().filter(|node| !overdue.contains(node)).collect();
         Silence { overdue, suspected }
     }
 
-    /// Ready nodes whose lease expired more than `grace_ms` ago. Every lease restarts at the election.
-    fn silent_nodes(&self, term: Term, view: &State, grace_ms: u64) -> Vec<NodeId> {
+    /// How long a manager holds back its verdict, if all the silent nodes fell silent together.
+    fn default_hold(&self, term: Term, view: &State) -> Duration {
+        let policy = Policy::new(view.settings().node_lease, None);
+        let ready = view.nodes().filter(|node| node.status == NodeStatus::Ready).count();
+        let silent = self.silent_nodes(term, view, policy.silent_after()).len();
+        policy.wait(Counts { ready, silent, together: silent })
+    }
+
+    /// Ready nodes that have been silent for longer than `span`. Every lease restarts at the election.
+    fn silent_nodes(&self, term: Term, view: &State, span: Duration) -> Vec<NodeId> {
         let Some(leader) = self.leaders.iter().find(|l| l.term == term) else { return Vec::new() };
-        let lease = view.settings().node_lease.as_millis() as u64;
         let lost = |name: &Name| {
             let heard = self.agents.iter().position(|a| a.name == *name).and_then(|a| leader.heard.get(&a));
-            self.now > heard.copied().unwrap_or(0).max(leader.since) + lease + grace_ms
+            self.now > heard.copied().unwrap_or(0).max(leader.since) + span.as_millis() as u64
         };
         view.nodes().filter(|n| n.status == NodeStatus::Ready && lost(&n.name)).map(|n| n.id).collect()
     }

@@ -51,6 +51,7 @@ impl World {
     fn take_heartbeat(&mut self, term: Term, agent: usize, applied: u64) {
         let now = self.now;
         self.send_to_agent(term, agent, Body::Echo);
+        self.grant_lease(term, agent, applied != 0);
         let Some(link) = self.link_of(term, agent) else { return };
         let sent = link.sent.as_ref().map(|(number, _)| *number);
         if sent.is_some_and(|number| number != applied) && now > link.sent_at + ACK_MS {

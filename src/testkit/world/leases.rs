@@ -30,7 +30,11 @@ pub(super) struct Leases {
     pub(super) cut: BTreeSet<(usize, usize)>,
     /// When a leader last had a heartbeat from a node, and the promises in it.
     reports: BTreeMap<(Term, NodeId), (Duration, Vec<Promise>)>,
+    /// Those of each node, with the count of changes at which they were computed.
+    successors: BTreeMap<NodeId, (u64, Successors)>,
 }
+
+type Successors = BTreeMap<TaskId, BTreeSet<u32>>;
 
 #[derive(Default)]
 pub(super) struct Machine {
@@ -73,7 +77,7 @@ pub(super) struct Grant {
     agent: usize,
     conn: u64,
     until: Duration,
-    successors: BTreeMap<TaskId, BTreeSet<u32>>,
+    successors: Successors,
     down: BTreeSet<NodeId>,
 }
 
@@ -189,11 +193,20 @@ impl World {
             agent,
             conn: self.agents[agent].conn,
             until: self.uptime() + instance_lease(self.node_lease()),
-            successors: fencing::successors_on(&self.state, node).collect(),
+            successors: self.successors_on(node),
             down,
         };
         let delay = self.rng.between(1, 40);
         self.lease_event_in(delay, LeaseEvent::Grant(grant));
+    }
+
+    fn successors_on(&mut self, node: NodeId) -> Successors {
+        let (changes, successors) = self.leases.successors.entry(node).or_default();
+        if *changes != self.changes {
+            *changes = self.changes;
+            *successors = fencing::successors_on(&self.state, node).collect();
+        }
+        successors.clone()
     }
 
     fn take_grant(&mut self, mut grant: Grant) {

@@ -2,7 +2,10 @@
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Name, Task, Term};
-use quorate_state::{Actor, Applied, Command, Envelope, Object, Position, apply};
+use quorate_state::{
+    Actor, Applied, Command, Envelope, Object, Position, apply,
+    pb::{operation::Area, volume_operation::Action},
+};
 
 use super::{
     Workload, World,
@@ -28,8 +31,17 @@ impl World {
         self.at(delay, Event::Commit { term, envelope, reply_to });
     }
 
+    /// Proposes a command whose result nobody awaits.
+    pub(super) fn propose_for_duty(&mut self, term: Term, command: Command) {
+        let delay = self.rng.between(2, 30);
+        self.propose(term, delay, command, ReplyTo::Duty);
+    }
+
     /// A leader's clock is off by up to two seconds, in each term by another amount.
     pub(super) fn leader_clock(&self, term: Term) -> Timestamp {
+        if self.is_scripted {
+            return self.wall();
+        }
         let skew = term.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 4_000;
         Timestamp::from_millis(self.wall().as_millis() + skew - 2_000)
     }
@@ -58,6 +70,7 @@ impl World {
         let before = self.state.clone();
         let applied = apply(&mut self.state, at, envelope);
         self.entries += 1;
+        self.changes += u64::from(!is_standby_update(&envelope.command));
         self.line(|| format!("{at:?} {:?} => {:?}", envelope.command, applied.outcome));
         for event in &applied.events {
             if let Object::Task(task) = &event.object {
@@ -67,7 +80,7 @@ impl World {
         self.trace.word(at.index.0 << 1 | u64::from(applied.outcome.is_ok()));
         self.observe(&before, envelope, &applied);
         match self.workload {
-            Workload::Basic => {}
+            Workload::Basic | Workload::Fencing => {}
             Workload::Stacks => self.observe_stacks(&before),
             Workload::Drains => self.observe_drains(&before),
             Workload::Tenants => self.observe_tenants(&before, envelope, &applied),
@@ -113,9 +126,15 @@ impl World {
             ReplyTo::Controller { .. } => self.plan_answered(term, applied),
             ReplyTo::Reports { agent, ref marks } => self.acknowledge(term, agent, marks.clone()),
             ReplyTo::Session { agent, conn } => self.session_answered(term, agent, conn, applied),
+            ReplyTo::Duty => {}
             ReplyTo::Client { request } => self.client_answered(request, applied),
         }
     }
+}
+
+fn is_standby_update(command: &Command) -> bool {
+    let Command::Operation(operation) = command else { return false };
+    matches!(operation.area(), Area::Volume(volume) if matches!(volume.action, Some(Action::StandbyReport(_))))
 }
 
 /// A task's line in the transcript. Commands do not name the tasks that they create.

@@ -14,6 +14,8 @@ pub(super) enum ReplyTo {
     Reports { agent: usize, marks: Vec<(TaskId, u64)> },
     /// The dispatcher, to open a session.
     Session { agent: usize, conn: u64 },
+    /// A duty of the leader that plans again from the state.
+    Duty,
     /// A client.
     Client { request: usize },
 }
@@ -151,6 +153,16 @@ pub(super) enum Event {
     /// A pause ends.
     Wake,
     Audit,
+    Fencing(Box<super::leases::LeaseEvent>),
+    /// The leader plans standby copies.
+    Copies,
+    /// An update of standby copies ends.
+    Copied {
+        term: Term,
+        update: Box<super::copies::Update>,
+    },
+    /// The leader plans copies of images.
+    Images,
     /// A client sends a request, or sends it again.
     Send {
         request: usize,
@@ -189,6 +201,10 @@ impl Event {
             Self::Audit => 15,
             Self::Drainer => 16,
             Self::StackUser => 17,
+            Self::Fencing(_) => 20,
+            Self::Copies => 30,
+            Self::Copied { .. } => 31,
+            Self::Images => 32,
         }
     }
 
@@ -224,6 +240,12 @@ impl Queue {
     pub(super) fn push(&mut self, at: u64, event: Event) {
         self.heap.push(Entry { at, order: self.next, event });
         self.next += 1;
+    }
+
+    /// The next event, unless it is due after `end`.
+    pub(super) fn pop_until(&mut self, end: u64) -> Option<(u64, Event)> {
+        self.heap.peek().filter(|entry| entry.at <= end)?;
+        self.pop()
     }
 
     pub(super) fn pop(&mut self) -> Option<(u64, Event)> {

@@ -64,6 +64,17 @@ impl World {
         }
     }
 
+    /// Confirms what was asked of running tasks, such as a fence. The next heartbeat reports it.
+    pub(super) fn confirm_controls(&mut self, index: usize) {
+        for (task, TaskEntry { status, .. }) in &mut self.agents[index].assigned {
+            let generation = self.state.task(*task).map_or(0, |task| task.control().generation());
+            if status.state == TaskState::Running && status.control_done < generation {
+                status.control_done = generation;
+                status.seq += 1;
+            }
+        }
+    }
+
     /// Applies an assignment that the managers consider terminal: stops its container and starts nothing.
     fn apply_terminal(&mut self, index: usize, order: Assignment) {
         let now = self.agent_clock(index);
@@ -136,9 +147,10 @@ impl World {
         let defect = assigned.defect.filter(|_| !self.healed());
         let probing = !assigned.status.is_ready();
         let fails = !self.healed() && self.rng.chance(self.profile.failing);
+        let lacks_image = phase == TaskState::Preparing && !self.pull_images(index, task);
         match phase {
             TaskState::Accepted => self.go_on(index, task, TaskState::Preparing),
-            TaskState::Preparing if fails || defect == Some(Defect::Missing) => {
+            TaskState::Preparing if fails || lacks_image || defect == Some(Defect::Missing) => {
                 self.see(index, task, TaskState::Rejected)
             }
             TaskState::Preparing => self.go_on(index, task, TaskState::Starting),
@@ -159,8 +171,13 @@ impl World {
     }
 
     fn begin_running(&mut self, index: usize, task: TaskId) {
+        if self.is_held_by_lease(index, task) {
+            return self.schedule(index, task, 200, 200);
+        }
         self.see(index, task, TaskState::Running);
-        self.schedule(index, task, 10, 500);
+        self.mount_volumes(index, task);
+        let startup_ms = self.startup_ms(task);
+        self.schedule(index, task, startup_ms + 10, startup_ms + 500);
         self.check_scene();
     }
 
@@ -202,7 +219,7 @@ impl World {
     }
 
     /// Schedules an in-place restart, clearing `running_since` until then.
-    fn await_restart(&mut self, index: usize, task: TaskId) {
+    pub(super) fn await_restart(&mut self, index: usize, task: TaskId) {
         self.set_phase(index, task, TaskState::Starting);
         let at = self.agent_clock(index);
         if let Some(assigned) = self.agents[index].assigned.get_mut(&task) {
@@ -264,6 +281,7 @@ impl World {
             at: now,
             running_since,
             restarts: assigned.status.restarts,
+            control_done: assigned.status.control_done,
             health: (state == TaskState::Running).then(|| health(HealthState::Starting).into()),
             ..TaskStatus::by_manager(state, now)
         };

@@ -1,0 +1,128 @@
+//! Compares a report with what has happened. Too gloomy a report is as wrong as too bright a one.
+
+use quorate_wire::api::{GapSeverity, LossEffect, ServiceImpact, SurvivalVerdict};
+
+use super::{Service, Trial};
+
+/// How much a stated interruption may exceed the real one beyond the stated start time, in milliseconds. A report allows for an
+/// election, a full lease, the propagation, and the grace period of a preempted task.
+const SPARE_TIME_MS: u64 = 16_000;
+/// What a report allows for copying an image, which takes no time here, in milliseconds.
+const IMAGE_TRANSFER_MS: u64 = 60_000;
+/// How much a stated loss may exceed the real one, in milliseconds: the longest interval of updates, and two updates.
+const SPARE_LOSS_MS: u64 = 42_000;
+
+/// A statement of a report that was not true.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mismatch {
+    /// The kind of statement.
+    pub rule: &'static str,
+    /// What was stated, and what happened.
+    pub detail: String,
+}
+
+fn ensure(holds: bool, rule: &'static str, detail: impl FnOnce() -> String) -> Result<(), Mismatch> {
+    if holds { Ok(()) } else { Err(Mismatch { rule, detail: detail() }) }
+}
+
+/// Reports state whole seconds.
+fn millis(seconds: Option<i64>) -> u64 {
+    seconds.map_or(0, |seconds| seconds.unsigned_abs() * 1_000)
+}
+
+impl Trial {
+    /// Checks each statement about this loss.
+    ///
+    /// # Errors
+    /// The first that was not true.
+    pub fn compare(&self) -> Result<(), Mismatch> {
+        let lost_quorum = self.observed.lost_quorum;
+        ensure(self.stated.quorum_lost == lost_quorum, "quorum", || format!("really lost: {lost_quorum}"))?;
+        let unaffected = ServiceImpact::default();
+        // A wrong statement about one service explains those about its dependents, so each rule goes over all services.
+        for rule in [Self::compare_tasks, Self::compare_effect, Self::compare_time, Self::compare_writes] {
+            for (job, service) in self.observed.services.iter().filter(|(_, one)| !one.before.is_empty()) {
+                let stated = self.stated.impacts.iter().find(|impact| impact.job == *job);
+                rule(self, stated.unwrap_or(&unaffected), service).map_err(|mismatch| Mismatch {
+                    detail: format!("{job}: {}\nstated: {stated:?}\nobserved: {service:?}", mismatch.detail),
+                    ..mismatch
+                })?;
+            }
+        }
+        self.compare_verdict()
+    }
+
+    fn compare_tasks(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
+        let effect = service.task_effect();
+        ensure(stated.task_effect() == effect, "tasks", || {
+            format!("{effect:?}, not {:?}", stated.task_effect())
+        })?;
+        let counts = [service.before.len(), service.stopped.len(), service.after.len()];
+        let stated_counts =
+            [stated.replicas, stated.replicas_lost, stated.replicas_after].map(|count| count as usize);
+        ensure(effect == LossEffect::Unspecified || counts == stated_counts, "replicas", || {
+            format!("{counts:?} before, lost and after, not {stated_counts:?}")
+        })
+    }
+
+    fn compare_effect(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
+        let effect = self.observed.effect(service);
+        ensure(stated.effect() == effect, "effect", || format!("{effect:?}, not {:?}", stated.effect()))
+    }
+
+    fn compare_time(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
+        if stated.effect() != LossEffect::Recovers {
+            return Ok(());
+        }
+        let needed = self.observed.with_needs(service);
+        let back_ms = needed.iter().filter_map(|one| one.back_ms).max().unwrap_or(0);
+        let stated_ms = millis(stated.interruption.map(|span| span.seconds));
+        let detail = || format!("back after {back_ms} ms, not {stated_ms} ms");
+        ensure(back_ms <= stated_ms, "too late", detail)?;
+        let transfer_ms = if needed.iter().any(|one| one.fetched_image) { IMAGE_TRANSFER_MS } else { 0 };
+        let start_ms = millis(stated.start_time.map(|span| span.seconds));
+        ensure(stated_ms <= back_ms + start_ms + transfer_ms + SPARE_TIME_MS, "much sooner", detail)
+    }
+
+    fn compare_writes(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
+        for rollback in &service.rollbacks {
+            let data = stated.data.iter().find(|data| data.name == rollback.name);
+            let stated_ms = millis(data.and_then(|data| data.lost_writes).map(|span| span.seconds));
+            let detail = || format!("{} lacks {} ms, not {stated_ms} ms", rollback.name, rollback.lost_ms);
+            ensure(rollback.lost_ms <= stated_ms, "more writes lost", detail)?;
+            ensure(stated_ms <= rollback.lost_ms + SPARE_LOSS_MS, "far fewer writes lost", detail)?;
+        }
+        // Services that share data have one rollback between them, and one that stays down has none.
+        let has_all_back = service.after.len() >= service.before.len() && !service.stopped.is_empty();
+        for data in stated.data.iter().filter(|data| has_all_back && !data.standby_node.is_empty()) {
+            let mut rollbacks = self.observed.services.values().flat_map(|one| &one.rollbacks);
+            let took_over = rollbacks.any(|one| one.name == data.name && one.node == data.standby_node);
+            ensure(took_over, "standby node", || {
+                format!("{} is not used on {}", data.name, data.standby_node)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn compare_verdict(&self) -> Result<(), Mismatch> {
+        let survives = self.stated.verdict() == SurvivalVerdict::Survives;
+        let counted = || self.observed.services.iter().filter(|(_, service)| !service.is_exempt);
+        for (job, service) in counted() {
+            let is_down = self.observed.is_down(service);
+            let detail = || format!("{job} stays down");
+            ensure(!(is_down && survives), "verdict", detail)?;
+            ensure(!(is_down && self.promises.contains(&service.stack)), "promise", detail)?;
+            let is_explained = self.gaps.iter().any(|gap| {
+                let is_its_own = gap.job == *job && !gap.remedy.is_empty();
+                is_its_own && gap.severity() > GapSeverity::Warning
+            });
+            ensure(!service.after.is_empty() || is_explained, "gap", detail)?;
+        }
+        // Data that is unreachable or stale fails a scenario too, and so does work in progress.
+        let is_harmed = |service: &Service| {
+            self.observed.is_down(service) || (service.has_data && service.after.len() < service.before.len())
+        };
+        let has_cause = self.is_disturbed || counted().any(|(_, service)| is_harmed(service));
+        ensure(survives || has_cause, "verdict", || format!("all came back, despite {:?}", self.gaps))
+    }
+}

@@ -1,0 +1,184 @@
+//! The survival report against the truth; see `quorate_testkit::survival`.
+
+use std::collections::BTreeMap;
+
+use quorate_testkit::survival::{self, Mismatch, Trial};
+use quorate_wire::api::{DataImpact, LossEffect, ServiceImpact, SurvivalVerdict};
+
+use crate::world::{fresh_base, setting};
+
+/// `QUORATE_SEEDS` overrides both counts, and `QUORATE_SEED` the first seed.
+const FIXED_SEEDS: u64 = 64;
+const FRESH_SEEDS: u64 = 1_024;
+
+/// What the seeds must reach, in the words of [`situations`].
+const REQUIRED: &[&str] = &[
+    "effect: Unspecified",
+    "effect: Continues",
+    "effect: Recovers",
+    "effect: StaysDown",
+    "verdict: Survives",
+    "verdict: Pending",
+    "verdict: Fails",
+    "gap: capacity",
+    "gap: constraint",
+    "gap: data",
+    "gap: dependency",
+    "gap: device",
+    "gap: entry",
+    "gap: image",
+    "gap: policy",
+    "gap: port",
+    "gap: quorum",
+    "gap: spread",
+    "gap: tasks",
+    "lost: machine",
+    "lost: zone",
+    "lost: leader",
+    "lost: quorum",
+    "promoted: path",
+    "promoted: volume",
+    "promoted: stale copy",
+    "refused: stale copy",
+    "preempted",
+    "promise kept",
+];
+
+fn situations(trial: &Trial) -> Vec<String> {
+    let Trial { stated, gaps, promises, observed, .. } = trial;
+    let rollbacks = || observed.services.values().flat_map(|service| &service.rollbacks);
+    let conditions = [
+        ("lost: leader", observed.lost_leader),
+        ("lost: quorum", observed.lost_quorum),
+        ("promoted: path", rollbacks().any(|one| one.name.starts_with('/'))),
+        ("promoted: volume", rollbacks().any(|one| !one.name.starts_with('/'))),
+        ("promoted: stale copy", trial.is_disturbed && rollbacks().any(|one| one.lost_ms > 30_000)),
+        ("refused: stale copy", gaps.iter().any(|gap| gap.remedy.contains("maxAge"))),
+        ("preempted", gaps.iter().any(|gap| gap.message.contains("higher priority"))),
+        ("promise kept", !promises.is_empty()),
+    ];
+    let mut all = vec![format!("lost: {}", stated.kind), format!("verdict: {:?}", stated.verdict())];
+    all.extend(conditions.iter().filter(|(_, holds)| *holds).map(|(name, _)| (*name).to_owned()));
+    all.extend(gaps.iter().map(|gap| format!("gap: {}", gap.kind)));
+    all.extend(observed.services.values().map(|service| format!("effect: {:?}", observed.effect(service))));
+    all
+}
+
+#[test]
+fn seeds_lose_each_machine_as_the_report_states() {
+    let first = setting("QUORATE_SEED", fresh_base().unwrap_or(0));
+    let count = setting("QUORATE_SEEDS", if fresh_base().is_some() { FRESH_SEEDS } else { FIXED_SEEDS });
+    let mut reached = BTreeMap::<String, (u64, u64)>::new();
+    let mut failed = Vec::new();
+    for seed in first..first + count {
+        let run = survival::run(seed, false);
+        for situation in run.trials.iter().flat_map(situations) {
+            reached.entry(situation).or_insert((0, seed)).0 += 1;
+        }
+        if let Some(Mismatch { rule, detail }) = run.mismatch {
+            println!("seed {seed} breaks {rule:?}: {detail}");
+            failed.push(seed);
+        }
+    }
+    reached
+        .iter()
+        .for_each(|(situation, (count, seed))| println!("{count:>9}  {situation}, first in seed {seed}"));
+    assert!(
+        failed.is_empty(),
+        "seeds {failed:?} fail\nreproduce: QUORATE_SEED=N cargo nextest run -p quorate-testkit one_cluster --no-capture"
+    );
+    let missing: Vec<_> = REQUIRED.iter().filter(|situation| !reached.contains_key(**situation)).collect();
+    assert!(missing.is_empty(), "no seed has reached {missing:?}");
+}
+
+/// Makes a statement false, if the trial has one of the right kind.
+type Falsification = fn(&mut Trial) -> Option<()>;
+
+fn with_effect(trial: &mut Trial, effect: LossEffect) -> Option<&mut ServiceImpact> {
+    trial.stated.impacts.iter_mut().find(|one| one.task_effect() == effect && one.effect() == effect)
+}
+
+/// The statement about data that has really lost more than a second.
+fn rolled_back(trial: &mut Trial) -> Option<&mut DataImpact> {
+    trial.stated.impacts.iter_mut().filter(|one| one.replicas_after == one.replicas).find_map(|impact| {
+        let rollback =
+            trial.observed.services[&impact.job].rollbacks.iter().find(|one| one.lost_ms > 1_000)?;
+        impact.data.iter_mut().find(|data| data.name == rollback.name)
+    })
+}
+
+/// The stack of a service that has stayed down.
+fn broken_stack(trial: &Trial) -> Option<String> {
+    let mut services = trial.observed.services.values();
+    services
+        .find(|service| service.after.is_empty() && !service.is_exempt)
+        .map(|service| service.stack.clone())
+}
+
+#[test]
+fn a_report_that_is_too_bright_is_caught() {
+    use LossEffect::{Continues, Recovers, StaysDown};
+    assert_caught(&[
+        ("tasks", |trial| with_effect(trial, StaysDown).map(|one| one.set_task_effect(Recovers))),
+        ("tasks", |trial| with_effect(trial, Continues).map(|one| one.job.clear())),
+        ("effect", |trial| with_effect(trial, Recovers).map(|one| one.set_effect(Continues))),
+        ("replicas", |trial| with_effect(trial, Continues).map(|one| one.replicas_after += 1)),
+        ("too late", |trial| {
+            with_effect(trial, Recovers)?.interruption.as_mut().map(|span| span.seconds = 3)
+        }),
+        ("more writes lost", |trial| rolled_back(trial)?.lost_writes.as_mut().map(|span| span.seconds = 1)),
+        ("standby node", |trial| rolled_back(trial).map(|data| data.standby_node.push('0'))),
+        ("quorum", |trial| trial.stated.quorum_lost.then(|| trial.stated.quorum_lost = false)),
+        ("verdict", |trial| broken_stack(trial).map(|_| trial.stated.set_verdict(SurvivalVerdict::Survives))),
+        ("promise", |trial| broken_stack(trial).map(|stack| trial.promises.extend([stack]))),
+        ("gap", |trial| broken_stack(trial).map(|_| trial.gaps.clear())),
+    ]);
+}
+
+#[test]
+fn a_report_that_is_too_gloomy_is_caught() {
+    use LossEffect::{Continues, Recovers, StaysDown};
+    assert_caught(&[
+        ("tasks", |trial| with_effect(trial, Recovers).map(|one| one.set_task_effect(StaysDown))),
+        ("effect", |trial| with_effect(trial, Continues).map(|one| one.set_effect(Recovers))),
+        ("replicas", |trial| with_effect(trial, Continues).map(|one| one.replicas_after -= 1)),
+        ("much sooner", |trial| {
+            with_effect(trial, Recovers)?.interruption.as_mut().map(|span| span.seconds += 120)
+        }),
+        ("far fewer writes lost", |trial| {
+            rolled_back(trial)?.lost_writes.as_mut().map(|span| span.seconds += 60)
+        }),
+        ("quorum", |trial| (!trial.stated.quorum_lost).then(|| trial.stated.quorum_lost = true)),
+        ("verdict", |trial| {
+            let is_flawless = trial.gaps.is_empty() && !trial.is_disturbed;
+            is_flawless.then(|| trial.stated.set_verdict(SurvivalVerdict::Fails))
+        }),
+    ]);
+}
+
+/// Applies each falsification to the first true report that it suits, and expects the named rule to object.
+fn assert_caught(falsifications: &[(&str, Falsification)]) {
+    let mut open = falsifications.to_vec();
+    for trial in (0..FIXED_SEEDS).flat_map(|seed| survival::run(seed, false).trials) {
+        open.retain(|(rule, falsify)| {
+            let mut falsified = trial.clone();
+            let Some(()) = falsify(&mut falsified) else { return true };
+            assert_eq!(falsified.compare().map_err(|mismatch| mismatch.rule), Err(*rule), "{falsified:?}");
+            false
+        });
+        if open.is_empty() {
+            return;
+        }
+    }
+    panic!("no trial suits the falsifications of {open:?}");
+}
+
+/// Replays `QUORATE_SEED` (default 0) and prints its transcript.
+#[test]
+fn one_cluster() {
+    let seed = setting("QUORATE_SEED", 0);
+    let run = survival::run(seed, true);
+    run.transcript.iter().for_each(|line| println!("{line}"));
+    assert_eq!(run.mismatch, None);
+    assert_eq!(run.trials, survival::run(seed, false).trials, "a seed gives the same history each time");
+}

@@ -1,0 +1,89 @@
+//! Machines that lose power, with their agent, their containers and their manager.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{TaskId, TaskState};
+
+use super::{World, queue::Event};
+
+/// The longest time without a leader after its machine has lost power, in milliseconds.
+pub(crate) const ELECTION_MS: u64 = 1_000;
+
+/// Which machines are off, and where the managers are.
+#[derive(Default)]
+pub(super) struct Power {
+    /// The machine of each voter. Without any, there is always a quorum.
+    pub(super) voters: Vec<String>,
+    /// The machine of the latest leader.
+    leader: Option<String>,
+    off: BTreeSet<String>,
+    /// The containers that were running on each machine that is off.
+    interrupted: BTreeMap<usize, Vec<TaskId>>,
+}
+
+impl World {
+    /// Whether most voters have power.
+    pub(super) fn has_powered_quorum(&self) -> bool {
+        let Power { voters, off, .. } = &self.power;
+        voters.is_empty() || voters.iter().filter(|voter| !off.contains(*voter)).count() > voters.len() / 2
+    }
+
+    pub(super) fn has_power(&self, agent: usize) -> bool {
+        !self.power.off.contains(self.agents[agent].name.as_str())
+    }
+
+    /// Chooses the machine of a new leader.
+    pub(super) fn locate_leader(&mut self) {
+        let Power { voters, off, leader, .. } = &mut self.power;
+        let candidates: Vec<&String> = voters.iter().filter(|voter| !off.contains(*voter)).collect();
+        if !candidates.is_empty() {
+            *leader = self.rng.pick(&candidates).copied().cloned();
+        }
+    }
+
+    /// The machine of the leader, if there is one.
+    pub(crate) fn leader_machine(&self) -> Option<&str> {
+        self.leader().and(self.power.leader.as_deref())
+    }
+
+    /// Cuts a machine's power. Nothing on it gets to report that.
+    pub(crate) fn unplug(&mut self, machine: &str) {
+        self.line(|| format!("{machine} is unplugged"));
+        self.power.off.insert(machine.to_owned());
+        if let Some(agent) = self.agent_named(machine) {
+            self.record_writes();
+            self.crash_agent(agent);
+            self.end_leases(agent);
+            for (task, container) in &mut self.agents[agent].containers {
+                if container.phase == TaskState::Running {
+                    container.phase = TaskState::Starting;
+                    self.power.interrupted.entry(agent).or_default().push(*task);
+                }
+                container.token = 0;
+            }
+        }
+        if self.leader_machine() == Some(machine) || !self.has_powered_quorum() {
+            self.journal.stable_since = None;
+            self.step_down(self.term);
+            self.schedule_election();
+        }
+    }
+
+    /// Boots a machine. Its agent restarts the containers in place.
+    pub(crate) fn plug_in(&mut self, machine: &str) {
+        self.line(|| format!("{machine} is plugged in"));
+        self.power.off.remove(machine);
+        if let Some(agent) = self.agent_named(machine) {
+            self.start_agent(agent);
+            for task in self.power.interrupted.remove(&agent).unwrap_or_default() {
+                self.await_restart(agent, task);
+            }
+        }
+        self.schedule_election();
+    }
+
+    fn schedule_election(&mut self) {
+        let gap = self.rng.between(ELECTION_MS / 4, ELECTION_MS);
+        self.at(gap, Event::Elect);
+    }
+}

@@ -178,6 +178,12 @@ impl JobSpec {
         policy.and_then(|policy| read(&policy.replace_after, duration)).unwrap_or_default()
     }
 
+    /// How long the application says that it takes to serve again after losing a replica.
+    #[must_use]
+    pub fn failover_time(&self) -> Option<Duration> {
+        read(&self.job_options.failover_time, duration)
+    }
+
     /// Whether a task whose node returns is kept in favour of its replacement.
     #[must_use]
     pub fn keeps_returning_task(&self) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_base::time::Timestamp;
 use quorate_model::{NodeId, SlotRole, Task, TaskId};
 use quorate_scheduler::Relocation;
-use quorate_state::State;
+use quorate_state::{State, volume::replicated};
 
 /// What a drain does with a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub enum DrainStep {
     Global,
     /// It belongs to a global job, and stays.
     Ignored,
+    /// It stops without a replacement, because the other replicas have its data.
+    Dispensable,
     /// It cannot move, and runs until the deadline.
     Blocked,
 }
@@ -53,6 +55,8 @@ pub fn drain_report(view: &State, node: NodeId, ignore_global: bool) -> Vec<Drai
             _ if spec.kind.is_global() && ignore_global => (DrainStep::Ignored, String::new()),
             _ if spec.kind.is_batch() => (DrainStep::Finishing, String::new()),
             _ if spec.kind.is_global() => (DrainStep::Global, String::new()),
+            _ if replicated::is_dispensable(view, spec, task.slot) => (DrainStep::Dispensable, String::new()),
+            _ if spec.replicates_data() => (DrainStep::Blocked, NEEDED.to_owned()),
             _ if crate::slot::is_pinned(view, spec, task) => (DrainStep::Blocked, PINNED.to_owned()),
             Some(new) => replacing(view, new),
             None => match relocation.reserve(task) {
@@ -67,6 +71,7 @@ pub fn drain_report(view: &State, node: NodeId, ignore_global: bool) -> Vec<Drai
 }
 
 const PINNED: &str = "its volume is on this node; --move-volumes moves cluster volumes, and placement.allowFreshVolume leaves others behind";
+const NEEDED: &str = "its volume is on this node, and no majority of the replicas is ready without it";
 const STOPS_FIRST: &str = "it stops before its replacement starts, because the job allows a single instance";
 
 fn stopping_first(view: &State, task: &Task) -> (DrainStep, String) {

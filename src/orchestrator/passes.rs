@@ -54,6 +54,8 @@ pub struct Passes {
     backlog_stale: bool,
     /// See [`Passes::covered_backlog`].
     covered_backlog: bool,
+    /// See [`Tick::is_simulated`].
+    is_simulated: bool,
 }
 
 #[derive(Debug)]
@@ -70,6 +72,23 @@ impl Passes {
     #[must_use]
     pub fn new(track: Track) -> Self {
         Self { track, ..Self::default() }
+    }
+
+    /// The passes of a long-standing leader in a simulation. They cover `jobs` and what changes after `view`, and never sweep.
+    pub(crate) fn simulated(view: &State, jobs: &BTreeSet<JobId>) -> Self {
+        let selection = Selection { jobs: jobs.clone(), ..Selection::default() };
+        Self {
+            takeover: Some(Takeover::default()),
+            last: Some(Last { view: view.clone(), selection, backlog: true, repeat: true }),
+            sweep_at: Timestamp::from_millis(u64::MAX),
+            is_simulated: true,
+            ..Self::default()
+        }
+    }
+
+    /// When the first job needs a pass, even if the state does not change.
+    pub(crate) fn next_timer(&self) -> Option<Timestamp> {
+        self.timers_by_time.first().map(|(at, _)| *at)
     }
 
     /// Runs all reconcilers in order. See [`Tick`] for `now` and `overdue`.
@@ -93,8 +112,18 @@ impl Passes {
         let vacated = &self.vacated.clone();
         let jobs = Some(&selection.jobs);
         let track = self.track;
-        let tick =
-            Tick { overdue, suspected, jobs, backlog, retried, vacated, track, takeover, ..Tick::full(now) };
+        let tick = Tick {
+            overdue,
+            suspected,
+            jobs,
+            backlog,
+            retried,
+            vacated,
+            track,
+            takeover,
+            now,
+            is_simulated: self.is_simulated,
+        };
         let mut outcome = reconcile(view, &tick);
         // A task that ended before this term, or before its job's update, is found only by a pass over its job.
         self.vacated = vacated::in_pass(view, &tick);
@@ -112,7 +141,7 @@ impl Passes {
         for (job, at) in &outcome.timers {
             self.set_timer(*job, *at);
         }
-        let timer = self.timers_by_time.first().map(|(at, _)| *at);
+        let timer = self.next_timer();
         let sweep = self.backlog_stale.then_some(self.sweep_at);
         let rest = (!self.agenda.is_empty()).then_some(moment);
         [timer, sweep, rest].into_iter().flatten().for_each(|at| outcome.wake(at));
@@ -251,6 +280,10 @@ impl Passes {
     fn subscribe(&mut self, job: &Job) {
         let Some(spec) = job.spec() else { return };
         if spec.kind.is_global() || spec.auto_rebalance().is_some() || spec.placement_group().is_some() {
+            self.global.insert(job.id);
+        }
+        // A node's report that a volume is lost changes no task.
+        if spec.replicates_data() {
             self.global.insert(job.id);
         }
         for rule in spec.required_rules().filter(|rule| rule.job != job.name) {

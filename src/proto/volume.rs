@@ -12,9 +12,31 @@ impl VolumeOptions {
     /// Whether they describe a cluster volume, as opposed to one that only the engine knows.
     #[must_use]
     pub fn is_managed(&self) -> bool {
-        let Self { managed, size, class, per_slot, external, shared, labels, driver: _, driver_options: _ } =
-            self;
+        let Self {
+            managed,
+            size,
+            class,
+            per_slot,
+            external,
+            shared,
+            labels,
+            driver: _,
+            driver_options: _,
+            replication: _,
+        } = self;
         *managed || *per_slot || *external || *shared || *size > 0 || !class.is_empty() || !labels.is_empty()
+    }
+
+    /// Whether the application replicates the data among its replicas.
+    #[must_use]
+    pub fn is_replicated(&self) -> bool {
+        !self.replication.is_empty()
+    }
+
+    /// Whether another replica has each write that the application acknowledges.
+    #[must_use]
+    pub fn is_synchronous(&self) -> bool {
+        self.replication == "synchronous"
     }
 
     /// Whether they choose or configure a driver, which can reach any path on a node.

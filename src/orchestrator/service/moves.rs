@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use quorate_model::{JobVersion, NodeId, Operator, Slot, Task};
 use quorate_scheduler::Relocation;
-use quorate_state::pb::{DeploymentStatus, SlotAction, SlotChange};
+use quorate_state::{
+    pb::{DeploymentStatus, SlotAction, SlotChange},
+    volume::replicated,
+};
 
 use super::{
     Context,
@@ -22,6 +25,7 @@ const MAX_TRIAL_MOVES: usize = 32;
 
 /// Sets the change of each slot whose move begins now.
 pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
+    stop_dispensable(turns, replicas);
     let context = turns.context;
     let parallelism = context.migrate.parallelism.of(context.desired).max(1) as usize;
     let moving = || replicas.iter().filter(|replica| is_moving(context, replica));
@@ -47,6 +51,25 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
         if plan.openings > 0 && replica.must_move(context) && !context.view.is_lost(replica.primary) {
             replica.change = plan.begin(turns, replica).map(Box::new);
         }
+    }
+}
+
+/// Stops a replica on a draining node if the others have its data. Its successor waits for the node.
+fn stop_dispensable(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
+    let context = turns.context;
+    // Any other change of this pass may stop a replica that still counts as ready.
+    if !context.spec.replicates_data() || replicas.iter().any(|replica| replica.change.is_some()) {
+        return;
+    }
+    let may_stop = |replica: &&mut Replica<'_>| {
+        let task = replica.primary;
+        let drain = context.view.node_of(task).and_then(|node| node.drain.as_ref());
+        task.is_live()
+            && drain.is_some_and(|drain| !drain.move_volumes)
+            && replicated::is_dispensable(context.view, context.spec, task.slot)
+    };
+    if let Some(replica) = replicas.iter_mut().find(may_stop) {
+        replica.change = turns.stop_first(replica, context.same_version(replica.primary)).map(Box::new);
     }
 }
 

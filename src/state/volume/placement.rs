@@ -11,12 +11,12 @@ use quorate_proto::agent::NodeVolume;
 use super::{
     image_volumes,
     locations::{self, claims, history, mounts},
-    storage_of, transfers,
+    replicated, storage_of, transfers,
 };
 use crate::{
     Resource as _, State,
     apply::{Edit, Transaction},
-    pb::{NodeStorage, VolumeRecord},
+    pb::{NodeStorage, ReplicaRebuild, VolumeRecord},
 };
 
 /// Volumes that must be available on one node.
@@ -28,6 +28,12 @@ pub struct Demand {
     paths: Vec<(String, String)>,
     /// The node on which the slot has such locations of its own, whatever the records say.
     own_node: Option<NodeId>,
+    /// Whether the application replicates any of the volumes.
+    is_replicated: bool,
+    /// For a replica without data, the nodes that have the data of the others.
+    peer_nodes: Vec<String>,
+    /// Whether the other replicas can do without this one while its node is drained.
+    is_dispensable: bool,
     /// Why no node can do.
     conflict: Option<String>,
 }
@@ -58,7 +64,23 @@ impl Demand {
         let moving = frozen.map(|record| format!("volume {} is being moved", record.spec().name));
         demand.conflict = held.or(demand.conflict).or(orphaned).or(moving);
         demand.add_paths(state, spec, slot);
+        if spec.replicates_data() {
+            demand.add_peers(state, spec, slot);
+        }
         demand
+    }
+
+    fn add_peers(&mut self, state: &State, spec: &JobSpec, slot: Slot) {
+        self.is_replicated = true;
+        self.is_dispensable = replicated::is_dispensable(state, spec, slot);
+        // A replica that has data runs where that is, even beside another.
+        let has_data = self.volumes.iter().any(|(name, (record, _))| {
+            record.home().is_some() && replicated::options_of(spec, name).is_some()
+        });
+        if !has_data {
+            self.peer_nodes =
+                replicated::peer_nodes(state, spec, slot).into_iter().map(str::to_owned).collect();
+        }
     }
 
     fn add_paths(&mut self, state: &State, spec: &JobSpec, slot: Slot) {
@@ -116,7 +138,19 @@ impl Demand {
     /// # Errors
     /// Why the volumes cannot be on this node.
     pub fn room(&self, state: &State, node: &Node) -> Result<u64, String> {
+        let room = self.room_after_drain(state, node)?;
+        // An open drain admits other tasks that can run nowhere else, but would stop this one again.
+        if self.is_dispensable && node.drain.as_ref().is_some_and(|drain| !drain.move_volumes) {
+            return Err("is being drained, and the other replicas serve meanwhile".to_owned());
+        }
+        Ok(room)
+    }
+
+    fn room_after_drain(&self, state: &State, node: &Node) -> Result<u64, String> {
         self.conflict.clone().map_or(Ok(()), Err)?;
+        if self.peer_nodes.iter().any(|peer| peer == node.name.as_str()) {
+            return Err("has another replica of the data, and each needs a node of its own".to_owned());
+        }
         let elsewhere = self.paths.iter().find(|(_, home)| home != node.name.as_str());
         if let Some((location, home)) = elsewhere.filter(|_| self.own_node != Some(node.id)) {
             return Err(format!("{location} is on {home}"));
@@ -126,7 +160,11 @@ impl Demand {
         let mut room = u64::MAX;
         for (name, (record, missing)) in &self.volumes {
             if let Some(home) = record.home().filter(|home| *home != node.name.as_str()) {
-                let removed = if super::node(state, home).is_none() { ", which was removed" } else { "" };
+                let removed = match super::node(state, home) {
+                    Some(_) => "",
+                    None if self.is_replicated => ", which was removed, and cannot be rebuilt yet",
+                    None => ", which was removed",
+                };
                 return Err(format!("volume {name} is on {home}{removed}"));
             }
             let NodeVolume { class, shared, .. } = record.spec();
@@ -155,7 +193,11 @@ impl Demand {
         let mut obstacles = BTreeMap::<String, Vec<String>>::new();
         for node in nodes {
             let supported = node.facts.supports(ClusterVersion::V2);
-            match if supported { self.room(state, node) } else { Err("needs a newer agent".to_owned()) } {
+            match if supported {
+                self.room_after_drain(state, node)
+            } else {
+                Err("needs a newer agent".to_owned())
+            } {
                 Ok(room) => fitting.push((Reverse(room), *node)),
                 Err(why) => obstacles.entry(why).or_default().push(node.name.to_string()),
             }
@@ -273,6 +315,13 @@ impl Trial {
     /// Binds volumes that fit the node.
     pub fn bind(&mut self, demand: Demand, node: &Node) {
         change(&mut self.0, &mut Vec::new(), |tx| demand.commit(tx, Some(node.name.as_str())));
+    }
+
+    /// Gives a replica empty volumes, if it may be rebuilt.
+    pub fn rebuild(&mut self, rebuild: &ReplicaRebuild) {
+        change(&mut self.0, &mut Vec::new(), |tx| {
+            let _unchanged_if_refused = replicated::rebuild(tx, rebuild);
+        });
     }
 
     /// Lets tasks start on these volumes, as the end of their restore would.

@@ -171,6 +171,7 @@ fn drain_task(view: &State, entry: DrainTask) -> Option<pb::DrainTask> {
         DrainStep::Stopping => (DrainAction::Stop, "stopping"),
         DrainStep::Finishing => (DrainAction::Finish, "runs until it ends or the deadline passes"),
         DrainStep::Global => (DrainAction::Stop, "stops after the other tasks have left"),
+        DrainStep::Dispensable => (DrainAction::Stop, "the other replicas serve until the node returns"),
         DrainStep::Ignored => (DrainAction::Keep, ""),
         DrainStep::Blocked => (DrainAction::Blocked, ""),
     };

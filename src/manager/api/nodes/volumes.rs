@@ -34,7 +34,8 @@ pub(super) fn plan(
         pb::shorten(&mut detail, MAX_DETAIL_BYTES);
         let mounting = group.placed_tasks(view);
         let is_pinned = |entry: &&mut DrainTask| {
-            entry.step == DrainStep::Blocked && mounting.iter().any(|task| task.id == entry.task)
+            matches!(entry.step, DrainStep::Blocked | DrainStep::Dispensable)
+                && mounting.iter().any(|task| task.id == entry.task)
         };
         for entry in tasks.iter_mut().filter(is_pinned) {
             entry.step = if blocked { DrainStep::Blocked } else { DrainStep::Waiting };

@@ -176,10 +176,11 @@ fn settled(replicas: &Replicas<'_>) -> Option<Finding> {
 /// Another node does not help a task that waits for its data.
 fn placement_remedy(task: &Task) -> &'static str {
     // The scheduler's texts are stored in the state, so they do not change.
-    const FOR_VOLUMES: [(&str, &str); 5] = [
+    const FOR_VOLUMES: [(&str, &str); 6] = [
         ("the restore of ", "fix what made the restore fail, and repeat quorate compose restore"),
         (" is being restored", "wait for the restore to end"),
         (" is being moved", "wait for the move to end"),
+        ("cannot be rebuilt yet", "join a node for it, and get at least half of the replicas ready"),
         (", which was removed", "let the node with its data join again, or restore a backup"),
         (" is on ", "let the node with its data take the task, or move the data"),
     ];

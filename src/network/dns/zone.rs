@@ -114,13 +114,23 @@ impl Zone {
             let slot = number.parse::<u32>().ok()?.checked_sub(1)?;
             self.lookup(client, self.stems.get(stem)?, Selector::Replica(slot))
         };
+        let by_slot_suffix = || {
+            let (stem, number) = name.rsplit_once('-')?;
+            let mut found = by_slot(stem, number)?;
+            // Where host names count from 1, `db-2` is in slot 1, and must not answer for an absent `db-1`.
+            let slot = number.parse::<u64>().ok().filter(|slot| *slot > 0);
+            if let Some(next) = slot.and_then(|slot| self.hosts(client, &format!("{stem}-{}", slot + 1))) {
+                found.retain(|address| !next.contains(address));
+            }
+            Some(found)
+        };
         // A host name or the name of a replica, such as `db-1`, outranks the slot that it looks like.
         by_name(name, Selector::Service)
             .or_else(|| self.hosts(client, name))
             .or_else(by_replica_name)
             .or_else(|| by_name(name.strip_prefix("tasks.")?, Selector::Tasks))
             .or_else(|| name.split_once('.').and_then(|(number, name)| by_slot(name, number)))
-            .or_else(|| name.rsplit_once('-').and_then(|(name, number)| by_slot(name, number)))
+            .or_else(by_slot_suffix)
     }
 
     /// Whether `name`, in Compose's spelling or the cluster's, is one of the client's networks.

@@ -162,6 +162,20 @@ need_images() {
     for name; do BED_OPTIONS+=(--image "quorate-test/$name:1"); done
 }
 
+# The image of config/compose/patroni on every host, and a Python with a client for it.
+need_patroni() {
+    locked patroni "$ROOT/chaos/e2e/patroni/image.sh"
+    BED_OPTIONS+=(--image quorate-test/patroni:1)
+    PYTHON=/usr/bin/python3
+    "$PYTHON" -c 'import psycopg2' 2>/dev/null || apt_install python3-psycopg2
+}
+
+# The hosts get these only from the drill's registry.
+need_survival_images() {
+    locked images "$ROOT/chaos/images.sh" web postgres sqlite
+    locked images "$ROOT/chaos/e2e/stacks/images.sh" mariadb wordpress nginx redis
+}
+
 # need_lease SECONDS: the lease of a test bed's nodes, also of those that the drill itself starts or restarts.
 need_lease() {
     LEASE=$1

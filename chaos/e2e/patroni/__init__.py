@@ -1,0 +1,1 @@
+"""The example of PostgreSQL under Patroni loses no row."""

@@ -25,7 +25,7 @@ lint_python() {
     "$VENV/bin/ruff" format --check --no-cache --config .config/ruff.toml "${files[@]}"
     # The protobuf modules are generated when the drill runs.
     MYPYPATH=chaos "$VENV/bin/mypy" --strict --ignore-missing-imports --follow-imports=skip --cache-dir "$TARGET/mypy" "${files[@]}"
-    "$VENV/bin/python" -B -m doctest chaos/e2e/scheduling/soak_rule.py chaos/scripts/{changed,layout,table}.py
+    "$VENV/bin/python" -B -m doctest chaos/e2e/manual/page.py chaos/e2e/scheduling/soak_rule.py chaos/scripts/{changed,layout,table}.py
 }
 
 lint_alerts() {

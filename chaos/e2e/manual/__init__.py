@@ -1,0 +1,1 @@
+"""The drill that follows the README and the getting-started page."""

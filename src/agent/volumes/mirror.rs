@@ -55,6 +55,16 @@ impl Peer {
     }
 }
 
+impl Drop for Peer {
+    /// The output flushes as it is dropped, which blocks. After a failure, that would happen in an async task, and panic.
+    fn drop(&mut self) {
+        let output = std::mem::replace(&mut self.output, Box::new(io::sink()));
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn_blocking(move || drop(output));
+        }
+    }
+}
+
 /// Blocking work calls this often, and ends when it fails.
 pub(crate) type Check<'a> = &'a dyn Fn() -> io::Result<()>;
 
@@ -84,5 +94,19 @@ impl<T: Send + 'static> Shared<T> {
 impl<T> Drop for Shared<T> {
     fn drop(&mut self) {
         self.is_dropped.store(true, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_peer_with_unsent_bytes_can_be_dropped_in_a_task() {
+        let (output, mut chunks) = quorate_base::pipe::writer();
+        let mut peer = Peer { input: Box::new(io::empty()), output: Box::new(output) };
+        peer.write(&[PASS]).unwrap();
+        drop(peer);
+        assert_eq!(chunks.recv().await, Some(vec![PASS]));
     }
 }

@@ -93,7 +93,7 @@ def writing(primary: str) -> Iterator[Clients]:
             ("db", "established"): partial(write_on, connection),
             ("db", "site"): partial(write, FLOATING, INGRESS),
             ("db", "local ingress"): partial(write, address(primary), INGRESS),
-            ("db", "host mode"): partial(write, address(primary), HOST_MODE),
+            ("host-port", primary): partial(write, address(primary), HOST_MODE),
             ("db", "local gateway"): partial(fetch, address(primary), 80, "/", "db.example.test", seconds=TIMEOUT),
             ("db", "local task"): partial(write, address(primary), RELAY),
             ("db", "remote task"): partial(write, address(other), RELAY),
@@ -101,6 +101,7 @@ def writing(primary: str) -> Iterator[Clients]:
             ("uncopied", "ingress"): partial(write, address(other), UNCOPIED),
         }
         required = list(paths)
+        paths |= {("host-port", host): partial(write, address(host), HOST_MODE) for host in HOSTS}
         paths |= {("on-host", host): partial(write, address(host), HOST_NETWORK) for host in HOSTS}
         for (service, path), send in paths.items():
             stack.enter_context(Visitor(partial(clients.visit, service, path, send), INTERVAL).running())

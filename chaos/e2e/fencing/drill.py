@@ -12,8 +12,8 @@ from typing import Any
 
 from e2e.entry.site import FLOATING, holders, until_settled
 from e2e.fencing.clients import writing
-from e2e.harness.bed import BED, HOSTS, kill, run, spawn, start, until
-from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
+from e2e.harness.bed import BED, HOSTS, has_exited, kill, run, spawn, start, until
+from e2e.harness.checks import Failure, exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import document, leader, quorate, until_healthy
 from e2e.harness.ledger import seconds
 from e2e.harness.power import plug_in, unplug
@@ -24,6 +24,7 @@ OUTAGE = 35
 LEASE = 20
 MAX_FAILOVER = 35
 AGENT_PORT = 7421
+WRITERS = ("db", "host-port", "on-host")
 
 
 def volume() -> Any:
@@ -81,8 +82,10 @@ def frozen(*pids: int) -> Iterator[None]:
 def dropping(host: str, match: str) -> Iterator[None]:
     chain = f"chain output {{ type filter hook output priority -400; {match} drop; }}"
     run("on", host, "nft", "-f", "-", stdin=f"table inet drill {{\n{chain}\n}}\n")
-    yield
-    run("on", host, "nft", "delete table inet drill")
+    try:
+        yield
+    finally:
+        run("on", host, "nft", "delete table inet drill")
 
 
 def give_address_to(host: str) -> None:
@@ -177,16 +180,16 @@ def cut_off() -> str:
         with dropping(standby, "udp dport 4790"):
             began = time.monotonic()
             time.sleep(OUTAGE)
-        stopped = max(clients.end_of_first_run(service) for service in ("db", "on-host")) - began
+        stopped = max(clients.end_of_first_run(service) for service in WRITERS) - began
         expect(stopped < 25, f"without confirmations, the tasks still responded after {stopped:.0f} s")
         start(standby, third)
-        for service in ("db", "on-host"):
+        for service in WRITERS:
             clients.expect_one_writer(service)
     expect_equal("the node of the volume", volume()["node"], primary)
     return f"a primary that nobody confirms stopped after {stopped:.0f} s, and started again on its own data"
 
 
-def freeze(what: str, processes: Callable[[str], list[int]], services: tuple[str, ...] = ("db", "on-host")) -> str:
+def freeze(what: str, processes: Callable[[str], list[int]], services: tuple[str, ...] = WRITERS) -> str:
     primary, _, _ = roles()
     give_address_to(primary)
     with writing(primary) as clients:
@@ -213,7 +216,7 @@ def power_cut() -> str:
         back = clients.until_new_run("db", "site") - cut.at
         plug_in(cut)
         until_healthy()
-        for service in ("db", "on-host"):
+        for service in WRITERS:
             clients.expect_one_writer(service)
             expect_equal(f"the runs of {service}", len(clients.runs(service)), 2)
     expect(back <= MAX_FAILOVER, f"the site was back only after {back:.1f} s")
@@ -230,7 +233,10 @@ STEPS: dict[str, Callable[[], str]] = {
     "frozen-daemon": partial(freeze, "agent and daemon", lambda host: [node(host), daemon(host)]),
     # Only the kernel is left, which does not fence a task on the host's network.
     "frozen-watchdogs": partial(
-        freeze, "agent, daemon and watchdogs", lambda host: [node(host), daemon(host), *watchdogs(host)], ("db",)
+        freeze,
+        "agent, daemon and watchdogs",
+        lambda host: [node(host), daemon(host), *watchdogs(host)],
+        ("db", "host-port"),
     ),
     "power-cut": power_cut,
 }
@@ -243,8 +249,15 @@ def main() -> None:
     quorate("gateway", "address", "add", FLOATING)
     until_settled()
     deploy()
+    failed = []
     for step in steps:
-        passed(STEPS[step]())
+        try:
+            passed(STEPS[step]())
+        except Failure as failure:
+            print(f"✗ {time.strftime('%T')} {step}: {failure}", flush=True)
+            failed.append(step)
+            start(*(host for host in HOSTS if has_exited(node(host))))
+    expect(not failed, f"failed steps: {' '.join(failed)}")
 
 
 if __name__ == "__main__":

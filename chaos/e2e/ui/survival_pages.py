@@ -36,6 +36,7 @@ def machines_against_services(cluster: Cluster, tab: Tab) -> None:
 
     tab.page.keyboard.type("gu")
     expect(cell(tab, "till-printer", "zone b")).to_contain_text("stays down")
+    expect(tab.named(MATRIX).locator("tr", has_text="trainer")).to_contain_text("needs action")
     tab.look("survival-cluster")
     cluster.run("compose -p till down")
     expect(tab.named(MATRIX)).not_to_contain_text("till-printer")
@@ -65,6 +66,7 @@ def large_survival_report(cluster: Cluster, tab: Tab) -> None:
     tab.page.route("**/CheckCluster", lambda route: route.fulfill(json={"report": report}))
     tab.go("survival")
     expect(cell(tab, "service-99", "n39")).to_contain_text("stays down")
+    expect(cell(tab, "service-99", "n39")).to_be_in_viewport()
     tab.sees("outage ~35s", "writes lost: up to 15s", "10 more machines", MARKUP)
     expect(tab.page.locator("main :is(img, b)")).to_have_count(0)
     tab.look("survival-large")

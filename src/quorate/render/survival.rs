@@ -75,7 +75,11 @@ impl Cause<'_> {
     }
 
     fn subject(&self, max_names: usize) -> String {
-        if self.services.is_empty() { "cluster".to_owned() } else { list(self.services.clone(), max_names) }
+        if self.services.is_empty() {
+            "all services".to_owned()
+        } else {
+            list(self.services.clone(), max_names)
+        }
     }
 }
 

@@ -1,8 +1,9 @@
 //! Turns a project into a stack request, has the cluster validate it, and locates its errors in the Compose file.
 
 use std::process::Stdio;
+use std::time::Duration;
 
-use quorate_client::ClientError;
+use quorate_client::{Client, ClientError};
 use quorate_compose::Project;
 use quorate_jobfile::document::Problem;
 pub(super) use quorate_stack::{service_of, stack_spec};
@@ -21,6 +22,9 @@ use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
 use crate::render;
 use crate::render::survival::Scope;
+
+/// The default time limit for planning or applying a stack whose promise the managers first simulate.
+const ADMISSION_LIMIT: Duration = Duration::from_secs(30);
 
 /// `plan` for a Compose file. Returns whether anything would change, and whether any task would be unplaced.
 pub(crate) async fn preview(context: &Context, project: Project) -> Result<(bool, bool), Failure> {
@@ -103,6 +107,19 @@ async fn external_volume_exists(context: &Context, project: &Project, name: &str
     Ok(local)
 }
 
+pub(super) fn makes_promise(project: &Project) -> bool {
+    project.services.iter().any(|service| service.spec.survives_node_loss())
+}
+
+/// The client that plans or applies this project.
+pub(super) fn client(context: &Context, project: &Project) -> Client {
+    if makes_promise(project) && context.global.timeout.is_none() {
+        context.client.with_deadline(ADMISSION_LIMIT)
+    } else {
+        context.client.clone()
+    }
+}
+
 pub(super) async fn request(
     context: &Context,
     project: &Project,
@@ -110,7 +127,7 @@ pub(super) async fn request(
     for_restore: bool,
 ) -> Result<PlanStackResponse, Failure> {
     let request = api::PlanStackRequest { spec: Some(spec), read: context.read(), for_restore };
-    context.client.plan_stack(request).await.map_err(|error| refused(project, error))
+    client(context, project).plan_stack(request).await.map_err(|error| refused(project, error))
 }
 
 /// Fails if a new service has no node because its host ports are taken, and this update frees none.

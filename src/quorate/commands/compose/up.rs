@@ -168,7 +168,8 @@ async fn apply(
         warn(&context.global, "the source files are too large, so the stack's history does not keep them");
     }
     let request = ApplyStackRequest { spec: Some(spec), request_id: context.request_id(1)?, etags };
-    let applied = context.client.apply_stack(request).await.map_err(|error| plan::refused(project, error))?;
+    let client = plan::client(context, project);
+    let applied = client.apply_stack(request).await.map_err(|error| plan::refused(project, error))?;
     context.observe(applied.meta.as_ref());
     let mut shown: Vec<&String> = plan.changes.iter().flat_map(|change| &change.warnings).collect();
     for warning in applied.changes.iter().flat_map(|change| &change.warnings).chain(&applied.warnings) {

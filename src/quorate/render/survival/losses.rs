@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use quorate_base::{Timestamp, format_duration};
-use quorate_wire::api::{LossEffect, LossScenario, ServiceImpact, SurvivalReport, SurvivalVerdict};
+use quorate_wire::api::{
+    GapSeverity, LossEffect, LossScenario, ServiceImpact, SurvivalReport, SurvivalVerdict,
+};
 
 use super::{MAX_NAMES, Scope, limit, list};
 use crate::render::style::Tint;
@@ -38,7 +40,7 @@ const COLUMNS: &[Column<Row>] = &[
 
 pub(super) fn table(report: &SurvivalReport, scope: Scope, layout: &Layout) -> Result<String, String> {
     let (harmless, mut harmful): (Vec<&LossScenario>, Vec<&LossScenario>) =
-        report.scenarios.iter().partition(|scenario| is_harmless(scenario));
+        report.scenarios.iter().partition(|scenario| is_harmless(report, scenario));
     let mut rows: Vec<Row> = harmful.iter().flat_map(|scenario| service_rows(scenario, scope)).collect();
     let mut notes = Vec::new();
     if rows.len() > limit(MAX_ROWS, layout) {
@@ -55,7 +57,7 @@ pub(super) fn table(report: &SurvivalReport, scope: Scope, layout: &Layout) -> R
     }
     if !harmless.is_empty() {
         let names = list(harmless.into_iter().map(name), limit(MAX_NAMES, layout));
-        notes.push(format!("No service is affected by the loss of {}.", printable(&names)));
+        notes.push(format!("No running service is affected by the loss of {}.", printable(&names)));
     }
     if !rows.is_empty() {
         notes.insert(0, draw(COLUMNS, &rows, layout, Timestamp::EPOCH)?);
@@ -63,9 +65,14 @@ pub(super) fn table(report: &SurvivalReport, scope: Scope, layout: &Layout) -> R
     Ok(notes.join("\n"))
 }
 
-fn is_harmless(scenario: &LossScenario) -> bool {
+/// The verdict cannot tell, because a service that is down already fails every scenario.
+fn is_harmless(report: &SurvivalReport, scenario: &LossScenario) -> bool {
     let affects_services = !scenario.impacts.is_empty() || scenario.omitted_impacts > 0;
-    scenario.verdict() == SurvivalVerdict::Survives && !scenario.quorum_lost && !affects_services
+    let serious = report.gaps.iter().filter(|gap| gap.severity() != GapSeverity::Warning);
+    let mut exposing = serious.flat_map(|gap| gap.machines.iter().chain(&gap.zones));
+    let may_expose_gap = scenario.verdict() != SurvivalVerdict::Survives
+        && (report.omitted_gaps > 0 || exposing.any(|name| *name == scenario.name));
+    !may_expose_gap && !scenario.quorum_lost && !affects_services
 }
 
 fn name(scenario: &LossScenario) -> String {

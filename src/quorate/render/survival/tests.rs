@@ -78,7 +78,7 @@ n1            db         comes back    ~35s  up to 15s    restarts on n2
 n1            web        continues      ~3s  none
 n2            gpu        stays down       –  none
 zone a        (cluster)  no quorum
-No service is affected by the loss of n3.
+No running service is affected by the loss of n3.
 
 gap: gpu, web (loss of n2): no room
   remedy: add a machine

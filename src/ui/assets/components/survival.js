@@ -41,6 +41,9 @@ const impactsByJob = memoize(
   (/** @type {LossScenario} */ { impacts = [] }) => new Map(impacts.map((impact) => [jobKey(impact), impact])),
 );
 
+/** @param {{effect: string}} [impact] */
+const staysDown = (impact) => impact?.effect === "LOSS_EFFECT_STAYS_DOWN";
+
 /** @type {<T>(items: T[], isUrgent: (item: T) => boolean) => T[]} */
 const urgentFirst = (items, isUrgent) => [...items.filter(isUrgent), ...items.filter((item) => !isUrgent(item))];
 
@@ -63,20 +66,24 @@ function impactCell(scenario, service, isDetailed) {
 }
 
 /** @param {SurvivalReport} report @param {Label} label */
-function matrix({ services = [], scenarios = [], omittedServices, omittedScenarios = 0 }, label) {
+function matrix({ services = [], scenarios = [], gaps = [], omittedServices, omittedScenarios = 0 }, label) {
   if (!scenarios.length) return false;
-  const shown = urgentFirst(scenarios, ({ verdict }) => verdict !== "SURVIVAL_VERDICT_SURVIVES")
-    .slice(0, MAX_COLUMNS)
-    .sort((a, b) => natural(a.kind, b.kind) || natural(a.name, b.name));
+  const byName = [...scenarios].sort((a, b) => natural(a.kind, b.kind) || natural(a.name, b.name));
+  // Further columns are out of sight until the table is scrolled.
+  const shown = urgentFirst(byName, ({ impacts = [] }) => impacts.some(staysDown)).slice(0, MAX_COLUMNS);
   const hidden = scenarios.length - shown.length + omittedScenarios;
-  const staysDown = (/** @type {CheckedService} */ service) =>
-    shown.some((scenario) => impactsByJob(scenario).get(jobKey(service))?.effect === "LOSS_EFFECT_STAYS_DOWN");
+  const worstGap = (/** @type {CheckedService} */ { namespace, job }) =>
+    gaps.find((gap) => gap.namespace === namespace && gap.job === job && gap.severity !== "GAP_SEVERITY_WARNING");
+  const isAtRisk = (/** @type {CheckedService} */ service) =>
+    Boolean(worstGap(service)) || shown.some((scenario) => staysDown(impactsByJob(scenario).get(jobKey(service))));
   const nameCell = (/** @type {CheckedService} */ service) => [
     label(service),
+    // No loss affects a service that is not running, so its row would look fine.
+    worstGap(service) && h("small", {}, badge(statusOf(worstGap(service)?.severity))),
     service.survive && h("small.muted", {}, `survive: ${service.survive}`),
   ];
   // The first row has no service: it shows the verdict on each loss.
-  const rows = [undefined, ...urgentFirst(services, staysDown)];
+  const rows = [undefined, ...urgentFirst(services, isAtRisk)];
   /** @type {Column<CheckedService | undefined>[]} */
   const columns = [["Service", (service) => (service ? nameCell(service) : h("strong", {}, "Overall"))]];
   for (const scenario of shown) {
@@ -114,7 +121,10 @@ const gapCard = ({ gaps, omittedGaps }, label) =>
       "Gaps and their remedies",
       gaps,
       [
-        ["Service", ({ namespace = "", job, service = "" }) => (job ? label({ namespace, job, service }) : "Cluster")],
+        [
+          "Service",
+          ({ namespace = "", job, service = "" }) => (job ? label({ namespace, job, service }) : "All services"),
+        ],
         ["Severity", ({ severity }) => badge(statusOf(severity))],
         ["Loss of", exposedBy],
         ["Why", ({ message }) => message],

@@ -15,6 +15,7 @@ use crate::cli::failure::Failure;
 use crate::cli::survival::unchecked;
 use crate::cli::wait::display::{Display, announce, succeeded};
 use crate::commands::compose::deployed::Stack;
+use crate::commands::compose::plan::makes_promise;
 use crate::render::style::Tint;
 use crate::render::survival::{obstacles, possible_loss};
 use crate::render::words::printable;
@@ -43,8 +44,7 @@ impl Ending {
             return Self::Nothing;
         }
         let forecast = plan.survival.as_ref().map(SurvivalReport::promise).unwrap_or_default();
-        let is_promised = forecast != SurvivalVerdict::Unspecified
-            || project.services.iter().any(|service| service.spec.survives_node_loss());
+        let is_promised = forecast != SurvivalVerdict::Unspecified || makes_promise(project);
         // The managers accept such a plan so that a fix can be deployed during an outage.
         let is_waived = forecast == SurvivalVerdict::Fails;
         // `up -d` is how Docker's users deploy, whereas `quorate run -d` asks not to wait.

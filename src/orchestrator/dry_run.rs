@@ -11,8 +11,8 @@ use std::{
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Explanation, JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus, Term,
-    update::MIN_HEALTHY,
+    Explanation, Job, JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus,
+    Term, update::MIN_HEALTHY,
 };
 use quorate_state::{
     Actor, Command, Envelope, Position, Receipt, Rejection, Report, State, apply,
@@ -121,7 +121,7 @@ fn preempted(before: &State, after: &State, job: JobId) -> BTreeMap<JobId, u32> 
 pub(crate) struct Simulation {
     pub(crate) state: State,
     at: Position,
-    now: Timestamp,
+    pub(crate) now: Timestamp,
     moved: bool,
 }
 
@@ -132,7 +132,7 @@ impl Simulation {
 
     /// Applies the commands of a pass, except for those that [`is_beside_the_plan`]. Returns
     /// whether anything changed.
-    pub(crate) fn run_pass(&mut self, commands: Vec<Command>) -> bool {
+    fn run_pass(&mut self, commands: Vec<Command>) -> bool {
         self.moved = false;
         for command in commands.into_iter().filter(|command| !is_beside_the_plan(command)) {
             // A command invalidated earlier in this pass is replanned in the next.
@@ -173,11 +173,8 @@ impl Simulation {
         if !self.moved
             && let Some(job) = self.state.job(job)
         {
-            let namespace = job.namespace.to_string();
-            let job = job.name.to_string();
-            let promote =
-                pb::RolloutControl { namespace, job, version: 0, verb: pb::RolloutVerb::Promote.into() };
-            let _refused = self.run(Kind::Control(promote).into());
+            let promote = promote_canaries(job);
+            let _refused = self.run(promote);
         }
         self.moved || outcome.timers.get(&job).is_some_and(|at| self.wait(job, *at))
     }
@@ -201,7 +198,7 @@ impl Simulation {
     }
 
     /// Moves tasks on ready nodes to their desired state. Returns whether anything changed since the last pass began.
-    pub(crate) fn step_agents<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) -> bool {
+    fn step_agents<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) -> bool {
         let mut reports: BTreeMap<_, Vec<Report>> = BTreeMap::new();
         for task in tasks {
             let ready =
@@ -238,17 +235,31 @@ impl Simulation {
     }
 }
 
+/// The command with which a user promotes the job's canaries.
+pub(crate) fn promote_canaries(job: &Job) -> Command {
+    let namespace = job.namespace.to_string();
+    let verb = pb::RolloutVerb::Promote.into();
+    Kind::Control(pb::RolloutControl { namespace, job: job.name.to_string(), version: 0, verb }).into()
+}
+
+/// Why the update of a job that has come to rest has not reached all tasks, if that is for lack of a node.
+pub(crate) fn update_obstacle(view: &State, job: JobId, now: Timestamp) -> Option<Arc<Explanation>> {
+    blocked(view, job, &slots(view, view, job), now).map(|(_, why)| why)
+}
+
 /// Rebalancing is no effect of what is being planned, and the rollback of a failed deployment would hide why it failed.
 fn is_beside_the_plan(command: &Command) -> bool {
-    let Command::Operation(operation) = command else { return false };
-    let pb::operation::Area::Rollout(pb::RolloutOperation { kind: Some(kind) }) = operation.area() else {
-        return false;
-    };
-    match kind {
-        Kind::RebalanceStep(_) => true,
-        Kind::Assessment(assessment) => assessment.status() == pb::DeploymentStatus::Failed,
-        _ => false,
-    }
+    matches!(rollout_kind(command), Some(Kind::RebalanceStep(_))) || fails_deployment(command)
+}
+
+pub(crate) fn fails_deployment(command: &Command) -> bool {
+    matches!(rollout_kind(command), Some(Kind::Assessment(one)) if one.status() == pb::DeploymentStatus::Failed)
+}
+
+fn rollout_kind(command: &Command) -> Option<&Kind> {
+    let Command::Operation(operation) = command else { return None };
+    let pb::operation::Area::Rollout(rollout) = operation.area() else { return None };
+    rollout.kind.as_ref()
 }
 
 /// The slots before and after.

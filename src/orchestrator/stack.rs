@@ -21,6 +21,7 @@ use quorate_state::{
     stack_intent::{MAX_MESSAGES, current_stage, has_ended},
 };
 
+pub(crate) use self::selection::service_name;
 use self::survey::{Next, Survey};
 pub use self::{
     deletion::is_settling,

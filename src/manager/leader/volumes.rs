@@ -15,7 +15,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use quorate_base::{TaskGroup, TaskKind};
 use quorate_model::Term;
-use quorate_orchestrator::volumes::{drain, protected};
+use quorate_orchestrator::volumes::{drain, protected, standby::lag::PLAN_INTERVAL};
 use quorate_state::{
     Resource as _, State,
     pb::{VolumeRecord, volume_operation::Action},
@@ -27,8 +27,6 @@ use crate::{agents::dispatcher::Dispatcher, core::Core};
 
 /// The shortest time between two looks for new transfers, however busy the log is.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(20);
-/// The time between two looks at the schedules, which cost more.
-const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the duty in the term's group.
 pub(super) fn start(core: &Core, dispatcher: &Dispatcher, term: Term, group: &TaskGroup) {

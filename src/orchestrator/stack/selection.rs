@@ -35,7 +35,7 @@ fn members(job: &Job) -> Vec<(&str, &Name)> {
     own.into_iter().chain(guests(spec)).collect()
 }
 
-pub(super) fn service_name(job: &Job) -> &str {
+pub(crate) fn service_name(job: &Job) -> &str {
     job.spec().and_then(|spec| spec.labels.get(SERVICE_LABEL)).map_or(job.name.as_str(), String::as_str)
 }
 

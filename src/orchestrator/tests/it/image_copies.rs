@@ -28,7 +28,7 @@ fn pinned(replicas: u32, digit: u8) -> JobSpec {
 }
 
 /// Carries out the plan, on nodes that all succeed except for `failing`.
-fn keep(cluster: &mut Cluster, failing: Option<NodeId>) {
+pub(crate) fn keep(cluster: &mut Cluster, failing: Option<NodeId>) {
     let plan = plan(&cluster.lab.state, cluster.lab.now);
     let reported = plan.wanted.into_values().map(|wanted| {
         let problem = if failing == Some(NodeId(wanted.copy.node)) { "the disk is full" } else { "" };

@@ -1,0 +1,95 @@
+//! One reason why a service would not come back, or not in full.
+
+use quorate_model::JobId;
+use quorate_wire::api::GapSeverity;
+
+/// The remedy for most of what a job lacks.
+pub(super) const ADD_PROMISE: &str = "set survive: node-loss (in a Compose file, under x-quorate)";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Quorum,
+    Capacity,
+    Constraint,
+    Device,
+    Port,
+    Image,
+    Data,
+    Dependency,
+    Entry,
+    Spread,
+    Policy,
+    Tasks,
+    Limit,
+}
+
+impl Kind {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Self::Quorum => "quorum",
+            Self::Capacity => "capacity",
+            Self::Constraint => "constraint",
+            Self::Device => "device",
+            Self::Port => "port",
+            Self::Image => "image",
+            Self::Data => "data",
+            Self::Dependency => "dependency",
+            Self::Entry => "entry",
+            Self::Spread => "spread",
+            Self::Policy => "policy",
+            Self::Tasks => "tasks",
+            Self::Limit => "limit",
+        }
+    }
+}
+
+/// The texts name neither the service nor the lost machine, so that equal gaps can be merged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Gap {
+    pub(super) kind: Kind,
+    pub(super) severity: GapSeverity,
+    pub(super) message: String,
+    pub(super) remedy: String,
+    /// Whether it counts as pending while the cluster is closing it.
+    pub(super) is_awaited: bool,
+    /// The job whose own gap is the cause. A report that counts that one leaves this one out.
+    pub(super) follows: Option<JobId>,
+}
+
+impl Gap {
+    pub(super) fn fatal(kind: Kind, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            kind,
+            severity: GapSeverity::Fatal,
+            message: message.into(),
+            remedy: remedy.into(),
+            is_awaited: true,
+            follows: None,
+        }
+    }
+
+    pub(super) fn warning(kind: Kind, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { severity: GapSeverity::Warning, is_awaited: false, ..Self::fatal(kind, message, remedy) }
+    }
+
+    pub(super) fn pending(kind: Kind, message: impl Into<String>) -> Self {
+        Self {
+            severity: GapSeverity::Pending,
+            ..Self::fatal(kind, message, "wait: the cluster is working on it")
+        }
+    }
+
+    /// The same cause, as part of a longer message.
+    pub(super) fn after(self, introduction: &str) -> Self {
+        Self { message: format!("{introduction}: {}", self.message), ..self }
+    }
+
+    /// The same cause, where the service survives it.
+    pub(super) fn tolerated(self) -> Self {
+        Self::warning(self.kind, self.message, self.remedy)
+    }
+
+    pub(super) fn is_fatal(&self) -> bool {
+        self.severity == GapSeverity::Fatal
+    }
+}

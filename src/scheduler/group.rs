@@ -8,7 +8,7 @@ use std::{
 use quorate_base::time::Timestamp;
 use quorate_model::{
     ClusterVersion, Constraint, JobId, JobSpec, JobVersion, NodeId, Resources, RuntimeKind, SlotRole,
-    Strategy, Task, TaskId,
+    Strategy, Task, TaskId, TaskState,
 };
 use quorate_state::{
     State,
@@ -104,7 +104,10 @@ impl<'a> Affinity<'a> {
         let has_node = task.tracking.nominated().or(volume_node).is_some();
         let replaces_lost_task = || {
             let mut others = view.tasks_of_slot(task.job, task.slot);
-            others.any(|other| other.holds_resources() && view.is_lost(other))
+            // A fenced task is orphaned before its successor is placed.
+            let was_running =
+                |other: &Task| other.holds_resources() || other.status.state == TaskState::Orphaned;
+            others.any(|other| was_running(other) && view.is_lost(other))
         };
         Self {
             scope: view.pinned_node(task).map_or(Scope::Any, |node| Scope::Only { node, global: global() }),

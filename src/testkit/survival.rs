@@ -10,7 +10,7 @@ mod observation;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorate_base::rand::Rng;
-use quorate_model::{ClusterVersion, ImagePull, Name};
+use quorate_model::{ClusterVersion, ImagePull, Name, Task};
 use quorate_orchestrator::survival::{self, Inputs, Member, Scope};
 use quorate_state::{
     Command,
@@ -96,6 +96,7 @@ impl Drill<'_> {
         let mut losses = self.cluster.losses();
         self.rng.shuffle(&mut losses);
         for (name, machines) in losses {
+            self.load_missing_images()?;
             self.disturb()?;
             let is_fit = self.is_fit();
             let trial = self.lose(&name, &machines)?;
@@ -168,6 +169,28 @@ impl Drill<'_> {
             self.world.submit(Command::ApplyJob { spec: Arc::new(spec.clone()), expect: None });
         }
         self.world.advance(SETUP_MS)
+    }
+
+    /// Ends the retries of tasks that cannot get their image. Each attempt takes room for a moment, so luck would decide which
+    /// replacements fit.
+    fn load_missing_images(&mut self) -> Result<(), Failure> {
+        for _ in 0..MAX_SETTLINGS {
+            let view = self.world.state().clone();
+            let now = self.world.clock();
+            let is_retrying = |task: &&Arc<Task>| {
+                let waits_for_room =
+                    task.is_unplaced() && task.explanation.is_some() && task.not_before <= now;
+                task.is_live() && task.attempt > 0 && !view.is_ready(task) && !waits_for_room
+            };
+            let Some(task) = view.tasks().find(is_retrying) else { break };
+            for container in view.spec_of(task).into_iter().flat_map(|spec| spec.containers.values()) {
+                let machines = 0..self.cluster.nodes.len();
+                self.world.images.stored.extend(machines.map(|index| (index, container.pinned_image())));
+            }
+            self.world.advance(task.not_before.since(now).as_millis() as u64)?;
+            observation::settle(&mut self.world)?;
+        }
+        Ok(())
     }
 
     /// Waits for a random moment between two updates of the standby copies, and sometimes lets those grow stale first.

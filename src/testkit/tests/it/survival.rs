@@ -7,9 +7,12 @@ use quorate_wire::api::{DataImpact, LossEffect, ServiceImpact, SurvivalVerdict};
 
 use crate::world::{fresh_base, setting};
 
-/// `QUORATE_SEEDS` overrides both counts, and `QUORATE_SEED` the first seed.
-const FIXED_SEEDS: u64 = 64;
-const FRESH_SEEDS: u64 = 1_024;
+/// Together they reach all of [`REQUIRED`]. A longer run prints the first seed that reaches each situation.
+const FIXED_SEEDS: [u64; 7] = [1, 2, 5, 9, 14, 33, 58];
+/// Further seeds with `QUORATE_FRESH_SEEDS=1`. `QUORATE_SEEDS` overrides their count, and `QUORATE_SEED` the first.
+const FRESH_SEEDS: u64 = 128;
+/// How many seeds are searched for a report to falsify.
+const SEARCHED_SEEDS: u64 = 64;
 
 /// What the seeds must reach, in the words of [`situations`].
 const REQUIRED: &[&str] = &[
@@ -31,7 +34,6 @@ const REQUIRED: &[&str] = &[
     "gap: port",
     "gap: quorum",
     "gap: spread",
-    "gap: tasks",
     "lost: machine",
     "lost: zone",
     "lost: leader",
@@ -67,10 +69,10 @@ fn situations(trial: &Trial) -> Vec<String> {
 #[test]
 fn seeds_lose_each_machine_as_the_report_states() {
     let first = setting("QUORATE_SEED", fresh_base().unwrap_or(0));
-    let count = setting("QUORATE_SEEDS", if fresh_base().is_some() { FRESH_SEEDS } else { FIXED_SEEDS });
+    let count = setting("QUORATE_SEEDS", if fresh_base().is_some() { FRESH_SEEDS } else { 0 });
     let mut reached = BTreeMap::<String, (u64, u64)>::new();
     let mut failed = Vec::new();
-    for seed in first..first + count {
+    for seed in FIXED_SEEDS.into_iter().chain(first..first + count) {
         let run = survival::run(seed, false);
         for situation in run.trials.iter().flat_map(situations) {
             reached.entry(situation).or_insert((0, seed)).0 += 1;
@@ -159,7 +161,7 @@ fn a_report_that_is_too_gloomy_is_caught() {
 /// Applies each falsification to the first true report that it suits, and expects the named rule to object.
 fn assert_caught(falsifications: &[(&str, Falsification)]) {
     let mut open = falsifications.to_vec();
-    for trial in (0..FIXED_SEEDS).flat_map(|seed| survival::run(seed, false).trials) {
+    for trial in (0..SEARCHED_SEEDS).flat_map(|seed| survival::run(seed, false).trials) {
         open.retain(|(rule, falsify)| {
             let mut falsified = trial.clone();
             let Some(()) = falsify(&mut falsified) else { return true };

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Turns new network, mount and UTS namespaces into a test-bed host, then keeps them alive: host.sh NAME DIRECTORY
-# Started by host.rs. Whatever the host writes to /etc and /var/lib lands below DIRECTORY.
+# Started by host.rs and e2e/harness/power.py. Whatever the host writes to /etc and /var/lib lands below DIRECTORY.
 set -euo pipefail
 name=$1
 dir=$2
@@ -19,12 +19,18 @@ mount --bind "$dir/var/lib" /var/lib
 mount -t tmpfs -o mode=755 tmpfs /run
 mount --make-rshared /
 
-rm -rf /etc/{docker,quorate,hostname,hosts,machine-id,resolv.conf}
 hostname "$name"
-echo "$name" >/etc/hostname
-echo "127.0.0.1 localhost $name" >/etc/hosts
-tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
-echo "nameserver 127.0.0.1" >/etc/resolv.conf
+if [[ -e $dir/etc/machine-id ]]; then
+    # The host boots again. Hosts share a kernel, whose boot ID would not change.
+    cat /proc/sys/kernel/random/uuid >/run/boot_id
+    mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+else
+    rm -rf /etc/{docker,quorate,hostname,hosts,machine-id,resolv.conf}
+    echo "$name" >/etc/hostname
+    echo "127.0.0.1 localhost $name" >/etc/hosts
+    tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
+    echo "nameserver 127.0.0.1" >/etc/resolv.conf
+fi
 
 ip link set lo up
 # As on a real Docker host. A new namespace forwards everything, which would hide missing rules.

@@ -35,6 +35,8 @@ use crate::volumes::{
 
 /// For this long, a failed copy counts as an accident, such as an agent that was reconnecting.
 pub(super) const FAILURE_PATIENCE: Duration = Duration::from_secs(30);
+/// An update may wait for others of its node, or be repeated after a timeout. The duration of the last one shows neither.
+const UPDATE_DELAY: Duration = Duration::from_secs(10);
 /// A trial placement looks at every node, so only a few are made to explain a missing copy.
 const MAX_TRIALS: usize = 8;
 
@@ -144,7 +146,7 @@ impl<'a> Aftermath<'_, 'a> {
                 let age = if is_lossless {
                     Duration::ZERO
                 } else {
-                    lag::worst_age(before, namespace, group, set, now)
+                    lag::worst_age(before, namespace, group, set, now).saturating_add(UPDATE_DELAY)
                 };
                 (set.node().to_owned(), age)
             });

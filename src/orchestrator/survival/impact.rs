@@ -26,6 +26,8 @@ use crate::{
 pub(super) const REROUTING: Duration = Duration::from_secs(3);
 /// The time for committing a decision, sending it to a node, and publishing the result.
 pub(super) const PROPAGATION: Duration = Duration::from_secs(2);
+/// The time for committing a promotion, and for its node to put the copy in place while it starts other replacements.
+const PROMOTION: Duration = Duration::from_secs(5);
 
 /// What a loss does to one service. `ServiceImpact` in `survival.proto` describes the fields.
 #[derive(Debug, Clone, Default)]
@@ -153,7 +155,7 @@ impl Aftermath<'_, '_> {
             PROPAGATION,
             impact.start_time,
         ];
-        delays.extend(is_promoted.then_some(PLAN_INTERVAL));
+        delays.extend(is_promoted.then_some(PLAN_INTERVAL.saturating_add(PROMOTION)));
         let is_victim = service.ready.iter().any(|task| !self.after.is_lost(task));
         delays.extend((is_victim || first.tracking.has_preempted()).then_some(self.victim_grace));
         if let Some(start) = self.start(first, node)

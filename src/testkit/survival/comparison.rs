@@ -5,12 +5,12 @@ use quorate_wire::api::{GapSeverity, LossEffect, ServiceImpact, SurvivalVerdict}
 use super::{Service, Trial};
 
 /// How much a stated interruption may exceed the real one beyond the stated start time, in milliseconds. A report allows for an
-/// election, a full lease, the propagation, and the grace period of a preempted task.
-const SPARE_TIME_MS: u64 = 16_000;
+/// election, a full lease, the propagation, a promotion, and the grace period of a preempted task.
+const SPARE_TIME_MS: u64 = 21_000;
 /// What a report allows for copying an image, which takes no time here, in milliseconds.
 const IMAGE_TRANSFER_MS: u64 = 60_000;
-/// How much a stated loss may exceed the real one, in milliseconds: the longest interval of updates, and two updates.
-const SPARE_LOSS_MS: u64 = 42_000;
+/// How much a stated loss may exceed the real one, in milliseconds: the longest interval of updates, two updates and a delay.
+const SPARE_LOSS_MS: u64 = 52_000;
 
 /// A statement of a report that was not true.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -258,7 +258,7 @@ fn the_report_is_the_same_between_updates_and_comes_true() {
     let stated = impact(&first, "n0", "web");
     assert_eq!(
         (stated.message.as_str(), stated.loss_message.as_str()),
-        ("restarts on n1 from its standby copy", "up to 15s")
+        ("restarts on n1 from its standby copy", "up to 25s")
     );
     let plan = plan_outage(state(&s), &[NodeId(0)].into(), s.cluster.lab.now).unwrap();
     assert_eq!(plan.displaced[0].outcome, Ok(NodeId(1)));
@@ -274,9 +274,9 @@ fn slow_and_failing_updates_raise_the_loss() {
     let blank = pb::StandbyReport { namespace: "default".into(), copies, ..Default::default() };
     let copied_ms = Some(s.cluster.lab.now.as_millis());
     s.run(Action::StandbyReport(pb::StandbyReport { copied_ms, update_ms: 7000, ..blank.clone() }), 0);
-    assert_eq!(check(&s).max_lost_writes.unwrap().seconds, 10 + 1 + 2 * 7);
+    assert_eq!(check(&s).max_lost_writes.unwrap().seconds, 10 + 1 + 2 * 7 + 10);
     s.run(Action::StandbyReport(pb::StandbyReport { error: "cannot read".into(), ..blank }), 100);
-    assert_eq!(check(&s).max_lost_writes.unwrap().seconds, 100);
+    assert_eq!(check(&s).max_lost_writes.unwrap().seconds, 100 + 10);
     expect(&check(&s), "Survives Warning:data:web@n0");
     s.wait(300);
     expect(&check(&s), "Fails Fatal:data:web@n0");

@@ -36,10 +36,13 @@ impl Row<'_> {
     }
 }
 
-/// The tags without a digest of the jobs that want tasks.
+/// The tags without a digest of the jobs that want tasks. Those of a job that must survive are copied all the same.
 pub(super) fn unpinned_tags<'a>(view: &'a State, namespace: &'a Name) -> BTreeSet<&'a str> {
     let jobs = view.jobs_by_name(Some(namespace), None).filter(|job| job.status.wants_tasks());
-    let containers = jobs.filter_map(|job| job.spec()).flat_map(|spec| spec.containers.values());
+    let containers = jobs
+        .filter_map(|job| job.spec())
+        .filter(|spec| !spec.survives_node_loss())
+        .flat_map(|spec| spec.containers.values());
     containers.filter(|one| one.digest.is_none()).filter_map(|one| one.image_tag()).collect()
 }
 

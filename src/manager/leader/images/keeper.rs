@@ -49,6 +49,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Kept,
+    /// Kept, and no other node had the tag.
+    Found,
     Failed,
     Throttled,
 }
@@ -145,6 +147,13 @@ async fn drop_outdated(duty: &Duty, current: &ImageCopy) {
     duty.propose(ImageOperation { delete_copies: outdated, ..Default::default() }).await;
 }
 
+/// If `reported` is the first copy of a tag, the other nodes have failed only because they had no source.
+fn failed_searches<'a>(records: impl Iterator<Item = &'a ImageCopy>, reported: &ImageCopy) -> Vec<ImageCopy> {
+    let (kept, failed): (Vec<_>, Vec<_>) = records.partition(|record| record.problem.is_empty());
+    let is_first = reported.problem.is_empty() && kept.is_empty() && image_id(&reported.image).is_none();
+    failed.into_iter().filter(|record| is_first && record.node != reported.node).cloned().collect()
+}
+
 impl Keeper<'_> {
     /// Gives the orders that are due, and notes how they end. Cancel safe.
     async fn work(&mut self) -> Infallible {
@@ -182,13 +191,19 @@ impl Keeper<'_> {
 
     fn note(&mut self, key: String, outcome: Outcome, now: Mono) {
         self.busy.remove(&key);
+        if outcome == Outcome::Found
+            && let Some(wanted) = self.wanted.get(&key)
+        {
+            let image = image_key(&wanted.copy);
+            self.schedules.retain(|other, _| !other.starts_with(&image));
+        }
         let failures = self.schedules.get(&key).map_or(0, |schedule| schedule.failures);
         let wait = match outcome {
-            Outcome::Kept => CHECK_INTERVAL.max(TIME_PER_CHECK * self.wanted.len() as u32),
+            Outcome::Kept | Outcome::Found => CHECK_INTERVAL.max(TIME_PER_CHECK * self.wanted.len() as u32),
             Outcome::Failed => BACKOFF * (1 << failures.min(MAX_DOUBLINGS)),
             Outcome::Throttled => THROTTLED_BACKOFF,
         };
-        let failures = if outcome == Outcome::Kept { 0 } else { failures + 1 };
+        let failures = if matches!(outcome, Outcome::Kept | Outcome::Found) { 0 } else { failures + 1 };
         self.schedules.insert(key, Schedule { due: now.saturating_add(wait), failures });
     }
 }
@@ -225,11 +240,28 @@ async fn keep(duty: &Duty, wanted: Wanted) -> Outcome {
     if is_tag && failure.is_none() && !result.fetched && known.as_ref().is_some_and(has_moved) {
         drop_outdated(duty, &copy).await;
     }
+    let delete_copies = failed_searches(duty.view().list(&image_key(&copy)), &copy);
+    let ends_search = !delete_copies.is_empty();
     let is_recorded = known.as_ref() == Some(&copy)
-        || duty.propose(ImageOperation { put_copies: vec![copy], ..Default::default() }).await;
+        || duty.propose(ImageOperation { put_copies: vec![copy], delete_copies, ..Default::default() }).await;
     match failure {
+        None if is_recorded && ends_search => Outcome::Found,
         None if is_recorded => Outcome::Kept,
         Some(failure) if failure.throttled => Outcome::Throttled,
         _ => Outcome::Failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_copy_of_a_tag_clears_the_failures_of_other_nodes() {
+        let kept = |node| ImageCopy { image: "app:1".into(), node, ..ImageCopy::default() };
+        let failed = |node| ImageCopy { problem: "not on this node".into(), ..kept(node) };
+        assert_eq!(failed_searches([failed(1), failed(2)].iter(), &kept(1)), [failed(2)]);
+        assert!(failed_searches([kept(1), failed(2)].iter(), &kept(1)).is_empty());
+        assert!(failed_searches([failed(1), failed(2)].iter(), &failed(1)).is_empty());
     }
 }

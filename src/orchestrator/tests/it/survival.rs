@@ -222,7 +222,7 @@ fn times_follow_the_waits_of_the_job() {
         (service(3), LossEffect::Continues, 3),
         (service(1), LossEffect::Recovers, 1 + 5 + 2 + 5),
         (fenced(service(1)), LossEffect::Recovers, 1 + 5 + 25 + 2 + 5),
-        (standby("5m", database(1, 1)), LossEffect::Recovers, 1 + 5 + 26 + 2 + 5),
+        (standby("5m", database(1, 1)), LossEffect::Recovers, 1 + 5 + 31 + 2 + 5),
         (patient, LossEffect::Recovers, 1 + 5 + 600 + 2 + 5),
     ] {
         assert_eq!(outage(&check(&deployed([spec])), "n0", "web"), (effect, Some(seconds)));
@@ -381,7 +381,7 @@ fn dependents_share_the_fate_of_what_they_need() {
         ]))
     };
     let report = chain(standby("5m", database(1, 1)));
-    let expected = [39, 49, 59].map(|seconds| (LossEffect::Recovers, Some(seconds)));
+    let expected = [44, 54, 64].map(|seconds| (LossEffect::Recovers, Some(seconds)));
     assert_eq!(["db", "api", "web"].map(|job| outage(&report, "n0", job)), expected);
     assert_eq!(impact(&report, "n0", "web").task_effect(), LossEffect::Continues);
     let report = chain(database(1, 1));

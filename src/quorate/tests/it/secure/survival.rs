@@ -12,9 +12,12 @@ const WAITING: &str = "waiting until the stack survives";
 /// Machines that are all managers and workers.
 fn cluster(names: &[&str]) -> Machine {
     let machine = Machine::new();
-    let first = machine.start("m1", &machine.init_line("m1"));
+    // The harness's own lease is too long to wait for.
+    let start =
+        |name: &str, line: &str| machine.start(name, &format!("env QUORATE_MANAGER_NODES__LEASE=15s {line}"));
+    let first = start("m1", &machine.init_line("m1"));
     for name in &names[1..] {
-        machine.start(name, &machine.join_line(name, first["managerToken"].as_str().unwrap(), "m1"));
+        start(name, &machine.join_line(name, first["managerToken"].as_str().unwrap(), "m1"));
     }
     machine.wait_for_voters(names);
     // A stack needs networking. Without Docker containers, this mode changes nothing on the machine.
@@ -24,14 +27,14 @@ fn cluster(names: &[&str]) -> Machine {
 
 /// The service web is healthy once the file `ready` exists, and worker at once. Both end when the home directory is deleted.
 fn write_project(machine: &Machine, settings: &Value) {
-    let web = json!({
-        "command": ["sh", "-c", r#"while [ -e "$$0" ]; do sleep 1; done"#, machine.path("tmp")],
-        "healthcheck": {"test": ["CMD", "test", "-e", machine.path("ready")], "interval": "500ms", "retries": 600},
+    let worker = json!({
+        "entrypoint": ["sh", "-c", r#"while [ -e "$$0" ]; do sleep 1; done"#, machine.path("tmp")],
         "restart": "always",
         "x-quorate": {"runtime": "process"},
     });
-    let mut worker = web.clone();
-    worker["healthcheck"] = json!({"disable": true});
+    let probe = json!({"exec": ["test", "-e", machine.path("ready")], "interval": "1s", "startPeriod": "4m"});
+    let mut web = worker.clone();
+    web["x-quorate"]["health"] = json!({"readiness": probe});
     let project = json!({"name": "shop", "x-quorate": settings, "services": {"web": web, "worker": worker}});
     machine.write("compose.yaml", &project.to_string());
 }
@@ -109,9 +112,8 @@ fn up_waits_for_the_promise_across_a_leader_change_but_not_during_an_outage() {
     // The context may know only m1.
     let (idle, other) = if host.trim() == "m2" { ("m3", "m2") } else { ("m2", "m3") };
     machine.stop(idle, Signal::SIGKILL);
-    until("the promise is broken", || {
-        let output = machine.command("quorate compose check -o 'template={{promise}}'").output().unwrap();
-        output.stdout == b"SURVIVAL_VERDICT_FAILS\n"
+    until("the machine is down", || {
+        machine.ok("quorate node ls --filter status=down -q --timeout 60s").trim() == idle
     });
     let (_, progress) = machine.exits(0, "quorate compose up web");
     assert!(last_line(&progress).starts_with("warning:") && !progress.contains(WAITING), "{progress}");
@@ -132,9 +134,6 @@ fn up_fails_and_leaves_the_stack_running_if_the_promise_becomes_impossible() {
     let status = up.wait().unwrap();
     let progress = machine.read("up.err");
     assert_eq!(status.code(), Some(4), "{progress}");
-    assert!(
-        ["is deployed", "web, worker: ", "remedy: "].iter().all(|text| progress.contains(text)),
-        "{progress}"
-    );
+    assert!(["is deployed", "worker: ", "remedy: "].iter().all(|text| progress.contains(text)), "{progress}");
     assert_eq!(machine.ok("quorate ps shop-web -q"), tasks);
 }

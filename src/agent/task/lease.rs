@@ -157,8 +157,9 @@ impl Lease {
                 instance.lease.grant(granted, successors, !instance.running.is_empty(), now);
             }
         });
-        if let Some(path) = &self.file {
-            file::write(path, granted);
+        if let (Some(path), Some(uptime)) = (&self.file, uptime()) {
+            // The next agent counts from the kernel's uptime, of which this one's clock may be ahead.
+            file::write(path, uptime.saturating_add(granted.saturating_sub(self.now())));
         }
     }
 

@@ -93,6 +93,7 @@ impl DataPlane {
         let clock = Clock::system();
         let mut audited = clock.monotonic();
         let mut changed = true;
+        let mut probation = avoidance::Probation::default();
         let mut faults = self.faults.subscribe();
         loop {
             // An audit waits for a pause between updates, but not forever.
@@ -106,6 +107,8 @@ impl DataPlane {
                 let failing = faults.borrow_and_update().clone();
                 let began = clock.monotonic();
                 avoidance::apply(&mut current.map, &failing);
+                // Without a change, the next audit ends it.
+                probation.apply(&mut current.map, began);
                 let behind_nat = self.address_behind_nat();
                 if let Some((address, own)) =
                     behind_nat.and_then(|address| Some((address, current.node_id()?)))

@@ -2,17 +2,54 @@
 //!
 //! Virtual addresses, ingress ports, names and the gateway are all planned from that copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
+use quorate_base::Mono;
 use quorate_proto::agent::MapEndpoint;
 
 use crate::{Fault, Faults, Map};
+
+/// How long the tasks of a lost node stay the last choice after it has returned.
+const PROBATION: Duration = Duration::from_secs(10);
+
+/// The nodes that were down behind a dead tunnel, each with the time of its return.
+///
+/// Such a node may have rebooted. Its tasks count as ready from its registration until its first report, and then restart.
+#[derive(Default)]
+pub(crate) struct Probation(BTreeMap<u32, Option<Mono>>);
+
+impl Probation {
+    /// Follows [`apply`], so that a returned node is preferred to one with a failing tunnel.
+    pub(crate) fn apply(&mut self, map: &mut Map, now: Mono) {
+        let is_down = |node: u32| map.peers.get(&node).is_some_and(|peer| peer.down);
+        self.0.extend(map.dead_tunnels.iter().filter(|node| is_down(**node)).map(|node| (*node, None)));
+        self.0.retain(|node, returned| is_down(*node) || now.since(*returned.get_or_insert(now)) < PROBATION);
+        // The lesser fault leaves the addresses of replicas with data open to their peers.
+        let returned: Faults =
+            self.0.keys().filter(|node| !is_down(**node)).map(|node| (*node, Fault::DropsLarge)).collect();
+        withdraw(map, &returned);
+        let tasks = super::members(returned.keys().flat_map(|node| map.tasks_on(*node)));
+        let covered: Vec<Ipv4Addr> =
+            tasks.filter(|(_, task)| needs_stand_in(map, task)).map(|(address, _)| address).collect();
+        map.unreachable.extend(covered);
+    }
+}
+
+fn needs_stand_in(map: &Map, task: &MapEndpoint) -> bool {
+    let has_own_data = map.service(task.service).is_some_and(|service| service.replicas_have_data);
+    !task.ready && !has_own_data && map.tasks_of(task.service).any(|other| other.ready)
+}
 
 /// Leaves each service the ready tasks with the best tunnels, however bad those are.
 pub(crate) fn apply(map: &mut Map, faults: &Faults) {
     map.dead_tunnels =
         faults.iter().filter(|(_, fault)| **fault == Fault::Dead).map(|(node, _)| *node).collect();
+    withdraw(map, faults);
+}
+
+fn withdraw(map: &mut Map, faults: &Faults) {
     let affected: BTreeSet<u32> =
         faults.keys().flat_map(|node| map.tasks_on(*node)).map(|task| task.service).collect();
     for service in affected {

@@ -1,6 +1,8 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
+use quorate_base::Clock;
 use quorate_proto::agent::NetworkMap;
 
 use super::{endpoint, sample, table};
@@ -60,4 +62,18 @@ fn the_address_of_a_replica_with_data_is_refused_only_behind_a_dead_tunnel() {
     assert!(!plan::vips(&dead, 1).contains_key(&stable));
     assert_eq!(dead.changed_services(&narrow, false), BTreeSet::from([1]));
     assert_eq!(narrow.changed_services(&dead, false), BTreeSet::from([1]));
+}
+
+#[test]
+fn a_lost_node_stays_the_last_choice_for_a_while_after_its_return() {
+    let start = Clock::system().monotonic();
+    let mut probation = avoidance::Probation::default();
+    let mut lost = avoiding(&[(2, Dead)], |map| map.peers.get_mut(&2).unwrap().down = true);
+    probation.apply(&mut lost.map, start);
+    for (seconds, is_avoided) in [(60, true), (69, true), (70, false)] {
+        let mut returned = avoiding(&[], |_| {});
+        probation.apply(&mut returned.map, start.saturating_add(Duration::from_secs(seconds)));
+        assert_eq!(ready(&returned), if is_avoided { vec![2, 4] } else { vec![2, 3, 4] });
+        assert_eq!(returned.map.unreachable.len(), usize::from(is_avoided));
+    }
 }

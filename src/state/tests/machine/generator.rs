@@ -3,6 +3,7 @@
 mod basic;
 mod copies;
 mod intents;
+mod replicas;
 mod resources;
 mod rollout;
 mod security;
@@ -25,7 +26,7 @@ struct Generator<'a> {
 /// The envelope that `seed` gives in the lab's current state.
 pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
     let mut generator = Generator { rng: Rng::seeded(seed), state: &lab.state };
-    let command = generator.command();
+    let command = generator.towards_rebuild(seed).unwrap_or_else(|| generator.command());
     let rng = &mut generator.rng;
     // A rare leap lets long deadlines pass.
     let millis = if rng.chance(0.02) { 80 * 3_600_000 } else { rng.below(3_000) };

@@ -80,7 +80,7 @@ impl Generator<'_> {
     }
 
     /// The report of a node with local storage that has carried out its orders.
-    fn obedient_report(&mut self, node: String) -> pb::StorageReport {
+    pub(super) fn obedient_report(&mut self, node: String) -> pb::StorageReport {
         let orders = orders(self.state, &node);
         let mut report =
             pb::StorageReport { node, volumes: orders.keep, deleted: orders.delete, ..Default::default() };

@@ -96,6 +96,14 @@ impl<'a> Entries<'a> {
             let remedy = "run quorate gateway address add or quorate gateway dns set, unless a load balancer is in front";
             return Some(Gap::warning(Kind::Entry, message, remedy));
         }
+        // Such a service listens without publishing a port.
+        let is_on_host = spec.task_options.network.as_ref().is_some_and(|network| network.mode == "host");
+        let has_known_way = ways.has_routes || ways.is_on_every_node || ways.host_port.is_some();
+        if is_on_host && !has_known_way && !spec.kind.is_global() && !spec.kind.is_batch() {
+            let message = "it uses its machine's network, so it returns at another address";
+            let remedy = "publish its ports instead, unless its clients find the new address";
+            return Some(Gap::warning(Kind::Entry, message, remedy));
+        }
         let is_behind_floating = spec.kind.is_global() && has_floating;
         let port = ways.host_port.filter(|_| !is_behind_floating && spec.kind.width() != 1)?;
         let message = format!("port {port} is open only on the machines of its replicas");

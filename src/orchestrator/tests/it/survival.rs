@@ -146,8 +146,11 @@ fn each_kind_of_gap_is_named_with_its_cause() {
     let mut nightly =
         only_on("n1", JobSpec { kind: JobKind::Batch { completions: 1, parallelism: 1 }, ..service(1) });
     nightly.job_options.periodic.get_or_insert_default().cron = vec!["0 3 * * *".into()];
+    let mut on_host = service(1);
+    on_host.task_options.network.get_or_insert_default().mode = "host".into();
     let table = [
         (service(1), "Survives", ""),
+        (on_host, "Survives Warning:entry:web@", "another address"),
         (service(3), "Survives", ""),
         (global(), "Survives", ""),
         (scratch, "Survives", ""),

@@ -170,6 +170,11 @@ impl<'a> Planner<'a> {
         let mut hosts: BTreeMap<JobVersion, BTreeSet<NodeId>> = BTreeMap::new();
         for task in self.view.tasks_of(job.id).filter(is_serving) {
             hosts.entry(task.version).or_default().extend(task.node);
+            // A tag can get its digest in a later version that replaces no task. A successor then needs that digest.
+            let has_other_images = || view.spec_of(task).is_some_and(|own| image_ids(own) != image_ids(spec));
+            if task.version != job.version && job.is_current(task.version) && has_other_images() {
+                hosts.entry(job.version).or_default().extend(task.node);
+            }
         }
         for (version, hosts) in &hosts {
             uses(view, job, *version).for_each(|one| self.add_serving(one, hosts));

@@ -74,6 +74,20 @@ fn a_failover_goes_to_the_spare_which_then_gets_a_spare_of_its_own() {
 }
 
 #[test]
+fn a_tag_that_gets_its_digest_under_a_running_task_gets_a_spare() {
+    let mut cluster = Cluster::preparing(5);
+    let mut unpinned = pinned(1, 1);
+    unpinned.containers.values_mut().for_each(|container| container.digest = None);
+    let job = cluster.submit(unpinned);
+    cluster.converge();
+    let task = cluster.live(job)[&0].id;
+    cluster.submit(JobSpec { priority: 60, ..pinned(1, 1) });
+    cluster.converge();
+    assert_eq!(cluster.live(job)[&0].id, task);
+    assert_eq!(wanted(&cluster, 1).len(), 2);
+}
+
+#[test]
 fn a_spare_that_fails_is_joined_by_another() {
     let (mut cluster, _, _, spare) = kept();
     keep(&mut cluster, Some(spare));

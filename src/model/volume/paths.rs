@@ -79,12 +79,18 @@ pub fn contains(outer: &str, inner: &str) -> bool {
     Path::new(inner).starts_with(outer)
 }
 
+/// [`contains`] for normalized paths. It parses no components, because the scheduler compares each mount with every system path.
+fn contains_normalized(outer: &str, inner: &str) -> bool {
+    inner.strip_prefix(outer).is_some_and(|rest| outer == "/" || rest.is_empty() || rest.starts_with('/'))
+}
+
 /// Whether a path is a socket, a device or an interface of the kernel.
 #[must_use]
 pub fn is_interface(path: &str) -> bool {
     let path = normalize(path);
     let is_socket = [".sock", ".socket"].iter().any(|ending| path.ends_with(ending));
-    is_socket || (INTERFACES.iter().any(|outer| contains(outer, &path)) && !contains(REMOVABLE_MEDIA, &path))
+    let is_below_interface = INTERFACES.iter().any(|outer| contains_normalized(outer, &path));
+    is_socket || (is_below_interface && !contains_normalized(REMOVABLE_MEDIA, &path))
 }
 
 /// Whether a path belongs to its node, or contains one that does, as `/etc` and `/var/log` do. It is never copied.
@@ -97,8 +103,8 @@ pub fn is_system_path(path: &str) -> bool {
     }
     let path = normalize(path);
     is_interface(&path)
-        || INTERFACES.iter().any(|inner| contains(&path, inner))
-        || INSTALLATION.iter().any(|other| super::overlaps(other, &path))
+        || INTERFACES.iter().chain(&INSTALLATION).any(|inner| contains_normalized(&path, inner))
+        || INSTALLATION.iter().any(|outer| contains_normalized(outer, &path))
 }
 
 /// The path that a volume with this driver and these options stands for, if it is a bind mount.
@@ -134,6 +140,16 @@ impl JobSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_comparisons_agree_on_normalized_paths() {
+        let paths = ["/", "/lib", "/lib64", "/lib/a", "/lib/a/b", "/li", "/var/lib", "lib"];
+        for outer in paths {
+            for inner in paths {
+                assert_eq!(contains_normalized(outer, inner), contains(outer, inner), "{outer} {inner}");
+            }
+        }
+    }
 
     #[test]
     fn all_spellings_of_a_path_are_one() {

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from e2e.application import upgrade_data
+from e2e.application import upgrade_data, upgrade_fenced
 from e2e.harness.bed import BED, HOSTS, MANAGERS, kill, run, start, until
 from e2e.harness.checks import Failure, exit_on_failure, expect, passed
 from e2e.harness.cli import quorate, until_healthy
@@ -217,6 +217,7 @@ def main() -> None:
 
     deploy(old)
     upgrade_data.deploy(old.run)
+    upgrade_fenced.deploy(old.run)
     remove_stack_with_new_cli(old, new)
     before = containers()
     versions = old.job_versions()
@@ -230,15 +231,20 @@ def main() -> None:
     expect(next_host(new) == AGENT, f"upgrade-plan does not name {AGENT}")
     upgrade(AGENT, new)
     expect_untouched("The upgrade", before)
+    # As the next package does. This time, the kernel and the watchdogs enforce the leases meanwhile.
+    kill(AGENT, signal.SIGTERM)
+    start(AGENT)
+    until_healthy()
 
     for cli in (new, old):
         cli.compose_up()
         upgrade_data.up(cli.run)
         expect(cli.job_versions() == versions, f"compose up with the {cli.version} CLI changed a job")
     expect_adopted(new)
-    # A node that is wrongly declared down shows only after a lease.
-    time.sleep(options.lease + 2)
-    expect_untouched("Applying the unchanged stack", before)
+    # A node that is wrongly declared down, or a lease that is no longer renewed, shows only after this time.
+    time.sleep(upgrade_fenced.time_to_kill(options.lease))
+    expect_untouched("Restarting an agent and applying the unchanged stack", before)
+    upgrade_fenced.expect_enforced_and_reachable(new.run)
     passed(f"None of {len(before)} containers was restarted by the upgrade, or by compose up with either CLI")
 
     writer.stop_and_check()

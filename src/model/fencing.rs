@@ -108,6 +108,8 @@ pub struct Witness {
     pub has_leader: bool,
     /// Whether the asking node is down, as far as this one has heard.
     pub is_asker_down: bool,
+    /// Whether the leader has reported that this node has no complete copy of any of the asker's data.
+    pub lacks_complete_copy: bool,
 }
 
 impl Witness {
@@ -116,7 +118,7 @@ impl Witness {
     /// A leader alone is no reason to refuse: when a quorum returns, the asker may be the last to find it.
     #[must_use]
     pub const fn confirms(self) -> bool {
-        let is_failing_over = self.has_leader && self.is_asker_down;
+        let is_failing_over = self.has_leader && self.is_asker_down && !self.lacks_complete_copy;
         !self.has_successor && !is_failing_over
     }
 }

@@ -74,5 +74,5 @@ fn tasks_ahead(view: &State, tick: &Tick<'_>, job: &Job) -> usize {
 }
 
 fn is_due(view: &State, tick: &Tick<'_>, task: &Task) -> bool {
-    task.is_unplaced() && task.not_before <= tick.moment(view) && view.awaited_predecessor(task).is_none()
+    task.is_unplaced() && task.not_before <= tick.moment(view) && !view.awaits_predecessor(task)
 }

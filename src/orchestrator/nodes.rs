@@ -6,7 +6,8 @@ use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{JobStatus, Node, NodeId, NodeStatus, Task, TaskId};
 use quorate_state::{
     Command, State,
-    pb::{self, rollout_operation::Kind},
+    fencing::stranded,
+    pb::{self, rollout_operation::Kind, volume_operation::Action},
 };
 
 use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS, stretched_lease};
@@ -50,6 +51,9 @@ impl Reconciler for Nodes {
             }
             advance_drain(view, node, now, &mut outcome);
         }
+        if tick.track.owns_nodes() {
+            release_stranded(view, now, &mut outcome);
+        }
         if any_down {
             orphans.extend(abandoned(view, tick, &mut outcome));
         }
@@ -63,6 +67,17 @@ impl Reconciler for Nodes {
 fn mark_down(view: &State, node: &Node) -> Command {
     let reason = format!("its agent was not heard for {}", format_duration(stretched_lease(view)));
     Command::SetNodeStatus { node: node.id, status: NodeStatus::Down, reason }
+}
+
+/// Unblocks the slots of the stranded tasks that their nodes have stopped since returning.
+fn release_stranded(view: &State, now: Timestamp, outcome: &mut Outcome) {
+    for record in view.list::<pb::StrandedTask>("") {
+        match stranded::stopped_at(view, record) {
+            Some(at) if at > now => outcome.wake(at),
+            Some(_) => outcome.commands.push(Action::ReleaseStranded(record.slot.clone()).into()),
+            None => {}
+        }
+    }
 }
 
 fn advance_drain(view: &State, node: &Node, now: Timestamp, outcome: &mut Outcome) {

@@ -150,7 +150,7 @@ impl<'a> Affinity<'a> {
 pub(crate) fn collect<'a>(view: &'a State, pending: &[TaskId], now: Timestamp) -> Vec<Group<'a>> {
     let mut equal: BTreeMap<(JobId, JobVersion, Affinity<'a>), BTreeSet<TaskId>> = BTreeMap::new();
     for task in pending.iter().filter_map(|id| view.task(*id)) {
-        if task.is_unplaced() && task.not_before <= now && view.awaited_predecessor(task).is_none() {
+        if task.is_unplaced() && task.not_before <= now && !view.awaits_predecessor(task) {
             equal.entry((task.job, task.version, Affinity::of(view, task))).or_default().insert(task.id);
         }
     }

@@ -142,7 +142,11 @@ fn run(
         }
         Command::ExplainTasks { groups } => Ok(task::explain(state, at, groups, events)),
         Command::ReportStatuses { node, reports } => task::report(state, at, *node, reports, events),
-        Command::OrphanTasks { tasks } => Ok(task::orphan(state, at, tasks, events)),
+        Command::OrphanTasks { tasks } => {
+            let edit = &Edit::of(at, envelope);
+            crate::fencing::stranded::record(&mut Transaction { state, edit, events }, tasks);
+            Ok(task::orphan(state, at, tasks, events))
+        }
         Command::RemoveTasks { tasks } => Ok(task::remove(state, at, tasks, events)),
         Command::RestartTasks { tasks } => Ok(task::restart(state, &Edit::of(at, envelope), tasks, events)),
         Command::OrderTask { task, order, expect } => {

@@ -1,6 +1,8 @@
 //! Where a fenced task could be succeeded, which decides whether it outlasts its lease (ADR 0066).
 
-use std::collections::BTreeSet;
+pub mod stranded;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{ClusterVersion, Node, NodeId, NodeStatus, Task, TaskId};
@@ -8,13 +10,23 @@ use quorate_model::{ClusterVersion, Node, NodeId, NodeStatus, Task, TaskId};
 use crate::{
     State,
     pb::VolumeRecord,
-    volume::{self, CopyRole, copies, groups::Group, locations},
+    volume::{self, CopyRole, copies, groups::Group, locations, standby::shutdown},
 };
 
 /// The other nodes on which a successor of a fenced task could start without a user: those with a standby copy of its
 /// data. `None` if no data ties it to its node, or that node knows only the leader's lease.
 #[must_use]
 pub fn successors(state: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
+    // An incomplete copy counts, because it can be completed before the node's next grant.
+    standby_nodes(state, task, |_| true)
+}
+
+fn is_complete(copy: &VolumeRecord) -> bool {
+    copy.copied_ms > 0
+}
+
+/// Those of the [`successors`] that have a copy which `counts`.
+fn standby_nodes(state: &State, task: &Task, counts: fn(&VolumeRecord) -> bool) -> Option<BTreeSet<NodeId>> {
     let home = state.node_of(task).filter(|_| state.needs_lease(task))?;
     let job = state.job(task.job)?;
     let is_supported = state.has_stacks() && home.facts.supports(ClusterVersion::V4);
@@ -26,9 +38,9 @@ pub fn successors(state: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
         .map(|record| locations::holder(state, record).unwrap_or(record))
         .filter(|record| record.home() == Some(home.name.as_str()))
         .collect();
-    // An incomplete copy counts, because it can be completed before the node's next grant.
     let standby = data.iter().flat_map(|record| copies::of(state, record.spec(), CopyRole::Standby));
-    let nodes = standby.filter_map(|copy| volume::node(state, copy.home()?)).map(|node| node.id);
+    let counted = standby.filter(|copy| counts(copy));
+    let nodes = counted.filter_map(|copy| volume::node(state, copy.home()?)).map(|node| node.id);
     (!data.is_empty()).then(|| nodes.filter(|node| *node != home.id).collect())
 }
 
@@ -52,11 +64,52 @@ fn can_confirm(state: &State, node: &Node) -> bool {
     state.network_settings().is_overlay() && node.facts.supports(ClusterVersion::V4)
 }
 
-/// Whether a task on a down node runs on for good if that is only cut off. A node that the leader hears does not confirm it.
+/// For each node, the down nodes of whose data it has only incomplete standby copies. It keeps confirming their tasks.
+///
+/// One complete copy rules a pair out, because any confirmation between two nodes postpones every promotion between them.
+#[must_use]
+pub fn incomplete_sources(state: &State) -> BTreeMap<NodeId, BTreeSet<u32>> {
+    let mut sources = BTreeMap::<NodeId, BTreeSet<u32>>::new();
+    if state.down_nodes.is_empty() || !state.has_stacks() {
+        return sources;
+    }
+    let node_of = |record: &VolumeRecord| volume::node(state, record.home()?).map(|node| node.id);
+    let pair_of = |copy: &VolumeRecord| {
+        let of = copy.spec().copy.as_ref().filter(|of| of.role() == CopyRole::Standby)?;
+        let source = node_of(state.volume(&copy.spec().namespace, &of.volume)?);
+        node_of(copy).zip(source.filter(|source| state.down_nodes.contains(source)))
+    };
+    let mut has_complete_copy = BTreeMap::<(NodeId, NodeId), bool>::new();
+    for copy in state.list::<VolumeRecord>("") {
+        if let Some(pair) = pair_of(copy) {
+            *has_complete_copy.entry(pair).or_default() |= is_complete(copy);
+        }
+    }
+    has_complete_copy.retain(|_, has_one| !*has_one);
+    for (witness, source) in has_complete_copy.into_keys() {
+        sources.entry(witness).or_default().insert(source.0);
+    }
+    sources
+}
+
+/// Whether a fenced task on a down node may run on for good, because no node with a complete copy is certain to refuse it.
+pub(crate) fn outlasts_fence(state: &State, task: &Task) -> bool {
+    if !state.is_lost(task) || !task.holds_resources() {
+        return false;
+    }
+    let is_halted =
+        state.node_of(task).is_some_and(|home| shutdown::of_node(state, home.name.as_str()).is_some());
+    let may_confirm = |node: NodeId| {
+        state.node(node).is_some_and(|node| node.status == NodeStatus::Down && can_confirm(state, node))
+    };
+    !is_halted
+        && standby_nodes(state, task, is_complete).is_some_and(|nodes| nodes.into_iter().all(may_confirm))
+}
+
+/// Whether a task on a down node may run on for good if that is only cut off.
 #[must_use]
 pub fn may_run_on(state: &State, task: &Task) -> bool {
-    let is_unheard = |node: NodeId| state.node(node).is_some_and(|node| node.status == NodeStatus::Down);
-    state.is_lost(task) && (state.fencing_delay(task).is_none() || outlasts_quorum(state, task, is_unheard))
+    state.is_lost(task) && (state.fencing_delay(task).is_none() || outlasts_fence(state, task))
 }
 
 /// What a user must know before other data takes the place of a volume, if one of its tasks [`may_run_on`].
@@ -64,10 +117,14 @@ pub fn may_run_on(state: &State, task: &Task) -> bool {
 pub fn overlap_warning(state: &State, namespace: &str, volume: &str) -> Option<String> {
     let group = Group::containing(state, namespace, volume);
     let tasks = Some(group.unfenced_tasks(state)).filter(|tasks| !tasks.is_empty())?.join(", ");
-    Some(format!(
-        "if node {} is only cut off, it still runs {tasks}: make sure that it is off",
-        group.node()?
-    ))
+    let node = group.node()?;
+    let warning = format!("if node {node} is only cut off, it still runs {tasks}: make sure that it is off");
+    let blocks_successor = group.tasks(state).into_iter().any(|task| outlasts_fence(state, task));
+    Some(if blocks_successor {
+        format!("{warning}, then let the successor start with quorate node rm --force {node}")
+    } else {
+        warning
+    })
 }
 
 /// From when the tasks of a down node count as lost: its verdict, or a later confirmation by the node of one of `copies`.

@@ -49,6 +49,7 @@ impl State {
         }
         touched.jobs.extend(self.grants_touched_since(before));
         touched.nodes |= self.storage_changed_since(before);
+        touched.nodes |= !self.changed_since::<crate::pb::StrandedTask>(before).is_empty();
         touched.nodes |= !self.changed_since::<crate::pb::DevicePath>(before).is_empty();
         touched.nodes |= self.network_settings() != before.network_settings()
             || !self.changed_since::<crate::pb::NetworkPeer>(before).is_empty();

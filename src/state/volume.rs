@@ -38,7 +38,7 @@ pub use self::{
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
-    pb::{ImageRecord, NodeStorage, VolumeOperation, VolumeRecord, volume_operation::Action},
+    pb::{ImageRecord, NodeStorage, StrandedTask, VolumeOperation, VolumeRecord, volume_operation::Action},
     resource::Kind,
 };
 
@@ -49,6 +49,7 @@ pub(crate) const KINDS: &[Kind] = &[
     Kind::of::<ImageRecord>(),
     Kind::of::<VolumeTransfer>(),
     Kind::of::<VolumePolicy>(),
+    Kind::of::<StrandedTask>(),
     Kind::of::<quorate_proto::common::ConfinedTarget>(),
 ];
 
@@ -192,7 +193,7 @@ pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
         Some(
             Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::SyncFences(_) | Action::Accept(_),
         ) => ClusterVersion::V4,
-        Some(Action::RebuildReplica(_)) => ClusterVersion::V4,
+        Some(Action::RebuildReplica(_) | Action::ReleaseStranded(_)) => ClusterVersion::V4,
         Some(Action::Locate(locate)) if locate.written || !locate.stack.is_empty() => ClusterVersion::V4,
         Some(Action::StartBackup(start)) if start.scheduled => ClusterVersion::V4,
         Some(Action::StartRestore(start)) if backups::restore_needs_v4(start) => ClusterVersion::V4,
@@ -243,6 +244,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::SyncFences(sync)) => crate::promise::fences::sync(tx, sync),
         Some(Action::Accept(accept)) => standby::emptied::accept(tx, accept)?,
         Some(Action::RebuildReplica(rebuild)) => replicated::rebuild(tx, rebuild)?,
+        Some(Action::ReleaseStranded(slot)) => crate::fencing::stranded::release(tx, slot)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
     Ok(Receipt::Done)
@@ -279,6 +281,7 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
         }
         Some(Action::Accept(one)) => format!("accept the content of volume {}/{}", one.namespace, one.name),
         Some(Action::RebuildReplica(one)) => format!("rebuild slot {} of job {}", one.slot, one.job),
+        Some(Action::ReleaseStranded(slot)) => format!("unblock slot {slot}"),
         None => String::new(),
     }
 }

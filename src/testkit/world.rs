@@ -266,7 +266,8 @@ impl World {
     fn next_event(&mut self) -> Option<Event> {
         let (at, event) = self.queue.pop()?;
         let is_quiet = at > self.journal.last_plan.max(operators::RESUME_MS) + SETTLED_MS;
-        if at > SAFETY_MS + LIVENESS_MS || (is_quiet && !self.awaits_stable_task()) {
+        let has_blocked_slot = || self.state.list::<quorate_state::pb::StrandedTask>("").next().is_some();
+        if at > SAFETY_MS + LIVENESS_MS || (is_quiet && !self.awaits_stable_task() && !has_blocked_slot()) {
             return None;
         }
         self.now = at;

@@ -315,6 +315,7 @@ impl Session {
         self.worker.follow_version(heard.cluster_version);
         self.core.orphans.expire(|unit| heard.replaced_orphans.contains(&unit.to_string()));
         exchange.stretch = heard.stretch.max(1);
+        self.core.lease.follow_copies(&heard);
         self.core.lease.follow_leader(exchange.welcome.lease, exchange.stretch);
         if let Some(elapsed) = heard.lease_granted.checked_sub(1) {
             self.core.lease.renew(exchange.began.saturating_add(Duration::from_millis(elapsed)), &heard);

@@ -119,6 +119,13 @@ impl Lease {
         }
     }
 
+    /// Passes on to the daemon which down nodes it keeps confirming.
+    pub(crate) fn follow_copies(&self, heard: &Heard) {
+        if let Some(store) = &self.store {
+            store.set_incomplete_sources(&heard.incomplete_sources);
+        }
+    }
+
     /// Gives each fenced task of the ledger a lease, and drops the others. `is_from_leader` if a set has just been merged.
     pub(crate) fn follow_ledger(&self, ledger: &Ledger, is_from_leader: bool) {
         let contents = ledger.read();

@@ -14,6 +14,7 @@ pub(crate) mod grants;
 pub(crate) mod heartbeats;
 mod history;
 mod inbox;
+mod incomplete_sources;
 mod orphans;
 mod outbox;
 mod pace;
@@ -91,6 +92,7 @@ pub(crate) struct Dispatcher {
     relays: Arc<relay::Relays>,
     grants: Arc<Mutex<grants::Grants>>,
     heartbeats: Arc<heartbeats::HeartbeatCache>,
+    incomplete_sources: Arc<Mutex<incomplete_sources::Cache>>,
     claims: Arc<duplicates::Claims>,
     stalls: Arc<stalls::Stalls>,
     pace: Arc<pace::Pace>,
@@ -123,6 +125,7 @@ impl Dispatcher {
             relays,
             grants: Arc::default(),
             heartbeats,
+            incomplete_sources: Arc::default(),
             claims: Arc::default(),
             stalls: Arc::default(),
             pace: Arc::default(),

@@ -214,9 +214,11 @@ pub(super) fn confirm(store: &Store, mut asked: Vec<(Peer, Request)>) -> io::Res
 fn retain_confirmable(store: &Store, asked: &mut Vec<(Peer, Request)>) -> io::Result<()> {
     let own = store.leases()?;
     let has_leader = store.has_leader() == Some(true);
+    let incomplete_sources = store.incomplete_sources();
     asked.retain(|(peer, request)| {
         let has_successor = own.tasks.values().any(|instance| instance.slot == request.slot);
-        Witness { has_successor, has_leader, is_asker_down: peer.is_down }.confirms()
+        let lacks_complete_copy = incomplete_sources.contains(&peer.node);
+        Witness { has_successor, has_leader, is_asker_down: peer.is_down, lacks_complete_copy }.confirms()
     });
     Ok(())
 }

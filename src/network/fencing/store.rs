@@ -22,6 +22,8 @@ const GRANTED: &str = "granted";
 const CONFIRMED: &str = "confirmed";
 /// Until when the agent counts as having a leader.
 const LEADER: &str = "leader";
+/// The last `Heard.incomplete_sources`.
+const INCOMPLETE_SOURCES: &str = "incomplete-sources";
 
 /// A node's fenced tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +149,18 @@ impl Store {
         if self.daemon_dir.exists() && self.write(LEADER, &until).is_err() {
             self.remove_where(|name| name == LEADER);
         }
+    }
+
+    /// Publishes the down nodes of whose data this node has only incomplete copies.
+    pub fn set_incomplete_sources(&self, nodes: &[u32]) {
+        if self.incomplete_sources() != nodes && self.write(INCOMPLETE_SOURCES, &nodes).is_err() {
+            // An outdated list would hold up a failover.
+            self.remove_where(|name| name == INCOMPLETE_SOURCES);
+        }
+    }
+
+    pub(super) fn incomplete_sources(&self) -> Vec<u32> {
+        self.read(INCOMPLETE_SOURCES).unwrap_or_default()
     }
 
     /// Whether the agent has heard a leader lately. `None` if it has not said.

@@ -67,6 +67,10 @@ fn a_node_refuses_during_a_failover_with_a_successor_and_without_a_disk() {
     standby.set_leader_until(uptime().unwrap() + NODE_LEASE);
     assert!(confirms(false), "the quorum has returned, and the primary is yet to find it");
     assert!(!confirms(true));
+    for (sources, is_confirmed) in [(&[1][..], true), (&[], false), (&[3], false), (&[1, 3], true)] {
+        standby.set_incomplete_sources(sources);
+        assert_eq!(confirms(true), is_confirmed, "with only incomplete copies from {sources:?}");
+    }
     standby.publish(&leases(Duration::ZERO)).unwrap();
     assert!(!confirms(false));
     standby.publish(&Leases::default()).unwrap();

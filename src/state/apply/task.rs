@@ -129,7 +129,7 @@ pub(crate) fn assign(
 
 /// Returns the task if it still fits the node. This check makes optimistic plans safe, like Nomad's plan applier.
 fn placeable(state: &State, neighbors: &mut crate::Neighbors, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
-    let task = state.task(id).filter(|t| t.is_unplaced() && state.awaited_predecessor(t).is_none())?;
+    let task = state.task(id).filter(|t| t.is_unplaced() && !state.awaits_predecessor(t))?;
     let node = state.node(node)?;
     let spec = state.placement_spec(task).filter(|spec| node.facts.supports(spec.agent_version()))?;
     let admitted = match state.pinned_node(task) {

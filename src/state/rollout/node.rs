@@ -12,6 +12,7 @@ use super::{name, stale_plan};
 use crate::{
     Change, ErrorKind, Event, Object, Receipt, Rejection, State,
     apply::{Transaction, task},
+    fencing::{outlasts_fence, stranded},
     pb,
     tables::event,
 };
@@ -51,6 +52,7 @@ impl State {
             && now >= self.after_running(node.status_since, COLLECT_AFTER)
             && self.active_task_count(node.id) == 0
             && !self.tasks_on(node.id).any(has_volume)
+            && stranded::on_node(self, node.id).next().is_none()
             && self
                 .list::<crate::pb::VolumeRecord>("")
                 .all(|volume| volume.home() != Some(node.name.as_str()))
@@ -157,8 +159,14 @@ pub(super) fn remove(tx: &mut Transaction<'_>, remove: &pb::NodeRemove) -> Resul
     let down_for = tx.state.now().since(node.status_since);
     let unfenced =
         |task: &&Arc<Task>| task.holds_resources() && tx.state.fencing_delay(task) > Some(down_for);
+    let may_run_on = stranded::on_node(tx.state, node.id).next().is_some()
+        || tx.state.tasks_on(node.id).any(|task| outlasts_fence(tx.state, task));
     let obstacle = match node.status {
         NodeStatus::Ready => Some("is still up: drain it and stop its agent first".to_owned()),
+        NodeStatus::Down if may_run_on => Some(
+            "still runs a fenced task if it is only cut off: make sure that it is off, then pass --force"
+                .to_owned(),
+        ),
         NodeStatus::Down => tx.state.tasks_on(node.id).find(unfenced).map(|task| {
             format!("may still run the single-instance task {}: retry after its stop grace period", task.id)
         }),
@@ -195,6 +203,7 @@ fn delete(tx: &mut Transaction<'_>, node: Arc<Node>) -> Receipt {
     }
     tx.state.drop_node(&node);
     crate::network::forget_node(tx, node.id);
+    stranded::forget_node(tx, node.id);
     let key = node.name.to_string();
     tx.events.push(event(tx.edit.at, Change::Deleted, Object::Node(node)));
     Receipt::Resource { key, version: 0, unchanged: false }

@@ -144,9 +144,14 @@ impl State {
         (has_local_volume && !newest.allows_fresh_volume()) || self.pinned_node(task).is_some()
     }
 
-    /// The task that must stop, or take its slot back, before an unplaced one may be placed.
+    /// Whether an unplaced task must wait for an earlier one of its slot.
     #[must_use]
-    pub fn awaited_predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
+    pub fn awaits_predecessor(&self, task: &Task) -> bool {
+        self.awaited_predecessor(task).is_some() || crate::fencing::stranded::blocking(self, task).is_some()
+    }
+
+    /// The task that must stop, or take its slot back, before an unplaced one may be placed.
+    fn awaited_predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
         if !self.has_deployments() || task.tracking.role == SlotRole::Surge {
             return None;
         }
@@ -178,6 +183,9 @@ impl State {
     #[must_use]
     pub fn waiting_reason(&self, task: &Task) -> Option<String> {
         if task.is_unplaced() {
+            if let Some(reason) = crate::fencing::stranded::waiting_reason(self, task) {
+                return Some(reason);
+            }
             if let Some(node) = task.tracking.nominated().and_then(|id| self.node(id)) {
                 return Some(format!("preempting: waiting for tasks on {} to stop", node.name));
             }

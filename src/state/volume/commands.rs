@@ -126,6 +126,8 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     // Tasks that wait for their node to return could never mount the volume again.
     let lost = tasks.iter().filter(|(_, task)| task.is_live() && task.node.is_some());
     let lost: Vec<_> = lost.map(|(_, task)| task.id).collect();
+    let unfinished: Vec<_> = tasks.iter().map(|(_, task)| task.id).collect();
+    crate::fencing::stranded::record(tx, &unfinished);
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &lost, tx.events)?;
     copies::release_standby(tx, record.spec());
     copies::erase(tx, &record);

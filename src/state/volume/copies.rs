@@ -308,5 +308,7 @@ pub(super) fn stop_tasks(tx: &mut Transaction<'_>, namespace: &str, name: &str) 
     let backs_off = |task: &Task| tx.state.has_stacks() && task.not_before > tx.state.now();
     let stopped = tasks.iter().filter(|task| task.is_live() && (task.node.is_some() || backs_off(task)));
     let ids: Vec<_> = stopped.map(|task| task.id).collect();
+    let unfinished: Vec<_> = tasks.iter().map(|task| task.id).collect();
+    crate::fencing::stranded::record(tx, &unfinished);
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &ids, tx.events).map(drop)
 }

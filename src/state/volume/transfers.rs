@@ -139,7 +139,7 @@ pub(super) fn enter(tx: &mut Transaction<'_>, transfer: VolumeTransfer, phase: P
     });
 }
 
-pub(super) fn stale() -> Rejection {
+pub(crate) fn stale() -> Rejection {
     Rejection::new(ErrorKind::Conflict, "the volumes changed after this was planned")
 }
 

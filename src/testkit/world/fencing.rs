@@ -179,7 +179,10 @@ impl World {
             self.state.task(task).is_none_or(|task| self.state.is_lost(task) || !task.is_live());
         let can_confirm = |node: &u32| {
             self.agent_of(*node).is_some_and(|witness| {
-                let is_failing_over = is_given_up && now < self.leases.machines[witness].leader_until;
+                let machine = &self.leases.machines[witness];
+                let lacks_copy =
+                    self.node_id(agent).is_some_and(|home| machine.incomplete_sources.contains(&home.0));
+                let is_failing_over = is_given_up && now < machine.leader_until && !lacks_copy;
                 self.passes(agent, witness) && self.passes(witness, agent) && !is_failing_over
             })
         };

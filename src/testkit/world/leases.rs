@@ -41,6 +41,7 @@ pub(super) struct Machine {
     pub(super) tasks: BTreeMap<TaskId, Instance>,
     pub(super) is_daemon_stopped: bool,
     pub(super) leader_until: Duration,
+    pub(super) incomplete_sources: BTreeSet<u32>,
     granted: Duration,
     /// The nodes that its map shows as down.
     down: BTreeSet<NodeId>,
@@ -78,6 +79,7 @@ pub(super) struct Grant {
     conn: u64,
     until: Duration,
     successors: Successors,
+    incomplete_sources: BTreeSet<u32>,
     down: BTreeSet<NodeId>,
 }
 
@@ -123,7 +125,7 @@ impl World {
         self.state.settings().node_lease
     }
 
-    fn node_id(&self, agent: usize) -> Option<NodeId> {
+    pub(super) fn node_id(&self, agent: usize) -> Option<NodeId> {
         self.state.node_named(&self.agents[agent].name).map(|node| node.id)
     }
 
@@ -194,6 +196,7 @@ impl World {
             conn: self.agents[agent].conn,
             until: self.uptime() + instance_lease(self.node_lease()),
             successors: self.successors_on(node),
+            incomplete_sources: fencing::incomplete_sources(&self.state).remove(&node).unwrap_or_default(),
             down,
         };
         let delay = self.rng.between(1, 40);
@@ -220,6 +223,7 @@ impl World {
         machine.granted = grant.until;
         machine.leader_until = leader_until;
         machine.down = grant.down;
+        machine.incomplete_sources = grant.incomplete_sources;
         for (task, instance) in &mut machine.tasks {
             let is_running = agent.containers.get(task).is_some_and(|one| one.phase == TaskState::Running);
             instance.lease.grant(grant.until, grant.successors.remove(task), is_running, now);
@@ -290,6 +294,7 @@ impl World {
             has_successor: machine.tasks.values().any(|own| own.slot == slot),
             has_leader: now < machine.leader_until,
             is_asker_down: machine.down.contains(&node),
+            lacks_complete_copy: machine.incomplete_sources.contains(&node.0),
         };
         if knowledge.confirms() {
             machine.promises.insert(slot, Promise { node, made: now, until: now + span });

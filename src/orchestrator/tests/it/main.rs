@@ -43,6 +43,7 @@ mod stack_operations;
 mod stack_restores;
 mod standby;
 mod stop;
+mod stranded;
 mod stuck;
 mod survival;
 mod volume_copies;

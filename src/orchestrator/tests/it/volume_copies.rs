@@ -43,7 +43,7 @@ pub(crate) fn running(spec: JobSpec) -> Scenario {
 }
 
 /// Lets each ready node create and delete its volumes.
-fn obey(s: &mut Scenario) {
+pub(crate) fn obey(s: &mut Scenario) {
     obey_with(s, &|_, _| {});
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn last(s: &Scenario) -> VolumeTransfer {
     state(s).list::<VolumeTransfer>("").max_by_key(|one| one.phase_revision).unwrap().clone()
 }
 
-fn step(transfer: &VolumeTransfer, kind: Step, message: &str) -> Action {
+pub(crate) fn step(transfer: &VolumeTransfer, kind: Step, message: &str) -> Action {
     Action::Step(pb::TransferStep {
         namespace: transfer.namespace.clone(),
         id: transfer.id.clone(),

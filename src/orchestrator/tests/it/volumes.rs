@@ -10,6 +10,7 @@ use quorate_state::{
 
 use crate::{
     cluster::service,
+    image_copies::for_arm64,
     scenario::{Scenario, apply, drain, release},
 };
 
@@ -50,7 +51,7 @@ fn create(name: &str, gib: u64, node: &str) -> Action {
     Action::Create(pb::VolumeCreate { namespace, name: name.into(), options, node: node.into() })
 }
 
-fn delete(name: &str, force: bool) -> Action {
+pub(crate) fn delete(name: &str, force: bool) -> Action {
     Action::Delete(pb::VolumeDelete { namespace: "default".into(), name: name.into(), force })
 }
 
@@ -135,6 +136,19 @@ fn jobs_that_share_a_volume_meet_on_a_node_that_suits_all() {
     assert_eq!((s.nodes(), s.cluster.lab.state.unplaced_count()), (vec![2, 2], 0));
     s.run(apply(mounting(lab::spec("logs", JobKind::Global).unwrap(), sized(0))), 1);
     assert_eq!(homes(&s), "data@n2 data.0@n0 data.1@n1 data.2@n2");
+}
+
+#[test]
+fn a_shared_volume_goes_where_the_images_of_all_its_jobs_run() {
+    let mut s = scenario(&[0, 0]);
+    s.cluster.join_preparing("aarch64");
+    s.run(Action::Report(storage(2, 0)), 0);
+    let other = lab::spec("backup", JobKind::Service { replicas: 1 }).unwrap();
+    // Its lower priority lets the job that can run anywhere bind the volume.
+    let other = for_arm64(&mut s.cluster, mounting(JobSpec { priority: 10, ..other }, sized(0)));
+    s.cluster.lab.job(mounting(service(2), sized(0))).unwrap();
+    s.run(apply(other), 20);
+    assert_eq!((homes(&s).as_str(), s.cluster.lab.state.unplaced_count()), ("data@n2", 0));
 }
 
 #[test]

@@ -162,6 +162,12 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
         }
         copies::stop_tasks(tx, namespace, name)?;
     }
+    // The node of a standby copy holds the successors back itself, for as long as its confirmations last.
+    if promote.copy.is_empty() {
+        let tasks = Group::containing(tx.state, namespace, &promote.name).tasks(tx.state);
+        let ids: Vec<_> = tasks.iter().map(|task| task.id).collect();
+        crate::fencing::stranded::forget_slots(tx, &ids);
+    }
     if records.iter().any(|record| record.lossless) {
         end_halted_tasks(tx, namespace, &promote.name);
     }

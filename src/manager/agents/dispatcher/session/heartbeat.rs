@@ -149,10 +149,12 @@ impl Session {
     /// Acknowledges heartbeats, including the manager list if it changed.
     fn respond(&self, view: &State, node: NodeId, due: &mut Due, lease_granted: u64) {
         let managers = managers_of(view);
+        let incomplete_sources = lock(&self.dispatcher.incomplete_sources).of(view, node);
         let heard = pb::Heard {
             managers: if managers == due.managers { Vec::new() } else { agent_addresses(view) },
             lease_granted,
             successors: (lease_granted != 0).then(|| successors(view, node)).into_iter().flatten().collect(),
+            incomplete_sources,
             replaced_orphans: self.dispatcher.heartbeats.replaced_orphans(view, node),
             cluster_version: view.settings().version.0,
             stretch: liveness::stretch(view),

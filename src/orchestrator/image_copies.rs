@@ -272,7 +272,8 @@ impl<'a> Planner<'a> {
             let lacks_room = !rules.reserve().fits(node.facts.allocatable().minus(view.usage(node.id)));
             let has_port_taken =
                 view.host_ports_on(node.id).any(|taken| rules.host_ports().any(|port| port == taken));
-            let is_unfit = lacks_room || has_port_taken || !crate::successors::could_ever_hold(node, rules);
+            let is_unfit =
+                lacks_room || has_port_taken || !crate::successors::could_ever_hold(node, rules, &platforms);
             (is_unfit, xxh3_64(&[one.job.id.0.to_le_bytes(), node.id.0.to_le_bytes()].concat()))
         });
         for node in candidates.into_iter().take(MAX_SPARES_TRIED) {

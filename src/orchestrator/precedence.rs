@@ -65,10 +65,11 @@ pub(crate) fn give_way(view: &State, tick: &Tick<'_>, plan: &mut Scheduled, outc
         (needs_more_room(view, tick, job, &planned) && is_short_of_room(view, tick, job, spec))
             .then_some(&**spec)
     });
-    let rivals: Vec<&JobSpec> = rivals.collect();
+    let rivals: Vec<_> = rivals.map(|spec| (spec, view.platform_needs(spec, false))).collect();
     let is_contested = |task: &Task, node: NodeId| {
-        let could_use = |rival: &JobSpec| view.node(node).is_some_and(|node| could_ever_hold(node, rival));
-        rivals.iter().any(|rival| rival.priority > view.priority_of(task) && could_use(rival))
+        let Some(node) = view.node(node) else { return false };
+        let mut outranking = rivals.iter().filter(|(rival, _)| rival.priority > view.priority_of(task));
+        outranking.any(|(rival, platforms)| could_ever_hold(node, rival, platforms))
     };
     let mut giving_way = BTreeSet::<JobId>::new();
     plan.placed.retain(|(id, node)| {

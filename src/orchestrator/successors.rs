@@ -8,7 +8,7 @@ use std::{
 
 use quorate_model::{Explanation, JobId, JobSpec, Node, NodeId, Resources, Slot, Task, TaskId};
 use quorate_scheduler::{Relocation, preempt, schedule_around};
-use quorate_state::{State, pb::SlotChange};
+use quorate_state::{State, image::platforms::PlatformNeed, pb::SlotChange};
 
 use crate::Tick;
 
@@ -72,7 +72,8 @@ fn could_preempt(view: &State, tick: &Tick<'_>, task: &Task) -> bool {
     let may_preempt = view.preemption_enabled() && tick.allows_preemption() && view.may_take_victims(task);
     let Some(spec) = view.placement_spec(task).filter(|_| may_preempt) else { return false };
     let priority = view.priority_of(task);
-    view.nodes().filter(|node| node.takes_tasks() && could_ever_hold(node, spec)).any(|node| {
+    let platforms = view.platform_needs(spec, false);
+    view.nodes().filter(|node| node.takes_tasks() && could_ever_hold(node, spec, &platforms)).any(|node| {
         let victims = view.tasks_on(node.id).filter(|other| view.may_preempt(priority, other));
         let freed =
             victims.filter_map(|victim| Some(view.spec_of(victim)?.reserve())).reduce(Resources::plus);
@@ -81,10 +82,11 @@ fn could_preempt(view: &State, tick: &Tick<'_>, task: &Task) -> bool {
     })
 }
 
-/// Whether `node` could hold a task of `spec` if it were up and empty.
-pub(crate) fn could_ever_hold(node: &Node, spec: &JobSpec) -> bool {
+/// Whether `node` could hold a task of `spec`, whose images need `platforms`, if it were up and empty.
+pub(crate) fn could_ever_hold(node: &Node, spec: &JobSpec, platforms: &BTreeSet<PlatformNeed>) -> bool {
     let offered = |kind: &str| node.facts.devices.iter().filter(|device| device.kind == kind).count();
     spec.placement.violated_by(node).is_none()
+        && platforms.iter().all(|need| need.admits(node))
         && spec.reserve().fits(node.facts.allocatable())
         && spec.devices().iter().all(|(kind, count)| offered(kind) >= *count as usize)
 }

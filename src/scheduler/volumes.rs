@@ -6,6 +6,7 @@ use quorate_model::{JobSpec, Node, Slot};
 use quorate_state::{
     State,
     device_paths::DeviceNeeds,
+    image::platforms::PlatformNeed,
     pb::VolumeRecord,
     volume::{Demand, has_demand, locations::mounts},
 };
@@ -22,16 +23,14 @@ pub(crate) fn obstacles(ledger: &Ledger<'_>, group: &Group<'_>) -> BTreeMap<u32,
     let Some(slot) = group.affinity.volume_slot else { return BTreeMap::new() };
     let state = &ledger.volumes.0;
     let demand = Demand::of(state, group.spec, slot);
+    let own = Sharer::new(state, group.spec);
     let mut sharers = sharers(state, group.spec, &demand);
-    let can_run = |spec: &JobSpec, node: &Node| {
-        spec.placement.violated_by(node).is_none() && DeviceNeeds::of(state, spec).missing_on(node).is_none()
-    };
-    let objection = |sharers: &[&JobSpec], node: &Node| {
-        let other = sharers.iter().find(|other| !can_run(other, node))?;
+    let objection = |sharers: &[Sharer<'_>], node: &Node| {
+        let other = sharers.iter().find(|other| !other.can_run_on(node))?.spec;
         Some(format!("job {} shares a volume with this one and cannot run there", other.name))
     };
     // If the jobs can agree on no node, at least this one runs.
-    let suits = |node: &Node| can_run(group.spec, node) && objection(&sharers, node).is_none();
+    let suits = |node: &Node| own.can_run_on(node) && objection(&sharers, node).is_none();
     if !ledger.nodes.iter().any(|node| suits(node)) {
         sharers.clear();
     }
@@ -39,8 +38,27 @@ pub(crate) fn obstacles(ledger: &Ledger<'_>, group: &Group<'_>) -> BTreeMap<u32,
     (0..).zip(&ledger.nodes).filter_map(|(at, node)| Some((at, obstacle(node)?))).collect()
 }
 
+/// What a job requires of the node that gets a shared volume.
+struct Sharer<'a> {
+    spec: &'a JobSpec,
+    devices: DeviceNeeds<'a>,
+    platforms: BTreeSet<PlatformNeed>,
+}
+
+impl<'a> Sharer<'a> {
+    fn new(state: &'a State, spec: &'a JobSpec) -> Self {
+        Self { spec, devices: DeviceNeeds::of(state, spec), platforms: state.platform_needs(spec, false) }
+    }
+
+    fn can_run_on(&self, node: &Node) -> bool {
+        self.spec.placement.violated_by(node).is_none()
+            && self.devices.missing_on(node).is_none()
+            && self.platforms.iter().all(|need| need.admits(node))
+    }
+}
+
 /// The other jobs that must follow a volume or a path which this placement binds.
-fn sharers<'a>(state: &'a State, spec: &JobSpec, demand: &Demand) -> Vec<&'a JobSpec> {
+fn sharers<'a>(state: &'a State, spec: &JobSpec, demand: &Demand) -> Vec<Sharer<'a>> {
     let mut paths = mounts::records(state, spec);
     paths.retain(|record| record.nodes.is_empty());
     if demand.unbound().next().is_none() && paths.is_empty() {
@@ -56,6 +74,7 @@ fn sharers<'a>(state: &'a State, spec: &JobSpec, demand: &Demand) -> Vec<&'a Job
     jobs.filter(|job| job.status.wants_tasks())
         .filter_map(|job| Some(&**job.spec()?))
         .filter(shares)
+        .map(|other| Sharer::new(state, other))
         .collect()
 }
 

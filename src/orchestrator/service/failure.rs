@@ -1,7 +1,7 @@
 //! Decides whether a deployment has failed, and why.
 
 use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::{Node, Task, TaskState, explain::abbreviate, update::OnFailure};
+use quorate_model::{Task, TaskState, explain::abbreviate, update::OnFailure};
 use quorate_state::pb::{Deployment, DeploymentProgress, DeploymentStatus as Status, SlotAction};
 
 use super::{
@@ -119,10 +119,7 @@ fn fits_no_node(
         replicas.iter().find(|replica| !replica.is_updated(context) && replica.primary.holds_resources())?;
     // A node that is only full or down is worth waiting for.
     let platforms = context.view.platform_needs(context.spec, true);
-    let could_run = |node: &Node| {
-        successors::could_ever_hold(node, context.spec) && platforms.iter().all(|need| need.admits(node))
-    };
-    if context.view.nodes().any(|node| could_run(node)) {
+    if context.view.nodes().any(|node| successors::could_ever_hold(node, context.spec, &platforms)) {
         return None;
     }
     let trial = outdated.start(SlotAction::Replace, context.job.version);

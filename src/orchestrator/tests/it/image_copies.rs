@@ -27,6 +27,23 @@ fn pinned(replicas: u32, digit: u8) -> JobSpec {
     spec
 }
 
+/// Gives a spec an image that is built only for arm64.
+pub(crate) fn for_arm64(cluster: &mut Cluster, mut spec: JobSpec) -> JobSpec {
+    let put_platforms = vec![built_for(1, "linux/arm64")];
+    cluster.run(ImageOperation { put_platforms, ..Default::default() }.into());
+    spec.containers.values_mut().for_each(|container| container.digest = Some(digest(1)));
+    spec
+}
+
+fn built_for(digit: u8, platform: &str) -> ImagePlatforms {
+    ImagePlatforms {
+        namespace: "default".into(),
+        image_id: digest(digit),
+        platforms: vec![platform.to_owned()],
+        created_ms: 0,
+    }
+}
+
 /// Carries out the plan, on nodes that all succeed except for `failing`.
 pub(crate) fn keep(cluster: &mut Cluster, failing: Option<NodeId>) {
     let plan = plan(&cluster.lab.state, cluster.lab.now);
@@ -130,12 +147,6 @@ fn a_copy_comes_only_from_the_same_namespace_and_from_nodes_that_agree() {
 fn tasks_go_only_where_their_image_can_run() {
     let mut cluster = Cluster::preparing(2);
     cluster.join_preparing("aarch64");
-    let built_for = |digit, platform: &str| ImagePlatforms {
-        namespace: "default".into(),
-        image_id: digest(digit),
-        platforms: vec![platform.to_owned()],
-        created_ms: 0,
-    };
     let put_platforms = vec![built_for(1, "linux/arm64"), built_for(2, "linux/s390x")];
     cluster.run(ImageOperation { put_platforms, ..Default::default() }.into());
     let job = cluster.submit(pinned(3, 1));

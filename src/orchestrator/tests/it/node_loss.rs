@@ -8,6 +8,7 @@ use quorate_state::{
 
 use crate::{
     cluster::{batch, service},
+    image_copies::for_arm64,
     scenario::{Scenario, apply, control, drain, release, reserving, with_volume},
 };
 
@@ -151,6 +152,26 @@ fn preemption_is_no_reason_to_give_up_a_batch_task_that_no_other_node_would_take
     set(&mut s, N0, NodeStatus::Down, 30);
     set(&mut s, N0, NodeStatus::Ready, 1);
     assert_eq!(s.ids(), before);
+}
+
+#[test]
+fn a_batch_task_is_given_up_only_for_victims_on_a_node_that_runs_its_image() {
+    for (architecture, is_kept) in [("x86_64", true), ("aarch64", false)] {
+        let mut victim = reserving(service(1), 1000);
+        victim.priority = 10;
+        let mut s = Scenario::new(0, service(0));
+        s.cluster.join_preparing(architecture);
+        s.run(apply(victim), 20);
+        s.cluster.join_preparing("aarch64");
+        let spec = for_arm64(&mut s.cluster, batch(1, 1));
+        s.job = s.cluster.submit(spec);
+        s.run(quorate_state::preemption::configure(true), 5);
+        assert_eq!(s.nodes(), [1]);
+        let before = s.ids();
+        set(&mut s, NodeId(1), NodeStatus::Down, 30);
+        set(&mut s, NodeId(1), NodeStatus::Ready, 1);
+        assert_eq!(s.ids() == before, is_kept, "{architecture}");
+    }
 }
 
 #[test]

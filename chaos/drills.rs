@@ -13,6 +13,7 @@ pub mod foreign;
 pub mod kill_agents;
 pub mod kill_leader;
 mod manual;
+pub mod mixed;
 pub mod overload;
 pub mod recover;
 pub mod secure;

@@ -143,6 +143,15 @@ pub(crate) struct KillLeaderArgs {
     /// Share of the writes that are sent twice under one request id, to different managers.
     #[arg(long, default_value_t = 0.3)]
     pub(crate) again: f64,
+    /// Seconds after which a silent node counts as down.
+    #[arg(long, default_value_t = 5)]
+    pub(crate) lease: u64,
+    /// Milliseconds between the writes that measure a recovery (default: 5, which overloads an emulated manager).
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(5..))]
+    pub(crate) probe_interval: Option<u64>,
+    /// Another executable for the third manager, which joins over mTLS, leads every other round and must have the same state digest.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) mixed_with: Option<PathBuf>,
     /// Seed of the workload (default: random; always printed).
     #[arg(long)]
     pub(crate) seed: Option<u64>,

@@ -8,11 +8,13 @@ use quorate_base::Rng;
 use quorate_chaos::check::Violation;
 use quorate_chaos::drills::faults::{self, Kind};
 use quorate_chaos::drills::{
-    balance, compose, deploy, foreign, kill_agents, kill_leader, overload, recover, secure, upgrade, watch,
+    balance, compose, deploy, foreign, kill_agents, kill_leader, mixed, overload, recover, secure, upgrade,
+    watch,
 };
 use quorate_chaos::harness::cluster::{Cluster, Plan as ClusterPlan};
 use quorate_chaos::harness::runtime::{Choice, TaskRuntime, choose};
 use quorate_chaos::harness::term::Term;
+use quorate_chaos::harness::workload::probe;
 use quorate_chaos::harness::workload::writers::Plan as WritePlan;
 
 use crate::command::args::{
@@ -31,17 +33,25 @@ pub(super) async fn run_kill_leader(quorate: &Path, args: KillLeaderArgs, term: 
         task_every: 32,
         again: args.again,
     };
-    let plan = kill_leader::Plan { rounds: args.rounds, writes, on: chosen.on, standing: args.standing };
+    let plan = kill_leader::Plan {
+        rounds: args.rounds,
+        writes,
+        on: chosen.on,
+        standing: args.standing,
+        probe_interval: args.probe_interval.map_or(probe::INTERVAL, Duration::from_millis),
+    };
     term.say(&format!(
         "Runtime: {} ({}) · seed {seed} · {} writers",
         chosen.on.name(),
         chosen.why,
         args.writers
     ));
-    let cluster = Cluster::configure(three_by_three(quorate, chosen.on))?;
+    let nodes = ClusterPlan { lease: Duration::from_secs(args.lease), ..three_by_three(quorate, chosen.on) };
+    let cluster = if args.mixed_with.is_some() { Cluster::empty(nodes) } else { Cluster::configure(nodes) }?;
     term.say(&format!("Logs, history and data: {}", cluster.directory().display()));
-    supervise(cluster, args.keep, term, async |cluster| {
-        Box::pin(kill_leader::drill(cluster, &plan, term)).await
+    supervise(cluster, args.keep, term, async |cluster| match &args.mixed_with {
+        Some(other) => Box::pin(mixed::drill(cluster, other, &plan, term)).await,
+        None => Box::pin(kill_leader::drill(cluster, &plan, term)).await,
     })
     .await
 }

@@ -29,6 +29,8 @@ pub struct Plan {
     pub on: TaskRuntime,
     /// Number of long-running tasks.
     pub standing: u32,
+    /// See [`Run::probe_interval`].
+    pub probe_interval: Duration,
 }
 
 /// One round.
@@ -47,7 +49,17 @@ pub(super) struct Round {
 /// # Errors
 /// The cluster does not recover in time.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
-    let run = Run::begin(cluster)?;
+    Box::pin(drill_with(cluster, plan, term, async |_, _| Ok(()))).await
+}
+
+/// Like [`drill`]. `prepare` runs under the write load before each round, and gets the round's number.
+pub(super) async fn drill_with(
+    cluster: &mut Cluster,
+    plan: &Plan,
+    term: &Term,
+    prepare: impl AsyncFn(&mut Cluster, u32) -> Result<()>,
+) -> Result<Vec<Violation>> {
+    let run = Run { probe_interval: plan.probe_interval, ..Run::begin(cluster)? };
     let title = format!("Starting {} managers and {} agents", cluster.managers.len(), cluster.agents.len());
     let leader = term
         .step(&title, async |note| {
@@ -74,6 +86,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     let mut rounds = Vec::new();
     let mut violations = Vec::new();
     for number in 1..=plan.rounds {
+        prepare(cluster, number).await?;
         let title = format!("Round {number} of {}", plan.rounds);
         let (round, touched) = term
             .step(&title, async |note| {

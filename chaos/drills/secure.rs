@@ -19,6 +19,7 @@ use crate::harness::cluster::formation::Formation;
 use crate::harness::cluster::{Cluster, secure};
 use crate::harness::runtime::TaskRuntime;
 use crate::harness::term::Term;
+use crate::harness::workload::probe;
 use crate::harness::workload::writers::Plan as WritePlan;
 
 /// The page whose section with the first `cluster init` forms the cluster.
@@ -70,7 +71,13 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     let standing = 5;
     let mut violations = match plan.scenario {
         Scenario::KillLeader => {
-            let plan = kill_leader::Plan { rounds: plan.rounds, writes, on, standing };
+            let plan = kill_leader::Plan {
+                rounds: plan.rounds,
+                writes,
+                on,
+                standing,
+                probe_interval: probe::INTERVAL,
+            };
             Box::pin(kill_leader::drill(cluster, &plan, term)).await?
         }
         Scenario::Recover => {

@@ -205,10 +205,7 @@ impl Upgrade<'_> {
     async fn verify_digests(&mut self, note: &Note) -> Result<String> {
         let leader = self.cluster.ready(LIMIT, note).await?;
         self.cluster.caught_up(leader.index, leader.seen.applied + ENTRIES, LIMIT, note).await?;
-        let report = self.new.json(&["raft", "verify"]).await?;
-        let same = report["same"].as_array().map_or(0, Vec::len);
-        ensure!(same == self.cluster.managers.len(), "state digests differ: {report}");
-        Ok(format!("{same} digests agree at revision {}", report["revision"].as_str().unwrap_or("?")))
+        self.cluster.verify_digests(&self.new).await
     }
 
     async fn violations(&mut self, standing: &Standing) -> Result<Vec<Violation>> {

@@ -12,7 +12,7 @@ pub(crate) mod secure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use quorate_base::Clock;
 use quorate_base::time::Mono;
@@ -415,6 +415,14 @@ impl Cluster {
             Ok(look.noted(note))
         })
         .await
+    }
+
+    /// Checks that every manager has the same state digest, and returns a summary.
+    pub(crate) async fn verify_digests(&self, cli: &Cli) -> Result<String> {
+        let report = cli.json(&["raft", "verify"]).await?;
+        let same = report["same"].as_array().map_or(0, Vec::len);
+        ensure!(same == self.managers.len(), "state digests differ: {report}");
+        Ok(format!("{same} digests agree at revision {}", report["revision"].as_str().unwrap_or("?")))
     }
 
     /// Gracefully stops the agents, then the managers.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -140,6 +140,15 @@ pub(crate) async fn authorize(cluster: &mut Cluster, admin: &Cli, note: &Note) -
 
 /// Starts the planned nodes of an [empty](Cluster::empty) cluster on loopback addresses. The managers run no tasks.
 pub(crate) async fn form_on_loopback(cluster: &mut Cluster, note: &Note) -> Result<()> {
+    form_on_loopback_with(cluster, &[], note).await.map(drop)
+}
+
+/// Like [`form_on_loopback`], with other executables for the named nodes. Returns a CLI with the admin context.
+pub(crate) async fn form_on_loopback_with(
+    cluster: &mut Cluster,
+    executables: &[(&str, &Path)],
+    note: &Note,
+) -> Result<Cli> {
     let managers = u8::try_from(cluster.plan.managers)?;
     let agents = u8::try_from(cluster.plan.agents)?;
     let (hosts, agents) = Hosts::apart(managers, agents, &mut Rng::from_entropy())?;
@@ -166,8 +175,15 @@ pub(crate) async fn form_on_loopback(cluster: &mut Cluster, note: &Note) -> Resu
             "cluster {verb} {role} --foreground --name {name} --advertise {address} --admin-listen {address}"
         ));
         let restart = with_data("node run");
-        let site = Site { name, address, data, cli: cli.clone(), restart };
+        let other = executables.iter().find(|(node, _)| *node == name);
+        let path = other.map_or(cli.path.as_path(), |(_, path)| *path).to_owned();
+        let mut cli = Cli { path, ..cli.clone() };
+        if !manager {
+            cli = cli.with("QUORATE_AGENT_RUNTIMES", &cluster.plan.runtimes.join(","));
+        }
+        let site = Site { name, address, data, cli, restart };
         tokens.extend(join_tokens(&site.start(cluster, &args).await?));
     }
-    authorize(cluster, &cli, note).await
+    authorize(cluster, &cli, note).await?;
+    Ok(cli)
 }

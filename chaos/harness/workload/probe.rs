@@ -16,8 +16,8 @@ use crate::harness::runtime::{TaskRuntime, idle_service};
 use crate::harness::workload::NAMESPACE;
 use crate::harness::workload::run::Run;
 
-/// Interval between writes to one member.
-const EVERY: Duration = Duration::from_millis(5);
+/// The default interval between writes to one member.
+pub const INTERVAL: Duration = Duration::from_millis(5);
 /// Deadline of one write.
 const TRY: Duration = Duration::from_secs(1);
 /// Maximum writes in flight per member. It covers a whole deadline, so hung writes never block the next probe.
@@ -31,6 +31,11 @@ pub trait Writes: Clone + Send + Sync + 'static {
     /// The member's name.
     fn name(&self) -> &str;
 
+    /// The interval between writes to it.
+    fn interval(&self) -> Duration {
+        INTERVAL
+    }
+
     /// Writes the new key `key`, or returns why it was not acknowledged within `deadline`.
     fn write(&self, key: &str, deadline: Duration) -> impl Future<Output = Result<Self::Ack, String>> + Send;
 }
@@ -41,12 +46,18 @@ pub struct Recorded {
     api: Api,
     history: Arc<History>,
     ids: Arc<RequestIds>,
+    interval: Duration,
 }
 
 impl Recorded {
     /// These managers, with the history of this run.
     pub fn all(managers: impl IntoIterator<Item = Api>, run: &Run) -> Vec<Self> {
-        let recorded = |api| Self { api, history: Arc::clone(&run.history), ids: Arc::clone(&run.ids) };
+        let recorded = |api| Self {
+            api,
+            history: Arc::clone(&run.history),
+            ids: Arc::clone(&run.ids),
+            interval: run.probe_interval,
+        };
         managers.into_iter().map(recorded).collect()
     }
 }
@@ -56,6 +67,10 @@ impl Writes for Recorded {
 
     fn name(&self) -> &str {
         &self.api.name
+    }
+
+    fn interval(&self) -> Duration {
+        self.interval
     }
 
     async fn write(&self, key: &str, deadline: Duration) -> Result<Ack, String> {
@@ -161,6 +176,7 @@ async fn stream<M: Writes>(
     group: TaskGroup,
 ) -> Result<(), std::convert::Infallible> {
     let clock = Clock::system();
+    let interval = member.interval();
     let room = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     for number in 0_u64.. {
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else { break };
@@ -176,7 +192,7 @@ async fn stream<M: Writes>(
             drop(permit);
             Ok::<(), std::convert::Infallible>(())
         });
-        clock.sleep(EVERY).await;
+        clock.sleep(interval).await;
     }
     Ok(())
 }

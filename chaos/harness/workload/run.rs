@@ -1,6 +1,7 @@
 //! The state that the clients of one run share, and the check of its history.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use quorate_base::{Clock, RequestIds, Rng, TaskGroup};
@@ -11,7 +12,7 @@ use crate::harness::clients::api::Api;
 use crate::harness::cluster::Cluster;
 use crate::harness::history::History;
 use crate::harness::task_group;
-use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::{NAMESPACE, probe};
 
 /// What the clients of one run share.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub struct Run {
     pub ids: Arc<RequestIds>,
     /// The clients' task group.
     pub group: TaskGroup,
+    /// The interval between the writes that measure a recovery.
+    pub probe_interval: Duration,
 }
 
 impl Run {
@@ -33,7 +36,7 @@ impl Run {
         let history = Arc::new(History::create(Some(&cluster.directory().join("history.jsonl")))?);
         // Not seeded: a request id from an earlier run would be deduplicated.
         let ids = Arc::new(RequestIds::new(Clock::system(), Rng::from_entropy()));
-        Ok(Self { history, ids, group: task_group("chaos") })
+        Ok(Self { history, ids, group: task_group("chaos"), probe_interval: probe::INTERVAL })
     }
 }
 

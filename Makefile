@@ -9,7 +9,7 @@ BENCH_ARGS ?=
 STAGES ?= fast
 ROUNDS ?= 20
 
-.PHONY: help demo dist test test-changed test-full check fix bench chaos fuzz mutants
+.PHONY: help demo dist dist-docker test test-changed test-full check advisories fix bench chaos fuzz mutants
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -17,8 +17,11 @@ help: ## show this list
 demo: ## start a local cluster, deploy an application and kill the leader; runs until Ctrl-C unless DEMO_ARGS=--exit
 	@exec chaos/scripts/demo.sh $(DEMO_ARGS)
 
-dist: ## build a Debian package and a tarball, with checksums, in target/dist
+dist: ## build a Debian package and a tarball, with checksums, in target/dist (ARCH="amd64 arm64" selects architectures)
 	@exec config/package/build.sh
+
+dist-docker: ## the same in a container, for both architectures; works on macOS and needs only Docker
+	@exec config/package/in-docker.sh
 
 test: ## the gate for every change: lints, all tests and a short drill (STAGES="clippy tests" selects stages)
 	@exec chaos/scripts/test.sh $(STAGES)
@@ -31,6 +34,9 @@ test-full: ## the gate, then fresh seeds, rustdoc, the Raft simulation, the rele
 
 check: ## formatting, lints, proto checks and rustdoc
 	@exec chaos/scripts/test.sh check
+
+advisories: ## check the dependencies against the RustSec advisory database, which it downloads
+	@exec chaos/scripts/test.sh advisories
 
 fix: ## format the sources and apply clippy's automatic fixes
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged

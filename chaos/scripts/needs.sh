@@ -72,6 +72,16 @@ need_registry() {
 # Debian has no grpcurl package.
 need_grpcurl() { have grpcurl || need_conda grpcurl; }
 
+need_cargo_deny() {
+    have cargo-deny && return 0
+    if have micromamba; then
+        need_conda cargo-deny
+    else
+        say "installing cargo-deny (once, takes a few minutes) …"
+        cargo install cargo-deny --version 0.19.0 --locked --debug --root "$TOOLS" || fail "cargo-deny could not be installed"
+    fi
+}
+
 # need_conda PROGRAM: conda-forge's build of a program that Debian lacks, or has in too old a version.
 need_conda() {
     [[ ! -x $TOOLS/bin/$1 ]] || return 0

@@ -34,6 +34,9 @@ lint_alerts() {
     promtool test rules config/alerts.test.yml
 }
 
+# check_dependencies CHECK…
+check_dependencies() { cargo deny --workspace --locked check --config .config/deny.toml "$@"; }
+
 lint_rust() { cargo clippy "${WORKSPACE[@]}" --all-targets -- -D warnings; }
 
 build_documentation() { RUSTDOCFLAGS="-D warnings" cargo doc "${WORKSPACE[@]}" --no-deps --document-private-items; }

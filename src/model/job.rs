@@ -278,6 +278,18 @@ impl JobSpec {
             && self.single_instance() == other.single_instance()
             && *task_options == other.task_options
     }
+
+    /// Whether its tasks may stay under `next`. Pinning an image that had no digest affects only new tasks.
+    #[must_use]
+    pub fn satisfies(&self, next: &Self) -> bool {
+        let mut pinned = self.clone();
+        for (name, container) in &mut pinned.containers {
+            if container.digest.is_none() && container.pull != ImagePull::Always {
+                container.digest = next.containers.get(name).and_then(|new| new.digest.clone());
+            }
+        }
+        pinned.runs_like(next)
+    }
 }
 
 /// A job's lifecycle status.

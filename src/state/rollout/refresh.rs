@@ -114,7 +114,7 @@ impl Plan {
             job.history.push(version::info(tx.state, tx.edit, *number, &cause));
         }
         let stays = |(number, spec): &(&JobVersion, &Arc<JobSpec>)| {
-            !successors.contains_key(&number.0) && version::satisfies(spec, &self.newest)
+            !successors.contains_key(&number.0) && spec.satisfies(&self.newest)
         };
         job.also_current = job.specs.range(..newest).filter(stays).map(|(number, _)| *number).collect();
         job.same_since = newest;
@@ -135,7 +135,7 @@ impl Plan {
 
 /// Whether tasks of the two specs are the same and may be in the same places.
 fn is_alike(one: &JobSpec, other: &JobSpec) -> bool {
-    version::satisfies(one, other)
+    one.satisfies(other)
         && one.placement == other.placement
         && one.required_rules().eq(other.required_rules())
 }

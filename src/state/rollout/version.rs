@@ -68,7 +68,7 @@ impl State {
     pub fn latest_spec_of(&self, task: &quorate_model::Task) -> Option<&JobSpec> {
         let job = self.job(task.job)?;
         let own = job.specs.get(&task.version)?;
-        job.specs.values().rev().find(|later| satisfies(own, later)).map(|spec| &**spec)
+        job.specs.values().rev().find(|later| own.satisfies(later)).map(|spec| &**spec)
     }
 
     /// Replaces the options of a job's newest version in place. Only for dry runs on a copy.
@@ -93,18 +93,7 @@ pub(crate) fn keep_digests(spec: &Arc<JobSpec>, stored: &JobSpec) -> Arc<JobSpec
         container.digest =
             stored.containers.get(name).and_then(|old| old.digest.clone()).or(container.digest.take());
     }
-    if satisfies(stored, &kept) { Arc::new(kept) } else { spec.clone() }
-}
-
-/// Whether tasks of `running` may stay under `spec`. Pinning an image that had no digest affects only new tasks.
-pub(super) fn satisfies(running: &JobSpec, spec: &JobSpec) -> bool {
-    let mut pinned = running.clone();
-    for (name, container) in &mut pinned.containers {
-        if container.digest.is_none() && container.pull != ImagePull::Always {
-            container.digest = spec.containers.get(name).and_then(|new| new.digest.clone());
-        }
-    }
-    pinned.runs_like(spec)
+    if stored.satisfies(&kept) { Arc::new(kept) } else { spec.clone() }
 }
 
 /// Checks a valid spec against the cluster, and makes it the job's newest version.
@@ -120,7 +109,7 @@ pub(crate) fn submit(
         crate::network::service::check(tx.state, spec)?;
     }
     let all = matches!(cause, Cause::Redeploy(_));
-    if all || old.spec().is_none_or(|stored| !satisfies(stored, spec)) {
+    if all || old.spec().is_none_or(|stored| !stored.satisfies(spec)) {
         overlap::check(tx.state, old, spec, all, has_canaries(old, spec, cause))?;
     }
     crate::quota::guard(tx, spec, |tx| Ok(commit(tx, old, spec, cause)))
@@ -146,7 +135,7 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
     let constrained = spec.placement.constraints != stored.placement.constraints
         || spec.required_rules().ne(stored.required_rules());
     let replaces = matches!(cause, Cause::Redeploy(_) | Cause::Rollback { .. })
-        || !satisfies(stored, spec)
+        || !stored.satisfies(spec)
         || (batch && stopped)
         || spec.restarts_batch(stored)
         || (spec.deadline() != stored.deadline() && tx.state.exceeded_deadline(old.id))
@@ -154,7 +143,7 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
         || (old.status == JobStatus::Failed && (constrained || spec.reschedule != stored.reschedule));
     if replaces {
         let reusable = !batch && !matches!(cause, Cause::Redeploy(_));
-        let alike = job.specs.range(..version).filter(|(_, other)| reusable && satisfies(other, spec));
+        let alike = job.specs.range(..version).filter(|(_, other)| reusable && other.satisfies(spec));
         job.same_since = version;
         job.also_current = alike.map(|(version, _)| *version).collect();
         if batch {

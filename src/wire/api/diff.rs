@@ -66,7 +66,7 @@ pub fn spec_diff(old: Option<&JobSpec>, new: &JobSpec) -> Result<Vec<pb::FieldDi
 fn replaces(old: &JobSpec, before: &Map<String, Value>, after: &Map<String, Value>, key: &str) -> bool {
     let mut mixed = before.clone();
     put(&mut mixed, key, after.get(key).cloned());
-    !runs_like(old, mixed)
+    !keeps_tasks(old, mixed)
 }
 
 fn put(tree: &mut Map<String, Value>, key: &str, value: Option<Value>) {
@@ -76,11 +76,11 @@ fn put(tree: &mut Map<String, Value>, key: &str, value: Option<Value>) {
     };
 }
 
-/// A partial change that is not a valid spec, such as a mount without its volume, counts as different.
-fn runs_like(old: &JobSpec, mixed: Map<String, Value>) -> bool {
+/// A partial change that is not a valid spec, such as a mount without its volume, is not blamed for a replacement.
+fn keeps_tasks(old: &JobSpec, mixed: Map<String, Value>) -> bool {
     let read = serde_json::from_value::<pb::JobSpec>(Value::Object(mixed)).ok();
     match read.map(JobSpec::try_from) {
-        Some(Ok(mixed)) => old.runs_like(&mixed),
+        Some(Ok(mixed)) => old.satisfies(&mixed),
         // A job without its kind: counts alone differ.
         Some(Err(_)) | None => true,
     }

@@ -1,7 +1,7 @@
 //! How specifications differ, and how a mask merges them.
 
 use crate::common::story::rich_service;
-use quorate_model::JobKind;
+use quorate_model::{ImagePull, JobKind};
 use quorate_wire::{
     Reason,
     api::{self, accept_spec, merge_spec, spec_diff},
@@ -38,6 +38,26 @@ fn a_diff_names_each_field_and_whether_it_replaces_tasks() {
     );
     let created = spec_diff(None, &old).unwrap();
     assert!(created.len() > 20 && created.iter().all(|d| d.kind() == Added && !d.replaces_tasks));
+}
+
+#[test]
+fn a_first_digest_replaces_tasks_only_if_they_always_pull() {
+    let pinned = |pull, digit: Option<u8>| {
+        let mut spec = rich_service();
+        let app = spec.containers.values_mut().next().unwrap();
+        app.pull = pull;
+        app.digest = digit.map(|digit| format!("sha256:{digit:064}"));
+        spec
+    };
+    for (pull, old, replaces) in [
+        (ImagePull::default(), None, false),
+        (ImagePull::default(), Some(1), true),
+        (ImagePull::Always, None, true),
+    ] {
+        let diff = spec_diff(Some(&pinned(pull, old)), &pinned(pull, Some(2))).unwrap();
+        let effects: Vec<bool> = diff.iter().map(|field| field.replaces_tasks).collect();
+        assert_eq!(effects, [replaces], "{diff:?}");
+    }
 }
 
 fn merge(sent: &api::JobSpec, paths: &[&str]) -> Result<api::JobSpec, quorate_wire::ApiError> {

@@ -2,6 +2,7 @@
 //! broken.
 
 pub mod admission;
+mod recovery;
 pub mod watch;
 
 use quorate_model::explain::abbreviate;

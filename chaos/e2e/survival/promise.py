@@ -14,7 +14,7 @@ from e2e.harness.tasks import IMAGE
 from e2e.harness.wait import Wait
 from e2e.notifications.receiver import Receiver
 
-STEPS = ("refusals", "losses")
+STEPS = ("refusals", "losses", "recreate")
 # The hosts share /dev, but each has its own /run and /var/lib.
 STICK = "/run/stick"
 PATH = "/var/lib/notes"
@@ -150,6 +150,24 @@ def lose_and_return(stack: Stack, receiver: Receiver, host: str) -> None:
     passed(f"{host} is back, and the promise holds again with no command")
 
 
+def recreate_during_outage() -> None:
+    stack = Stack(db=service(volumes=["data:/data"]))
+    stack.settings["placement"] = {"constraints": ["node.name != m1"]}
+    stack.compose("up", "--remove-orphans")
+    expect(stack.inside("db", "echo kept >/data/note") is not None, "db cannot write")
+    time.sleep(float(document("compose", "-p", "notes", "check")["maxLostWrites"].removesuffix("s")))
+    (host,) = stack.tasks("db").values()
+    cut = unplug(host)
+    until("the data to be back", lambda: stack.inside("db", "cat /data/note") == "kept\n")
+    stack.compose("down")
+    output = stack.compose("up")
+    expect("does not hold yet" in output, f"up does not warn:\n{output}")
+    expect_equal("the note", stack.inside("db", "cat /data/note"), "kept\n")
+    plug_in(cut)
+    until("the promise to hold", lambda: attempt("compose", "-p", "notes", "check") is not None)
+    passed(f"without {host}, the stack goes down and comes up with its data:\n{output}")
+
+
 def losses() -> None:
     receiver = Receiver(host=OUTSIDE)
     quorate("notify", "set", "ops", receiver.url, "--group-wait", "1s")
@@ -177,6 +195,8 @@ def main() -> None:
         refusals()
     if "losses" in steps:
         losses()
+    if "recreate" in steps:
+        recreate_during_outage()
 
 
 if __name__ == "__main__":

@@ -160,7 +160,9 @@ pub(super) fn admit(
 
 /// Says that a change is applied although its promise does not hold.
 pub(super) fn warning(forecast: &SurvivalReport) -> Option<String> {
-    fatal_gaps(forecast).next().map(|gap| format!("the promise does not hold: {}", describe(forecast, gap)))
+    fatal_gaps(forecast)
+        .next()
+        .map(|gap| format!("the promise does not hold yet: {}", describe(forecast, gap)))
 }
 
 /// A gap of the whole cluster concerns every service that promises.

@@ -1,10 +1,11 @@
-//! Refuses a change that makes a promise which cannot hold, but never a fix for a stack whose promise is broken anyway.
+//! Refuses a change that makes a promise which cannot hold even with all machines up, but never a fix for a stack whose
+//! promise is broken anyway.
 
-use quorate_model::{ClusterVersion, Job, JobStatus, Name, NodeStatus, job::SERVICE_LABEL};
+use quorate_model::{ClusterVersion, Job, JobStatus, Name, job::SERVICE_LABEL};
 use quorate_state::{State, promise};
 use quorate_wire::api::{GapSeverity, SurvivalGap, SurvivalReport, SurvivalVerdict};
 
-use super::fatal_gaps;
+use super::{fatal_gaps, recovery};
 use crate::survival::{Inputs, Scope, forecast};
 
 /// The kinds of gaps that a service has by its own settings. Any other may be due to a machine that is away.
@@ -38,19 +39,24 @@ pub fn judge(before: &State, after: &State, inputs: &Inputs, namespace: &Name, s
     if !on_old_agents.is_empty() {
         return Admission { forecast: expected, introduced: on_old_agents };
     }
-    let mut introduced: Vec<SurvivalGap> = fatal_gaps(&expected).cloned().collect();
-    if members().all(|job| stored(job) == job.spec()) {
-        introduced.clear();
-    } else if !introduced.is_empty() && members().any(|job| has_promised(job)) {
-        let earlier = forecast(before, inputs, scope);
-        let is_machine_away =
-            before.nodes().any(|node| node.status == NodeStatus::Down || node.drain.is_some());
+    let is_unchanged = members().all(|job| stored(job) == job.spec());
+    if is_unchanged || fatal_gaps(&expected).next().is_none() {
+        return Admission { forecast: expected, introduced: Vec::new() };
+    }
+    let earlier = members().any(|job| has_promised(job)).then(|| forecast(before, inputs, scope));
+    let is_machine_away = recovery::is_machine_away(before, inputs);
+    let is_new = |gap: &&SurvivalGap| {
+        let Some(earlier) = &earlier else { return true };
+        let is_known = fatal_gaps(earlier).any(|old| old.kind == gap.kind && old.job == gap.job);
         let is_outage = is_machine_away && earlier.promise() != SurvivalVerdict::Survives;
-        introduced.retain(|gap| {
-            let is_known = fatal_gaps(&earlier).any(|old| old.kind == gap.kind && old.job == gap.job);
-            let is_excused = is_outage && !SELF_INFLICTED.contains(&gap.kind.as_str());
-            !is_known && !is_excused
-        });
+        let is_excused = is_outage && !SELF_INFLICTED.contains(&gap.kind.as_str());
+        !is_known && !is_excused
+    };
+    let mut introduced: Vec<SurvivalGap> = fatal_gaps(&expected).filter(is_new).cloned().collect();
+    if is_machine_away && !introduced.is_empty() {
+        // A gap that ends with the outage must not keep an application from starting.
+        let (recovered, inputs) = recovery::with_all_machines(before, after, inputs);
+        introduced = fatal_gaps(&forecast(&recovered, &inputs, scope)).filter(is_new).cloned().collect();
     }
     Admission { forecast: expected, introduced }
 }

@@ -4,27 +4,27 @@ use std::{collections::BTreeSet, time::Duration};
 
 use quorate_base::Clock;
 use quorate_model::{
-    ImagePull, JobKind, JobSpec, Name, NodeId, NodeStatus, Task, TaskStatus, Volume,
+    ImagePull, JobKind, JobSpec, Name, NodeCondition, NodeId, NodeStatus, Task, TaskStatus, Volume,
     survival::{MAX_RETRY_DELAY, NODE_LOSS},
 };
 use quorate_orchestrator::{
     image_copies,
     promises::{admission, watch},
-    survival::Inputs,
+    survival::{Inputs, Member},
 };
 use quorate_state::{
     lab,
     pb::{self, stack_operation, volume_operation::Action},
     volume::standby,
 };
-use quorate_wire::agent::ImageVolume;
+use quorate_wire::{agent::ImageVolume, api::SurvivalVerdict};
 
 use crate::{
     alerts::{add_webhook, pass},
     cluster::{Cluster, service},
     conditions::{in_shop, summary},
     paths::{following, mount, named, only_on, writing},
-    scenario::{Scenario, apply, release, reserving},
+    scenario::{Scenario, apply, drain, release, reserving},
     volume_copies::{lead, places, state},
     volumes::{database, has, scenario, storage},
 };
@@ -260,7 +260,8 @@ fn a_change_is_refused_for_its_own_gaps_and_not_for_an_outage() {
     assert_eq!(objections(&cluster, service(1)), [""; 0]);
     assert_eq!(objections(&cluster, only_on("n0", service(1))), ["constraint"]);
     cluster.judge(NodeId(1), NodeStatus::Down);
-    assert_ne!(objections(&cluster, service(1)), [""; 0], "a first promise must hold");
+    assert_eq!(objections(&cluster, service(1)), [""; 0], "the gap ends with the outage");
+    assert_eq!(objections(&cluster, only_on("n0", service(1))), ["constraint"]);
 
     cluster.submit(promising(service(1)));
     cluster.converge();
@@ -268,6 +269,41 @@ fn a_change_is_refused_for_its_own_gaps_and_not_for_an_outage() {
     assert_eq!(objections(&cluster, named("fix", service(1))), [""; 0]);
     cluster.judge(NodeId(1), NodeStatus::Ready);
     assert_eq!(objections(&cluster, only_on("n0", service(1))), ["constraint"]);
+}
+
+#[test]
+fn a_first_promise_counts_on_a_machine_that_was_drained_and_shut_down() {
+    let mut cluster = Cluster::preparing(2);
+    cluster.run(drain("n1", None).into());
+    assert_eq!(objections(&cluster, service(1)), [""; 0]);
+    let mut facts = cluster.lab.state.node(NodeId(1)).unwrap().facts.clone();
+    facts.conditions.insert(NodeCondition::ShuttingDown, "test".to_owned());
+    cluster.lab.node_with(1, facts).unwrap();
+    cluster.judge(NodeId(1), NodeStatus::Down);
+    assert_eq!(objections(&cluster, service(1)), [""; 0]);
+    assert_eq!(objections(&cluster, reserving(service(1), 2000)), ["capacity"]);
+}
+
+#[test]
+fn a_manager_that_is_down_counts_for_a_first_promise_and_may_have_its_device() {
+    for (machines, expected) in [(3, &[][..]), (2, &["quorum"][..])] {
+        let mut cluster = Cluster::preparing(machines);
+        cluster.judge(NodeId(1), NodeStatus::Down);
+        let mut spec = promising(service(1));
+        spec.containers.values_mut().next().unwrap().options.devices.push("/dev/ttyUSB0".into());
+        let mut after = cluster.lab.clone();
+        after.job(spec).unwrap();
+        let paths = vec![pb::DevicePath { path: "/dev/ttyUSB0".into(), nodes: vec![0] }];
+        after.done(pb::DeviceOperation { paths }.into()).unwrap();
+        let before = &cluster.lab.state;
+        let member = |id: u32| Member { name: format!("n{id}"), is_voter: true, is_healthy: id != 1 };
+        let inputs =
+            Inputs { members: (0..machines).map(member).collect(), ..Inputs::new(before, after.now) };
+        let judged =
+            admission::judge(before, &after.state, &inputs, &Name::default_namespace(), "stack shop");
+        assert_eq!(Vec::from_iter(judged.introduced.iter().map(|gap| gap.kind.as_str())), expected);
+        assert_eq!(judged.forecast.promise(), SurvivalVerdict::Fails);
+    }
 }
 
 #[test]

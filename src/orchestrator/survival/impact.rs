@@ -43,6 +43,8 @@ pub(super) struct Impact {
     pub(super) data: Vec<Data>,
     /// Whether a replacement starts without data that its predecessor had.
     pub(super) starts_empty: bool,
+    /// Whether a replacement runs another image than its predecessor.
+    pub(super) changes_image: bool,
     /// Whether the application may not have replicated its last writes.
     pub(super) has_replication_lag: bool,
     pub(super) waits_for: Vec<JobId>,
@@ -128,8 +130,20 @@ impl Aftermath<'_, '_> {
         impact.task_effect = impact.effect;
         if impact.effect != LossEffect::StaysDown {
             self.shrinks(service, &unreplaced, &mut impact);
+            let mut lost = stopped.iter().filter(|task| self.after.is_lost(task));
+            impact.gaps.extend(lost.find_map(|task| startup::down_after_reboot(service.spec, task)));
+        }
+        if let Some(gap) = stopped.iter().find_map(|task| self.different_image(task, &serving)) {
+            impact.changes_image = true;
+            impact.gaps.push(gap);
         }
         impact
+    }
+
+    fn different_image(&self, stopped: &Task, serving: &[&Task]) -> Option<Gap> {
+        let successor = serving.iter().find(|task| task.slot == stopped.slot)?;
+        let start = self.start(successor, self.after.node_of(successor)?)?;
+        start.different_image(self.baseline.view.node_of(stopped)?)
     }
 
     fn continues(&self, service: &Service<'_>, impact: &mut Impact) {

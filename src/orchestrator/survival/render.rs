@@ -250,6 +250,9 @@ impl<'a> Writer<'a> {
         let starts_empty =
             scenarios.iter().flat_map(|one| &one.impacts).any(|(_, impact)| impact.starts_empty);
         parts.extend(starts_empty.then(|| "; a service restarts without its data".to_owned()));
+        let changes_image =
+            scenarios.iter().flat_map(|one| &one.impacts).any(|(_, impact)| impact.changes_image);
+        parts.extend(changes_image.then(|| "; a service restarts with a different image".to_owned()));
         parts.extend((!exempt.is_empty()).then(|| format!("; exempt: {}", abbreviate(&exempt))));
         let has = |kind: Kind| gaps.iter().any(|gap| gap.kind == kind.as_str());
         parts.extend(has(Kind::Policy).then(|| "; a restart policy can leave a service down".to_owned()));

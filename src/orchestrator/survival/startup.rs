@@ -22,6 +22,7 @@ const MAX_START: Duration = Duration::from_secs(300);
 pub(super) const IMAGE_TRANSFER: Duration = Duration::from_secs(60);
 /// The engine's default interval of an image's `HEALTHCHECK`.
 const IMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const ALLOW_RESTARTS: &str = "allow unlimited restarts (in a Compose file, restart: unless-stopped)";
 
 /// The images of a scope whose nodes the cluster does not record, each with a spec that uses it. Only the nodes can say
 /// whether they have one: see [`Inputs::found_images`].
@@ -83,6 +84,25 @@ impl Start<'_> {
     /// An image that must first be copied to the node.
     pub(super) fn absent_image(&self) -> Option<&str> {
         with_images(self.spec).find(|container| !self.has_image(container))?.image.as_deref()
+    }
+
+    /// A tag without a digest that names another image here than on the node of the task's predecessor.
+    pub(super) fn different_image(&self, previous: &Node) -> Option<Gap> {
+        let differs = |container: &&ContainerSpec| {
+            let configuration_on = |node: &Node| {
+                let copy = copies::of(self.before, &self.spec.namespace, container)
+                    .find(|copy| copy.node == node.id.0)?;
+                (!copy.configuration.is_empty()).then_some(&copy.configuration)
+            };
+            // One image has a configuration for each platform.
+            let is_comparable =
+                !container.platform().is_empty() || previous.facts.arch == self.node.facts.arch;
+            let both = configuration_on(previous).zip(configuration_on(self.node));
+            container.image_id().is_none() && is_comparable && both.is_some_and(|(old, new)| old != new)
+        };
+        let tag = with_images(self.spec).find(differs)?.image.as_deref()?;
+        let message = format!("{} has a different image under the tag {tag}", self.node.name);
+        Some(Gap::warning(Kind::Image, message, "load the same image on every machine, or give it a new tag"))
     }
 
     fn has_image(&self, container: &ContainerSpec) -> bool {
@@ -152,8 +172,17 @@ pub(super) fn limited_restarts(spec: &JobSpec, dependency: &str) -> Option<Gap> 
         return None;
     }
     let message = format!("its restart policy can leave it down if it exits while {dependency} is away");
-    let remedy = "allow unlimited restarts (in a Compose file, restart: unless-stopped)";
-    Some(Gap::warning(Kind::Policy, message, remedy))
+    Some(Gap::warning(Kind::Policy, message, ALLOW_RESTARTS))
+}
+
+/// A machine that returns before its task is replaced reports that task as failed, so the restart policy decides.
+pub(super) fn down_after_reboot(spec: &JobSpec, task: &Task) -> Option<Gap> {
+    // Only the agent knows how many of the restarts still count.
+    let has_restart_left = task.status.restarts < spec.restart.attempts;
+    let has_attempt_left = has_restart_left || spec.reschedule.allows(task.attempt.saturating_add(1));
+    let returns = spec.restart.covers(true) && has_attempt_left;
+    let message = "its restart policy can leave it down if the machine reboots before the task is replaced";
+    (!returns).then(|| Gap::warning(Kind::Policy, message, ALLOW_RESTARTS))
 }
 
 /// How long a service may need to serve again once a dependency is back: for its next health check, or for a restart.

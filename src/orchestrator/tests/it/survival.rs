@@ -399,11 +399,46 @@ fn a_dependent_with_limited_restarts_gets_a_warning() {
     never.restart.condition = RestartCondition::Never;
     let mut limited = service(3);
     limited.reschedule.attempts = Some(0);
-    for spec in [never, limited] {
+    for (spec, machines) in [(never, "n0,n1,n2"), (limited, "n0")] {
         let report = check(&deployed([named("db", promised(database(1, 1))), needing("db", spec)]));
-        expect(&report, "Survives Warning:policy:web@n0");
+        expect(&report, &format!("Survives Warning:policy:web@{machines}"));
         has(&report.summary, "restart policy");
     }
+}
+
+#[test]
+fn a_policy_that_gives_up_after_a_quick_reboot_gets_a_warning() {
+    let warned = "Survives Warning:policy:web@n0";
+    for (condition, restarts, replacements, expected) in [
+        (RestartCondition::Never, 3, None, warned),
+        (RestartCondition::OnFailure, 0, Some(0), warned),
+        (RestartCondition::OnFailure, 3, Some(0), "Survives"),
+        (RestartCondition::OnFailure, 0, None, "Survives"),
+    ] {
+        let mut spec = promised(service(1));
+        spec.restart.condition = condition;
+        spec.restart.attempts = restarts;
+        spec.reschedule.attempts = replacements;
+        let report = check(&deployed([spec]));
+        expect(&report, expected);
+        assert_eq!(report.summary.contains("restart policy"), expected == warned);
+    }
+}
+
+#[test]
+fn a_spare_with_a_different_image_under_the_tag_gets_a_warning() {
+    let mut s = machines();
+    s.run(apply(in_shop(promised(service(1)))), 10);
+    keep(&mut s.cluster, None);
+    expect(&check(&s), "Survives");
+    let spares = state(&s).list::<pb::ImageCopy>("").filter(|copy| copy.node > 0);
+    let put_copies =
+        spares.map(|copy| pb::ImageCopy { configuration: "older".into(), ..copy.clone() }).collect();
+    s.run(pb::ImageOperation { put_copies, ..Default::default() }, 0);
+    let report = check(&s);
+    expect(&report, "Survives Warning:image:web@n0");
+    has(&report.gaps[0].message, "a different image under the tag app:1");
+    has(&report.summary, "a different image");
 }
 
 #[test]

@@ -14,7 +14,8 @@ use crate::{
 };
 
 /// The other nodes on which a successor of a fenced task could start without a user: those with a standby copy of its
-/// data. `None` if no data ties it to its node, or that node knows only the leader's lease.
+/// data. `None` if only the leader's lease counts: no data ties it to its node, it has neither the promise nor a standby
+/// copy, or its node is too old.
 #[must_use]
 pub fn successors(state: &State, task: &Task) -> Option<BTreeSet<NodeId>> {
     // An incomplete copy counts, because it can be completed before the node's next grant.
@@ -25,21 +26,32 @@ fn is_complete(copy: &VolumeRecord) -> bool {
     copy.copied_ms > 0
 }
 
+/// The volumes on a task's node that have its data.
+fn local_data<'a>(state: &'a State, task: &Task) -> Option<Vec<&'a VolumeRecord>> {
+    let home = state.node_of(task)?;
+    let job = state.job(task.job)?;
+    let data = volume::mounted_by(state, task)
+        .filter_map(|name| state.volume(job.namespace.as_str(), &name))
+        .map(|record| locations::holder(state, record).unwrap_or(record))
+        .filter(|record| record.home() == Some(home.name.as_str()));
+    Some(data.collect())
+}
+
 /// Those of the [`successors`] that have a copy which `counts`.
 fn standby_nodes(state: &State, task: &Task, counts: fn(&VolumeRecord) -> bool) -> Option<BTreeSet<NodeId>> {
     let home = state.node_of(task).filter(|_| state.needs_lease(task))?;
-    let job = state.job(task.job)?;
     let is_supported = state.has_stacks() && home.facts.supports(ClusterVersion::V4);
     if !is_supported || !state.is_bound_to_node(task) {
         return None;
     }
-    let data: Vec<&VolumeRecord> = volume::mounted_by(state, task)
-        .filter_map(|name| state.volume(job.namespace.as_str(), &name))
-        .map(|record| locations::holder(state, record).unwrap_or(record))
-        .filter(|record| record.home() == Some(home.name.as_str()))
-        .collect();
-    let standby = data.iter().flat_map(|record| copies::of(state, record.spec(), CopyRole::Standby));
-    let counted = standby.filter(|copy| counts(copy));
+    let data = local_data(state, task)?;
+    let standby: Vec<&VolumeRecord> =
+        data.iter().flat_map(|record| copies::of(state, record.spec(), CopyRole::Standby)).collect();
+    // Unlike the settings, these two do not change while the node is down and cannot learn of it.
+    if !task.control().is_fenced() && standby.is_empty() {
+        return None;
+    }
+    let counted = standby.into_iter().filter(|copy| counts(copy));
     let nodes = counted.filter_map(|copy| volume::node(state, copy.home()?)).map(|node| node.id);
     (!data.is_empty()).then(|| nodes.filter(|node| *node != home.id).collect())
 }

@@ -13,7 +13,7 @@ from e2e.harness.bed import HOSTS, address, until
 from e2e.harness.checks import expect, expect_equal
 from e2e.harness.visitor import Visitor, fetch
 
-INGRESS, HOST_MODE, HOST_NETWORK, RELAY, UNCOPIED = range(7000, 7005)
+INGRESS, HOST_MODE, HOST_NETWORK, RELAY = range(7000, 7004)
 INTERVAL = 1
 TIMEOUT = 3
 # A copy pauses the tasks, and the hosts share few cores.
@@ -72,7 +72,7 @@ class Clients:
         expect(not late, f"the old task of {service} responded beside its successor: {sorted(late)}")
 
     def expect_undisturbed(self) -> None:
-        for service, path in (("db", "established"), ("db", "site"), ("on-host", ""), ("uncopied", "")):
+        for service, path in (("db", "established"), ("db", "site"), ("on-host", "")):
             expect_equal(f"the runs of {service}", len(self.runs(service)), 1)
             times = [*(one.at for one in self.of(service, path)), time.monotonic()]
             silence, start = max((end - start, start) for start, end in pairwise(times))
@@ -98,7 +98,6 @@ def writing(primary: str) -> Iterator[Clients]:
             ("db", "local task"): partial(write, address(primary), RELAY),
             ("db", "remote task"): partial(write, address(other), RELAY),
             ("on-host", primary): partial(write, address(primary), HOST_NETWORK),
-            ("uncopied", "ingress"): partial(write, address(other), UNCOPIED),
         }
         required = list(paths)
         paths |= {("host-port", host): partial(write, address(host), HOST_MODE) for host in HOSTS}

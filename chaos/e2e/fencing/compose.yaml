@@ -52,15 +52,5 @@ services:
     ports: [{target: 7003, published: 7003, mode: host}]
     x-quorate: {survive: none}
 
-  uncopied:
-    <<: *writer
-    environment: {PORT: 7004}
-    ports: ["7004:7004"]
-    volumes: ["own:/data"]
-    x-quorate:
-      survive: none
-      onNodeLoss: {singleInstance: true}
-
 volumes:
   data:
-  own:

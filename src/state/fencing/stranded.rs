@@ -10,8 +10,13 @@ use quorate_model::{
     fencing::{fencing_delay, lapse_grace},
 };
 
-use super::outlasts_fence;
-use crate::{Rejection, Resource, State, apply::Transaction, pb::StrandedTask, volume::transfers::stale};
+use super::{local_data, outlasts_fence};
+use crate::{
+    Rejection, Resource, State,
+    apply::Transaction,
+    pb::StrandedTask,
+    volume::{self, transfers::stale},
+};
 
 impl Resource for StrandedTask {
     const KIND: u32 = 56;
@@ -34,6 +39,7 @@ fn new_record(state: &State, id: TaskId) -> Option<StrandedTask> {
     Some(StrandedTask {
         slot: slot_of(state, task)?,
         task: id.0,
+        volumes: local_data(state, task)?.into_iter().map(Resource::key).collect(),
         node: task.node?.0,
         stop_ms: u64::try_from(stop_time.as_millis()).unwrap_or(u64::MAX),
     })
@@ -89,12 +95,15 @@ pub(crate) fn release(tx: &mut Transaction<'_>, slot: &str) -> Result<(), Reject
     Ok(())
 }
 
-/// Unblocks the slots of `tasks`.
-pub(crate) fn forget_slots(tx: &mut Transaction<'_>, tasks: &[TaskId]) {
-    for id in tasks {
-        if let Some(slot) = tx.state.task(*id).and_then(|task| slot_of(tx.state, task)) {
-            tx.delete::<StrandedTask>(&slot);
-        }
+/// Unblocks the slots whose tasks have the present data of a volume.
+pub(crate) fn forget_volume(tx: &mut Transaction<'_>, namespace: &str, name: &str) {
+    let state = &*tx.state;
+    let Some(record) = state.volume(namespace, name) else { return };
+    let Some(home) = record.home().and_then(|home| volume::node(state, home)) else { return };
+    let users = on_node(state, home.id).filter(|stranded| stranded.volumes.contains(&record.key()));
+    let slots: Vec<String> = users.map(Resource::key).collect();
+    for slot in slots {
+        tx.delete::<StrandedTask>(&slot);
     }
 }
 

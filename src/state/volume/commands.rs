@@ -7,7 +7,8 @@ use quorate_model::{
 };
 
 use super::{
-    Demand, copies,
+    CopyRole, Demand, copies,
+    groups::Group,
     locations::{claims, mounts},
     not_found,
     submit::is_shared_class,
@@ -126,7 +127,12 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     // Tasks that wait for their node to return could never mount the volume again.
     let lost = tasks.iter().filter(|(_, task)| task.is_live() && task.node.is_some());
     let lost: Vec<_> = lost.map(|(_, task)| task.id).collect();
-    let unfinished: Vec<_> = tasks.iter().map(|(_, task)| task.id).collect();
+    let mut unfinished: Vec<_> = tasks.iter().map(|(_, task)| task.id).collect();
+    // A standby copy can be the only sign that a task runs on confirmations.
+    if let Some(of) = record.spec().copy.as_ref().filter(|of| of.role() == CopyRole::Standby) {
+        let group = Group::containing(state, namespace, &of.volume);
+        unfinished.extend(group.tasks(state).iter().map(|task| task.id));
+    }
     crate::fencing::stranded::record(tx, &unfinished);
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &lost, tx.events)?;
     copies::release_standby(tx, record.spec());

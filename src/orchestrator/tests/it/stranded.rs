@@ -1,4 +1,4 @@
-//! A fenced task without a complete copy runs on when its node is cut off, so no command may start a second one.
+//! A protected task without a complete copy runs on when its node is cut off, so no command may start a second one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,14 @@ use crate::{
     volumes::{database, delete, has},
 };
 
+/// It gets no copy unless the test leads.
 fn uncopied() -> JobSpec {
+    let mut spec = database(1, 1);
+    spec.job_options.survive = "node-loss".into();
+    spec
+}
+
+fn single_instance() -> JobSpec {
     let mut spec = database(1, 1);
     spec.job_options.on_node_loss.get_or_insert_default().single_instance = true;
     spec
@@ -64,6 +71,30 @@ fn deploy_afresh(s: &mut Scenario) {
 fn assert_blocked(s: &Scenario, reason: &str) {
     let successor = state(s).unplaced().next().expect("the successor was placed");
     has(&state(s).waiting_reason(successor).unwrap(), reason);
+}
+
+#[test]
+fn a_single_instance_without_a_standby_copy_stops_with_its_lease_and_blocks_nothing() {
+    for replace in [delete_volume, restore_elsewhere, deploy_afresh] {
+        let s = running(single_instance());
+        assert_eq!(fencing::successors(state(&s), &s.ready()[0]), None);
+        let mut s = cut_off(s);
+        replace(&mut s);
+        assert_eq!(s.nodes().len(), 1);
+        s.run(remove_node(false), 0);
+    }
+}
+
+#[test]
+fn deleting_the_copy_of_a_node_that_may_be_confirming_blocks_the_slot() {
+    let mut s = running(with_standby(true));
+    lead(&mut s, 1);
+    let mut s = cut_off(s);
+    let copy = state(&s).list::<pb::VolumeRecord>("").find(|record| record.spec().copy.is_some());
+    let name = copy.unwrap().spec().name.clone();
+    s.run(delete(&name, true), 0);
+    delete_volume(&mut s);
+    assert_blocked(&s, "may only be cut off");
 }
 
 #[test]
@@ -129,8 +160,8 @@ fn promoting_the_standby_copy_unblocks_the_slot() {
     purge(&mut s);
     assert_eq!(state(&s).list::<pb::StrandedTask>("").count(), 1);
     s.cluster.judge(NodeId(1), NodeStatus::Ready);
+    s.run(promote(false), 0);
     s.job = s.cluster.submit(with_standby(true));
-    s.wait(5);
-    s.run(promote(false), 20);
+    s.wait(20);
     assert_eq!(s.nodes(), [1]);
 }

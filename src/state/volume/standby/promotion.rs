@@ -164,9 +164,9 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
     }
     // The node of a standby copy holds the successors back itself, for as long as its confirmations last.
     if promote.copy.is_empty() {
-        let tasks = Group::containing(tx.state, namespace, &promote.name).tasks(tx.state);
-        let ids: Vec<_> = tasks.iter().map(|task| task.id).collect();
-        crate::fencing::stranded::forget_slots(tx, &ids);
+        for (name, _) in &planned {
+            crate::fencing::stranded::forget_volume(tx, namespace, name);
+        }
     }
     if records.iter().any(|record| record.lossless) {
         end_halted_tasks(tx, namespace, &promote.name);

@@ -9,7 +9,7 @@ getent passwd quorate >/dev/null ||
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
 
 if [ -n "${2:-}" ]; then
-    echo "Quorate's services were not restarted. 'quorate cluster upgrade-plan' shows when that is safe."
+    echo "Quorate's services were not restarted. 'quorate cluster upgrade' does that in a safe order."
 else
     echo "Run 'quorate cluster init' on the first machine, and the join command that it prints on the others."
 fi

@@ -7,3 +7,5 @@ case $1 in
         [ ! -d /var/lib/quorate ] || echo "Quorate's data remains in /var/lib/quorate."
         ;;
 esac
+# The previous executable, which `quorate cluster upgrade` has kept.
+[ "$1" != purge ] || rm -rf /var/lib/quorate-upgrade

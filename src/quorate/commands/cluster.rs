@@ -73,6 +73,8 @@ pub(crate) enum ClusterCommand {
     TransferLeader(TransferArgs),
     /// Show or set whether tasks of higher priority may displace others
     Preemption(preemption::PreemptionArgs),
+    /// Back up the cluster and upgrade its machines over SSH, one at a time
+    Upgrade(remote::upgrade::RollingArgs),
     /// Name the next safe step of a rolling upgrade; changes nothing
     UpgradePlan(upgrade::UpgradeArgs),
     /// Recover from a permanent loss of quorum (offline)
@@ -104,6 +106,7 @@ pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Replace(args) => with_client(global, args, members::replace),
         ClusterCommand::TransferLeader(args) => with_client(global, args, members::transfer),
         ClusterCommand::Preemption(args) => with_client(global, args, preemption::run),
+        ClusterCommand::Upgrade(args) => with_client(global, args, remote::upgrade::run),
         ClusterCommand::UpgradePlan(args) => with_client(global, args, upgrade::run),
         #[cfg(feature = "server")]
         ClusterCommand::Recover(args) => crate::cli::runtime()?.block_on(recover::run(&global, &args)),

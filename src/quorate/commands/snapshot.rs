@@ -66,12 +66,18 @@ impl Drop for Unfinished<'_> {
 }
 
 pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(), Failure> {
-    let path = file.unwrap_or_else(|| default_path(context.now()));
+    let path = file.unwrap_or_else(|| timestamped("quorate-", context.now()));
+    let backup = download(context, &path).await?;
+    show(&context.printer, &context.global, &backup, &path)
+}
+
+/// Saves a backup, which gets the name `path` only once it is verified.
+pub(super) async fn download(context: &Context, path: &Path) -> Result<BackupFile, Failure> {
     let failed = |error: io::Error| {
         Failure::new(exit::ERROR, format!("{}: cannot be written: {error}", path.display()))
             .hint("choose another file: quorate snapshot save FILE")
     };
-    let mut name = path.clone().into_os_string();
+    let mut name = path.as_os_str().to_owned();
     name.push(".part");
     let part = PathBuf::from(name);
     let mut saving = context.client.save_snapshot(SaveSnapshotRequest { read: context.read() }).await?;
@@ -85,15 +91,15 @@ pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(),
     }
     out.sync_all().map_err(failed)?;
     let backup = read(&part)?;
-    if let Some(other) = other_cluster(&path, &backup) {
+    if let Some(other) = other_cluster(path, &backup) {
         let text =
             format!("{} is a backup of another cluster, {other}: refusing to overwrite it", path.display());
         return Err(Failure::new(exit::CONFLICT, text)
             .hint("check that --manager or the context points to the right cluster: quorate cluster status")
             .hint("or choose another file: quorate snapshot save FILE"));
     }
-    fs::rename(&part, &path).and_then(|()| durable::sync_directory(dir(&path))).map_err(failed)?;
-    show(&context.printer, &context.global, &backup, &path)
+    fs::rename(&part, path).and_then(|()| durable::sync_directory(dir(path))).map_err(failed)?;
+    Ok(backup)
 }
 
 /// The cluster ID of the backup at `path`, if it differs from that of `new`. Guards against overwriting a backup
@@ -104,9 +110,9 @@ fn other_cluster(path: &Path, new: &BackupFile) -> Option<ClusterId> {
 }
 
 /// A timestamped name in the current directory.
-fn default_path(now: Timestamp) -> PathBuf {
+pub(super) fn timestamped(prefix: &str, now: Timestamp) -> PathBuf {
     let time: String = now.to_string().chars().filter(|c| *c != ':').collect();
-    PathBuf::from(format!("quorate-{time}.backup"))
+    PathBuf::from(format!("{prefix}{time}.backup"))
 }
 
 fn dir(path: &Path) -> &Path {

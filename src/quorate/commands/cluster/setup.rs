@@ -99,6 +99,19 @@ fn address(text: &str) -> Result<String, String> {
 }
 
 impl JoinArgs {
+    /// `--package` takes several values, so the parser also gives it the addresses that follow.
+    fn reclaim_addresses(&mut self) {
+        for word in std::mem::take(&mut self.ssh.packages) {
+            let has_extension = word.extension().is_some_and(|end| end == "deb" || end == "gz");
+            let is_package = self.ssh.packages.is_empty() || has_extension || word.is_file();
+            let addresses: Result<Vec<_>, _> = word.to_string_lossy().split(',').map(address).collect();
+            match addresses {
+                Ok(addresses) if !is_package => self.addresses.extend(addresses),
+                _ => self.ssh.packages.push(word),
+            }
+        }
+    }
+
     pub(super) fn given_token(&self) -> Result<Option<String>, Failure> {
         Ok(self.token_file.as_ref().map(read_secret).transpose()?.or_else(|| self.token.clone()))
     }
@@ -170,7 +183,10 @@ pub(crate) fn forward(command: &mut ClusterCommand, matches: &ArgMatches) {
     let empty = clap::Command::new("setup");
     match command {
         ClusterCommand::Init(args) => args.ssh.forward(&InitArgs::augment_args(empty), matches),
-        ClusterCommand::Join(args) => args.ssh.forward(&JoinArgs::augment_args(empty), matches),
+        ClusterCommand::Join(args) => {
+            args.reclaim_addresses();
+            args.ssh.forward(&JoinArgs::augment_args(empty), matches);
+        }
         _ => {}
     }
 }

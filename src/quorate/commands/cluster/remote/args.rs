@@ -18,15 +18,15 @@ pub(crate) struct SshArgs {
     /// Option for the system's ssh, such as Port=2222 or IdentityFile=key; repeatable
     #[arg(long = "ssh-option", value_name = "KEY=VALUE", requires = "ssh")]
     pub(super) ssh_options: Vec<String>,
-    /// Debian package or tarball of Quorate to install there; a node that exists is never upgraded
-    #[arg(long, value_name = "FILE", requires = "ssh", value_hint = ValueHint::FilePath)]
-    pub(super) package: Option<PathBuf>,
+    /// Debian packages or tarballs, of which the one for that machine is installed; never upgrades a node
+    #[arg(long = "package", value_name = "FILE", num_args = 1.., requires = "ssh", value_hint = ValueHint::FilePath)]
+    pub(crate) packages: Vec<PathBuf>,
     /// The command's other flags, each as one word.
     #[arg(skip)]
     pub(super) forwarded: Vec<String>,
 }
 
-fn destination(text: &str) -> Result<String, String> {
+pub(super) fn destination(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_plain = |c: char| c.is_alphanumeric() || "@.-_:/[]%+".contains(c);
     let has_host = text.rsplit('@').next().is_some_and(|host| !host.is_empty() && !host.starts_with('-'));
@@ -87,6 +87,17 @@ mod tests {
         for bad in ["", "root@", "-oProxyCommand=x", "root@-x", "a b", "m1;id", "$(id)"] {
             assert!(destination(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn an_address_may_follow_the_packages() {
+        let line = "quorate cluster join --ssh m2 --package a.deb b.deb c.tar.gz 10.0.0.1,m3:1 m4";
+        let words: Vec<_> = line.split(' ').map(Into::into).collect();
+        let Command::Cluster(ClusterCommand::Join(args)) = parse::from_words(&words).unwrap().command else {
+            panic!("not a join");
+        };
+        assert_eq!(args.ssh.packages, ["a.deb", "b.deb", "c.tar.gz"].map(PathBuf::from));
+        assert_eq!(args.addresses, ["10.0.0.1:7421", "m3:1", "m4:7421"]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Runs `quorate doctor` on a machine before and after it becomes a node.
 
+use std::path::Path;
 use std::time::Duration;
 
 use quorate_base::Clock;
@@ -19,14 +20,14 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// One line of `doctor`'s output.
 #[derive(Debug, Deserialize)]
-struct Check {
-    name: String,
+pub(super) struct Check {
+    pub(super) name: String,
     result: String,
     detail: String,
 }
 
 impl Check {
-    fn has_failed(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         self.result == "failed"
     }
 
@@ -36,7 +37,7 @@ impl Check {
         self.has_failed() && !self.name.starts_with("manager ")
     }
 
-    fn line(&self) -> String {
+    pub(super) fn line(&self) -> String {
         format!("{}: {}", self.name, self.detail)
     }
 }
@@ -96,8 +97,8 @@ fn is_default_overlay(settings: &NetworkSettings) -> bool {
     settings.is_overlay() && layout(settings) == layout(&defaults)
 }
 
-async fn doctor(machine: &Machine<'_>, setup: &SetupArgs) -> Result<Vec<Check>, Failure> {
-    let data_dir = setup.dir.data_dir.as_ref().map(|dir| format!("--data-dir={}", dir.display()));
+pub(super) async fn doctor(machine: &Machine<'_>, data_dir: Option<&Path>) -> Result<Vec<Check>, Failure> {
+    let data_dir = data_dir.map(|dir| format!("--data-dir={}", dir.display()));
     let words: Vec<&str> = std::iter::once("doctor").chain(data_dir.as_deref()).collect();
     let printed = machine.attempt(&words, "").await?;
     if printed.stdout.is_empty() {
@@ -113,7 +114,7 @@ pub(super) async fn before(machine: &Machine<'_>, setup: &SetupArgs, needs: &Nee
     if machine.was_node() {
         return Ok(());
     }
-    let mut missing = doctor(machine, setup).await?;
+    let mut missing = doctor(machine, setup.dir.data_dir.as_deref()).await?;
     missing.retain(|check| needs.is_unmet(check));
     if missing.is_empty() {
         return Ok(());
@@ -136,7 +137,7 @@ pub(super) async fn after(machine: &Machine<'_>, setup: &SetupArgs) -> Result<()
     let clock = Clock::system();
     let started = clock.monotonic();
     loop {
-        let checks = doctor(machine, setup).await?;
+        let checks = doctor(machine, setup.dir.data_dir.as_deref()).await?;
         let failed: Vec<String> =
             checks.iter().filter(|check| check.is_fault_of_node()).map(Check::line).collect();
         if failed.is_empty() {
@@ -164,7 +165,7 @@ pub(super) async fn explain(machine: &Machine<'_>, setup: &SetupArgs, failure: F
     if !is_timeout_there {
         return failure;
     }
-    let checks = doctor(machine, setup).await.unwrap_or_default();
+    let checks = doctor(machine, setup.dir.data_dir.as_deref()).await.unwrap_or_default();
     checks.iter().filter(|check| check.has_failed()).map(Check::line).fold(failure, Failure::detail)
 }
 

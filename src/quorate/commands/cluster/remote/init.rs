@@ -96,7 +96,7 @@ async fn revoke_unseen_tokens(machine: &Machine<'_>, context: &str, report: &Val
 fn show(args: &InitArgs, report: &Value, is_new: bool) -> Result<(), Failure> {
     let field = |name: &str| report[name].as_str().unwrap_or_default();
     let package =
-        args.ssh.package.iter().map(|path| format!(" --package {}", quoted(&path.to_string_lossy())));
+        args.ssh.packages.iter().map(|path| format!(" --package {}", quoted(&path.to_string_lossy())));
     let options = args.ssh.ssh_options.iter().map(|option| format!(" --ssh-option {}", quoted(option)));
     let flags: String = package.chain(options).collect();
     print(&format!(

@@ -1,12 +1,16 @@
 # shellcheck shell=sh
-# Checks and installs an uploaded package. Parameters: deb or tarball, its path, and its size in bytes.
+# Checks and installs an uploaded package. Parameters: the action, deb or tarball, its path, and its size in bytes.
+# The action is install, upgrade, or check, which only tests an upgrade and prints the version of the new executable.
 # Prints a one-word cause on standard output if the package does not suit the machine.
-kind=$1
-upload=$2
-size=$3
+action=$1
+kind=$2
+upload=$3
+size=$4
 work=$(dirname "$upload")
 log=$work/log
-trap 'rm -rf "$work"' EXIT
+# Below /usr/local, because /var may be mounted noexec, and so that the executable can be renamed into place.
+files=/usr/local/.quorate-install
+trap 'rm -rf "$files"; [ "$action" = check ] || rm -rf "$work"' EXIT
 
 refuse() {
     echo "$1"
@@ -20,35 +24,65 @@ apt_get() {
         apt-get -y -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold "$@" >"$log" 2>&1
 }
 
+apt_install() {
+    # An upgrade must leave the container engine alone. After a rollback, dpkg already lists the new version.
+    [ "$action" = install ] || set -- --no-install-recommends --no-remove --reinstall "$@"
+    apt_get install "$@" "$upload"
+}
+
+read_version() {
+    version=$("$1" --version 2>"$log") ||
+        refuse architecture "its executable does not run on this $(uname -m) machine: $(head -n 1 "$log")"
+}
+
+check_deb() {
+    apt_install --simulate || refuse dependencies "$(tail -n 12 "$log")"
+    if grep '^Inst ' "$log" | grep -qv '^Inst quorate '; then
+        apt_install --download-only || refuse dependencies "$(tail -n 12 "$log")"
+    fi
+    mkdir -p "$files"
+    dpkg-deb --extract "$upload" "$files" 2>"$log" || refuse damaged "$(tail -n 3 "$log")"
+    read_version "$files/usr/bin/quorate"
+}
+
 install_deb() {
     name=$(dpkg-deb --field "$upload" Package 2>/dev/null) || refuse damaged "dpkg cannot read it"
     [ "$name" = quorate ] || refuse damaged "it is the package $name"
     built_for=$(dpkg-deb --field "$upload" Architecture)
     native=$(dpkg --print-architecture)
     [ "$built_for" = "$native" ] || refuse architecture "it is for $built_for, and the machine is $native"
-    apt_get install "$upload" && return
+    apt_install && return
     # A new machine has no package lists, and a power cut may have interrupted an earlier installation.
     DEBIAN_FRONTEND=noninteractive dpkg --force-confold --configure --pending >"$log" 2>&1 || true
     apt_get update || true
-    apt_get install "$upload" || refuse failed "$(tail -n 12 "$log")"
+    apt_install || refuse failed "$(tail -n 12 "$log")"
+}
+
+check_tarball() {
+    mkdir -p "$files"
+    tar -xzf "$upload" --strip-components=1 --no-same-owner -C "$files" 2>"$log" || refuse damaged "$(tail -n 3 "$log")"
+    [ -f "$files/bin/quorate" ] || refuse damaged "it does not contain bin/quorate"
+    read_version "$files/bin/quorate"
 }
 
 install_tarball() {
-    # Below /usr/local, because /var may be mounted noexec, and so that the executable can be renamed into place.
-    files=/usr/local/.quorate-install
-    trap 'rm -rf "$work" "$files"' EXIT
-    rm -rf "$files"
-    mkdir -p "$files" /usr/local/bin
-    tar -xzf "$upload" --strip-components=1 --no-same-owner -C "$files" 2>"$log" || refuse damaged "$(tail -n 3 "$log")"
-    [ -f "$files/bin/quorate" ] || refuse damaged "it does not contain bin/quorate"
-    "$files/bin/quorate" --version >"$log" 2>&1 ||
-        refuse architecture "its executable does not run on this $(uname -m) machine: $(head -n 1 "$log")"
+    check_tarball
+    mkdir -p /usr/local/bin
     # The executable comes last, because its presence marks a complete installation.
     [ ! -d "$files/share" ] || tar -cf - -C "$files" share | tar -xf - --no-overwrite-dir -C /usr/local
-    sync
+    # Only this file: flushing every file system would stall a running manager's log.
+    sync "$files/bin/quorate"
     mv -f "$files/bin/quorate" /usr/local/bin/quorate
+    sync /usr/local/bin
 }
 
 umask 022
+rm -rf "$files"
 [ "$(wc -c <"$upload")" -eq "$size" ] || refuse failed "the copy is incomplete"
-if [ "$kind" = deb ]; then install_deb; else install_tarball; fi
+case $action-$kind in
+    check-deb) check_deb ;;
+    check-tarball) check_tarball ;;
+    *-deb) install_deb ;;
+    *) install_tarball ;;
+esac
+[ "$action" != check ] || echo "$version"

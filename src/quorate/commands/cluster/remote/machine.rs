@@ -1,9 +1,10 @@
-//! A machine that is being set up: checks that it qualifies, installs Quorate on it, and runs commands there.
+//! A machine that is being set up or upgraded: checks that it qualifies, installs Quorate on it, and runs commands there.
 
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::args::SshArgs;
+use super::facts::Facts;
 use super::package::{self, Kind, Package};
 use super::ssh::{Printed, Ssh};
 use crate::cli::exit;
@@ -14,7 +15,7 @@ use crate::cli::print::say;
 
 /// Makes a step wait for one whose connection was dropped, but which is still running.
 const TAKE_TURN: &str = r#"exec 9>/run/quorate-setup.lock
-flock -w 900 9 || { echo "another set-up of this machine is still running" >&2; exit 1; }
+flock -w 900 9 || { echo "another set-up or upgrade of this machine is still running" >&2; exit 1; }
 "#;
 
 /// Creates and prints a directory for an upload, and deletes those that dropped connections left long ago.
@@ -35,18 +36,19 @@ pub(super) struct Machine<'a> {
     package: Option<Package>,
 }
 
-/// The output of `probe.sh`.
-#[derive(Debug)]
-struct Facts(String);
+/// What `install.sh` does with an uploaded package.
+#[derive(Clone, Copy)]
+pub(super) enum Installation {
+    First,
+    /// Tests an upgrade, and keeps the upload.
+    Check,
+    Upgrade,
+}
 
+/// Decisions from the output of `probe.sh`.
 impl Facts {
-    fn get(&self, key: &str) -> Option<&str> {
-        let values = self.0.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        values.into_iter().find(|value| !value.is_empty())
-    }
-
-    /// Fails with the cause and its fix if the machine cannot become a node.
-    fn qualify(&self, host: &str, package: Option<Kind>) -> Result<(), Failure> {
+    /// Fails with the cause and its fix if no node can be managed on the machine.
+    fn qualify(&self, host: &str) -> Result<(), Failure> {
         let system = self.get("system").unwrap_or("an unknown system");
         if system != "Linux" {
             return Err(Failure::new(exit::INVALID, format!("{host} runs {system}, but a node needs Linux")));
@@ -61,24 +63,32 @@ impl Facts {
         }
         if self.get("systemd").is_none() {
             return Err(Failure::new(exit::INVALID, format!("{host} does not run systemd"))
-                .hint("run this command on the machine itself, with --foreground instead of --ssh"));
+                .hint("work on the machine itself: set it up with --foreground, and upgrade it by hand"));
         }
-        match package {
-            _ if self.keeps_installation(package) => Ok(()),
-            None => Err(Failure::new(exit::INVALID, format!("Quorate is not installed on {host}"))
-                .hint(package::HINT)),
-            Some(Kind::Deb) if self.get("apt").is_none() => Err(Failure::new(
-                exit::INVALID,
-                format!("{host} cannot install a Debian package, because it has no apt"),
-            )
-            .hint("give --package the tarball instead")),
-            Some(_) => Ok(()),
+        Ok(())
+    }
+
+    fn architecture(&self) -> &str {
+        self.get("architecture").unwrap_or("an unknown architecture")
+    }
+
+    /// The package that setting up installs, if any.
+    fn package_for_setup(&self, host: &str, packages: &[Package]) -> Result<Option<Package>, Failure> {
+        if self.keeps_installation(!packages.is_empty()) {
+            return Ok(None);
         }
+        if packages.is_empty() {
+            return Err(Failure::new(exit::INVALID, format!("Quorate is not installed on {host}"))
+                .hint(package::HINT));
+        }
+        let kinds: &[Kind] =
+            if self.get("apt").is_some() { &[Kind::Deb, Kind::Tarball] } else { &[Kind::Tarball] };
+        package::choose(packages, host, self.architecture(), kinds).cloned().map(Some)
     }
 
     /// Nodes are upgraded one at a time in a safe order, so setting up never does that.
-    fn keeps_installation(&self, package: Option<Kind>) -> bool {
-        self.get("installed").is_some() && (package.is_none() || self.get("node").is_some())
+    fn keeps_installation(&self, has_package: bool) -> bool {
+        self.get("installed").is_some() && (!has_package || self.get("node").is_some())
     }
 }
 
@@ -103,8 +113,23 @@ impl<'a> Machine<'a> {
                 "with --ssh, --data-dir must be an absolute path on that machine",
             ));
         }
-        let package = args.package.as_deref().map(Package::open).transpose()?;
-        let mut ssh = Ssh::new(destination, &args.ssh_options, !global.no_input)?;
+        let packages = Package::open_all(&args.packages)?;
+        let mut machine = Self::connect(global, destination, &args.ssh_options).await?;
+        machine.package = machine.facts.package_for_setup(destination, &packages)?;
+        if machine.package.is_none() && !packages.is_empty() {
+            let installed = machine.facts.get("installed").unwrap_or_default();
+            machine.announce(&format!("keeping {installed}, because the machine is already a node"));
+        }
+        Ok(machine)
+    }
+
+    /// Connects and checks for Linux, systemd and root's rights. Changes nothing.
+    pub(super) async fn connect(
+        global: &'a Global,
+        destination: &str,
+        ssh_options: &[String],
+    ) -> Result<Self, Failure> {
+        let mut ssh = Ssh::new(destination, ssh_options, !global.no_input)?;
         let probed = ssh.run(include_str!("probe.sh"), &[]).await?;
         if probed.stdout.is_empty() {
             return Err(Failure::new(exit::INVALID, format!("cannot run a shell on {destination}"))
@@ -112,9 +137,18 @@ impl<'a> Machine<'a> {
                 .hint("connect as a user who may run commands there"));
         }
         let facts = Facts(probed.stdout);
-        facts.qualify(destination, package.as_ref().map(|package| package.kind))?;
+        facts.qualify(destination)?;
         ssh.uses_sudo = facts.get("access") == Some("sudo");
-        Ok(Self { global, ssh, facts, package })
+        Ok(Self { global, ssh, facts, package: None })
+    }
+
+    pub(super) fn architecture(&self) -> &str {
+        self.facts.architecture()
+    }
+
+    /// Runs `script` once no other step is running on the machine.
+    pub(super) async fn run_in_turn(&self, script: &str, arguments: &[&str]) -> Result<Printed, Failure> {
+        self.ssh.run(&format!("{TAKE_TURN}{script}"), arguments).await
     }
 
     pub(super) fn host(&self) -> &str {
@@ -128,40 +162,52 @@ impl<'a> Machine<'a> {
 
     /// Reports progress on standard error.
     pub(super) fn announce(&self, step: &str) {
-        let shows_text = !matches!(self.global.progress, Progress::None | Progress::Json);
-        if shows_text && !self.global.quiet {
-            say(&format!("{}: {step}", self.host()));
-        }
+        announce(self.global, &format!("{}: {step}", self.host()));
     }
 
     /// Installs the package, if one is needed.
     pub(super) async fn install(&mut self) -> Result<(), Failure> {
         let Some(package) = self.package.take() else { return Ok(()) };
-        if self.facts.keeps_installation(Some(package.kind)) {
-            let installed = self.facts.get("installed").unwrap_or_default();
-            self.announce(&format!("keeping {installed}, because the machine is already a node"));
-            return Ok(());
-        }
         self.announce(&format!("installing {}", package.name));
+        let path = self.upload(&package).await?;
+        self.run_installer(Installation::First, &package, &path).await.map(drop)
+    }
+
+    /// Copies `package` into a new temporary directory, and returns its path there.
+    pub(super) async fn upload(&self, package: &Package) -> Result<String, Failure> {
         let created = self.ssh.run(UPLOAD_DIR, &[]).await?;
         if !created.succeeded {
             return Err(Failure::new(exit::ERROR, format!("cannot write to /var/cache on {}", self.host()))
                 .detail(created.stderr));
         }
-        let kind = if package.kind == Kind::Deb { "deb" } else { "tarball" };
         // apt recognizes a file by its extension.
-        let path = format!("{}/quorate.{kind}", created.stdout.trim());
-        self.ssh.upload(package.file, &path).await?;
-        let script = format!("{TAKE_TURN}{}", include_str!("install.sh"));
-        let installed = self.ssh.run(&script, &[kind, &path, &package.bytes.to_string()]).await?;
+        let path = format!("{}/quorate.{}", created.stdout.trim(), package.kind.as_str());
+        self.ssh.upload(package.file()?, &path).await?;
+        Ok(path)
+    }
+
+    /// Runs `install.sh` on the upload at `path`, and returns its output.
+    pub(super) async fn run_installer(
+        &self,
+        installation: Installation,
+        package: &Package,
+        path: &str,
+    ) -> Result<String, Failure> {
+        let action = match installation {
+            Installation::First => "install",
+            Installation::Check => "check",
+            Installation::Upgrade => "upgrade",
+        };
+        let arguments = [action, package.kind.as_str(), path, &package.bytes.to_string()];
+        let installed = self.run_in_turn(include_str!("install.sh"), &arguments).await?;
         if installed.succeeded {
-            return Ok(());
+            return Ok(installed.stdout);
         }
         let (exit, hint) = match installed.stdout.trim() {
-            "architecture" => (
-                exit::INVALID,
-                "run make dist on a machine with that architecture and the same or an older glibc",
-            ),
+            "architecture" => {
+                (exit::INVALID, "build the package for that architecture, with the same or an older glibc")
+            }
+            "dependencies" => (exit::INVALID, "run apt-get update there, or fix what apt reports"),
             "damaged" => (exit::INVALID, package::HINT),
             _ => (exit::ERROR, "fix that, then repeat this command"),
         };
@@ -178,7 +224,7 @@ impl<'a> Machine<'a> {
     /// Runs Quorate there as root, with `input` on its standard input and JSON lines as its output format.
     pub(super) async fn attempt(&self, words: &[&str], input: &str) -> Result<Printed, Failure> {
         let arguments = [&[input, "--output=jsonl"], words].concat();
-        self.ssh.run(&format!("{TAKE_TURN}{QUORATE}"), &arguments).await
+        self.run_in_turn(QUORATE, &arguments).await
     }
 
     /// Like [`Machine::attempt`], but returns the standard output and fails as the command did.
@@ -205,6 +251,14 @@ impl<'a> Machine<'a> {
     pub(super) fn unexpected(&self, why: &dyn std::fmt::Display) -> Failure {
         Failure::new(exit::ERROR, format!("cannot read the answer of Quorate on {}: {why}", self.host()))
             .hint("install the same version there as here")
+    }
+}
+
+/// Reports progress on standard error.
+pub(super) fn announce(global: &Global, step: &str) {
+    let shows_text = !matches!(global.progress, Progress::None | Progress::Json);
+    if shows_text && !global.quiet {
+        say(step);
     }
 }
 
@@ -251,23 +305,23 @@ mod tests {
 
     #[test]
     fn an_unsuitable_machine_is_refused_with_the_cause() {
-        assert!(Facts(READY.to_owned()).qualify("m1", Some(Kind::Deb)).is_ok());
-        for (facts, package, cause) in [
-            (READY.replace("Linux", "Darwin"), Some(Kind::Deb), "runs Darwin"),
-            (READY.replace("access=sudo\n", ""), Some(Kind::Deb), "ann cannot use sudo"),
-            (READY.replace("systemd=yes\n", ""), Some(Kind::Deb), "does not run systemd"),
-            (READY.replace("apt=yes\n", ""), Some(Kind::Deb), "has no apt"),
-            (READY.to_owned(), None, "not installed"),
-            (format!("{READY}installed=\n"), None, "not installed"),
+        assert!(Facts(READY.to_owned()).qualify("m1").is_ok());
+        for (facts, cause) in [
+            (READY.replace("Linux", "Darwin"), "runs Darwin"),
+            (READY.replace("access=sudo\n", ""), "ann cannot use sudo"),
+            (READY.replace("systemd=yes\n", ""), "does not run systemd"),
+            (READY.to_owned(), "not installed"),
+            (format!("{READY}installed=\n"), "not installed"),
         ] {
-            let failure = Facts(facts).qualify("m1", package).unwrap_err();
+            let facts = Facts(facts);
+            let failure = facts.qualify("m1").and_then(|()| facts.package_for_setup("m1", &[])).unwrap_err();
             assert!(failure.message().contains(cause), "{failure:?}");
         }
     }
 
     #[test]
     fn a_package_never_replaces_the_executable_of_a_node() {
-        let keeps = |facts: &str| Facts(facts.to_owned()).keeps_installation(Some(Kind::Deb));
+        let keeps = |facts: &str| Facts(facts.to_owned()).keeps_installation(true);
         assert!(keeps("installed=quorate 0.2.0\nnode=yes\n"));
         assert!(!keeps("installed=quorate 0.2.0\n"));
         assert!(!keeps("node=yes\n"));

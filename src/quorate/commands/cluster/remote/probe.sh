@@ -3,6 +3,8 @@
 has() { command -v "$1" >/dev/null 2>&1; }
 
 echo "system=$(uname -s)"
+# A 64-bit kernel may run a 32-bit system, which only dpkg reveals.
+echo "architecture=$(dpkg --print-architecture 2>/dev/null || uname -m)"
 echo "user=$(id -un)"
 if [ "$(id -u)" = 0 ]; then
     echo access=root

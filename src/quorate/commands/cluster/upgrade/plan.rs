@@ -6,7 +6,7 @@ use serde::Serialize;
 /// Roles, in the order in which they are upgraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Role {
+pub(crate) enum Role {
     Learner,
     Follower,
     Leader,
@@ -14,7 +14,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    pub(super) const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Learner => "learner",
             Self::Follower => "follower",
@@ -26,17 +26,41 @@ impl Role {
 
 /// A manager or an agent.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Member {
-    pub(super) name: String,
-    pub(super) role: Role,
-    pub(super) version: String,
+pub(crate) struct Member {
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    pub(crate) version: String,
     /// Why it is not healthy, as a phrase that follows its name.
-    pub(super) problem: Option<String>,
+    pub(crate) problem: Option<String>,
+}
+
+impl Member {
+    pub(crate) fn is_older_than(&self, target: &Version) -> bool {
+        !Version::parse(&self.version).is_ok_and(|runs| runs >= *target)
+    }
+
+    pub(crate) fn is_manager(&self) -> bool {
+        self.role != Role::Agent
+    }
+
+    pub(crate) const fn votes(&self) -> bool {
+        matches!(self.role, Role::Follower | Role::Leader)
+    }
+
+    /// Its problem as a sentence.
+    pub(crate) fn complaint(&self) -> Option<String> {
+        self.problem.as_ref().map(|problem| format!("{} {} {problem}", self.role.as_str(), self.name))
+    }
+}
+
+/// Whether the cluster has enough voters to keep its quorum while one restarts.
+pub(crate) fn can_spare_a_voter(members: &[Member]) -> bool {
+    members.iter().filter(|member| member.votes()).count() >= 3
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Action {
+pub(crate) enum Action {
     Upgrade,
     Wait,
     Done,
@@ -44,25 +68,24 @@ pub(super) enum Action {
 
 /// The next step and what remains. This is also the command's JSON output.
 #[derive(Debug, Serialize)]
-pub(super) struct Plan {
-    pub(super) target: String,
-    pub(super) action: Action,
+pub(crate) struct Plan {
+    pub(crate) target: String,
+    pub(crate) action: Action,
     /// The member to upgrade or to wait for.
-    pub(super) member: Option<Member>,
-    pub(super) remaining: Vec<Member>,
-    pub(super) warnings: Vec<&'static str>,
+    pub(crate) member: Option<Member>,
+    pub(crate) remaining: Vec<Member>,
+    pub(crate) warnings: Vec<&'static str>,
 }
 
 const OUTAGE: &str = "the cluster has fewer than three voters, so the API is unavailable during this restart; tasks keep running";
 const LAST_MANAGER: &str = "this is the last manager; afterwards only a backup leads back to the old version (quorate snapshot save)";
 
-pub(super) fn plan(mut members: Vec<Member>, target: &Version) -> Plan {
+pub(crate) fn plan(mut members: Vec<Member>, target: &Version) -> Plan {
     members.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
-    let outdated = |member: &&Member| !Version::parse(&member.version).is_ok_and(|runs| runs >= *target);
+    let outdated = |member: &&Member| member.is_older_than(target);
     let remaining: Vec<Member> = members.iter().filter(outdated).cloned().collect();
     // An agent that went down on the new version suggests a bad upgrade. One that was already down does not.
-    let blocks =
-        |member: &&Member| member.problem.is_some() && (member.role != Role::Agent || !outdated(member));
+    let blocks = |member: &&Member| member.problem.is_some() && (member.is_manager() || !outdated(member));
     let (action, member) = if let Some(unhealthy) = members.iter().find(blocks) {
         (Action::Wait, Some(unhealthy))
     } else if let Some(next) = remaining.iter().find(|member| member.problem.is_none()) {
@@ -70,13 +93,12 @@ pub(super) fn plan(mut members: Vec<Member>, target: &Version) -> Plan {
     } else {
         (if remaining.is_empty() { Action::Done } else { Action::Wait }, remaining.first())
     };
-    let votes = |member: &Member| matches!(member.role, Role::Follower | Role::Leader);
     let mut warnings = Vec::new();
     if action == Action::Upgrade {
-        if member.is_some_and(votes) && members.iter().filter(|member| votes(member)).count() < 3 {
+        if member.is_some_and(Member::votes) && !can_spare_a_voter(&members) {
             warnings.push(OUTAGE);
         }
-        if remaining.iter().filter(|member| member.role != Role::Agent).count() == 1 {
+        if remaining.iter().filter(|member| member.is_manager()).count() == 1 {
             warnings.push(LAST_MANAGER);
         }
     }

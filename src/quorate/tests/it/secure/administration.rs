@@ -71,6 +71,8 @@ fn upgrade_plan(machine: &Machine) {
         "{plan}"
     );
     machine.fails(2, "quorate cluster upgrade-plan --to newest", "expected a version");
+    machine.write("cut.deb", "!<arch>\ndebian-binary");
+    machine.fails(5, "quorate cluster upgrade --ssh 127.0.0.1 --package cut.deb", "cut.deb is damaged");
 }
 
 fn web_ui(machine: &Machine) {

@@ -1,0 +1,77 @@
+# shellcheck shell=sh
+# Returns this machine to the executable that it ran before `quorate cluster upgrade`. Tasks keep running.
+# With --for-restore, it leaves the services stopped and sets the manager's data aside, ready for restoring a backup.
+set -eu
+# The upgrade sets these above. The lists have one item per line.
+: "${state:?}" "${executable:?}" "${units:?}" "${managers?}" "${manager_dirs?}" "${cluster_version:?}"
+IFS='
+'
+
+fail() {
+    echo "error: $1" >&2
+    exit 1
+}
+
+put_back() {
+    install -m 755 "$state/previous" "$executable.previous"
+    sync "$executable.previous"
+    mv -f "$executable.previous" "$executable"
+    # Without its claim, an upgrade that is still running stops.
+    rm -f "$state"/*.baseline /run/quorate-upgrade.claim
+}
+
+reports() { printf '%s\n' "$status" | grep -q "$1"; }
+
+# If no manager responds, there is no quorum to lose, and an old manager finds out by itself whether it can follow.
+check_cluster() {
+    status=$("$executable" cluster status --output json 2>/dev/null) || true
+    now=$(printf '%s\n' "$status" | sed -n 's/.*"clusterVersion": *\([0-9]*\).*/\1/p' | sort -n | tail -n 1)
+    [ "${now:-0}" -le "$cluster_version" ] ||
+        fail "the cluster version has risen to $now, so only a backup leads back: see docs/operate/upgrades.md"
+    if reports '^  "leader": "[^"]' && reports '"tolerates": 0' && reports '"error":'; then
+        for name in $managers; do
+            ! reports "\"manager\": \"$name\"" ||
+                fail "another manager is down, so the quorum needs $name: repair that one first (quorate cluster status)"
+        done
+    fi
+}
+
+# Before 0.4.0 the agent alone enforces the leases of singleInstance tasks. It would renew neither those of the watchdogs,
+# which end with their files, nor those in the kernel.
+withdraw_leases() {
+    "$executable" --version | grep -q '^quorate 0\.[123]\.' || return 0
+    [ -d /run/quorate-fencing ] || return 0
+    rm -rf /run/quorate-fencing
+    # The new network daemon may be loading the table at this moment.
+    sleep 1
+    nft delete table ip quorate_fencing 2>/dev/null || true
+}
+
+exec 9>/run/quorate-setup.lock
+flock -n 9 || { echo "waiting for a step of the upgrade to end" && flock 9; }
+
+case $* in
+    '')
+        [ -z "$managers" ] || check_cluster
+        put_back
+        for unit in $units; do
+            pid=$(systemctl show --property MainPID --value "$unit")
+            cmp -s "/proc/$pid/exe" "$executable" || systemctl restart "$unit"
+        done
+        withdraw_leases
+        ;;
+    --for-restore)
+        for unit in $units; do systemctl stop "$unit"; done
+        put_back
+        withdraw_leases
+        for directory in $manager_dirs; do
+            [ -f "$directory/header" ] || continue
+            aside=$(mktemp -d "$directory.upgraded.XXXX")
+            # The directory itself may be a mount point, and keeps its owner.
+            find "$directory" -mindepth 1 -maxdepth 1 ! -name tls -exec mv -t "$aside" {} +
+            echo "the manager's data is now in $aside"
+        done
+        ;;
+    *) fail "usage: sh $0 [--for-restore]" ;;
+esac
+echo "$("$executable" --version) is installed"

@@ -234,8 +234,10 @@ def provider() -> None:
     """The provider is a route of the harness, which the hook changes."""
     floating = "192.0.2.9"
     hook = BED / "hook"
+    # It runs for the subnet's address too. A route for that would outlast a move to m1, which has no hook.
     hook.write_text(
-        f'#!/bin/sh\n[ ! -e "{BED}/refuse-$2" ] || exit 3\n'
+        f'#!/bin/sh\n[ "$1" = {floating} ] || exit 0\n'
+        f'[ ! -e "{BED}/refuse-$2" ] || exit 3\n'
         f'exec nsenter --target {os.getpid()} --net ip route replace "$1" via "$OWN_ADDRESS"\n'
     )
     hook.chmod(0o755)

@@ -18,7 +18,8 @@ services:
 
 
 def cell(tab: Tab, service: str, lost: str) -> Locator:
-    row = tab.named(MATRIX).locator("tr").filter(has=tab.page.get_by_text(service, exact=True))
+    # Unlike get_by_text, this matches the name beside a badge in the same cell.
+    row = tab.named(MATRIX).locator("tr").filter(has=tab.page.locator(f':text-is("{service}")'))
     return row.locator(f'[data-label="Without {lost}"]')
 
 

@@ -1,5 +1,6 @@
 # shellcheck shell=sh
 # Returns this machine to the executable that it ran before `quorate cluster upgrade`. Tasks keep running.
+# With --force, it restarts a manager even if the quorum seems to need it.
 # With --for-restore, it leaves the services stopped and sets the manager's data aside, ready for restoring a backup.
 set -eu
 # The upgrade sets these above. The lists have one item per line.
@@ -28,10 +29,13 @@ check_cluster() {
     now=$(printf '%s\n' "$status" | sed -n 's/.*"clusterVersion": *\([0-9]*\).*/\1/p' | sort -n | tail -n 1)
     [ "${now:-0}" -le "$cluster_version" ] ||
         fail "the cluster version has risen to $now, so only a backup leads back: see docs/operate/upgrades.md"
-    if reports '^  "leader": "[^"]' && reports '"tolerates": 0' && reports '"error":'; then
+    [ -n "$now" ] || echo "warning: no manager responds here, so the quorum and the cluster version were not checked" >&2
+    # With fewer than three voters, no restart keeps the quorum.
+    if [ "$option" = --force ] || reports '"voters": [12]\b'; then return; fi
+    if reports '^  "leader": "[^"]' && reports '"tolerates": 0'; then
         for name in $managers; do
-            ! reports "\"manager\": \"$name\"" ||
-                fail "another manager is down, so the quorum needs $name: repair that one first (quorate cluster status)"
+            ! reports "\"manager\": \"$name\"" || fail "a manager is unhealthy, so the quorum needs $name.
+Repair that one first (quorate cluster status), or add --force if it is $name itself."
         done
     fi
 }
@@ -50,8 +54,9 @@ withdraw_leases() {
 exec 9>/run/quorate-setup.lock
 flock -n 9 || { echo "waiting for a step of the upgrade to end" && flock 9; }
 
-case $* in
-    '')
+option=$*
+case $option in
+    '' | --force)
         [ -z "$managers" ] || check_cluster
         put_back
         for unit in $units; do
@@ -72,6 +77,6 @@ case $* in
             echo "the manager's data is now in $aside"
         done
         ;;
-    *) fail "usage: sh $0 [--for-restore]" ;;
+    *) fail "usage: sh $0 [--force | --for-restore]" ;;
 esac
 echo "$("$executable" --version) is installed"

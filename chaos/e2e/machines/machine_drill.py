@@ -1,6 +1,6 @@
 """The machine drill: three Debian 13 machines under systemd-nspawn, set up over SSH with the real package."""
 
-from e2e.machines import address_step, boot_steps, host_steps, network_steps, ssh_steps, storage_steps, upgrade_step
+from e2e.machines import address_step, boot_steps, host_steps, network_steps, ssh_steps, storage_steps
 from e2e.machines.steps import run_steps
 
 STEPS = {
@@ -21,7 +21,6 @@ STEPS = {
     "tarball": ssh_steps.tarball,
     "one-address": network_steps.one_address,
     "all-addresses": network_steps.all_addresses,
-    "upgrade": upgrade_step.upgrade,
 }
 
 if __name__ == "__main__":

@@ -3,6 +3,9 @@
 from e2e.harness.bed import BED, HOSTS, run
 from e2e.harness.checks import expect
 
+# A container's name does not say which job it belongs to.
+DESCRIPTION = '{{.Name}} of {{index .Config.Labels "quorate.job"}} since {{.State.StartedAt}}'
+
 
 def containers() -> set[str]:
     """The running containers, each with its host and start time, so that a restart in place makes a difference."""
@@ -13,7 +16,7 @@ def containers() -> set[str]:
             continue
         docker = ("docker", "--host", f"unix://{socket}")
         if ids := run(*docker, "ps", "--quiet").split():
-            described = run(*docker, "inspect", "--format", "{{.Name}} since {{.State.StartedAt}}", *ids)
+            described = run(*docker, "inspect", "--format", DESCRIPTION, *ids)
             found |= {f"{host}{line}" for line in described.splitlines()}
     return found
 

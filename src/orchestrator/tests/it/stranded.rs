@@ -9,6 +9,7 @@ use quorate_state::{
 };
 
 use crate::{
+    conditions::announce,
     scenario::Scenario,
     volume_copies::{DATA, last, lead, obey, places, promote, running, state, step, with_standby},
     volumes::{database, delete, has},
@@ -155,6 +156,11 @@ fn only_a_complete_copy_ends_the_confirmations_and_lets_a_successor_start() {
 fn promoting_the_standby_copy_unblocks_the_slot() {
     let mut s = running(with_standby(true));
     lead(&mut s, 5);
+    // Confirmations travel through the overlay.
+    let mut settings = state(&s).network_settings().clone();
+    settings.mode = "overlay".into();
+    s.cluster.lab.done(pb::network_operation::Action::Configure(settings).into()).unwrap();
+    (0..3).for_each(|node| announce(&mut s, node, &[]));
     s.cluster.judge(NodeId(1), NodeStatus::Down);
     let mut s = cut_off(s);
     purge(&mut s);

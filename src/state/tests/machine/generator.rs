@@ -8,6 +8,7 @@ mod resources;
 mod rollout;
 mod security;
 mod stacks;
+mod stranded;
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ struct Generator<'a> {
 /// The envelope that `seed` gives in the lab's current state.
 pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
     let mut generator = Generator { rng: Rng::seeded(seed), state: &lab.state };
-    let command = generator.towards_rebuild(seed).unwrap_or_else(|| generator.command());
+    let guided = generator.towards_rebuild(seed).or_else(|| generator.towards_stranding(seed));
+    let command = guided.unwrap_or_else(|| generator.command());
     let rng = &mut generator.rng;
     // A rare leap lets long deadlines pass.
     let millis = if rng.chance(0.02) { 80 * 3_600_000 } else { rng.below(3_000) };

@@ -85,7 +85,12 @@ impl Trial {
     }
 
     fn compare_writes(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
-        for rollback in &service.rollbacks {
+        for (index, rollback) in service.rollbacks.iter().enumerate() {
+            // After the promotion, spreading may move the data on.
+            let was_promoted = service.rollbacks[..index].iter().any(|one| one.name == rollback.name);
+            if was_promoted && rollback.lost_ms == 0 {
+                continue;
+            }
             let data = stated.data.iter().find(|data| data.name == rollback.name);
             let stated_ms = millis(data.and_then(|data| data.lost_writes).map(|span| span.seconds));
             let detail = || format!("{} lacks {} ms, not {stated_ms} ms", rollback.name, rollback.lost_ms);

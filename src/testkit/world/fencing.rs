@@ -22,6 +22,8 @@ const FAULTS: usize = 16;
 const STEP_MS: u64 = 500;
 /// A daemon that could be confirmed for this long has asked, and has had the response.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
+/// The longest further wait for the cluster version.
+const RAISE_SECONDS: u32 = 60;
 
 /// What the invariants remember.
 #[derive(Default)]
@@ -44,6 +46,13 @@ impl World {
         self.advance(3_000)?;
         self.submit(Command::RaiseVersion { version: ClusterVersion::NEWEST });
         self.advance(3_000)?;
+        // The request can be lost several times, and an older cluster version refuses these jobs.
+        for _ in 0..RAISE_SECONDS {
+            if self.state.has_stacks() {
+                break;
+            }
+            self.advance(1_000)?;
+        }
         for name in JOBS {
             let spec =
                 job(name).map_err(|invalid| self.violation("the jobs are valid", invalid.to_string()))?;

@@ -22,7 +22,7 @@ pub(crate) async fn run(world: &World, node: &Node, mut rng: Rng) {
         if !world.peace.get() {
             rng.shuffle(&mut voters);
             voters.truncate(usize::try_from(rng.between(0, ids.len() as u64 - 1)).unwrap_or(1));
-            // A leader that has left may not change anything any more: openraft's own checks end the process then.
+            // A leader that has left refuses further changes.
             let me = node.identity().id;
             voters.retain(|voter| *voter != me);
             voters.push(me);

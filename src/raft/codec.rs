@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
 use quorate_model::ClusterVersion;
@@ -99,7 +99,11 @@ pub(crate) fn put_membership(membership: &Membership) -> pb::Membership {
 }
 
 pub(crate) fn get_membership(membership: pb::Membership) -> Result<Membership, Malformed> {
-    let configs: Vec<_> = membership.configs.into_iter().map(|c| c.ids.into_iter().collect()).collect();
+    let configs: Vec<BTreeSet<u64>> =
+        membership.configs.into_iter().map(|c| c.ids.into_iter().collect()).collect();
+    if configs.iter().any(BTreeSet::is_empty) {
+        return Err(malformed("membership", "a set of voters is empty"));
+    }
     let peers: BTreeMap<u64, Peer> = membership.members.into_iter().map(get_member).collect();
     Membership::new(configs, peers).map_err(|e| malformed("membership", e.to_string()))
 }
@@ -218,57 +222,64 @@ pub(crate) fn get_append(request: pb::AppendRequest) -> Result<AppendEntriesRequ
     Ok(AppendEntriesRequest { vote, prev_log_id: previous, entries, leader_commit })
 }
 
-pub(crate) fn put_append_result(result: &StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
+pub(crate) fn put_append_result(result: &AppendResult<TypeConfig>) -> pb::AppendResponse {
     use pb::append_response::{Accepted, Result};
     let result = match result {
         Ok(last) => Result::Accepted(Accepted { last: last.as_ref().map(put_log_id) }),
-        Err(StreamAppendError::Conflict(id)) => Result::Conflict(put_log_id(id)),
-        Err(StreamAppendError::HigherVote(vote)) => Result::Higher(put_vote(vote)),
+        // The hint is optional. The leader shortens its search with `end` instead.
+        Err(AppendError::Conflict { log_id, hint: _ }) => Result::Conflict(put_log_id(log_id)),
+        Err(AppendError::HigherVote(vote)) => Result::Higher(put_vote(vote)),
     };
     pb::AppendResponse { result: Some(result), end: None }
 }
 
-pub(crate) fn get_append_result(
-    response: pb::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+pub(crate) fn get_append_result(response: pb::AppendResponse) -> Result<AppendResult<TypeConfig>, Malformed> {
     use pb::append_response::Result as R;
     Ok(match required("append response", response.result)? {
         R::Accepted(accepted) => Ok(accepted.last.map(get_log_id)),
-        R::Conflict(id) => Err(StreamAppendError::Conflict(get_log_id(id))),
-        R::Higher(vote) => Err(StreamAppendError::HigherVote(get_vote(Some(vote))?)),
+        R::Conflict(id) => Err(AppendError::Conflict { log_id: get_log_id(id), hint: None }),
+        R::Higher(vote) => Err(AppendError::HigherVote(get_vote(Some(vote))?)),
     })
-}
-
-/// Encodes the response to a request that covered `previous` to `last`.
-pub(crate) fn put_append_response(
-    response: AppendEntriesResponse<TypeConfig>,
-    previous: Option<LogId>,
-    last: Option<LogId>,
-) -> pb::AppendResponse {
-    let result = match response {
-        AppendEntriesResponse::Success => Ok(last),
-        AppendEntriesResponse::PartialSuccess(id) => Ok(id),
-        // Without a previous entry there is nothing to conflict with.
-        AppendEntriesResponse::Conflict => {
-            previous.map_or(Ok(None), |id| Err(StreamAppendError::Conflict(id)))
-        }
-        AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
-    };
-    put_append_result(&result)
 }
 
 pub(crate) fn put_vote_request(request: &VoteRequest<TypeConfig>) -> pb::VoteRequest {
     pb::VoteRequest {
         vote: Some(put_vote(&request.vote)),
         last: request.last_log_id.as_ref().map(put_log_id),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn get_vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Malformed> {
-    let mut out = VoteRequest::new(get_vote(request.vote)?, request.last.map(get_log_id));
-    out.leadership_transfer = request.transfer;
-    Ok(out)
+/// A candidate's request for a vote or a pre-vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Candidacy {
+    pub(crate) vote: Vote,
+    pub(crate) last_log_id: Option<LogId>,
+    /// Whether the leader of the preceding term asked for the election, or was found dead.
+    is_transfer: bool,
+}
+
+impl Candidacy {
+    /// The request for the Raft core of a voter whose vote is `own`, and which has a live leader if `is_led`.
+    ///
+    /// openraft skips its lease, which is far longer than the voter's, only for a transfer from `own`. The message
+    /// need not name the leader that transfers: a voter that follows a later one rejects the candidate's term.
+    pub(crate) fn into_request(self, own: Vote, is_led: bool) -> VoteRequest<TypeConfig> {
+        let skips_lease = self.is_transfer || !is_led;
+        VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer_from: skips_lease.then_some(own),
+        }
+    }
+}
+
+pub(crate) fn get_vote_request(request: pb::VoteRequest) -> Result<Candidacy, Malformed> {
+    Ok(Candidacy {
+        vote: get_vote(request.vote)?,
+        last_log_id: request.last.map(get_log_id),
+        is_transfer: request.transfer,
+    })
 }
 
 pub(crate) fn put_vote_response(response: &VoteResponse<TypeConfig>) -> pb::VoteResponse {
@@ -333,6 +344,8 @@ pub(crate) fn get_transfer_response(
 
 #[cfg(test)]
 mod tests {
+    use openraft::raft::ConflictHint;
+
     use super::*;
 
     #[test]
@@ -412,10 +425,61 @@ mod tests {
         for result in [
             Ok(None),
             Ok(Some(log_id(1, 2))),
-            Err(StreamAppendError::Conflict(log_id(1, 2))),
-            Err(StreamAppendError::HigherVote(Vote::new(5, 6))),
+            Err(AppendError::Conflict { log_id: log_id(1, 2), hint: None }),
+            Err(AppendError::HigherVote(Vote::new(5, 6))),
         ] {
             assert_eq!(get_append_result(put_append_result(&result)).unwrap(), result);
         }
+    }
+
+    #[test]
+    fn a_membership_with_an_empty_set_of_voters_is_malformed() {
+        let mut message = put_membership(&membership());
+        message.configs.push(pb::Voters::default());
+        assert!(get_membership(message).is_err());
+    }
+
+    /// The form in which every release sends a vote request.
+    fn released_vote_request(transfer: bool) -> pb::VoteRequest {
+        pb::VoteRequest {
+            vote: Some(pb::Vote { term: 5, node: 2, committed: false }),
+            last: Some(pb::LogId { term: 4, index: 9 }),
+            transfer,
+        }
+    }
+
+    #[test]
+    fn a_transfer_is_sent_as_the_released_flag() {
+        let mut request = VoteRequest::new(Vote::new(5, 2), Some(log_id(4, 9)));
+        assert_eq!(put_vote_request(&request), released_vote_request(false));
+        request.leadership_transfer_from = Some(Vote::new_committed(4, 1));
+        assert_eq!(put_vote_request(&request), released_vote_request(true));
+    }
+
+    #[test]
+    fn a_voter_skips_the_lease_for_a_transfer_or_without_a_leader() {
+        let own = Vote::new_committed(4, 1);
+        for (transfer, is_led, leadership_transfer_from) in [
+            (false, true, None),
+            (true, true, Some(own)),
+            (false, false, Some(own)),
+            (true, false, Some(own)),
+        ] {
+            let candidacy = get_vote_request(released_vote_request(transfer)).unwrap();
+            let expected = VoteRequest {
+                vote: Vote::new(5, 2),
+                last_log_id: Some(log_id(4, 9)),
+                leadership_transfer_from,
+            };
+            assert_eq!(candidacy.into_request(own, is_led), expected);
+        }
+    }
+
+    #[test]
+    fn a_conflict_with_a_hint_is_sent_in_the_released_form() {
+        let hint = Some(ConflictHint::new(vec![log_id(1, 1)]));
+        let sent = put_append_result(&Err(AppendError::Conflict { log_id: log_id(2, 7), hint }));
+        let conflict = pb::append_response::Result::Conflict(pb::LogId { term: 2, index: 7 });
+        assert_eq!(sent, pb::AppendResponse { result: Some(conflict), end: None });
     }
 }

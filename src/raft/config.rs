@@ -60,7 +60,7 @@ impl Timers {
 
 /// Shorter intervals would saturate the managers.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(5);
-/// Added to the election timeouts that openraft is given. It uses them as the deadline of a vote, and its own
+/// Added to the election timeouts that openraft is given. They are the deadline of a vote, and its own
 /// election timer must not fire before [`ElectionTimer`](crate::election::timer::ElectionTimer) does.
 const OPENRAFT_MARGIN: Duration = Duration::from_secs(30);
 /// Upper bound of the election timeout.
@@ -148,9 +148,6 @@ pub struct RaftConfig {
     pub replace_after: Duration,
     /// Updates that a watcher may lag behind before it has to start over. Each keeps the state of its revision alive.
     pub update_queue: usize,
-    /// Must be false; the field exists to test that check. A leader that resumed its term after losing its
-    /// unflushed log tail would reuse log ids and lose acknowledged writes.
-    pub leader_restore: bool,
 }
 
 impl Default for RaftConfig {
@@ -172,7 +169,6 @@ impl Default for RaftConfig {
             stalled_after: Duration::from_secs(10),
             replace_after: Duration::from_secs(30),
             update_queue: 256,
-            leader_restore: false,
         }
     }
 }
@@ -197,24 +193,21 @@ impl RaftConfig {
             election_timeout_min: millis(self.timers.election_min + OPENRAFT_MARGIN),
             election_timeout_max: millis(self.timers.election_max + OPENRAFT_MARGIN),
             enable_pre_vote: Some(true),
-            enable_leader_restore: Some(self.leader_restore),
+            // A restarted leader would campaign without a pre-vote, and disrupt the election of its successor.
+            enable_leader_restore: Some(false),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(staggered(self.snapshot_every, id)),
-            // Only `retention` purges. openraft's policy could override a purge that is pending while
-            // followers still read the entries.
+            // Only `retention` purges, because it knows which entries lagging followers need.
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: self.snapshot_every.saturating_mul(2),
             max_payload_entries: 4096,
             install_snapshot_timeout: millis(self.stall_timeout).saturating_mul(60),
             api_channel_size: Some(8192),
             notification_channel_size: Some(8192),
-            backoff: "50ms 50ms 50ms".to_owned(),
+            backoff: Some("50ms 50ms 50ms".to_owned()),
             // `election::quorum_loss` does this, with the timers in effect.
             quorum_loss_probe_interval: None,
             ..Config::default()
         };
-        if config.enable_leader_restore != Some(false) {
-            return Err(StartError::LeaderRestore);
-        }
         config.validate().map_err(|e| invalid(e.to_string()))
     }
 }
@@ -228,12 +221,6 @@ mod tests {
         let config = RaftConfig::default().build(RaftId(u64::MAX)).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));
-    }
-
-    #[test]
-    fn leader_restore_is_refused() {
-        let planted = RaftConfig { leader_restore: true, ..RaftConfig::default() };
-        assert!(matches!(planted.build(RaftId(1)), Err(StartError::LeaderRestore)));
     }
 
     #[test]

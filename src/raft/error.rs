@@ -16,12 +16,6 @@ pub enum StartError {
         /// The setting and the problem.
         reason: String,
     },
-    /// Leader restore is switched on.
-    #[error(
-        "leader restore must stay off: a leader that lost power would return to the same term without the end of its \
-         log, and acknowledged writes would be lost"
-    )]
-    LeaderRestore,
     /// This manager is not among the initial managers, or its address differs from theirs.
     #[error(
         "the list of managers {list:?} does not include this one, {name} at {addr}; add it and use the \

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use quorate_model::Revision;
-use quorate_raft::{ProposeError, RaftConfig, ReadError, Role, StartError, Timers};
+use quorate_raft::{ProposeError, RaftConfig, ReadError, Role, Timers};
 
 use crate::cluster::{Cluster, config, eventually, put, written};
 
@@ -99,14 +99,6 @@ async fn without_a_quorum_nothing_is_promised() {
     assert!(matches!(refused, ReadError::Timeout | ReadError::NoLeader), "{refused}");
     // Its own state may still be read as it is.
     assert_eq!(written(&cluster.node(leader).view()).len(), 3);
-}
-
-#[tokio::test]
-async fn leader_restore_is_refused_at_start() {
-    let mut cluster = Cluster::new(1, true, 6, RaftConfig { leader_restore: true, ..config() });
-    let refused = cluster.try_start(0).await.unwrap_err();
-    assert!(matches!(refused, StartError::LeaderRestore));
-    assert!(refused.to_string().contains("acknowledged writes would be lost"));
 }
 
 #[tokio::test]

@@ -40,7 +40,11 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
 
         let leads = metrics.state == ServerState::Leader;
         let unconfirmed = if leads { core.unconfirmed(&metrics) } else { Duration::ZERO };
-        core.raft.runtime_config().heartbeat(quorum_loss.sends_heartbeats(unconfirmed, ran, &timers));
+        let sends_heartbeats = quorum_loss.sends_heartbeats(unconfirmed, ran, &timers);
+        // Setting the switch wakes the Raft core, even if its value stays the same.
+        if sends_heartbeats != core.raft.runtime_config().is_heartbeat_enabled() {
+            core.raft.runtime_config().heartbeat(sends_heartbeats);
+        }
 
         let mut nap = timers.heartbeat;
         let due = lock(&core.election).due(&timers, draw).filter(|_| !leads && may_campaign(&core, &metrics));
@@ -71,14 +75,16 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
     }
 }
 
-/// Whether this node is a voter that needs the votes of others. openraft elects a sole voter by itself.
+/// Whether this node is a voter that openraft does not elect by itself.
 fn may_campaign(core: &Core, metrics: &Metrics) -> bool {
     // A voter whose removal is not yet committed may be the only one with a log that can win.
     let mut voters =
         metrics.membership_config.voter_ids().chain(metrics.committed_membership_config.voter_ids());
     let is_voter = voters.any(|id| id == core.id);
     let has_peers = metrics.membership_config.voter_ids().any(|id| id != core.id);
-    is_voter && has_peers && !core.removed.load(Ordering::Relaxed)
+    // A sole voter that last voted for another member would wait for openraft's long timers.
+    let is_elected_at_once = !has_peers && metrics.vote.leader_id.voted_for == core.id;
+    is_voter && !is_elected_at_once && !core.removed.load(Ordering::Relaxed)
 }
 
 /// Runs one pre-vote, and starts an election if it succeeds and the timer is still in `generation`.
@@ -107,7 +113,7 @@ async fn win_pre_vote(core: &Core, metrics: &Metrics) -> Option<()> {
         } else if theirs.term > own.leader_id.term && theirs.voted_for != core.id {
             // Catch up with that term, or this voter would refuse every later pre-vote too.
             let vote = Vote::new(theirs.term, theirs.voted_for);
-            let adopt = VoteRequest { vote, last_log_id: last_log, leadership_transfer: true };
+            let adopt = VoteRequest { vote, last_log_id: last_log, leadership_transfer_from: Some(own) };
             core.raft.vote(adopt).await.ok()?;
             return None;
         }

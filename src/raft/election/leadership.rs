@@ -31,7 +31,7 @@ pub(crate) async fn watch(core: &Core) -> Result<(), FatalError> {
 
 /// openraft's two metrics channels.
 struct MetricsChannels {
-    /// Changes only with vote, role or membership. Closes when the core stops.
+    /// Changes with vote, role, membership or contact from the leader. Closes when the core stops.
     changes: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     /// All metrics, published slightly later and on every peer response.
     answers: WatchReceiverOf<TypeConfig, Metrics>,
@@ -92,6 +92,7 @@ mod tests {
             vote: m.vote,
             state: m.state,
             current_leader: m.current_leader,
+            last_leader_contact: m.last_leader_contact,
             membership_config: m.membership_config.clone(),
             committed_membership_config: m.committed_membership_config.clone(),
         }

@@ -1,10 +1,11 @@
 //! Responses to candidates and to heartbeats, by this node's own lease rather than openraft's.
 
 use openraft::ServerState;
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::VoteResponse;
 use quorate_base::sync::lock;
 use tonic::Status;
 
+use crate::codec::Candidacy;
 use crate::core::Core;
 use crate::transport::service::stopped;
 use crate::types::{TypeConfig, Vote};
@@ -32,10 +33,7 @@ impl Core {
     }
 
     /// Reports whether this node would vote for the candidate.
-    pub(crate) async fn on_pre_vote(
-        &self,
-        request: VoteRequest<TypeConfig>,
-    ) -> Result<VoteResponse<TypeConfig>, Status> {
+    pub(crate) async fn on_pre_vote(&self, request: Candidacy) -> Result<VoteResponse<TypeConfig>, Status> {
         // Checked first as well, because the Raft core does not respond while it stores a vote.
         self.refuse_while_voting()?;
         let state = self.vote_and_last_log().await;
@@ -58,12 +56,10 @@ impl Core {
     }
 
     /// Votes, if the candidate qualifies.
-    pub(crate) async fn on_vote(
-        &self,
-        mut request: VoteRequest<TypeConfig>,
-    ) -> Result<VoteResponse<TypeConfig>, Status> {
-        // The flag only makes openraft skip its own lease, which is far longer than this node's.
-        request.leadership_transfer |= !self.is_led();
-        self.raft.vote(request).await.map_err(stopped)
+    pub(crate) async fn on_vote(&self, request: Candidacy) -> Result<VoteResponse<TypeConfig>, Status> {
+        let is_led = self.is_led();
+        // The metrics would not do: they show a vote only once it is flushed.
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        self.raft.vote(request.into_request(own, is_led)).await.map_err(stopped)
     }
 }

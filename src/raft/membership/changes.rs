@@ -27,7 +27,7 @@ use crate::rollback::witness::broken;
 use crate::status::{Metrics, leader_info};
 use crate::transport::peers::{epoch_of, outdated};
 use crate::transport::service::{get_cluster, put_cluster};
-use crate::types::{DesiredRole, Peer, TypeConfig};
+use crate::types::{DesiredRole, Peer, TypeConfig, term_of};
 
 /// How long an operator's request waits for a member that it names to respond.
 const RESPONSE_PATIENCE: Duration = Duration::from_secs(3);
@@ -215,6 +215,15 @@ impl Core {
         }
         tracing::debug!(?change, "changing membership");
         let changed = async {
+            // openraft refuses a change until the leader has committed an entry of its own term.
+            let is_settled = |now: &Metrics| {
+                let still_leads =
+                    now.state == ServerState::Leader && now.current_term == metrics.current_term;
+                let has_committed = now.cluster_committed.is_some_and(|id| term_of(&id) == now.current_term);
+                has_committed || !still_leads
+            };
+            // If consensus has ended, the next call reports it.
+            let _ = self.raft.wait(None).metrics(is_settled, "the first commit of the term").await;
             let done = self.raft.change_membership(change, retain).await?;
             let published = |metrics: &Metrics| *metrics.membership_config.log_id() >= Some(done.log_id);
             // An error means that consensus has ended, which others report.
@@ -223,7 +232,7 @@ impl Core {
             tracing::info!(voters, others, "the managers have changed");
             Ok(())
         };
-        // A change of voters is two commits, so the deadline is extended twice.
+        // A change of voters can take two commits, so the deadline is extended twice.
         match tokio::time::timeout(self.timing.extend(self.propose_timeout()), changed).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(refusal(&self.metrics(), e)),

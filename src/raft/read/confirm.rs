@@ -1,8 +1,8 @@
 //! Leadership confirmation for linearizable reads (ReadIndex, §6.4 of Ongaro's thesis).
 //!
 //! A leader may serve a read once a majority has confirmed, after the read arrived, that it has not voted in
-//! a later term. openraft's check is not used: it accepts a response to an earlier request that ends with the
-//! same entry, so delayed responses can confirm a deposed leader.
+//! a later term. openraft's check is not used: it counts responses to heartbeats, and ours are pipelined, so
+//! a delayed response could confirm a deposed leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

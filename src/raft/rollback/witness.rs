@@ -62,6 +62,8 @@ pub(crate) struct Witness {
     at_start: Promise,
     /// The term and end of the greatest entry that this process has flushed.
     flushed: Arc<Mutex<(u64, u64)>>,
+    /// Appends that are not yet durable.
+    unflushed: Arc<AtomicU64>,
     received: Mutex<Promises>,
     saved: tokio::sync::Mutex<Promises>,
     membership_index: AtomicU64,
@@ -85,6 +87,7 @@ impl Witness {
             snapshots: storage.snapshots.clone(),
             at_start,
             flushed: Arc::default(),
+            unflushed: Arc::default(),
             saved: tokio::sync::Mutex::new(received.clone()),
             received: Mutex::new(received),
             membership_index: AtomicU64::new(0),
@@ -94,13 +97,22 @@ impl Witness {
         }
     }
 
-    /// What to call once the entry `last` is durable. It holds no store, because the store's own thread runs it.
+    /// Registers an append up to `last`, and returns what to call once it is durable. That holds no store, because
+    /// the store's own thread runs it.
     pub(crate) fn on_flush(&self, last: LogId) -> impl FnOnce() + Send + use<> {
         let flushed = self.flushed.clone();
+        let unflushed = self.unflushed.clone();
+        unflushed.fetch_add(1, Relaxed);
         move || {
             let mut flushed = lock(&flushed);
             *flushed = (*flushed).max((term_of(&last), last.index + 1));
+            unflushed.fetch_sub(1, Relaxed);
         }
+    }
+
+    /// Whether all appended entries are durable.
+    pub(crate) fn is_log_flushed(&self) -> bool {
+        self.unflushed.load(Relaxed) == 0
     }
 
     fn now(&self) -> Promise {

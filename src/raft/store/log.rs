@@ -30,7 +30,7 @@ pub(crate) struct Log {
     committed: Option<LogId>,
     /// The vote that was saved last.
     voted: Option<Vote>,
-    /// Maximum bytes of entries in one message to a follower, and in one step of apply.
+    /// Maximum bytes of entries in one message to a follower, and in one read of entries to apply.
     batch_bytes: usize,
     /// The election timer, which must know of a vote while it is being flushed, and its clock.
     election: Option<(Arc<Mutex<ElectionTimer>>, Clock)>,
@@ -120,7 +120,7 @@ impl RaftLogReader<TypeConfig> for Log {
         Ok(if begins { entries } else { Vec::new() })
     }
 
-    /// Streams committed entries to the state machine in bounded batches.
+    /// Reads committed entries for the state machine in bounded batches. openraft collects the whole range.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

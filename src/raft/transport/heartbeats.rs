@@ -1,8 +1,8 @@
 //! Pipelines heartbeats.
 //!
-//! openraft sends one heartbeat at a time and abandons it after one interval, so with a longer round trip it
-//! would never see a response. Here the calls outlive that interval, and a response to an earlier heartbeat
-//! counts for the current one. That is safe because reads use no lease, and heartbeats commit nothing.
+//! openraft sends one heartbeat at a time, so a long round trip or a lost response would delay the next one.
+//! Here the calls outlive their interval, and a response to an earlier heartbeat counts for the current one.
+//! That is safe because reads use no lease, and heartbeats commit nothing.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::errors::RPCError;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::{AppendError, AppendResult};
 
 use crate::types::{LogId, TypeConfig};
 
 /// A call ends after this many intervals, which bounds the backlog at a frozen member.
 pub(crate) const MAX_INTERVALS: u32 = 64;
 
-type Outcome = Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>>;
+type Outcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The heartbeats in flight to one member.
 #[derive(Debug, Default)]
@@ -43,7 +43,8 @@ impl Heartbeats {
         let collect = async {
             while let Some((number, claimed, outcome)) = self.open.next().await {
                 // openraft would attribute the conflict to the current heartbeat's log id.
-                let misleads = matches!(outcome, Ok(AppendEntriesResponse::Conflict)) && claimed != previous;
+                let misleads =
+                    matches!(outcome, Ok(Err(AppendError::Conflict { .. }))) && claimed != previous;
                 if !misleads && best.as_ref().is_none_or(|best| rank(&outcome) >= rank(best)) {
                     best = Some(outcome);
                 }
@@ -53,14 +54,18 @@ impl Heartbeats {
             }
         };
         let _still_open = tokio::time::timeout(patience, collect).await;
-        best
+        match best {
+            // openraft requires an acknowledgement of the log id that the current heartbeat carries.
+            Some(Ok(Ok(_))) => Some(Ok(Ok(previous))),
+            other => other,
+        }
     }
 }
 
 fn rank(outcome: &Outcome) -> u8 {
     match outcome {
         Err(_) => 0,
-        Ok(AppendEntriesResponse::HigherVote(_)) => 2,
+        Ok(Err(AppendError::HigherVote(_))) => 2,
         Ok(_) => 1,
     }
 }
@@ -72,7 +77,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_millis(30);
 
-    async fn after(millis: u64, response: AppendEntriesResponse<TypeConfig>) -> Outcome {
+    async fn after(millis: u64, response: AppendResult<TypeConfig>) -> Outcome {
         tokio::time::sleep(Duration::from_millis(millis)).await;
         Ok(response)
     }
@@ -82,9 +87,7 @@ mod tests {
         let mut heartbeats = Heartbeats::default();
         let mut answered = Vec::new();
         for _ in 0..5 {
-            answered.push(
-                heartbeats.send(None, after(100, AppendEntriesResponse::Success), PATIENCE).await.is_some(),
-            );
+            answered.push(heartbeats.send(None, after(100, Ok(None)), PATIENCE).await.is_some());
         }
         assert_eq!(answered, [false, false, false, true, true]);
     }
@@ -93,10 +96,20 @@ mod tests {
     async fn a_late_conflict_counts_only_for_the_log_id_that_caused_it() {
         for (index, reported) in [(5, true), (6, false)] {
             let mut heartbeats = Heartbeats::default();
-            let conflict = after(40, AppendEntriesResponse::Conflict);
+            let conflict = after(40, Err(AppendError::Conflict { log_id: log_id(1, 5), hint: None }));
             assert!(heartbeats.send(Some(log_id(1, 5)), conflict, PATIENCE).await.is_none());
             let outcome = heartbeats.send(Some(log_id(1, index)), std::future::pending(), PATIENCE).await;
             assert_eq!(outcome.is_some(), reported);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_success_acknowledges_the_current_heartbeat() {
+        let earlier = Some(log_id(1, 5));
+        let current = Some(log_id(1, 6));
+        let mut heartbeats = Heartbeats::default();
+        assert!(heartbeats.send(earlier, after(40, Ok(earlier)), PATIENCE).await.is_none());
+        let outcome = heartbeats.send(current, std::future::pending(), PATIENCE).await;
+        assert_eq!(outcome.unwrap().unwrap(), Ok(current));
     }
 }

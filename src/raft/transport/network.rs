@@ -12,8 +12,8 @@ use openraft::entry::RaftEntry;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use quorate_base::sync::lock;
 use quorate_base::{Clock, Timestamp};
@@ -155,17 +155,11 @@ impl Link {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         deadline: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let mut client = self.client(self.lane)?;
         let response =
             self.call(RPCTypes::AppendEntries, deadline, client.append(put_append(request))).await?;
-        Ok(match get_append_result(response).map_err(bad_response)? {
-            Ok(accepted) if accepted == last => AppendEntriesResponse::Success,
-            Ok(accepted) => AppendEntriesResponse::PartialSuccess(accepted),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        get_append_result(response).map_err(bad_response)
     }
 
     /// A heartbeat call that does not borrow this link, so that it can stay in flight.
@@ -173,7 +167,7 @@ impl Link {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
         deadline: Duration,
-    ) -> impl Future<Output = Result<AppendEntriesResponse<TypeConfig>, RpcError>> + Send + use<> {
+    ) -> impl Future<Output = Result<AppendResult<TypeConfig>, RpcError>> + Send + use<> {
         let link = Link {
             network: self.network.clone(),
             addr: self.addr.clone(),
@@ -235,14 +229,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let interval = option.hard_ttl();
         if self.lane != Lane::Control || !request.entries.is_empty() {
             return self.append(request, interval).await;
         }
         let previous = request.prev_log_id;
         let call = self.heartbeat(request, interval.saturating_mul(MAX_INTERVALS));
-        // Return before openraft abandons this heartbeat.
+        // Return before the next heartbeat is due.
         match self.heartbeats.get_mut().send(previous, call, option.soft_ttl()).await {
             Some(outcome) => outcome,
             None => Err(RPCError::Timeout(self.timeout(RPCTypes::AppendEntries, interval))),
@@ -253,7 +247,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -293,7 +287,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Lane::Control)?;
         let call = client.pre_vote(put_vote_request(&request));
-        get_vote_response(self.call(RPCTypes::Vote, option.hard_ttl(), call).await?).map_err(bad_response)
+        get_vote_response(self.call(RPCTypes::PreVote, option.hard_ttl(), call).await?).map_err(bad_response)
     }
 
     async fn full_snapshot(
@@ -345,12 +339,12 @@ fn is_behind(log: &LogStore, request: &AppendEntriesRequest<TypeConfig>) -> bool
     request.entries.is_empty() && next < log.bounds().start
 }
 
-type Pipelined<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>;
+type Pipelined<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>;
 
 impl Link {
     /// Replicates, resolving log probes locally where possible.
     ///
-    /// A new leader binary-searches each follower's log and commits nothing meanwhile. The follower's vote or
+    /// A new leader binary-searches a lagging follower's log, which can delay commits. The follower's vote or
     /// first response gives its last log id. If the leader has that entry, all earlier ones match too (Log
     /// Matching), so those probes need no RPC. Entries of the leader's own term, which alone advance the
     /// commit index, are never acknowledged this way.
@@ -359,8 +353,7 @@ impl Link {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // openraft applies its backoff before the first request. Opening the stream earlier would spin
-            // while the peer is down.
+            // The first request decides whether a stream is needed.
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as Pipelined<'s>);
             };
@@ -467,8 +460,6 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicBool;
-
     use openraft::EntryPayload;
     use openraft::network::RaftNetworkFactory as _;
     use quorate_base::Rng;
@@ -504,23 +495,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_to_a_dead_peer_waits_out_the_back_off_before_it_fails() {
+    async fn a_stream_to_a_dead_peer_fails_as_unreachable() {
         let closed = ReservedPort::new().unwrap().leak();
         let mut network = network();
         let peer = Peer { name: "m2".to_owned(), addr: closed.to_string(), ..Peer::default() };
         let mut link = network.new_client(2, &peer).await;
-        let asked = Arc::new(AtomicBool::new(false));
-        let seen = asked.clone();
         let request = AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
             prev_log_id: None,
             entries: Vec::new(),
             leader_commit: None,
         };
-        let input = stream::iter([request]).inspect(move |_| seen.store(true, Ordering::Relaxed));
+        let input = stream::iter([request]);
         let failed = link.pipeline(input).await.err();
         assert!(matches!(failed, Some(RPCError::Unreachable(_))), "{failed:?}");
-        assert!(asked.load(Ordering::Relaxed), "the first request, behind the back-off, was never asked for");
     }
 
     /// A link from a manager whose log has entries 0 to 9 of term 2.

@@ -5,9 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
-use openraft::entry::RaftEntry;
 use openraft::errors::Fatal;
-use openraft::raft::AppendEntriesResponse;
 use prost::Message as _;
 use quorate_base::ClusterId;
 use quorate_storage::{HeaderStore, LogStore, SnapshotStore};
@@ -18,8 +16,8 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::codec::{
-    Malformed, get_append, get_meta, get_transfer, get_vote, get_vote_request, put_append_response,
-    put_append_result, put_log_id, put_member, put_transfer_response, put_vote, put_vote_response,
+    Malformed, get_append, get_meta, get_transfer, get_vote, get_vote_request, put_append_result, put_log_id,
+    put_member, put_transfer_response, put_vote, put_vote_response,
 };
 use crate::core::Core;
 use crate::rollback::calls::CallerRole;
@@ -74,13 +72,16 @@ pub(crate) fn stopped<E: std::fmt::Display>(e: E) -> Status {
 impl Service {
     /// Resolves when a heartbeat has waited long enough for a flush to be answered without it.
     ///
-    /// openraft responds only after all earlier entries are flushed, so a slow disk would look like a lost
-    /// quorum. The leader takes the response as a sign of life, never as progress of the log. A disk that is
-    /// stuck still silences the member, so that it is not counted on.
+    /// The Raft core does not respond while it stores a vote or truncates the log, so a slow disk would look like
+    /// a lost quorum. The leader takes the response as a sign of life, never as progress of the log.
     async fn disk_is_slow(&self) {
         tokio::time::sleep(self.core.config.timers.heartbeat / 4).await;
-        if self.log.stats().flushing_for >= self.core.timing.stuck_after() {
-            std::future::pending::<()>().await;
+    }
+
+    /// Silences a member whose disk is stuck, so that the leader does not count on it.
+    async fn wait_while_disk_is_stuck(&self) {
+        while self.log.stats().flushing_for >= self.core.timing.stuck_after() {
+            tokio::time::sleep(self.core.config.timers.heartbeat).await;
         }
     }
 
@@ -166,15 +167,17 @@ impl RaftService for Service {
         let request = get_append(request.into_inner()).map_err(malformed)?;
         self.core.check_leader(&request, &self.log)?;
         let previous = request.prev_log_id;
-        let last = request.entries.last().map(RaftEntry::log_id).or(previous);
         let is_current = self.core.heard(request.vote);
         let is_heartbeat = request.entries.is_empty();
         let response = tokio::select! {
             biased;
             response = self.core.raft.append_entries(request) => response.map_err(stopped)?,
-            () = self.disk_is_slow(), if is_current && is_heartbeat => AppendEntriesResponse::Success,
+            () = self.disk_is_slow(), if is_current && is_heartbeat => Ok(previous),
         };
-        Ok(self.promising(put_append_response(response, previous, last)))
+        if response.is_ok() {
+            self.wait_while_disk_is_stuck().await;
+        }
+        Ok(self.promising(put_append_result(&response)))
     }
 
     async fn stream_append(
@@ -202,13 +205,15 @@ impl RaftService for Service {
         // Read this first: entries from the stream may be appended but unflushed at the first success.
         let before = self.core.last_log().await.flatten();
         let results = seeded(from, async { raft.stream_append(requests) }).await;
-        let mut reported = false;
+        let witness = self.core.peers.witness.clone();
+        let mut has_accepted = false;
         let responses = results.then(move |result| {
             let _held = &end;
-            // A success implies that the earlier entries are flushed. After it, only this leader or a later
-            // one changes the log.
-            let report = !reported && matches!(result, Ok(Ok(_)));
-            reported |= report;
+            // After a success, only this leader or a later one changes the log.
+            let is_first_success = !has_accepted && matches!(result, Ok(Ok(_)));
+            has_accepted |= is_first_success;
+            // The leader takes the log as durable up to `end`, but a success covers only its own request.
+            let report = is_first_success && witness.is_log_flushed();
             async move {
                 let mut response = put_append_result(&result.map_err(stopped)?);
                 if report {

@@ -146,7 +146,6 @@ pub(crate) fn status(metrics: &Metrics, now: Mono, leader_heard: Option<Mono>, r
     let last_quorum_ack = metrics.last_quorum_acked.as_ref().map(|at| at.elapsed());
     let revision = |id: &Option<LogId>| id.as_ref().map(|id| Revision(id.index));
     let leads = metrics.state == ServerState::Leader;
-    let membership = &metrics.membership_config;
     RaftStatus {
         id: RaftId(metrics.id),
         term: Term(metrics.current_term),
@@ -160,11 +159,20 @@ pub(crate) fn status(metrics: &Metrics, now: Mono, leader_heard: Option<Mono>, r
         snapshot: revision(&metrics.snapshot),
         purged: revision(&metrics.purged),
         members: members(metrics),
-        changing: membership.get_joint_config().len() > 1,
+        changing: is_changing(metrics),
         removed,
         last_quorum_ack,
         last_leader_contact: if leads { last_quorum_ack } else { leader_heard.map(|at| now.since(at)) },
     }
+}
+
+/// Whether the voters are changing. openraft skips the joint configuration if all old and new quorums intersect.
+fn is_changing(metrics: &Metrics) -> bool {
+    let effective = metrics.membership_config.get_joint_config();
+    let committed = metrics.committed_membership_config.get_joint_config();
+    let is_joint = effective.len() > 1;
+    let is_single_step_pending = committed.len() == 1 && effective != committed;
+    is_joint || is_single_step_pending
 }
 
 fn members(metrics: &Metrics) -> Vec<MemberStatus> {

@@ -343,7 +343,7 @@ async fn a_member_that_moves_is_followed_by_a_leader_that_goes_on() {
     .await;
 }
 
-/// The leader dies when these followers have the first half of a change, and nothing of it is committed.
+/// The leader dies when these followers have the first entry of a change, and nothing of it is committed.
 async fn leave_half_done(
     cluster: &mut Cluster,
     leader: usize,
@@ -351,7 +351,7 @@ async fn leave_half_done(
     change: MemberChange,
     names: &[String],
 ) {
-    // Nothing commits: both configurations count, until the leader is gone.
+    // Nothing commits until the leader is gone.
     followers.iter().for_each(|n| cluster.memory(*n).hold_flushes());
     let half_done = eventually("the followers have the first half", || {
         followers.iter().all(|n| cluster.node(*n).status().changing).then_some(())

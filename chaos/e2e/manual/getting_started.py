@@ -93,6 +93,7 @@ class Reader(Client):
         [machine] = [machine for machine in self.lab.machines() if not machine.processes()]
         machine.start()
         machine.await_boot()
+        until(f"{machine.name} is ready", lambda: machine.name in self.quorate("node ls -q --filter status=ready"), 120)
         check = "compose -p counter check --strict"
         until(f"the stack is protected again with {machine.name}", lambda: self.quorate(check), 300, interval=3)
 

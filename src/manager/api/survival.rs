@@ -1,4 +1,7 @@
 //! `CheckStack`, `CheckCluster`, and the admission of jobs that set `survive: node-loss`.
+//!
+//! The leader runs a check, because only it can find out which managers respond and which nodes have an image. If the leader
+//! fails, a follower reports what it knows.
 
 use std::sync::Arc;
 
@@ -21,7 +24,7 @@ use quorate_wire::{
 use tonic::Request;
 
 use super::{JobApi, common::apply_to};
-use crate::{access, core::Core, relay::Lookups, request::name};
+use crate::{access, relay::Lookups, request::name};
 
 pub(super) async fn check_stack(
     api: &JobApi,
@@ -36,14 +39,12 @@ pub(super) async fn check_stack(
         let text = format!("there is no stack {namespace}/{stack}: see quorate compose ls");
         return Err(Rejection::new(ErrorKind::NotFound, text).into());
     }
-    let images = unrecorded_images(&view, Scope::Stack { namespace: &namespace, name: stack.as_str() });
     let forward =
         |channel, request| async move { StackServiceClient::new(channel).check_stack(request).await };
-    if let Some(leader) = better_informed(core, &view, !images.is_empty())
-        && let Ok(response) = Box::pin(api.router.forward_to(&leader, request, forward)).await
-    {
-        return Ok(response.into_inner());
+    if let Some(response) = Box::pin(api.router.ask_leader(request, forward)).await {
+        return Ok(response);
     }
+    let images = unrecorded_images(&view, Scope::Stack { namespace: &namespace, name: stack.as_str() });
     let inputs =
         Inputs { found_images: api.relays.find_images(&view, &images).await, ..core.survival_inputs(&view) };
     let work = move |view: &State| {
@@ -67,28 +68,17 @@ pub(super) async fn check_cluster(
         only.as_ref().is_none_or(|only| *only == job.namespace)
             && grants.allows(Permission::ReadJob, Some(job.namespace.as_str()))
     };
-    let images = unrecorded_images(&view, Scope::Jobs { includes: &includes, zones: true });
     let forward =
         |channel, request| async move { SchedulingServiceClient::new(channel).check_cluster(request).await };
-    if let Some(leader) = better_informed(core, &view, !images.is_empty())
-        && let Ok(response) = Box::pin(api.router.forward_to(&leader, request, forward)).await
-    {
-        return Ok(response.into_inner());
+    if let Some(response) = Box::pin(api.router.ask_leader(request, forward)).await {
+        return Ok(response);
     }
+    let images = unrecorded_images(&view, Scope::Jobs { includes: &includes, zones: true });
     let inputs =
         Inputs { found_images: api.relays.find_images(&view, &images).await, ..core.survival_inputs(&view) };
     let work = move |view: &State| report(view, &inputs, Scope::Jobs { includes: &includes, zones: true });
     let report = Some(core.plans.check(&view, work).await?);
     Ok(pb::CheckClusterResponse { meta: Some(core.meta(&view)), report })
-}
-
-/// The leader, if this is a follower and the check needs what only the leader can find out: which nodes have an image, or
-/// whether a manager without a node responds. If the leader fails, the follower reports what it knows.
-fn better_informed(core: &Core, view: &State, asks_nodes: bool) -> Option<String> {
-    let has_dedicated_manager = view.managers().any(|manager| view.node_named(&manager.name).is_none());
-    let leadership = core.node.leadership().borrow().clone();
-    let is_needed = !leadership.me && (asks_nodes || has_dedicated_manager);
-    leadership.leader.filter(|_| is_needed).map(|leader| leader.name)
 }
 
 impl JobApi {

@@ -165,6 +165,22 @@ impl Router {
             .map_err(|status| if ApiError::is_ours(&status) { status } else { unreachable(status.message()) })
     }
 
+    /// The leader's response to a read. `None` if this manager leads, or if the leader is unknown, fails or is deposed.
+    pub(crate) async fn ask_leader<Q, A, FF>(
+        &self,
+        request: Request<Q>,
+        forward: impl FnOnce(Channel, Request<Q>) -> FF,
+    ) -> Option<A>
+    where
+        FF: Future<Output = Result<Response<A>, Status>>,
+    {
+        let leadership = self.core.node.leadership();
+        let current = leadership.borrow().clone();
+        let leader = current.leader.filter(|_| !current.me)?;
+        let call = self.forward_to(&leader.name, request, forward);
+        while_it_leads(&leader.name, leadership, call).await.ok().map(Response::into_inner)
+    }
+
     /// Runs a write here when this manager leads, else at the leader.
     ///
     /// Retries briefly if the write certainly had no effect or is idempotent.

@@ -183,6 +183,7 @@ impl Node {
         let snapshots = storage.snapshots.clone();
         let queue = config.update_queue;
         let machine = blocking("quorate-snap", move || StateMachine::open(snapshots, queue)).await?;
+        let machine = machine.reading_from(log.clone());
         let published = machine.published();
         let watching = watch(published.baseline());
         let peers = Arc::new(Peers::new(security, storage.header.clone(), peer.addr.clone(), witness));

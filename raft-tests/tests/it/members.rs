@@ -395,6 +395,19 @@ async fn retrying_an_interrupted_removal_succeeds() {
     assert!(matches!(unknown, MembershipError::NotFound { .. }), "{unknown}");
 }
 
+#[tokio::test]
+async fn retrying_an_interrupted_single_step_removal_succeeds() {
+    let mut cluster = growing(5, 0, 74).await;
+    cluster.write_all(0..5).await;
+    let leader = cluster.leader().await;
+    let followers: Vec<usize> = (0..5).filter(|n| *n != leader).collect();
+    let names = [cluster.members[followers[3]].name.clone()];
+    // The removed member is not sent the entry.
+    leave_half_done(&mut cluster, leader, &followers[..3], MemberChange::Remove, &names).await;
+    change(&cluster, MemberChange::Remove, &[&names[0]]).await.unwrap();
+    assert!(!cluster.node(cluster.leader().await).status().changing);
+}
+
 async fn tolerates(cluster: &Cluster, expected: usize) {
     let states_it = |n: &usize| cluster.node(*n).failure_tolerance() == Some(expected);
     eventually("the leader states the tolerance", || cluster.running().into_iter().find(states_it)).await;

@@ -378,10 +378,11 @@ impl Core {
         options: ChangeOptions,
     ) -> Result<(), MembershipError> {
         let plan = |roster: &Roster| {
+            let term = self.metrics().current_term;
             let is_done = |name: &&String| {
-                change == MemberChange::Remove
-                    && roster.named(name).is_err()
-                    && lock(&self.completed_removals).contains(*name)
+                let was_interrupted = lock(&self.completed_removals).contains(*name)
+                    || self.published.was_removed_before(name, term);
+                change == MemberChange::Remove && roster.named(name).is_err() && was_interrupted
             };
             let names: Vec<String> = names.iter().filter(|name| !is_done(name)).cloned().collect();
             (!names.is_empty()).then(|| roster.plan(change, &names, options.allow_even)).transpose()
@@ -390,6 +391,20 @@ impl Core {
         match plan {
             Some(plan) => self.unless_dry(plan, options).await,
             None => Ok(()),
+        }
+    }
+
+    /// Waits until this leader has applied its membership. An interrupted single-step change looks complete in the
+    /// roster while it can still be lost.
+    async fn membership_applied(&self) -> Result<(), MembershipError> {
+        let is_settled = |now: &Metrics| {
+            now.state != ServerState::Leader || now.last_applied >= *now.membership_config.log_id()
+        };
+        let wait = self.raft.wait(Some(self.propose_timeout()));
+        match wait.metrics(is_settled, "the previous change of members").await {
+            Ok(now) if now.state == ServerState::Leader => Ok(()),
+            Ok(_) => Err(MembershipError::NotLeader { leader: self.other_leader() }),
+            Err(_) => Err(MembershipError::Unknown("the previous change is not committed".to_owned())),
         }
     }
 
@@ -406,7 +421,9 @@ impl Core {
             let one = self.changing.lock().await;
             let waited = self.clock.monotonic().since(begun);
             let is_patient = waited < self.timing.extend(RESPONSE_PATIENCE);
-            match decide(&self.roster().await?) {
+            let roster = self.roster().await?;
+            self.membership_applied().await?;
+            match decide(&roster) {
                 // The roster gives a reason only for a blocked port.
                 Err(MembershipError::Unreachable { why: Some(_), .. }) if waited < PROBE_PATIENCE => {}
                 Err(

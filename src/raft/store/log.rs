@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures::Stream;
-use openraft::entry::RaftEntry;
+use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use prost::Message;
@@ -20,7 +20,12 @@ use quorate_wire::raft as pb;
 use crate::codec::{decode_entry, encode_entry, get_log_id, get_vote, put_log_id, put_vote};
 use crate::election::timer::ElectionTimer;
 use crate::rollback::witness::Witness;
-use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::types::{Commands, Entry, LogId, TypeConfig, Vote};
+
+/// Entries that openraft reads ahead of the state machine, whatever their size. A longer range is read whole.
+const READ_AHEAD_ENTRIES: u64 = 1024;
+/// Maximum bytes of commands in the entries that are read ahead.
+const READ_AHEAD_BYTES: u64 = 16 << 20;
 
 /// The log, vote and metadata. Clones share the log and serve as readers.
 #[derive(Debug, Clone)]
@@ -68,6 +73,13 @@ impl Log {
         entries.into_iter().map(|e| decode_entry(e).map_err(io::Error::from)).collect()
     }
 
+    /// Reads the entry `id` again, with the commands that `entries_stream` deferred.
+    pub(super) async fn reload(&self, id: LogId) -> io::Result<Entry> {
+        let mut entries = self.read(id.index, id.index + 1, usize::MAX).await?;
+        let entry = entries.pop().filter(|entry| entry.log_id == id);
+        entry.ok_or_else(|| io::Error::other(format!("committed entry {} is not in the log", id.index)))
+    }
+
     /// Moves the start of an empty log to `first`. Opening the store verifies that a snapshot covers the gap.
     async fn begin_at(&self, first: u64) -> io::Result<()> {
         let bounds = self.store.bounds();
@@ -86,6 +98,21 @@ impl Log {
         let entries = self.read(bounds.end - 1, bounds.end, usize::MAX).await?;
         Ok(entries.last().map(RaftEntry::log_id))
     }
+}
+
+/// Drops the entry's commands if they exceed `max_bytes`.
+fn defer_commands(mut entry: Entry, max_bytes: u64) -> Entry {
+    if let EntryPayload::Normal(Commands(bytes)) = &mut entry.payload
+        && bytes.len() as u64 > max_bytes
+    {
+        *bytes = Bytes::new();
+    }
+    entry
+}
+
+/// Whether the entry needs [`Log::reload`] before it is applied.
+pub(super) fn is_deferred(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(Commands(bytes)) if bytes.is_empty())
 }
 
 /// A range of indexes as a half-open one.
@@ -113,20 +140,23 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 
     /// Returns nothing if `start` is purged, because later entries would leave a hole in the follower's log.
-    /// openraft then sends a heartbeat, followed by a snapshot.
+    /// This is a safeguard: openraft postpones a purge while replication may read the entries.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read(start, end, self.batch_bytes).await?;
         let begins = entries.first().is_none_or(|entry| entry.log_id.index == start);
         Ok(if begins { entries } else { Vec::new() })
     }
 
-    /// Reads committed entries for the state machine in bounded batches. openraft collects the whole range.
+    /// Reads committed entries for the state machine. openraft keeps the whole range in memory, so large
+    /// commands are left out, and the state machine reloads them one at a time.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         use futures::{StreamExt, stream};
         let (start, end) = half_open(&range);
+        let count = end.min(self.store.bounds().end).saturating_sub(start);
+        let max_bytes = READ_AHEAD_BYTES / count.max(READ_AHEAD_ENTRIES);
         let log = self.clone();
         let pieces = stream::unfold(Some(start), move |next| {
             let log = log.clone();
@@ -136,7 +166,8 @@ impl RaftLogReader<TypeConfig> for Log {
                     Ok(entries) if entries.is_empty() => None,
                     Ok(entries) => {
                         let next = entries.last().map(|e| e.log_id.index + 1);
-                        Some((entries.into_iter().map(Ok).collect::<Vec<_>>(), next))
+                        let entries = entries.into_iter().map(|entry| defer_commands(entry, max_bytes));
+                        Some((entries.map(Ok).collect::<Vec<_>>(), next))
                     }
                     Err(e) => Some((vec![Err(e)], None)),
                 }
@@ -269,6 +300,23 @@ mod tests {
         disk.release_flushes();
         log.save_vote(&Vote::new(6, 8)).await.unwrap();
         assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(6, 8)));
+    }
+
+    #[tokio::test]
+    async fn large_commands_are_not_read_ahead() {
+        use futures::TryStreamExt as _;
+        let disk = MemoryDisk::new();
+        let opened = Storage::open_memory(&disk, "m1", LogOptions::default(), &mut Rng::seeded(1)).unwrap();
+        let mut log = Log::new(opened.storage.log.clone(), &opened.recovered, usize::MAX).unwrap();
+        let encoded = |index: u64, bytes: usize| {
+            let commands = Commands(Bytes::from(vec![7_u8; bytes]));
+            encode_entry(&Entry::new(log_id(1, index), EntryPayload::Normal(commands)))
+        };
+        log.store.append(0, vec![encoded(0, 100), encoded(1, 100_000)], Box::new(drop)).await.unwrap();
+        let entries: Vec<Entry> = log.entries_stream(0..2).await.try_collect().await.unwrap();
+        assert_eq!(entries.iter().map(is_deferred).collect::<Vec<_>>(), [false, true]);
+        assert_eq!(encode_entry(&log.reload(log_id(1, 1)).await.unwrap()), encoded(1, 100_000));
+        assert!(log.reload(log_id(2, 1)).await.is_err());
     }
 
     #[tokio::test]

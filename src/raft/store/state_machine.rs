@@ -1,6 +1,7 @@
 //! The state machine adapter: applies entries, publishes changes, and builds and installs snapshots. None of that
 //! work runs on the thread that carries heartbeats.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
@@ -20,6 +21,7 @@ use tokio::sync::{broadcast, watch};
 use crate::codec::{get_meta, put_meta};
 use crate::monitor::digests::PendingChecks;
 use crate::store::apply_thread::ApplyThread;
+use crate::store::log::{Log, is_deferred};
 use crate::store::retention::Work;
 use crate::types::{
     Commands, Entry, LogId, Replies, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, term_of,
@@ -107,6 +109,8 @@ pub(crate) struct Published {
     halt: watch::Sender<Option<Halt>>,
     /// Views queued for a consistency check.
     pub(crate) pending_checks: PendingChecks,
+    /// The term in which each voter was removed without a joint configuration, by name. Not part of a snapshot.
+    single_step_removals: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Published {
@@ -118,6 +122,7 @@ impl Published {
             updates: broadcast::Sender::new(update_queue.max(1)),
             halt: watch::Sender::new(None),
             pending_checks: PendingChecks::default(),
+            single_step_removals: Mutex::default(),
         }
     }
 
@@ -191,7 +196,9 @@ impl Published {
             inner.applied = Some(id);
             inner.unsaved += events.len() as u64;
             if let EntryPayload::Membership(m) = &entry.payload {
-                inner.membership = StoredMembership::new(Some(id), m.clone());
+                let membership = StoredMembership::new(Some(id), m.clone());
+                self.record_removals(&inner.membership, &membership, term_of(&id));
+                inner.membership = membership;
             }
             std::mem::replace(&mut inner.state, state.clone())
         };
@@ -208,6 +215,20 @@ impl Published {
         Ok(Replies(replies))
     }
 
+    fn record_removals(&self, before: &StoredMembership, after: &StoredMembership, term: u64) {
+        let mut removals = lock(&self.single_step_removals);
+        if let [voters] = before.get_joint_config().as_slice() {
+            let peers = voters.iter().filter_map(|id| before.get_node(id));
+            removals.extend(peers.map(|peer| (peer.name.clone(), term)));
+        }
+        removals.retain(|name, _| after.nodes().all(|(_, peer)| peer.name != *name));
+    }
+
+    /// Whether a leader before `term` removed the voter `name` in a single step. It may have died before it responded.
+    pub(crate) fn was_removed_before(&self, name: &str, term: u64) -> bool {
+        lock(&self.single_step_removals).get(name).is_some_and(|removed_in| *removed_in < term)
+    }
+
     fn fail(&self, halt: Halt) -> io::Error {
         let error = io::Error::new(io::ErrorKind::InvalidData, halt.clone());
         self.halt.send_if_modified(|h| h.replace(halt).is_none());
@@ -222,6 +243,8 @@ pub(crate) struct StateMachine {
     snapshots: SnapshotStore,
     /// Started by the first entry.
     thread: Option<ApplyThread>,
+    /// The source of deferred commands.
+    log: Option<Log>,
 }
 
 impl StateMachine {
@@ -231,7 +254,13 @@ impl StateMachine {
             None => Inner::default(),
             Some(snapshot) => load(&snapshot)?,
         };
-        Ok(StateMachine { published: Arc::new(Published::new(inner, update_queue)), snapshots, thread: None })
+        let published = Arc::new(Published::new(inner, update_queue));
+        Ok(StateMachine { published, snapshots, thread: None, log: None })
+    }
+
+    /// Reloads deferred commands from `log`.
+    pub(crate) fn reading_from(self, log: Log) -> StateMachine {
+        StateMachine { log: Some(log), ..self }
     }
 
     pub(crate) fn published(&self) -> Arc<Published> {
@@ -258,8 +287,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         let mut batches = entries.ready_chunks(BATCH_ENTRIES);
         while let Some(batch) = batches.next().await {
-            let batch = batch.into_iter().collect::<io::Result<_>>()?;
-            thread.apply(batch).await?;
+            let mut loaded = Vec::with_capacity(batch.len());
+            for item in batch {
+                let (entry, responder) = item?;
+                if is_deferred(&entry) {
+                    let log = self.log.as_ref().ok_or_else(|| io::Error::other("no log to reload from"))?;
+                    loaded.push((log.reload(entry.log_id).await?, responder));
+                    thread.apply(std::mem::take(&mut loaded)).await?;
+                } else {
+                    loaded.push((entry, responder));
+                }
+            }
+            if !loaded.is_empty() {
+                thread.apply(loaded).await?;
+            }
             // The batch may have been done before it was awaited.
             if self.published.updates.len() >= BATCH_ENTRIES {
                 tokio::task::yield_now().await;
@@ -394,6 +435,23 @@ mod tests {
         let thread = lock(&woken_by.0).expect("the update was published");
         assert_ne!(thread, std::thread::current().id());
         assert_eq!(machine.published().view().managers().count(), 1);
+    }
+
+    #[tokio::test]
+    async fn deferred_commands_are_applied_in_order() {
+        let disk = MemoryDisk::new();
+        let opened = Storage::open_memory(&disk, "m1", LogOptions::default(), &mut Rng::seeded(1)).unwrap();
+        let stored = (0..4).map(|index| crate::codec::encode_entry(&entry(index))).collect();
+        opened.storage.log.append(0, stored, Box::new(drop)).await.unwrap();
+        let log = Log::new(opened.storage.log.clone(), &opened.recovered, usize::MAX).unwrap();
+        let mut machine = machine().reading_from(log);
+        let mut updates = machine.published().updates();
+        let deferred = Entry::new(log_id(1, 2), EntryPayload::Normal(Commands(bytes::Bytes::new())));
+        let entries = [entry(1), deferred, entry(3)].map(|entry| Ok((entry, None)));
+        machine.apply(stream::iter(entries)).await.unwrap();
+        for index in 1..=3 {
+            assert_eq!(updates.try_recv().unwrap().revision(), Revision(index));
+        }
     }
 
     #[tokio::test]

@@ -33,4 +33,8 @@ need_bed
 need_balancers
 need_commands openssl /usr/sbin/keepalived:keepalived
 [[ $systems != *nomad* ]] || need_nomad
+if [[ $systems == *quorate-released* ]]; then
+    RELEASED=$("$ROOT/chaos/scripts/released.sh" --optimized)
+    export RELEASED
+fi
 compare "$@"

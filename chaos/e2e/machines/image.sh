@@ -4,6 +4,8 @@
 #   docker26  Debian 13's Docker, on top of base.
 #   docker28  The next Debian release's Docker with the containerd image store, on top of base.
 #   kernel    A kernel for the VM, on top of docker26.
+#   docker26-programs, docker28-programs
+#             That layer's engine and its libraries, which run on any host if they are mounted at /usr/local/sbin.
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
@@ -86,6 +88,27 @@ docker28() {
         echo '{\"features\": {\"containerd-snapshotter\": true}}' >/etc/docker/daemon.json"
 }
 
+# programs LAYER: they are relinked, because dockerd and runc run themselves again and would bypass a wrapper script.
+programs() {
+    local root=$IMAGE/$1-programs.scratch
+    local output=$IMAGE/$1-programs
+    local libraries=/usr/local/sbin/lib
+    local name path interpreter library
+    mkdir -p "$root" "$output/lib"
+    mount -t overlay overlay -o "lowerdir=$IMAGE/$1:$IMAGE/base" "$root"
+    for name in dockerd docker-proxy containerd containerd-shim-runc-v2 runc; do
+        path=$(PATH=/usr/sbin:/usr/bin:/usr/libexec/docker chroot "$root" which "$name")
+        chroot "$root" cat "$path" | install -m 755 /dev/stdin "$output/$name"
+        # A static executable has none.
+        interpreter=$(patchelf --print-interpreter "$output/$name") || continue
+        for library in $(chroot "$root" "$interpreter" --list "$path" | grep -o '/[^ ]*'); do
+            chroot "$root" cat "$library" | install -m 755 /dev/stdin "$output/lib/${library##*/}"
+        done
+        patchelf --set-interpreter "$libraries/${interpreter##*/}" "$output/$name"
+        patchelf --force-rpath --set-rpath "$libraries" "$output/$name"
+    done
+}
+
 kernel() {
     # The initial RAM disk gets only the drivers of the VM's disk, which shortens an emulated boot.
     layer kernel "$IMAGE/docker26:$IMAGE/base" '
@@ -110,13 +133,13 @@ build() {
 
 if [[ ${1-} == --unshared ]]; then
     (($$ == 1)) || fail "--unshared is internal to this script"
-    "$2"
+    if [[ $2 == *-programs ]]; then programs "${2%-programs}"; else "$2"; fi
     exit
 fi
 
 mkdir -p "$IMAGE"
 for name in "$@"; do
-    [[ $name =~ ^(base|docker26|docker28|kernel)$ ]] || fail "unknown layer '$name'"
+    [[ $name =~ ^(base|docker2[68](-programs)?|kernel)$ ]] || fail "unknown layer '$name'"
     exec {lock}>"$IMAGE/$name.lock"
     flock "$lock"
     [[ $(cat "$IMAGE/$name.done" 2>/dev/null) == "$REVISION" ]] || build "$name"

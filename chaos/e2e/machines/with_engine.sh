@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Runs a command of the host against a newer Docker engine: with_engine.sh docker26|docker28 classic|containerd COMMAND…
+# Runs a command of the host against a newer Docker engine: with_engine.sh [--bed] docker26|docker28 classic|containerd COMMAND…
 # The engine comes from the machines' root image. It shares private network, mount and PID namespaces with the command, and
 # has the standard socket there. Unlike in an nspawn machine, it gets the host's cgroup controllers.
+# With --bed, no engine is started: the hosts of the command's test beds run that version and store instead.
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
@@ -53,6 +54,24 @@ remove() {
     remove_tree "$1"
 }
 
+# The hosts of a test bed search /usr/local/sbin first. Only the command sees the mount.
+exec_with_programs() {
+    local layer=$1
+    local store=$2
+    shift 2
+    need_commands patchelf
+    "$ROOT/chaos/e2e/machines/image.sh" "$IMAGE" "$layer-programs"
+    export BED_CONTAINERD_STORE=""
+    [[ $store == classic ]] || BED_CONTAINERD_STORE=all
+    # shellcheck disable=SC2016 # Expanded by the inner shell.
+    exec unshare --mount sh -c 'mount --bind -o ro "$0" /usr/local/sbin && exec "$@"' "$IMAGE/$layer-programs" "$@"
+}
+
+for_bed=""
+if [[ ${1:-} == --bed ]]; then
+    for_bed=yes
+    shift
+fi
 case ${1:-}:${2:-} in
     --engine:*) engine "${@:2}" ;;
     --session:*) session "${@:2}" ;;
@@ -60,6 +79,7 @@ case ${1:-}:${2:-} in
         ((EUID == 0)) || fail "the engine needs namespaces and mounts: run this as root"
         have mmdebstrap || apt_install mmdebstrap debian-archive-keyring || fail "mmdebstrap could not be installed"
         "$ROOT/chaos/e2e/machines/image.sh" "$IMAGE" base "$1"
+        [[ -z $for_bed ]] || exec_with_programs "$@"
         directory=$(mktemp -d /var/tmp/quorate-engine-XXXXXX)
         trap 'stop_engine; remove "$directory"' EXIT
         # The namespaces have no network, so the host's engine builds the test image.
@@ -68,5 +88,5 @@ case ${1:-}:${2:-} in
         mkdir "$directory/data"
         unshare --mount --net --pid --fork --kill-child --mount-proc "$SELF" --session "$directory" "$@"
         ;;
-    *) fail "usage: chaos/e2e/machines/with_engine.sh docker26|docker28 classic|containerd COMMAND…" ;;
+    *) fail "usage: chaos/e2e/machines/with_engine.sh [--bed] docker26|docker28 classic|containerd COMMAND…" ;;
 esac

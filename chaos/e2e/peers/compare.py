@@ -10,12 +10,21 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Collection
-from dataclasses import asdict, replace
+from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 
+from e2e.harness.paths import ROOT
 from e2e.peers.chart import draw
-from e2e.peers.results import BASELINES, NAMES, ROWS, Plan, table
+from e2e.peers.results import BASELINES, NAMES, RELEASED, ROWS, Plan, table
+
+# The command prefix that gives a test bed each engine.
+ENGINES = {
+    "docker28": [str(ROOT / "chaos/e2e/machines/with_engine.sh"), "--bed", "docker28", "containerd"],
+    "installed": [],
+}
+SEPARATE_WORKERS = ["--dedicated", "--agents", "3"]
+MANAGERS_AS_WORKERS = ["--agents", "0"]
 
 
 def among(choices: Collection[str]) -> Callable[[str], list[str]]:
@@ -38,23 +47,36 @@ def counts(text: str) -> list[int]:
     return sorted({count(one) for one in text.split(",")})
 
 
+def rows_of(system: str, rows: list[str]) -> list[str]:
+    return [row for row in rows if row in BASELINES.get(system, ROWS)]
+
+
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         "chaos/drill.sh peers", description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter
     )
     parser.add_argument("--rows", type=among(ROWS), default=",".join(ROWS), help="what to measure")
-    parser.add_argument("--systems", type=among(NAMES), default=",".join(NAMES), help="what to run, in this order")
+    systems = ",".join(name for name in NAMES if name != RELEASED)
+    parser.add_argument("--systems", type=among(NAMES), default=systems, help="what to run, in this order")
+    parser.add_argument("--released", action="store_true", help=f"first run the last release, as {RELEASED}")
+    parser.add_argument(
+        "--engine", choices=ENGINES, default="docker28", help="Docker 28 with the containerd store, or this machine's"
+    )
     parser.add_argument("--rounds", type=count, default=3, help="rounds of each row")
     parser.add_argument("--containers", type=counts, default="5,50", help="sizes of the row `start`")
     parser.add_argument("--clients", type=count, default=64, help="clients that submit at once")
     parser.add_argument("--jobs", type=count, default=2000, help="submissions per round")
+    parser.add_argument("--services", type=count, default=20, help="services of the row `idle`")
+    parser.add_argument("--idle-seconds", type=count, default=60, help="length of its warm-up and of each round")
     output = Path(os.environ["TARGET"], "bench/peers.json")
     parser.add_argument("--output", type=Path, default=output, help="the results; the chart is written beside them")
     parser.add_argument("--list", action="store_true", help="only print the systems that would run")
     options = parser.parse_args()
-    options.systems = [name for name in options.systems if "start" in options.rows or name not in BASELINES]
+    if options.released and RELEASED not in options.systems:
+        options.systems.insert(0, RELEASED)
+    options.systems = [name for name in options.systems if rows_of(name, options.rows)]
     if not options.systems:
-        parser.error("these systems take part only in the row `start`")
+        parser.error("these systems take part in none of these rows")
     return options
 
 
@@ -71,19 +93,24 @@ def machine() -> dict[str, object]:
 def measure(system: str, plan: Plan) -> Any:
     """Measures every row of one system. Returns None if it fails."""
     beds: list[tuple[Plan, list[str]]] = []
-    if rows := [row for row in plan.rows if row != "power-loss"]:
-        beds.append((replace(plan, rows=rows), ["--dedicated", "--agents", "3"]))
+    if rows := [row for row in plan.rows if row not in ("power-loss", "idle")]:
+        beds.append((replace(plan, rows=rows), SEPARATE_WORKERS))
     if "power-loss" in plan.rows:
-        # Its three managers run the tasks, and a round leaves one of them dead.
-        beds += [(replace(plan, rows=["power-loss"]), ["--agents", "0"])] * plan.rounds
+        # A round leaves one host dead.
+        beds += [(replace(plan, rows=["power-loss"]), MANAGERS_AS_WORKERS)] * plan.rounds
+    if "idle" in plan.rows:
+        beds.append((replace(plan, rows=["idle"]), MANAGERS_AS_WORKERS))
     samples: dict[str, list[float]] = {}
+    usage: dict[str, list[dict[str, float]]] = {}
     for part, hosts in beds:
         result = measure_in_bed(system, part, hosts)
         if result is None:
             return None
-        for row, values in result["samples"].items():
-            samples.setdefault(row, []).extend(values)
-    return result | {"samples": samples}
+        for sample in result["samples"]:
+            samples.setdefault(sample["key"], []).append(round(sample["value"], 4))
+            if sample["usage"]:
+                usage.setdefault(sample["key"], []).append(sample["usage"])
+    return result | {"samples": samples, "usage": usage}
 
 
 def measure_in_bed(system: str, plan: Plan, hosts: list[str]) -> Any:
@@ -93,7 +120,10 @@ def measure_in_bed(system: str, plan: Plan, hosts: list[str]) -> Any:
         "QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT": "100",
         "QUORATE_AGENT_PRESSURE__DISK_FREE": "0B",
     }
-    bed = [os.environ["CHAOS"], "--quorate", os.environ["QUORATE"], "bed", "--empty", *hosts]
+    if machines := os.environ.get("QUORATE_MACHINES"):
+        environment["QUORATE_MACHINES"] = machines
+    executable = os.environ["RELEASED" if system == RELEASED else "QUORATE"]
+    bed = [*ENGINES[plan.engine], os.environ["CHAOS"], "--quorate", executable, "bed", "--empty", *hosts]
     with tempfile.NamedTemporaryFile() as file:
         script = [sys.executable, "-B", "-P", "-m", "e2e.peers.measure", system, json.dumps(asdict(plan)), file.name]
         done = subprocess.run([*bed, "--", *script], env=environment, check=False)
@@ -105,13 +135,16 @@ def main() -> None:
     if options.list:
         print(*options.systems)
         return
-    plan = Plan(options.rows, options.rounds, options.containers, options.clients, options.jobs)
+    # The first use builds the engine.
+    if subprocess.run([*ENGINES[options.engine], "true"], check=False).returncode:
+        raise SystemExit("error: cannot set up Docker 28; --engine installed uses this machine's engine")
+    plan = Plan(**{field.name: getattr(options, field.name) for field in fields(Plan)})
     results: Any = {"date": time.strftime("%F"), "machine": machine(), "plan": asdict(plan), "systems": {}}
     options.output.parent.mkdir(parents=True, exist_ok=True)
     for system in options.systems:
         print(f"\n{NAMES[system]}", flush=True)
         began = time.monotonic()
-        if result := measure(system, replace(plan, rows=["start"]) if system in BASELINES else plan):
+        if result := measure(system, replace(plan, rows=rows_of(system, plan.rows))):
             results["systems"][system] = result | {"seconds": round(time.monotonic() - began)}
             options.output.write_text(json.dumps(results, indent=2) + "\n")
             options.output.with_suffix(".svg").write_text(draw(results))

@@ -6,14 +6,17 @@ import random
 import sys
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import asdict
 from pathlib import Path
 
-from e2e.harness.bed import MANAGERS, address, run
-from e2e.harness.checks import exit_on_failure, expect
+from e2e.harness.bed import BED, HOSTS, MANAGERS, address, run
+from e2e.harness.checks import exit_on_failure, expect, expect_equal
 from e2e.peers.endpoints import engine
+from e2e.peers.idle import idle_usage
 from e2e.peers.leader_loss import FAULTS, lose_leader
 from e2e.peers.power_loss import interruption
-from e2e.peers.results import Plan
+from e2e.peers.processes import cpu_by_program, snapshot
+from e2e.peers.results import RELEASED, Plan, Sample
 from e2e.peers.serving import Observer, fetch
 from e2e.peers.system_engine import Engine
 from e2e.peers.system_nomad import Nomad
@@ -23,25 +26,30 @@ from e2e.peers.systems import WORKERS, Orchestrator, System, eventually
 
 SYSTEMS: dict[str, Callable[[], System]] = {
     "quorate": lambda: Quorate("overlay"),
+    RELEASED: lambda: Quorate("overlay"),
     "quorate-no-overlay": lambda: Quorate("off"),
     "nomad": Nomad,
     "swarm": Swarm,
     "engine": Engine,
 }
-Samples = Iterator[tuple[str, float]]
+Samples = Iterator[Sample]
+# Nomad evaluates jobs after it has acknowledged them, and the backlog of one round would slow down the next.
+MAX_BACKLOG_SECONDS = 90
 
 
-def settle(system: System) -> None:
-    """Lets the background work of the last round end: waits up to 10 s until less than half a core is busy."""
+def settle(system: System, max_seconds: int = 10) -> None:
+    """Lets the background work of the last round end: waits until less than half a core is busy."""
 
     def idle() -> float:
         return float(Path("/proc/uptime").read_text().split()[1])
 
-    for _ in range(40):
+    for _ in range(max_seconds * 4):
         before = idle()
         time.sleep(0.25)
         if (idle() - before) / 0.25 > (os.cpu_count() or 1) - 0.5:
             break
+    else:
+        print(f"  warning: the machine is still busy after {max_seconds} s, which distorts the next sample", flush=True)
     system.ready()
 
 
@@ -75,7 +83,7 @@ def starts(system: System, observer: Observer, plan: Plan) -> Samples:
         for replicas in plan.containers:
             name = f"start-{replicas}-{number}"
             settle(system)
-            yield f"start/{replicas}", start(system, observer, name, replicas)
+            yield Sample(f"start/{replicas}", start(system, observer, name, replicas))
             remove(system, name)
 
 
@@ -84,7 +92,7 @@ def node_deaths(system: Orchestrator, observer: Observer, plan: Plan) -> Samples
     # Until the first deployment has succeeded, a replacement would follow other rules.
     time.sleep(11)
     for _ in range(plan.rounds):
-        yield "node-death", unplug(system, observer, "survivor")
+        yield Sample("node-death", unplug(system, observer, "survivor"))
     remove(system, "survivor")
 
 
@@ -109,12 +117,11 @@ def failovers(system: Orchestrator, row: str, plan: Plan) -> Samples:
             system.endpoints[host].call("POST", system.submit_path, system.job(f"pre-{row}-{number}-{host}", 0))
         time.sleep(random.uniform(1, 2))
         settle(system)
-        yield row, lose_leader(system, FAULTS[row], f"{row}-{number}")
+        yield Sample(row, lose_leader(system, FAULTS[row], f"{row}-{number}"))
 
 
 def submissions(system: Orchestrator, plan: Plan) -> Samples:
-    def send(prefix: str, requests: int) -> float:
-        settle(system)
+    def send(prefix: str, requests: int) -> Sample:
         api = system.api
         load = {
             "address": f"{api.address}:{api.port}",
@@ -126,12 +133,16 @@ def submissions(system: Orchestrator, plan: Plan) -> Samples:
             "clients": plan.clients,
             "requests": requests,
         }
+        before = snapshot()
         report = json.loads(run(os.environ["CHAOS"], "https-load", stdin=json.dumps(load, default=str)))
-        return requests / float(report["elapsed"])
+        usage = cpu_by_program(before, snapshot())
+        return Sample(f"submissions/{plan.clients}", requests / report["elapsed"], usage)
 
+    settle(system)
     send("warm-up", plan.clients)
     for number in range(plan.rounds):
-        yield f"submissions/{plan.clients}", send(f"load-{number}", plan.jobs)
+        settle(system, MAX_BACKLOG_SECONDS)
+        yield send(f"load-{number}", plan.jobs)
     stored = sum(name.startswith("load-") for name in system.job_names())
     expect(stored == plan.rounds * plan.jobs, f"{stored} of {plan.rounds * plan.jobs} acknowledged jobs are stored")
 
@@ -139,6 +150,8 @@ def submissions(system: Orchestrator, plan: Plan) -> Samples:
 def measure(system: System, plan: Plan) -> Samples:
     """The order matters: a new leader extends the nodes' deadlines, and the submissions leave a large state."""
     observer = Observer()
+    if "idle" in plan.rows:
+        yield from idle_usage(system, observer, plan)
     if "start" in plan.rows:
         yield from starts(system, observer, plan)
     if isinstance(system, Orchestrator):
@@ -152,20 +165,46 @@ def measure(system: System, plan: Plan) -> Samples:
         if "power-loss" in plan.rows:
             system.serve_site()
             settle(system)
-            yield "power-loss", interruption(system)
+            yield Sample("power-loss", interruption(system))
 
 
-def main(name: str, plan: str, output: str) -> None:
+def describe_engine(host: str) -> dict[str, str]:
+    info = engine(host, "GET", "/info")
+    components = {one["Name"]: one["Version"] for one in engine(host, "GET", "/version")["Components"]}
+    has_containerd_store = ["driver-type", "io.containerd.snapshotter.v1"] in (info["DriverStatus"] or [])
+    return {
+        "version": info["ServerVersion"],
+        "store": "containerd" if has_containerd_store else "classic",
+        "driver": info["Driver"],
+        "containerd": components.get("containerd", ""),
+        "runc": components.get("runc", ""),
+    }
+
+
+def verify_engines(plan: Plan) -> dict[str, str]:
+    """Describes the engine that all hosts run, including Swarm's managers."""
+    used = describe_engine(WORKERS[0])
+    for host in HOSTS:
+        if (BED / "hosts" / host / "docker.sock").exists():
+            expect_equal(f"the engine of {host}", describe_engine(host), used)
+    if plan.engine == "docker28":
+        expect_equal("the engine's major version", used["version"].partition(".")[0], "28")
+        expect_equal("the image store", used["store"], "containerd")
+    return used
+
+
+def main(name: str, encoded_plan: str, output: str) -> None:
     expect(not run("ip", "route", "show", "default"), "the test bed must have no route out")
+    plan = Plan(**json.loads(encoded_plan))
     system = SYSTEMS[name]()
     version = system.form()
     system.ready()
-    info = engine(WORKERS[0], "GET", "/info")
-    samples: dict[str, list[float]] = {}
-    for row, value in measure(system, Plan(**json.loads(plan))):
-        print(f"  {name} {row}: {value:.3f}", flush=True)
-        samples.setdefault(row, []).append(round(value, 4))
-    result = {"version": version, "engine": f"{info['ServerVersion']}, {info['Driver']}", "samples": samples}
+    used = verify_engines(plan)
+    samples = []
+    for sample in measure(system, plan):
+        print(f"  {name} {sample.key}: {sample.value:.3f}", flush=True)
+        samples.append(asdict(sample))
+    result = {"version": version, "engine": used, "samples": samples}
     Path(output).write_text(json.dumps(result))
 
 

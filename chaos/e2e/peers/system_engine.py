@@ -35,6 +35,9 @@ class Engine(System):
         with ThreadPoolExecutor(replicas) as pool:
             self.containers[name] = list(pool.map(start, range(replicas)))
 
+    def deploy_stack(self, services: list[str]) -> None:
+        self.submit("stack", len(services))
+
     def remove(self, name: str) -> None:
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda one: engine(one[0], "DELETE", f"{one[1]}?force=1"), self.containers.pop(name)))

@@ -75,6 +75,21 @@ class Quorate(Orchestrator):
         ports = {"http": {"container": PORT, "options": {"publish": {"mode": "host"}}}}
         return {"spec": {"name": name, "service": {"replicas": replicas}, "containers": {"main": main}, "ports": ports}}
 
+    def deploy_stack(self, services: list[str]) -> None:
+        service = {
+            "image": IMAGE,
+            "pull_policy": "never",
+            "entrypoint": COMMAND,
+            "mem_limit": MEMORY,
+            "ports": [{"name": "http", "target": PORT, "mode": "host"}],
+        }
+        definitions = dict.fromkeys(services, service)
+        # Without a route, no gateway would run.
+        definitions[services[0]] = service | {"x-quorate": {"routes": [{"host": SITE_HOST}]}}
+        file = BED / "compose.json"
+        file.write_text(json.dumps({"name": "stack", "services": definitions}))
+        quorate("compose", "-f", file, "up")
+
     def serve_site(self) -> None:
         job = {
             "apiVersion": "quorate/v1",

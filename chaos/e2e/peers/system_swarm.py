@@ -75,6 +75,10 @@ class Swarm(Orchestrator):
             "EndpointSpec": {"Ports": [{"TargetPort": PORT, "PublishMode": "host"}]},
         }
 
+    def deploy_stack(self, services: list[str]) -> None:
+        for name in services:
+            engine(self.leader, "POST", self.submit_path, self.job(name, 1))
+
     def serve_site(self) -> None:
         job = self.job(SITE, len(HOSTS))
         job["EndpointSpec"]["Ports"][0]["PublishedPort"] = PORT

@@ -47,6 +47,11 @@ class System(ABC):
     def published(self, name: str) -> set[tuple[str, int]]:
         """The host addresses and ports of the replicas that the system reports as running."""
 
+    def deploy_stack(self, services: list[str]) -> None:
+        """Runs one replica of each service."""
+        for name in services:
+            self.submit(name, 1)
+
 
 class Orchestrator(System):
     """A system with three managers."""

@@ -106,23 +106,58 @@ def has_file(machine: Machine, path: str) -> Callable[[], bool]:
     return (machine.root / path.lstrip("/")).exists
 
 
+def is_restarting(machine: Machine) -> Callable[[], bool]:
+    baseline = machine.root / BASELINE.lstrip("/")
+    return lambda: baseline.exists() and not json.loads(baseline.read_text())["unless_running"]
+
+
+def go_back(fleet: Fleet, node: Machine, output: str) -> None:
+    """Runs the command that a failed upgrade has printed."""
+    node.run(re.findall(r"(?m)^ +(sh .*)", output)[0])
+    node.run(f"rm -f {UNWELL}")
+    fleet.await_healthy()
+    expect_equal("the upgraded machines", upgraded(fleet), [])
+
+
 def way_back(fleet: Fleet) -> None:
     node = fleet.nodes[1]
     fleet.lead_from("m1")
     with undisturbed(fleet):
         line = f"{command()} --timeout 15s"
-        status, output = disturb(fleet, line, has_file(node, BASELINE), lambda: node.run(f"touch {UNWELL}"))
+        status, output = disturb(fleet, line, is_restarting(node), lambda: node.run(f"touch {UNWELL}"))
         expect(status == 4 and "graceful is not ready" in output, f"an unready task gave {status}:\n{output}")
         expect_refused(fleet, f"{command()} --timeout 5s", "graceful is not ready", ROLL_BACK)
         expect_equal("the upgraded machines", upgraded(fleet), ["m2"])
         with cut_off(node, fleet.nodes[2]):
             status, refusal = node.attempt(ROLL_BACK)
         expect(status != 0 and "the quorum needs m2" in refusal, f"a rollback without m3 gave {status}:\n{refusal}")
-        node.run(re.findall(r"(?m)^ +(sh .*)", output)[0])
-        node.run(f"rm {UNWELL}")
-        fleet.await_healthy()
-        expect_equal("the upgraded machines", upgraded(fleet), [])
+        go_back(fleet, node, output)
     passed("an unready task stops the upgrade and its repetition, and the printed command undoes it")
+
+
+def power_cut(fleet: Fleet) -> None:
+    node = fleet.nodes[1]
+    fleet.lead_from("m1")
+    # dpkg runs the old package's postrm once the new executable is in place.
+    pause = "#!/bin/sh\nif mv /run/pause /root/paused; then sleep infinity; fi\n"
+    node.write("/var/lib/dpkg/info/quorate.postrm", pause, 0o755)
+    node.run("rm -f /root/paused; touch /run/pause")
+
+    def cycle_power() -> None:
+        node.kill()
+        node.start()
+
+    status, output = disturb(fleet, command(), has_file(node, "/root/paused"), cycle_power)
+    expect(status == 9 and ROLL_BACK in output, f"a power cut gave {status}:\n{output}")
+    node.await_boot()
+    fleet.await_healthy()
+    status, output = fleet.client.attempt(command(), PATIENCE)
+    expect(status == 4 and "m2 is healthy, but tasks restarted" in output, f"the next run gave {status}:\n{output}")
+    expect_equal("the upgraded machines", upgraded(fleet), ["m2"])
+    expect_equal("dpkg's complaints", node.run("dpkg --audit"), "")
+    go_back(fleet, node, output)
+    fleet.spread()
+    passed("after a power cut during the installation, the next run completes it and verifies that machine")
 
 
 def upgrade(fleet: Fleet) -> None:
@@ -139,7 +174,7 @@ def upgrade(fleet: Fleet) -> None:
         laptop.run("sha256sum *.backup >backups.sum")
 
         interrupt = "kill -INT -- -$(cat upgrade.pid)"
-        status, output = disturb(fleet, command(), has_file(second, BASELINE), lambda: laptop.run(interrupt))
+        status, output = disturb(fleet, command(), is_restarting(second), lambda: laptop.run(interrupt))
         expect(status == 130, f"Ctrl-C gave {status}:\n{output}")
 
         print(laptop.run(f"{command()} 2>&1", PATIENCE), flush=True)
@@ -208,7 +243,7 @@ def single_manager(fleet: Fleet) -> None:
         expect("is unlocked" in manager.run("quorate cluster autolock"), "the manager is locked")
 
         line = f"{command(agent.address, 'new/*.gz')} {options}"
-        status, output = disturb(fleet, line, has_file(agent, BASELINE), lambda: laptop.run(line))
+        status, output = disturb(fleet, line, is_restarting(agent), lambda: laptop.run(line))
         expect(status == 7 and "taken over" in output, f"the earlier of two runs gave {status}:\n{output}")
         expect_equal("the plan", fleet.document("cluster upgrade-plan --context small")["action"], "done")
         fleet.quorate("context use admin")
@@ -219,6 +254,7 @@ def single_manager(fleet: Fleet) -> None:
 STEPS = {
     "refusals": refusals,
     "way-back": way_back,
+    "power-cut": power_cut,
     "upgrade": upgrade,
     "reboot": reboot,
     "restore": restore,

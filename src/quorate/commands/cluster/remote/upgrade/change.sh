@@ -9,6 +9,7 @@ claim=/run/quorate-upgrade.claim
 
 # Replaces a file of the state directory with standard input, atomically and durably.
 store() {
+    mkdir -p "$state"
     cat >"$state/$1.new"
     sync "$state/$1.new"
     mv -f "$state/$1.new" "$state/$1"
@@ -25,10 +26,13 @@ fi
 umask 077
 case $step in
     keep) # PID ROLLBACK-SCRIPT
-        mkdir -p "$state"
         # From the process, because the installed file may already be the new one.
         store previous <"/proc/$1/exe"
+        chmod u+x "$state/previous"
         printf '%s' "$2" | store roll-back
+        ;;
+    record) # UNIT BASELINE
+        printf '%s\n' "$2" | store "$1.baseline"
         ;;
     restart) # UNIT BASELINE
         printf '%s\n' "$2" | store "$1.baseline"

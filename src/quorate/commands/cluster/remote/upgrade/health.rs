@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::survey::Service;
 use crate::commands::cluster::upgrade::observe::Cluster;
+use crate::commands::cluster::upgrade::plan::Member;
 use crate::render::words::job_name;
 
 /// A service's health before its restart. Its machine stores this, so that a later run applies the same standard.
@@ -18,6 +19,8 @@ pub(super) struct Baseline {
     conditions: Vec<String>,
     /// The names of the checks of `doctor` that did not fail.
     pub(super) checks: Vec<String>,
+    /// Set before the installation, in case a reboot starts the new version. Void while this version still runs.
+    pub(super) unless_running: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -64,6 +67,7 @@ impl Baseline {
             tasks: ready.collect(),
             conditions: conditions(service, cluster),
             checks,
+            unless_running: None,
         }
     }
 
@@ -130,6 +134,13 @@ impl ReadyTask {
             _ => Fate::Unharmed,
         }
     }
+}
+
+/// The unhealthy manager on another machine that explains why this check of `doctor` fails for `service`.
+pub(super) fn lost_peer<'a>(check: &str, service: &Service, members: &'a [Member]) -> Option<&'a Member> {
+    let name = check.strip_prefix("manager ")?;
+    let peer = members.iter().find(|member| member.is_manager() && member.name == name)?;
+    (peer.problem.is_some() && !service.runs(peer)).then_some(peer)
 }
 
 /// What the machine shows to be wrong with a service, which it described as `earlier` some seconds ago.

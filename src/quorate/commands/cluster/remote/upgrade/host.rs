@@ -126,6 +126,14 @@ impl<'a> Host<'a> {
         self.machine.run_installer(Installation::Upgrade, &self.package, &path).await.map(drop)
     }
 
+    /// Makes a later run verify `service` if a reboot or a crash starts the new version before this run does.
+    pub(super) async fn record(&self, service: &Service, mut baseline: Baseline) -> Result<(), Failure> {
+        baseline.unless_running = service.running.as_ref().map(Version::to_string);
+        let baseline = serde_json::json!(baseline).to_string();
+        self.change("record the service's health", &["record", service.unit.as_str(), baseline.as_str()])
+            .await
+    }
+
     pub(super) async fn restart(&self, unit: &str, baseline: &Baseline) -> Result<(), Failure> {
         self.machine.announce(&format!("restarting {unit}"));
         let baseline = serde_json::json!(baseline).to_string();
@@ -141,6 +149,11 @@ impl<'a> Host<'a> {
     pub(super) async fn checks(&self, service: &Service) -> Result<Vec<Check>, Failure> {
         let Some(dir) = &service.node_dir else { return Ok(Vec::new()) };
         checkup::doctor(&self.machine, Some(Path::new(dir))).await
+    }
+
+    pub(super) async fn passed_checks(&self, service: &Service) -> Result<Vec<String>, Failure> {
+        let checks = self.checks(service).await?;
+        Ok(checks.into_iter().filter(|check| !check.has_failed()).map(|check| check.name).collect())
     }
 
     async fn change(&self, purpose: &str, step: &[&str]) -> Result<(), Failure> {

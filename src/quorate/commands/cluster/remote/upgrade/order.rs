@@ -30,14 +30,19 @@ pub(super) fn steps(surveys: &[&Survey], cluster: &Cluster, target: &Version) ->
     if let Some(failure) = members.iter().find_map(blocked_by) {
         return Err(failure);
     }
+    // Just after a rollback, the leader could raise the cluster version beyond that manager.
+    let was_rolled_back = |member: &&Member| {
+        !member.is_older_than(target)
+            && step_for(member).is_some_and(|step| !step.service.has_reached(target))
+    };
+    if let Some(member) = members.iter().find(was_rolled_back) {
+        return Err(unexpected_version(member));
+    }
     let mut steps: Vec<Step> = Vec::new();
     for member in plan::plan(members, target).remaining {
         // It joined or was restarted by someone else since the machines were examined.
         let Some(step) = step_for(&member).filter(|step| !step.service.has_reached(target)) else {
-            return Err(not_safe(&format!(
-                "{} unexpectedly reports version {}",
-                member.name, member.version
-            )));
+            return Err(unexpected_version(&member));
         };
         if !steps.iter().any(|earlier| earlier.service.runs(&member)) {
             steps.push(step);
@@ -58,6 +63,10 @@ pub(super) fn causes_outage(steps: &[Step], cluster: &Cluster) -> bool {
 
 fn restarts_a_voter(steps: &[Step], cluster: &Cluster) -> bool {
     cluster.managers().any(|member| member.votes() && steps.iter().any(|step| step.service.runs(member)))
+}
+
+fn unexpected_version(member: &Member) -> Failure {
+    not_safe(&format!("{} unexpectedly reports version {}", member.name, member.version))
 }
 
 fn not_safe(why: &str) -> Failure {

@@ -26,6 +26,8 @@ reports() { printf '%s\n' "$status" | grep -q "$1"; }
 # If no manager responds, there is no quorum to lose, and an old manager finds out by itself whether it can follow.
 check_cluster() {
     status=$("$executable" cluster status --output json 2>/dev/null) || true
+    # The new executable may be what is broken.
+    reports clusterVersion || status=$("$state/previous" cluster status --output json 2>/dev/null) || true
     now=$(printf '%s\n' "$status" | sed -n 's/.*"clusterVersion": *\([0-9]*\).*/\1/p' | sort -n | tail -n 1)
     [ "${now:-0}" -le "$cluster_version" ] ||
         fail "the cluster version has risen to $now, so only a backup leads back: see docs/operate/upgrades.md"

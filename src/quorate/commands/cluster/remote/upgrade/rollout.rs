@@ -117,7 +117,7 @@ impl<'a> Rollout<'a> {
                 announce(&self.context.global, &format!("saved and verified {}", path.display()));
                 has_backup = true;
             } else if self.hosts[step.host].is_staged() {
-                self.install(step, &cluster).await?;
+                Box::pin(self.install(step, &cluster)).await?;
             } else if let Some(baseline) = Box::pin(self.restart(step)).await? {
                 self.verify(step, &baseline).await?;
                 done.push(step.clone());
@@ -194,6 +194,12 @@ impl<'a> Rollout<'a> {
                 self.earlier_version = Some(baseline.cluster_version);
             }
             self.note_change(&step);
+            let host = &mut self.hosts[step.host];
+            // A power cut may have come after the executable was replaced, but before dpkg had finished.
+            if host.survey.is_half_installed {
+                host.stage(&self.target).await?;
+                host.install().await?;
+            }
             self.verify(&step, &baseline).await?;
             self.hosts[step.host].refresh().await?;
             done.push(step);
@@ -226,6 +232,13 @@ impl<'a> Rollout<'a> {
         if is_first_step && step.service.baseline.is_none() {
             host.keep_previous(&step.service, cluster.version()).await?;
         }
+        for service in &host.survey.services {
+            if service.baseline.is_none() && !service.has_reached(&self.target) {
+                let passed = host.passed_checks(service).await?;
+                let tasks = api::tasks(self.context, cluster, service, &[]).await?;
+                host.record(service, Baseline::new(service, cluster, &tasks, passed)).await?;
+            }
+        }
         self.note_change(step);
         self.hosts[step.host].install().await
     }
@@ -233,8 +246,7 @@ impl<'a> Rollout<'a> {
     /// Restarts the service and returns its health from before, unless another step has become the next one.
     async fn restart(&mut self, step: &Step) -> Result<Option<Baseline>, Failure> {
         let service = &step.service;
-        let checks = self.hosts[step.host].checks(service).await?;
-        let passed = checks.into_iter().filter(|check| !check.has_failed()).map(|check| check.name);
+        let passed = self.hosts[step.host].passed_checks(service).await?;
         // The checks take seconds, and the quorum must be sound at the moment of the restart.
         let (cluster, steps) = self.safe_steps().await?;
         if !steps.first().is_some_and(|next| next.host == step.host && next.service.unit == service.unit) {
@@ -242,10 +254,8 @@ impl<'a> Rollout<'a> {
         }
         let tasks = api::tasks(self.context, &cluster, service, &[]).await?;
         // After a failed upgrade, a corrected version must restore the health from before that one.
-        let baseline = service
-            .baseline
-            .clone()
-            .unwrap_or_else(|| Baseline::new(service, &cluster, &tasks, passed.collect()));
+        let baseline =
+            service.baseline.clone().unwrap_or_else(|| Baseline::new(service, &cluster, &tasks, passed));
         self.note_change(step);
         let host = &self.hosts[step.host];
         if steps.iter().filter(|step| step.service.manager.is_some()).count() == 1 {
@@ -315,8 +325,8 @@ impl<'a> Rollout<'a> {
             cluster.iter().flat_map(Cluster::managers).filter(|manager| last.service_of(manager).is_none());
         let obstacles = others.filter_map(|manager| manager.complaint());
         let warnings =
-            obstacles.map(|why| format!("Restart no other manager, not even to go back, while {why}."));
-        let way_back = WayBack::of_manager(cluster.as_ref(), self.earlier_version, &self.target);
+            obstacles.map(|why| format!("Do not restart a working manager, even to go back, while {why}."));
+        let way_back = WayBack::of_manager(last, cluster.as_ref(), self.earlier_version, &self.target);
         warnings
             .fold(failure, Failure::detail)
             .detail(way_back.describe(&hosts, self.backups.newest().as_deref()))

@@ -14,6 +14,8 @@ pub(super) struct Survey {
     pub(super) hostname: String,
     /// The run of the command that may change the machine.
     pub(super) claim: String,
+    /// Whether dpkg was interrupted while it installed Quorate.
+    pub(super) is_half_installed: bool,
     /// Free bytes and mount points of the file systems that an upgrade writes to.
     pub(super) free: Vec<(u64, String)>,
     /// Those that run, or that an upgrade has left stopped.
@@ -59,6 +61,10 @@ impl Survey {
             host: host.to_owned(),
             hostname: machine.get("hostname").unwrap_or_default().to_owned(),
             claim: machine.get("claim").unwrap_or_default().to_owned(),
+            is_half_installed: matches!(
+                machine.get("dpkg"),
+                Some("half-installed" | "unpacked" | "half-configured")
+            ),
             free: free.collect(),
             services: services
                 .filter(|service| service.pid.is_some() || service.baseline.is_some())
@@ -84,11 +90,17 @@ impl Service {
         let facts = Facts(paragraph.to_owned());
         let text = |key: &str| facts.get(key).map(str::to_owned);
         let certificate = Certificate::from_pem(&facts.all("certificate").join("\n")).ok();
+        let running = facts.get("running").and_then(version);
+        let running_version = running.as_ref().map(Version::to_string);
+        let baseline = facts
+            .get("baseline")
+            .and_then(|json| serde_json::from_str::<Baseline>(json).ok())
+            .filter(|baseline| running.is_none() || baseline.unless_running != running_version);
         Self {
             unit: text("unit").unwrap_or_default(),
             pid: text("pid"),
             executable: text("executable").unwrap_or_default(),
-            running: facts.get("running").and_then(version),
+            running,
             installed: facts.get("installed").and_then(version),
             network_daemon: facts.get("network").and_then(version),
             manager: text("manager"),
@@ -97,7 +109,7 @@ impl Service {
             agent: text("agent"),
             node_dir: text("node-dir").or_else(|| text("agent-dir")),
             key: certificate.and_then(|certificate| certificate.identity).map(|identity| identity.id),
-            baseline: facts.get("baseline").and_then(|json| serde_json::from_str(json).ok()),
+            baseline,
         }
     }
 

@@ -26,6 +26,7 @@ describe_directory() {
 
 echo "hostname=$(uname -n)"
 echo "claim=$(cat /run/quorate-upgrade.claim 2>/dev/null)"
+echo "dpkg=$(dpkg-query --show --showformat='${db:Status-Status}' quorate 2>/dev/null)"
 for directory in /var/cache /var/lib /usr/bin /usr/local; do free_space "$directory"; done
 
 units=$(systemctl list-units --all --plain --no-legend --full \

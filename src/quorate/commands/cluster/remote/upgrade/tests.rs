@@ -4,7 +4,7 @@ use quorate_client::ManagerAnswer;
 use quorate_wire::api::{GetClusterStatusResponse, Node, NodeCondition, Task, TaskState};
 use semver::Version;
 
-use super::health::{Baseline, Fate, process_problem};
+use super::health::{Baseline, Fate, lost_peer, process_problem};
 use super::survey::{Service, Survey};
 use super::way_back::WayBack;
 use super::{order, preflight};
@@ -103,6 +103,7 @@ fn a_wrong_list_or_an_unhealthy_cluster_is_refused() {
         ("m1 a1!", "m1 a1", exit::QUORUM_AT_RISK, "agent a1 is down"),
         ("m1+ a1+! a2", "a2", exit::QUORUM_AT_RISK, "agent a1 is down"),
         ("m1 m2 m3", "m1 m2 m3+", exit::QUORUM_AT_RISK, "m3 unexpectedly reports"),
+        ("m1 m2+ m3+", "m1 m2 m3+", exit::QUORUM_AT_RISK, "m2 unexpectedly reports"),
     ] {
         let failure = order_of(&cluster(members), listed).unwrap_err();
         assert!(failure.exit == code && failure.message().contains(cause), "{members}: {failure:?}");
@@ -206,13 +207,79 @@ fn a_service_is_healthy_only_with_the_new_version_everywhere_and_no_new_conditio
 }
 
 #[test]
+fn a_service_is_not_blamed_for_the_loss_of_another_manager() {
+    let service = machine("m2+").services.remove(0);
+    let members = cluster("m1! m2+! m3").members;
+    assert_eq!(lost_peer("manager m1", &service, &members).unwrap().name, "m1");
+    for check in ["manager m2", "manager m3", "docker"] {
+        assert!(lost_peer(check, &service, &members).is_none(), "{check}");
+    }
+}
+
+#[test]
 fn the_old_executable_is_promised_only_while_an_old_manager_holds_the_version() {
     let way = |members: &str, cluster_version| {
         let cluster = reporting(members, GetClusterStatusResponse { cluster_version, ..Default::default() });
-        WayBack::of_manager(Some(&cluster), Some(3), &TARGET)
+        WayBack::of_manager(&machine("m3"), Some(&cluster), Some(3), &TARGET)
     };
     assert_eq!(way("m1 m2+ m3+", 3), WayBack::RollBack);
     assert_eq!(way("m1+ m2+ m3+ a1", 4), WayBack::Restore);
+    assert_eq!(way("m1+ m2+ m3", 3), WayBack::Unknown);
     assert_eq!(way("m1+ m2+ m3+", 3), WayBack::Unknown);
-    assert_eq!(WayBack::of_manager(None, Some(3), &TARGET), WayBack::Unknown);
+    assert_eq!(WayBack::of_manager(&machine("m3"), None, Some(3), &TARGET), WayBack::Unknown);
+}
+
+#[test]
+fn a_machine_that_boots_into_a_half_installed_version_is_unverified() {
+    let survey = |dpkg: &str, running: &str| {
+        let baseline = r#"{"unless_running":"0.9.0"}"#;
+        let output = format!(
+            "dpkg={dpkg}\n\nunit=quorate.service\nbaseline={baseline}\npid=7\nrunning=quorate {running}\n"
+        );
+        Survey::parse("m1", &output)
+    };
+    let rebooted = survey("unpacked", "0.10.0");
+    assert!(rebooted.is_half_installed);
+    assert!(rebooted.services[0].unverified(&TARGET).is_some());
+    let undisturbed = survey("installed", "0.9.0");
+    assert!(!undisturbed.is_half_installed);
+    assert!(undisturbed.services[0].baseline.is_none());
+}
+
+/// Runs only the check of `roll-back.sh`, on `m2` and with `status` as the output of `cluster status`.
+fn may_roll_back(status: &serde_json::Value, option: &str) -> bool {
+    let (functions, _) = include_str!("roll-back.sh").split_once("\nexec 9>").unwrap();
+    let script = format!("mock() {{ echo \"$response\"; }}\n{functions}\ncheck_cluster");
+    let response = format!("{status:#}");
+    let variables = [
+        ("state", "unused"),
+        ("executable", "mock"),
+        ("units", "unused"),
+        ("managers", "m2"),
+        ("manager_dirs", ""),
+        ("cluster_version", "3"),
+        ("option", option),
+        ("response", response.as_str()),
+    ];
+    std::process::Command::new("sh").arg("-c").arg(script).envs(variables).output().unwrap().status.success()
+}
+
+#[test]
+fn a_rollback_spares_the_quorum_and_respects_the_cluster_version() {
+    for (voters, tolerates, responding, version, option, is_allowed) in [
+        (3, 1, "m2", 3, "", true),
+        (3, 0, "m2", 3, "", false),
+        (3, 0, "m2", 3, "--force", true),
+        (3, 0, "m3", 3, "", true),
+        (2, 0, "m2", 3, "", true),
+        (3, 1, "m2", 4, "--force", false),
+    ] {
+        let status = serde_json::json!({
+            "leader": "m1",
+            "voters": voters,
+            "tolerates": tolerates,
+            "managers": [{"clusterVersion": version, "meta": {"manager": responding}}],
+        });
+        assert_eq!(may_roll_back(&status, option), is_allowed, "{option} {status}");
+    }
 }

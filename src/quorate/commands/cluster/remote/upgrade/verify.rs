@@ -11,6 +11,8 @@ use super::survey::Service;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
+use crate::commands::cluster::upgrade::blocked_by;
+use crate::commands::cluster::upgrade::plan::Member;
 
 /// Twice the default node lease, so that a node that has lost its leader is seen to go down.
 const STABLE: Duration = Duration::from_secs(10);
@@ -28,6 +30,7 @@ pub(super) struct Verification<'a> {
 struct Findings {
     problems: Vec<String>,
     restarted_tasks: Vec<String>,
+    members: Vec<Member>,
 }
 
 impl Verification<'_> {
@@ -81,7 +84,14 @@ impl Verification<'_> {
             let broken = checks
                 .iter()
                 .filter(|check| check.has_failed() && self.baseline.checks.contains(&check.name));
-            findings.problems.extend(broken.map(|check| check.line()));
+            for check in broken {
+                // The service is not at fault, and stays unverified until a later run.
+                let peer = health::lost_peer(&check.name, self.service, &findings.members);
+                if let Some(failure) = peer.and_then(blocked_by) {
+                    return Err(failure);
+                }
+                findings.problems.push(check.line());
+            }
         }
         let now = host.service(&self.service.unit).await?;
         findings.problems.extend(health::process_problem(&earlier, &now, self.target));
@@ -98,6 +108,7 @@ impl Verification<'_> {
         Ok(Findings {
             problems: self.baseline.problems(self.service, &cluster, &tasks, self.target),
             restarted_tasks: self.baseline.tasks_that_are(Fate::Restarted, &tasks),
+            members: cluster.members,
         })
     }
 

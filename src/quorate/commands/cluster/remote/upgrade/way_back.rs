@@ -5,6 +5,7 @@ use std::path::Path;
 use semver::Version;
 
 use super::host::STATE_DIR;
+use super::survey::Survey;
 use crate::commands::cluster::upgrade::observe::Cluster;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,12 +21,16 @@ pub(super) enum WayBack {
 impl WayBack {
     /// For a machine with a manager. `earlier_version` is the cluster version that the old managers had, if known.
     pub(super) fn of_manager(
+        machine: &Survey,
         cluster: Option<&Cluster>,
         earlier_version: Option<u32>,
         target: &Version,
     ) -> Self {
         let Some(cluster) = cluster else { return Self::Unknown };
-        let is_held_back = cluster.managers().any(|manager| manager.is_older_than(target));
+        // The machine's own manager may be about to report the new version.
+        let is_held_back = cluster
+            .managers()
+            .any(|manager| manager.is_older_than(target) && machine.service_of(manager).is_none());
         match earlier_version {
             _ if is_held_back => Self::RollBack,
             Some(earlier) if cluster.version() > earlier => Self::Restore,

@@ -29,6 +29,7 @@ mod silence;
 mod slow_watch;
 mod stop;
 mod store;
+mod survival;
 mod traces;
 mod transfers;
 mod versions;

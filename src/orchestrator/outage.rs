@@ -116,6 +116,8 @@ pub(crate) struct Playout<'a> {
     timeline: Timeline<'a>,
     /// The live tasks of the lost nodes.
     lost: Vec<&'a Arc<Task>>,
+    /// The tasks that have no node yet, and whose data is on a lost node. They wait for a promotion too.
+    unplaced: Vec<&'a Task>,
     /// By namespace, the jobs with data on those nodes that has a standby copy.
     with_standby: BTreeMap<&'a str, BTreeSet<JobId>>,
 }
@@ -133,11 +135,14 @@ impl<'a> Playout<'a> {
         let mut timeline = Timeline::new(before, now, BTreeSet::new(), budget);
         let now = timeline.now();
         let mut with_standby: BTreeMap<&str, BTreeSet<JobId>> = BTreeMap::new();
+        let mut unplaced = Vec::new();
         let names: BTreeSet<&str> =
             nodes.iter().filter_map(|id| Some(before.node(*id)?.name.as_str())).collect();
         for (namespace, group) in
             groups.iter().filter(|(_, group)| group.node().is_some_and(|home| names.contains(home)))
         {
+            unplaced
+                .extend(group.tasks(before).into_iter().filter(|task| task.is_live() && task.node.is_none()));
             for set in sets(before, group).iter().filter(|set| set.copied_ms().is_some()) {
                 with_standby.entry(*namespace).or_default().extend(group.jobs.iter().map(|job| job.id));
                 if shutdown::is_final(before, group, set) {
@@ -163,7 +168,7 @@ impl<'a> Playout<'a> {
         }
         let lost =
             nodes.iter().flat_map(|node| before.tasks_on(*node)).filter(|task| task.is_live()).collect();
-        Self { before, timeline, lost, with_standby }
+        Self { before, timeline, lost, unplaced, with_standby }
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -207,7 +212,7 @@ impl<'a> Playout<'a> {
 
     fn ends_of_waits(&self) -> BTreeSet<Timestamp> {
         let mut waits = BTreeSet::new();
-        for task in &self.lost {
+        for task in self.lost.iter().map(|task| task.as_ref()).chain(self.unplaced.iter().copied()) {
             let specs = [self.before.spec_of(task), self.before.job(task.job).and_then(|job| job.spec())];
             waits.extend(specs.into_iter().flatten().map(|spec| spec.replace_after()));
             waits.extend(self.before.fencing_delay(task));
@@ -217,7 +222,8 @@ impl<'a> Playout<'a> {
 
     fn is_repaired(&self) -> bool {
         let view = self.state();
-        self.stopped().iter().all(|task| {
+        let stopped = self.stopped().into_iter().map(Arc::as_ref);
+        stopped.chain(self.unplaced.iter().copied()).all(|task| {
             view.spec_of(task).is_some_and(|spec| spec.kind.is_global())
                 || matches!(fate(view, task.job, task.slot), Fate::Placed(..))
         })

@@ -165,6 +165,8 @@ impl Evaluator<'_> {
             }
         }
         self.budget.spend(dns_after.get().map_or(0, |_| view.node_count()))?;
+        // Last, because this is no interruption, neither for a service's entries nor for its dependents.
+        impacts.values_mut().for_each(Impact::note_idle_promotion);
         impacts.retain(|_, impact| impact.effect != LossEffect::Unspecified || !impact.gaps.is_empty());
         Ok(impacts)
     }
@@ -176,7 +178,9 @@ impl Evaluator<'_> {
         let lowest = specs().map(|spec| spec.priority).min().filter(|_| view.preemption_enabled());
         let may_preempt = |task: &Task| lowest.is_some_and(|lowest| view.priority_of(task) > lowest);
         let mut lost = loss.nodes.iter().flat_map(|node| view.tasks_on(*node)).filter(|task| task.is_live());
+        let mut groups = self.baseline.services.iter().flat_map(|service| self.baseline.groups_of(service));
         lost.any(|task| self.jobs.contains(&task.job) || may_preempt(task))
+            || groups.any(|group| group.node().is_some_and(|home| loss.machines.contains(home)))
             || specs().any(|spec| spec.is_template())
     }
 

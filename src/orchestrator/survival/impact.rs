@@ -70,6 +70,14 @@ impl Impact {
         is_longest
     }
 
+    /// Lists a service that keeps all its running replicas, but loses writes of another one.
+    pub(super) fn note_idle_promotion(&mut self) {
+        if self.data.iter().any(|data| data.promoted.is_some()) {
+            let message = "a replica that is not running starts from its standby copy";
+            self.worsen(LossEffect::Continues, Duration::ZERO, message);
+        }
+    }
+
     pub(super) fn stay_down(&mut self, gap: Gap) {
         self.worsen(LossEffect::StaysDown, Duration::ZERO, gap.message.clone());
         self.gaps.push(gap);
@@ -96,6 +104,10 @@ impl Aftermath<'_, '_> {
         let mut impact = Impact { replicas, replicas_after: replicas, ..Impact::default() };
         let Some(first_stopped) = stopped.first() else {
             impact.gaps.extend(self.schedule_gap(service));
+            // A service without any running replica has a gap that says so.
+            if replicas > 0 {
+                impact.data = self.data(service, &mut impact.gaps);
+            }
             return impact;
         };
         let serving = self

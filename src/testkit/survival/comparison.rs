@@ -67,7 +67,11 @@ impl Trial {
 
     fn compare_effect(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
         let effect = self.observed.effect(service);
-        ensure(stated.effect() == effect, "effect", || format!("{effect:?}, not {:?}", stated.effect()))
+        let is_uninterrupted = millis(stated.interruption.map(|span| span.seconds)) == 0;
+        let states_only_data =
+            stated.effect() == LossEffect::Continues && is_uninterrupted && !stated.data.is_empty();
+        let expected = if states_only_data { LossEffect::Unspecified } else { stated.effect() };
+        ensure(expected == effect, "effect", || format!("{effect:?}, not {:?}", stated.effect()))
     }
 
     fn compare_time(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {

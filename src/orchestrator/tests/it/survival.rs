@@ -271,6 +271,18 @@ fn the_report_is_the_same_between_updates_and_comes_true() {
 }
 
 #[test]
+fn a_replica_that_is_not_ready_can_lose_writes_too() {
+    let mut s = deployed([promised(database(2, 1))]);
+    let task = s.ready().remove(0);
+    let home = state(&s).node_of(&task).unwrap().name.to_string();
+    let health = Some(TaskHealth { state: HealthState::Starting, output: "".into(), lapses: 0 }.into());
+    s.cluster.tell(task.id, TaskStatus { health, ..task.status.clone() });
+    let report = check(&s);
+    assert_eq!(outage(&report, &home, "web"), (LossEffect::Continues, Some(0)));
+    assert_eq!(impact(&report, &home, "web").loss_message, "up to 25s");
+}
+
+#[test]
 fn slow_and_failing_updates_raise_the_loss() {
     let mut s = deployed([promised(database(1, 1))]);
     let copies = sets(state(&s), &Group::containing(state(&s), "default", DATA))[0].names();

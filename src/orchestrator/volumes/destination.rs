@@ -6,6 +6,7 @@ use quorate_model::{Explanation, Node, TaskId, explain::abbreviate};
 use quorate_scheduler::Relocation;
 use quorate_state::{
     State,
+    device_paths::DeviceNeeds,
     volume::{NodeVolume, Trial, copies, groups::Group, replicated},
 };
 
@@ -30,7 +31,23 @@ pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> 
     if replicated::has_peer_on(view, group, node.name.as_str()) {
         return Some("has another replica of the data".to_owned());
     }
+    // A restore may come before the first task, which leaves nothing for a trial placement.
+    if !group.tasks(view).iter().any(|task| task.is_live()) {
+        return unsuitable_hardware(view, group, node);
+    }
     misfit(view, group, node).map(|(task, why)| format!("cannot run task {task}: {why}"))
+}
+
+/// Why the node's processor or devices do not suit one of the group's jobs.
+fn unsuitable_hardware(view: &State, group: &Group<'_>, node: &Node) -> Option<String> {
+    group.jobs.iter().filter(|job| job.status.wants_tasks()).find_map(|job| {
+        let spec = job.spec()?;
+        if let Some(need) = view.platform_needs(spec, true).iter().find(|need| !need.admits(node)) {
+            return Some(format!("cannot run job {}: {need}", job.name));
+        }
+        let device = DeviceNeeds::of(view, spec).missing_on(node)?;
+        Some(format!("lacks the device {device} of job {}", job.name))
+    })
 }
 
 /// The first of the group's tasks that the scheduler would not place on a node with its volumes, and why.

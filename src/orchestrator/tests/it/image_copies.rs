@@ -3,10 +3,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_model::{JobId, JobSpec, NodeId, NodeStatus};
-use quorate_orchestrator::image_copies::plan;
+use quorate_orchestrator::{image_copies::plan, volumes::destination};
 use quorate_state::{
     image::copies::sources,
     pb::{DeploymentStatus, ImageCopy, ImageOperation, ImagePlatforms},
+    volume::groups::Group,
 };
 
 use crate::{
@@ -175,4 +176,17 @@ fn a_stack_warns_of_an_image_without_a_spare() {
     assert_eq!(summary(&cluster), "Healthy image/no-spare");
     keep(&mut cluster, None);
     assert_eq!(summary(&cluster), "Healthy");
+}
+
+#[test]
+fn data_goes_only_where_its_image_runs_even_before_the_first_task() {
+    let mut cluster = Cluster::preparing(1);
+    cluster.join_preparing("aarch64");
+    let spec = for_arm64(&mut cluster, service(1));
+    let job = cluster.submit(spec);
+    let view = &cluster.lab.state;
+    let jobs = vec![view.job(job).unwrap().as_ref()];
+    let group = Group { jobs, ..Group::default() };
+    let obstacles: Vec<_> = view.nodes().map(|node| destination::obstacle(view, &group, node)).collect();
+    assert_eq!(obstacles, [Some("cannot run job web: the image runs only on linux/arm64".to_owned()), None]);
 }

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 
 /// glibc's allocator grows thread heaps a few kilobytes at a time, which nearly doubles a manager's CPU time
 /// when thousands of agents reconnect at once. mimalloc takes a tenth more memory than this one for a million tasks.
-#[cfg(feature = "server")]
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -163,13 +163,16 @@ impl State {
         prefix: &str,
         after: Option<&str>,
     ) -> impl DoubleEndedIterator<Item = &'a Stored> + use<'a> {
-        let end: Arc<str> = format!("{prefix}{}", char::MAX).into();
-        let table = self.resources.get(&kind).filter(|_| after.is_none_or(|after| after < &*end));
-        let start: Bound<Arc<str>> = match after {
-            Some(after) if after >= prefix => Bound::Excluded(after.into()),
-            _ => Bound::Included(prefix.into()),
-        };
-        let range = table.map(|table| table.range((start, Bound::Excluded(end))));
+        // Every write and every pass scans kinds that are not in use, so those allocate no bounds.
+        let range = self.resources.get(&kind).and_then(|table| {
+            let end: Arc<str> = format!("{prefix}{}", char::MAX).into();
+            let start: Bound<Arc<str>> = match after {
+                Some(after) if after >= &*end => return None,
+                Some(after) if after >= prefix => Bound::Excluded(after.into()),
+                _ => Bound::Included(prefix.into()),
+            };
+            Some(table.range((start, Bound::Excluded(end))))
+        });
         range.into_iter().flatten().map(|(_, stored)| stored)
     }
 

@@ -251,6 +251,11 @@ pub fn network_map(state: &State) -> pb::NetworkMap {
 /// proportional to the change, plus a scan of the nodes and of the tasks on down ones.
 #[must_use]
 pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdate> {
+    update_between(before, now, true)
+}
+
+/// Unless `before` may have routes, a new job causes no search of its namespace for those that it authenticates.
+fn update_between(before: &State, now: &State, may_have_routes: bool) -> Option<pb::NetworkMapUpdate> {
     if !now.network_settings().is_enabled() {
         return None;
     }
@@ -269,7 +274,10 @@ pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdat
     for job in jobs.iter().filter(|job| endpoint_inputs(before, **job) != endpoint_inputs(now, **job)) {
         tasks.extend(now.tasks_of(JobId(*job)).map(|task| task.id.0));
     }
-    jobs.extend(routes::askers(before, now, &jobs));
+    // A service that got its first route since is among `jobs` already.
+    if may_have_routes {
+        jobs.extend(routes::askers(before, now, &jobs));
+    }
     tasks.extend(lost_siblings(before, now, &tasks));
     let mut old_endpoints = MapEndpoints::of(before);
     let mut new_endpoints = MapEndpoints::of(now);

@@ -15,8 +15,9 @@ use super::{
     catalog::{Catalog, Encoded},
     changes::Changes,
     checksums::MapChecksums,
-    head, needs_complete_map, network_map, network_update,
+    head, needs_complete_map, network_map,
     parts::{MapMessage, fragment},
+    update_between,
     usage::Usage,
 };
 use crate::generated::agent::{MapScope, NetworkMapUpdate, sync_network_response::Body};
@@ -103,7 +104,7 @@ impl MapRouter {
         }
         self.complete = None;
         let before = std::mem::replace(&mut self.view, view);
-        let update = network_update(&before, &self.view)?;
+        let update = update_between(&before, &self.view, self.usage.has_published())?;
         let mut messages = BTreeMap::new();
         let mut whole = None;
         for (node, _) in self.scopes.iter().filter(|(_, scope)| **scope == MapScope::Unspecified) {

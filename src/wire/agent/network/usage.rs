@@ -157,6 +157,11 @@ impl Usage {
         }
     }
 
+    /// Whether any service has ingress ports or routes.
+    pub(super) fn has_published(&self) -> bool {
+        !self.published.is_empty()
+    }
+
     /// Whether a node that forwards traffic needs all endpoints of a service.
     pub(super) fn uses(&self, node: u32, service: u32) -> bool {
         self.published.contains_key(&service)

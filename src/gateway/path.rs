@@ -43,7 +43,9 @@ pub(crate) fn is_routable(path: &str) -> bool {
 
 /// Whether `prefix`, which has no trailing slash, consists of the first segments of `path`.
 pub(crate) fn has_prefix(path: &str, prefix: &str) -> bool {
-    path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    // Most routes have no prefix, and comparing with an unallocated string is slow with AVX-512.
+    let rest = if prefix.is_empty() { Some(path) } else { path.strip_prefix(prefix) };
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Decodes the escapes of the bytes that are `wanted`.

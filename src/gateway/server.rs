@@ -24,8 +24,10 @@ use tracing::{debug, info, warn};
 use crate::{
     Shared,
     client::Client,
+    joining::Joining,
     proxy, proxy_protocol,
     raw_target::Escaping,
+    seldom::Seldom,
     socket,
     stall::Streams,
     tasks::Tasks,
@@ -177,6 +179,7 @@ async fn serve(
     let client = caller.identify(&mut stream).await?;
     let limits = &client.shared.config.limits;
     socket::tune(&stream, limits.stall)?;
+    let stream = Joining(stream);
     let stream = match tls {
         Some(tls) => Either::Left(Box::new(
             tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.accept(stream))).await??,
@@ -204,8 +207,8 @@ async fn serve(
     tokio::select! {
         biased;
         _ = &mut connection => return Ok(()),
-        () = closing => {}
-        () = client.idle() => {}
+        () = Seldom::new(closing) => {}
+        () = Seldom::new(client.idle()) => {}
     }
     connection.as_mut().graceful_shutdown();
     tokio::select! {

@@ -20,7 +20,7 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::{Namespace, Share};
+use crate::{Namespace, Share, joining::Joining, seldom::Seldom};
 
 const KEEPALIVE: Duration = Duration::from_secs(20);
 const BACKEND_STALL: Duration = Duration::from_secs(60);
@@ -68,8 +68,8 @@ impl Breaker {
 
 /// A connection to a backend. Once the node is down, it fails instead of waiting, whatever protocol it carries.
 pub(crate) struct BackendStream {
-    stream: TcpStream,
-    down: Pin<Box<WaitForCancellationFutureOwned>>,
+    stream: Joining<TcpStream>,
+    down: Seldom<WaitForCancellationFutureOwned>,
     /// Starts with the first write that meets a reset.
     grace: Option<Pin<Box<Sleep>>>,
     _share: Share<Namespace>,
@@ -85,8 +85,8 @@ impl BackendStream {
         let attempt = tokio::time::timeout(limit, TcpStream::connect(address));
         let stream = breaker.broken.run_until_cancelled(attempt).await.ok_or_else(node_down)???;
         tune(&stream, BACKEND_STALL)?;
-        let down = Box::pin(breaker.broken.clone().cancelled_owned());
-        Ok(Self { stream, down, grace: None, _share: share })
+        let down = Seldom::new(breaker.broken.clone().cancelled_owned());
+        Ok(Self { stream: Joining(stream), down, grace: None, _share: share })
     }
 
     /// A backend that refuses an upload responds and closes, which resets the connection. hyper gives up at the first
@@ -106,7 +106,7 @@ impl BackendStream {
     }
 
     fn unless_down<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if polled.is_ready() { polled } else { self.down.as_mut().poll(cx).map(|()| Err(node_down())) }
+        if polled.is_ready() { polled } else { Pin::new(&mut self.down).poll(cx).map(|()| Err(node_down())) }
     }
 }
 

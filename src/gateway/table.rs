@@ -16,9 +16,13 @@ use crate::{
 /// A backend, and how it is spoken to. Each has its own connections.
 type Target = (Backend, Transport);
 
+/// The key of the routes without a host. It is not empty, because comparing with an unallocated string is slow with AVX-512.
+const ANY_HOST: &str = "*";
+
 /// The key of a route's host. That of a wildcard is `.DOMAIN`, which is a part of the hosts that it matches.
 fn host_key(host: &str) -> &str {
-    host.trim_start_matches('*')
+    let key = host.trim_start_matches('*');
+    if key.is_empty() { ANY_HOST } else { key }
 }
 
 fn job_targets(route: &Route) -> impl Iterator<Item = Target> {
@@ -88,9 +92,9 @@ impl Table {
         let domains = host.bytes().enumerate().filter(|(_, byte)| *byte == b'.').map(|(at, _)| &host[at..]);
         let mut owner: Option<&Namespace> = None;
         let mut is_routed = false;
-        for (removed_labels, key) in std::iter::once(host).chain(domains).chain([""]).enumerate() {
+        for (removed_labels, key) in std::iter::once(host).chain(domains).chain([ANY_HOST]).enumerate() {
             let Some(entries) = self.hosts.get(key) else { continue };
-            let names_host = removed_labels <= 1 || key.is_empty();
+            let names_host = removed_labels <= 1 || key == ANY_HOST;
             let only_patterns = is_routed || !names_host;
             for entry in entries {
                 let applies = if entry.matcher.has_host_pattern() {

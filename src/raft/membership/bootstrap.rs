@@ -36,6 +36,8 @@ const REST: Duration = Duration::from_secs(1);
 const LEADERLESS_POLLS: u32 = 2;
 /// Attempts before a wait is logged. The interval then doubles.
 const REPORT_EVERY: u32 = 20;
+/// A shutdown in the middle of a step is no failure. The next step ends the loop.
+const STOPPING: &str = "this manager is stopping";
 
 /// The cluster's epoch while it is being formed, and once it is.
 pub(crate) const FORMING: u64 = 0;
@@ -275,6 +277,7 @@ async fn form(core: &Core, members: BTreeMap<u64, Peer>, rng: &mut Rng) -> Resul
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
             Ok("the cluster is formed".to_owned())
         }
+        Err(RaftError::Fatal(Fatal::Stopped)) => Ok(STOPPING.to_owned()),
         Err(e) => Err(FatalError::Core(e.to_string())),
     }
 }
@@ -292,7 +295,11 @@ async fn join(core: &Core) -> Result<JoinOutcome, FatalError> {
     let mut targets: Vec<String> = others.collect();
     let mut tried: Vec<String> = Vec::new();
     let mut why = "waiting for the leader to add this manager".to_owned();
-    let holds = core.raft.is_initialized().await.map_err(|e| FatalError::Core(e.to_string()))?;
+    let holds = match core.raft.is_initialized().await {
+        Ok(initialized) => initialized,
+        Err(Fatal::Stopped) => return Ok(JoinOutcome::Wait(STOPPING.to_owned())),
+        Err(e) => return Err(FatalError::Core(e.to_string())),
+    };
     let request = pb::JoinRequest {
         cluster: core.header.cluster().map(put_cluster).unwrap_or_default(),
         member: Some(put_member(core.id, &core.peer)),

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::errors::Fatal;
 use quorate_model::RaftId;
 use quorate_storage::{LogStore, SnapshotStore};
 
@@ -148,14 +149,20 @@ pub(crate) async fn watch(
         };
         let trigger = core.raft.trigger();
         let steps = retention.evaluate(now, snapshots.newest().map_or(0, |snapshot| snapshot.file_len()));
-        let ended = |e: openraft::errors::Fatal<TypeConfig>| FatalError::Core(e.to_string());
         if let Some(upto) = steps.purge {
-            trigger.purge_log(upto).await.map_err(ended)?;
+            trigger.purge_log(upto).await.or_else(ignore_shutdown)?;
         }
         if replay_cost.evaluate(core.published.work()) || steps.build {
             // Has no effect while a snapshot is being built.
-            trigger.snapshot().await.map_err(ended)?;
+            trigger.snapshot().await.or_else(ignore_shutdown)?;
         }
+    }
+}
+
+fn ignore_shutdown(error: Fatal<TypeConfig>) -> Result<(), FatalError> {
+    match error {
+        Fatal::Stopped => Ok(()),
+        error => Err(FatalError::Core(error.to_string())),
     }
 }
 

@@ -3,6 +3,7 @@
 //! An engine serves any local image by name, digest or ID prefix, so the decision is made for what a reference resolves
 //! to. An image that a namespace may not use is treated as missing.
 
+mod inspections;
 mod record;
 
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use quorate_base::durable;
 use quorate_model::Name;
 use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
+use self::inspections::Inspections;
 use self::record::{Private, Pull, Record};
 use super::fault::{Operation, is_status};
 use super::incomplete::inspect_image;
@@ -43,6 +45,7 @@ pub(super) struct Access {
     /// `None` until it is built from `uses`, if the file was missing.
     record: Mutex<Option<Record>>,
     uses: BTreeSet<ImageUse>,
+    inspections: Inspections,
 }
 
 /// What a reference resolves to for a namespace.
@@ -59,7 +62,7 @@ pub(super) struct Ticket(Arc<()>);
 impl Access {
     pub(super) fn open(file: PathBuf, uses: BTreeSet<ImageUse>) -> Self {
         let record = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { file: Some(file), record: Mutex::new(record), uses }
+        Self { file: Some(file), record: Mutex::new(record), uses, inspections: Inspections::default() }
     }
 
     async fn save(&self, record: &Record) -> Result<(), Fault> {
@@ -136,7 +139,8 @@ impl DockerRuntime {
         reference: &str,
         namespace: Option<&Name>,
     ) -> Result<Local, Fault> {
-        let Some(mut found) = inspect(engine, reference).await? else { return Ok(Local::Missing) };
+        let inspection = self.access.inspections.share(reference, Box::pin(inspect(engine, reference)));
+        let Some(mut found) = inspection.await? else { return Ok(Local::Missing) };
         let mut record = self.record(engine).await?;
         let is_foreign = self.is_foreign_image(&found);
         let may_have_brought =

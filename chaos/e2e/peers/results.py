@@ -27,7 +27,12 @@ NAMES = {
     "swarm": "Swarm",
 }
 # These take part only in some rows.
-BASELINES = {"quorate-no-overlay": ("start",), "engine": ("start", "idle")}
+BASELINES = {
+    "quorate-no-overlay": ("start",),
+    "engine": ("start", "idle"),
+    # It has no floating addresses.
+    RELEASED: tuple(row for row in ROWS if row != "power-loss"),
+}
 # A row is flagged if it costs more than this many times the last release's.
 MAX_REGRESSION = 1.1
 

@@ -4,12 +4,12 @@ import time
 from collections.abc import Iterator
 
 from e2e.harness.bed import HOSTS
-from e2e.harness.checks import expect, expect_equal
+from e2e.harness.checks import expect_equal
 from e2e.peers.endpoints import engine
 from e2e.peers.processes import Process, cpu_seconds, pss_bytes, snapshot
 from e2e.peers.results import Plan, Sample
 from e2e.peers.serving import Observer
-from e2e.peers.systems import System
+from e2e.peers.systems import System, eventually
 
 
 def containers() -> set[str]:
@@ -28,8 +28,9 @@ def idle_usage(system: System, observer: Observer, plan: Plan) -> Iterator[Sampl
     system.deploy_stack([f"service-{number}" for number in range(plan.services)])
     observer.wait(plan.services)
     system.ready()
+    # A container can serve before its engine lists it as running.
+    eventually(f"{plan.services} running containers", lambda: len(containers()) >= plan.services)
     running = containers()
-    expect(len(running) >= plan.services, f"only {len(running)} of {plan.services} services are running")
     # The deployments finish, and the allocators return the memory that those needed.
     time.sleep(plan.idle_seconds)
     for _ in range(plan.rounds):

@@ -18,9 +18,9 @@ pub(super) const IN_FLIGHT_ENTRIES: usize = 4;
 /// A lane proposes no further entry while this much is in flight. The log is applied in order, so this bounds how long
 /// one lane can delay another.
 pub(super) const IN_FLIGHT_COST: Cost = 2 * cost::ENTRY;
-/// How long commands gather behind an entry in flight before they get their own. A local commit ends sooner, and a slow
-/// one is pipelined.
-const GATHER: Duration = Duration::from_millis(2);
+/// How long commands gather behind an entry in flight before they get their own. A local commit ends sooner, even on
+/// a busy machine, where more entries would only cost CPU time. A slow one is pipelined.
+const GATHER: Duration = Duration::from_millis(10);
 /// The pause after an entry with the reports of several agents, which suggests that many more are coming.
 const GATHER_REPORTS: Duration = Duration::from_millis(10);
 /// The number of reports in one entry that causes that pause.

@@ -94,8 +94,9 @@ def compare_rules(connections: list[int], count: int, seconds: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="chaos/drill.sh gateway-bench", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=2)
+    parser.add_argument("--rounds", type=int, default=3)
+    # On a slow machine, 256 TLS handshakes alone take two seconds.
+    parser.add_argument("--seconds", type=int, default=8)
     parser.add_argument("--connections", type=int, nargs="+", default=[16, 64, 256])
     options = parser.parse_args()
     quorate("secret", "create", "site", stdin=self_signed("site", "DNS:site.test"))

@@ -10,6 +10,7 @@ pub mod id;
 pub mod pipe;
 pub mod rand;
 pub mod rate;
+pub mod rounds;
 pub mod sync;
 pub mod tasks;
 #[cfg(feature = "test-util")]
@@ -21,6 +22,7 @@ pub use backoff::{Backoff, Delays};
 pub use coalesce::{CoalescingQueue, QueueFull};
 pub use id::{ClusterId, InvalidId, RequestId, RequestIds, next_incarnation};
 pub use rand::Rng;
+pub use rounds::Rounds;
 pub use tasks::{OnCancel, OnError, ShutdownReport, TaskFailure, TaskGroup, TaskKind};
 pub use threads::Lane;
 pub use time::{Clock, Mono, Timestamp, format_duration, parse_duration};

@@ -3,10 +3,10 @@
 //! This is not a cache. A caller gets only the result of an inspection that began after its call, so it sees every earlier change.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, Weak};
 
 use bollard::models::ImageInspect;
+use quorate_base::Rounds;
 use quorate_base::sync::lock;
 
 use crate::fault::Fault;
@@ -15,16 +15,7 @@ type Inspected = Result<Option<ImageInspect>, Fault>;
 
 /// The inspections in progress, by reference.
 #[derive(Debug, Default)]
-pub(super) struct Inspections(Mutex<BTreeMap<String, Weak<Queue>>>);
-
-/// Whichever caller holds the lock inspects, so cancelling a task does not fail the others.
-#[derive(Debug, Default)]
-struct Queue {
-    /// How many inspections have begun.
-    begun: AtomicU64,
-    /// The last result, with the number of inspections that began before its own.
-    last: tokio::sync::Mutex<Option<(u64, Inspected)>>,
-}
+pub(super) struct Inspections(Mutex<BTreeMap<String, Weak<Rounds<Inspected>>>>);
 
 impl Inspections {
     /// Runs `inspection`, unless another caller's is recent enough.
@@ -33,26 +24,15 @@ impl Inspections {
         reference: &str,
         inspection: impl Future<Output = Inspected>,
     ) -> Inspected {
-        let queue = self.queue(reference);
-        let begun_before_call = queue.begun.load(SeqCst);
-        let mut last = queue.last.lock().await;
-        if let Some((position, result)) = &*last
-            && *position >= begun_before_call
-        {
-            return result.clone();
-        }
-        let position = queue.begun.fetch_add(1, SeqCst);
-        let result = inspection.await;
-        *last = Some((position, result.clone()));
-        result
+        self.rounds(reference).join(inspection).await
     }
 
-    fn queue(&self, reference: &str) -> Arc<Queue> {
-        let mut queues = lock(&self.0);
-        queues.retain(|_, queue| queue.strong_count() > 0);
-        let queue = queues.get(reference).and_then(Weak::upgrade).unwrap_or_default();
-        queues.insert(reference.to_owned(), Arc::downgrade(&queue));
-        queue
+    fn rounds(&self, reference: &str) -> Arc<Rounds<Inspected>> {
+        let mut by_reference = lock(&self.0);
+        by_reference.retain(|_, rounds| rounds.strong_count() > 0);
+        let rounds = by_reference.get(reference).and_then(Weak::upgrade).unwrap_or_default();
+        by_reference.insert(reference.to_owned(), Arc::downgrade(&rounds));
+        rounds
     }
 }
 

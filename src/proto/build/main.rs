@@ -46,6 +46,11 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "CreateJoinTokenResponse"),
     ("ca", "CheckJoinRequest"),
     ("ca", "JoinRequest"),
+    ("api", "SourceCredentials"),
+    ("api", "CreateSourceResponse"),
+    ("api", "UpdateSourceResponse"),
+    ("agent", "GitRemote"),
+    ("agent", "SourceDeployment"),
 ];
 
 fn main() -> Result<()> {

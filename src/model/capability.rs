@@ -13,6 +13,9 @@ pub const PREPARATION: &str = "preparation";
 /// The agent carries out a task's [`crate::control::Control`].
 pub const CONTROL: &str = "control";
 
+/// The agent reads the Git repositories of sources, and deploys their commits.
+pub const SOURCES: &str = "sources";
+
 /// Not of an agent, but of a cluster: its tasks are on an overlay, whose addresses the engines do not know.
 pub const OVERLAY: &str = "overlay";
 

@@ -72,6 +72,8 @@ need_registry() {
 # Debian has no grpcurl package.
 need_grpcurl() { have grpcurl || need_conda grpcurl; }
 
+need_sops() { have sops || need_conda sops go-sops; }
+
 need_cargo_deny() {
     have cargo-deny && return 0
     if have micromamba; then
@@ -82,13 +84,13 @@ need_cargo_deny() {
     fi
 }
 
-# need_conda PROGRAM: conda-forge's build of a program that Debian lacks, or has in too old a version.
+# need_conda PROGRAM [PACKAGE]: conda-forge's build of a program that Debian lacks, or has in too old a version.
 need_conda() {
     [[ ! -x $TOOLS/bin/$1 ]] || return 0
     have micromamba || fail "$1 is missing: put it in $TOOLS/bin, or install micromamba so that it can be fetched"
     say "installing $1 (conda-forge) …"
     rm -rf "${TOOLS:?}/$1"
-    micromamba create --quiet --yes --prefix "$TOOLS/$1" --channel conda-forge "$1" >&2 || fail "$1 could not be installed"
+    micromamba create --quiet --yes --prefix "$TOOLS/$1" --channel conda-forge "${2:-$1}" >&2 || fail "$1 could not be installed"
     install -D "$TOOLS/$1/bin/$1" "$TOOLS/bin/$1"
 }
 

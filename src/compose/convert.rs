@@ -1,6 +1,7 @@
 //! Converts a loaded project to job files, which the job file parser then validates.
 
 mod as_configs;
+mod build_paths;
 mod builds;
 mod container;
 mod data;
@@ -9,6 +10,7 @@ mod devices;
 mod document;
 mod encrypted;
 mod hooks;
+mod image_updates;
 mod job;
 mod local;
 mod machine;
@@ -19,6 +21,7 @@ mod paths;
 mod ports;
 mod protection;
 mod proxies;
+mod sealed;
 mod swarm;
 mod traefik;
 
@@ -33,7 +36,7 @@ use crate::keys::{self, Shape, Support};
 use crate::load::Model;
 use crate::report::Report;
 use crate::tree::{Node, Value};
-use crate::{Cluster, Edition, Form, Options, Project, Service, job_name, names};
+use crate::{Cluster, Edition, Form, Options, Project, Redactor, Service, job_name, names};
 
 /// The paths that every node has, on a network file system.
 const SHARED_PATHS: &str = "sharedPaths";
@@ -51,6 +54,8 @@ struct Context<'a> {
     model: &'a Model,
     files: &'a Files,
     cluster: &'a Cluster,
+    /// The name of [`Options::overlay`].
+    overlay: Option<&'a str>,
     /// The result of an earlier conversion of the same model.
     earlier: &'a [Service],
     report: &'a mut Report,
@@ -153,11 +158,13 @@ pub(crate) fn project(
         unconverted_routers: Vec::new(),
         diagnostics: Vec::new(),
         input: None,
+        redactor: Redactor::default(),
     };
     let mut cx = Context {
         model,
         files,
         cluster,
+        overlay: options.overlay.as_ref().map(|source| source.name.as_str()),
         earlier,
         report,
         project,
@@ -179,6 +186,7 @@ pub(crate) fn project(
         cx.protected_routes = traefik::protected_routes(&cx);
     }
     encrypted::check_values(&mut cx);
+    sealed::warn_of_plain_fields(&mut cx);
     networks::declare(&mut cx);
     data::declare(&mut cx);
     job::all(&mut cx);

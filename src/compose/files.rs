@@ -1,15 +1,18 @@
 //! All file access of this crate.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_jobfile::document::{Format, Source};
+use quorate_jobfile::document::{Format, Problem, Source};
+use quorate_jobfile::sops;
 use quorate_model::secret::MAX_VALUE_BYTES;
 
+use crate::decrypt::{Decryptor, Encrypted, Syntax};
 use crate::report::Report;
+use crate::root;
 use crate::tree::Node;
 
 /// Limits of a directory whose files travel as configs.
@@ -21,7 +24,14 @@ pub(crate) struct Files {
     /// False for text from the network, which must not reach this machine's files.
     pub(crate) enabled: bool,
     pub(crate) allow_missing: bool,
+    /// Whether it is an error, and not a warning, if a file cannot be decrypted.
+    pub(crate) needs_keys: bool,
+    /// Whether the caller names the stack, so that no file can.
+    pub(crate) is_stack_named: bool,
     pub(crate) working_directory: PathBuf,
+    /// Nothing outside it is read or probed.
+    pub(crate) root: Option<PathBuf>,
+    pub(crate) decryptor: Decryptor,
 }
 
 /// A file with its metadata.
@@ -42,32 +52,63 @@ pub(crate) enum Found {
 }
 
 impl Files {
+    fn escapes(&self, path: &Path) -> bool {
+        self.enabled && self.root.as_ref().is_some_and(|directory| !root::contains(directory, path))
+    }
+
+    fn can_reach(&self, path: &Path) -> bool {
+        self.enabled && !self.escapes(path)
+    }
+
+    /// Whether the path stays inside the root directory; an error if not.
+    pub(crate) fn admit(&self, path: &Path, at: &Node, report: &mut Report) -> bool {
+        if !self.escapes(path) {
+            return true;
+        }
+        let name = self.show(path);
+        let why = "leads outside the repository, directly or through a symbolic link: use a path inside it";
+        if at.origin.at.is_some() {
+            report.error(at, format!("{name} {why}"));
+        } else {
+            report.extend(Problem::of_file(&name, format!("the path {why}")).into());
+        }
+        false
+    }
+
+    /// Whether to read a file that is found by its name. A link out of the root must be reported, and not skipped.
+    pub(crate) fn is_candidate(&self, path: &Path) -> bool {
+        self.escapes(path) || self.is_file(path)
+    }
+
     pub(crate) fn exists(&self, path: &Path) -> bool {
         // Other errors are reported when the file is read.
-        self.enabled && path.try_exists().unwrap_or(true)
+        self.enabled && (self.escapes(path) || path.try_exists().unwrap_or(true))
     }
 
     pub(crate) fn is_file(&self, path: &Path) -> bool {
-        self.enabled && path.is_file()
+        self.can_reach(path) && path.is_file()
     }
 
     pub(crate) fn is_directory(&self, path: &Path) -> bool {
-        self.enabled && path.is_dir()
+        self.can_reach(path) && path.is_dir()
     }
 
     /// Whether the path is a socket, a pipe or a device, which only its own machine has.
     pub(crate) fn is_special(&self, path: &Path) -> bool {
-        self.enabled && path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
+        self.can_reach(path) && path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
     }
 
     /// Whether a small file has text in it, as a configuration does.
     pub(crate) fn is_text(&self, path: &Path) -> bool {
-        self.enabled && read(path).is_ok_and(|file| !file.content.is_empty() && !file.content.contains(&0))
+        self.can_reach(path)
+            && read(path).is_ok_and(|file| !file.content.is_empty() && !file.content.contains(&0))
     }
 
     /// Whether `path` is reached from the directory `outer` without a symbolic link.
     pub(crate) fn lies_within(&self, path: &Path, outer: &Path) -> bool {
-        self.enabled && !path.ancestors().take_while(|one| *one != outer).any(Path::is_symlink)
+        self.can_reach(outer)
+            && self.can_reach(path)
+            && !path.ancestors().take_while(|one| *one != outer).any(Path::is_symlink)
     }
 
     /// The path as messages show it.
@@ -86,6 +127,9 @@ impl Files {
 
     /// Whether a path that deploying needs exists; an error or warning if not.
     pub(crate) fn require(&self, path: &Path, at: &Node, report: &mut Report) -> bool {
+        if !self.admit(path, at, report) {
+            return false;
+        }
         if !self.available(at, report) || self.exists(path) {
             return self.enabled;
         }
@@ -101,7 +145,7 @@ impl Files {
     /// Reads and decodes a text file that `at` refers to.
     pub(crate) fn source(&self, path: &Path, at: &Node, report: &mut Report) -> Option<Arc<Source>> {
         // The fixed cost bounds the number of files.
-        if !self.available(at, report) || !report.afford(at, 8 << 10) {
+        if !self.available(at, report) || !self.admit(path, at, report) || !report.afford(at, 8 << 10) {
             return None;
         }
         let name = self.show(path);
@@ -130,8 +174,39 @@ impl Files {
         file.ok().map(|file| file.content).filter(|content| report.afford(at, content.len()))
     }
 
+    /// The text of a file that has ciphertext. Whoever reads the other files reports what is wrong with them.
+    pub(crate) fn ciphertext(&self, path: &Path) -> Option<Source> {
+        if !self.is_file(path) {
+            return None;
+        }
+        let text = match Source::read(&path.to_string_lossy(), Some(Format::Yaml)) {
+            Ok(source) => source.text,
+            // Ciphertext that is too large or damaged must not pass for a plain file.
+            Err(_) => String::from_utf8_lossy(&tail(path).ok()?).into_owned(),
+        };
+        sops::is_encrypted(&text).then(|| Source { name: self.show(path), text, format: Format::Yaml })
+    }
+
+    /// The plaintext, or the message that has been reported.
+    pub(crate) fn decrypt(
+        &self,
+        file: &Encrypted<'_>,
+        output: Syntax,
+        at: &Node,
+        report: &mut Report,
+    ) -> Result<Vec<u8>, String> {
+        let name = report.redactor.redact(&file.source.name);
+        let outcome = self.decryptor.decrypt(file, output).map_err(|failure| failure.message(&name));
+        match &outcome {
+            Ok(_) => {}
+            Err(message) if self.needs_keys => report.error_verbatim(at, message.clone()),
+            Err(message) => report.warn(at, message.as_str()),
+        }
+        outcome
+    }
+
     pub(crate) fn inspect(&self, path: &Path) -> Found {
-        if !self.exists(path) {
+        if self.escapes(path) || !self.exists(path) {
             return Found::Nothing;
         }
         let found =
@@ -157,6 +232,17 @@ fn read(path: &Path) -> io::Result<LocalFile> {
         mode: metadata.mode() & 0o777,
         owner: (metadata.uid(), metadata.gid()),
     })
+}
+
+/// The end of a file, where SOPS puts its encrypted MAC.
+fn tail(path: &Path) -> io::Result<Vec<u8>> {
+    const BYTES: u64 = 64 << 10;
+    let mut file = File::open(path)?;
+    let start = file.metadata()?.len().saturating_sub(BYTES);
+    file.seek(SeekFrom::Start(start))?;
+    let mut content = Vec::new();
+    file.take(BYTES).read_to_end(&mut content)?;
+    Ok(content)
 }
 
 fn walk(root: &Path) -> io::Result<Vec<LocalFile>> {

@@ -6,19 +6,25 @@ use quorate_jobfile::document::Problems;
 
 use crate::load::discover;
 use crate::report::Report;
-use crate::{Options, Project, Sources};
+use crate::{Options, Project, Redactor, Sources};
 
 impl Project {
     /// What [`resolve`](crate::resolve) returns, without reading the files again.
     #[must_use]
     pub fn resolved(&self) -> serde_json::Value {
-        self.input.as_ref().map(|input| input.model.visible().to_json()).unwrap_or_default()
+        self.input.as_ref().map(|input| input.model.to_json()).unwrap_or_default()
     }
 
     /// What it was loaded from.
     #[must_use]
     pub fn sources(&self) -> Option<&Sources> {
         self.input.as_ref().map(|input| &input.report.sources)
+    }
+
+    /// Hides what was decrypted for it. Its diagnostics, and the errors of loading, are redacted already.
+    #[must_use]
+    pub fn redactor(&self) -> Redactor {
+        self.redactor.clone()
     }
 
     /// The profiles of all services, whether or not they are enabled.

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod convert;
+mod decrypt;
 mod files;
 mod inspect;
 mod keys;
@@ -9,7 +10,9 @@ mod load;
 mod names;
 mod one_off;
 mod project;
+mod redactor;
 mod report;
+mod root;
 mod sources;
 #[cfg(test)]
 mod tests;
@@ -21,6 +24,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use cluster::{Cluster, Edition, Form};
+pub use decrypt::{AgeIdentity, is_sops_missing};
 use files::Files;
 pub use files::{is_placeholder, is_secret_content};
 pub use inspect::variables;
@@ -34,6 +38,7 @@ use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;
 pub use quorate_model::job::SERVICE_LABEL;
 pub use quorate_model::stack::SOURCE_LABEL;
+pub use redactor::Redactor;
 use report::Report;
 pub use report::{Diagnostic, Level};
 pub use sources::Sources;
@@ -59,13 +64,13 @@ pub struct Options {
     pub profiles: Vec<String>,
     /// Selects only these services and their dependencies, unless it is empty.
     pub services: Vec<String>,
-    /// The variables. This crate never reads the process's own.
+    /// The variables. The project never sees the process's own.
     pub environment: BTreeMap<String, String>,
     /// The absolute base of the paths in these options.
     pub working_directory: PathBuf,
     /// The namespace of the stack.
     pub namespace: Option<Name>,
-    /// Makes it a warning if a file is missing that only deploying needs.
+    /// Makes it a warning if a file that only deploying needs is missing or cannot be decrypted.
     pub allow_missing_files: bool,
     /// Makes every unsupported key an error.
     pub strict: bool,
@@ -73,12 +78,30 @@ pub struct Options {
     pub overlay: Option<Source>,
     /// Further variables in the syntax of `.env`. Those of `environment` take precedence.
     pub env_text: Option<Source>,
+    /// An absolute directory that contains the working directory. A reference to a local path outside it is an error.
+    pub root: Option<PathBuf>,
+    /// The only key for encrypted files. Without it, `sops` looks for the user's keys, unless there is a `root`.
+    /// `sops` is found through the `PATH` of `environment`, or else that of the process.
+    pub age_identity: Option<AgeIdentity>,
 }
 
 impl Options {
     fn access(&self, enabled: bool) -> Files {
         let working_directory = if enabled { self.working_directory.clone() } else { "/".into() };
-        Files { enabled, allow_missing: self.allow_missing_files, working_directory }
+        Files {
+            enabled,
+            allow_missing: self.allow_missing_files,
+            needs_keys: !self.allow_missing_files,
+            is_stack_named: self.project_name.is_some(),
+            working_directory,
+            root: self.root.clone(),
+            decryptor: decrypt::Decryptor::new(self),
+        }
+    }
+
+    /// For commands that need no values, and so work without the keys of encrypted files.
+    fn access_without_keys(&self) -> Files {
+        Files { needs_keys: false, ..self.access(true) }
     }
 }
 
@@ -126,7 +149,7 @@ pub fn load_isolated(file_name: &str, text: &str, options: &Options) -> Result<P
 /// # Errors
 /// As [`load()`], without the errors of conversion.
 pub fn resolve(options: &Options) -> Result<serde_json::Value, Problems> {
-    Ok(load::model(options, None, &options.access(true), &mut Report::default())?.visible().to_json())
+    Ok(load::model(options, None, &options.access_without_keys(), &mut Report::default())?.to_json())
 }
 
 /// The name of the stack. It reads no file if the name is given, and interprets nothing but `name` otherwise.
@@ -137,7 +160,7 @@ pub fn stack_name(options: &Options) -> Result<Name, Problems> {
     let given = options.project_name.as_ref().or(options.environment.get(discover::PROJECT_NAME));
     Ok(names::slug(&match given.map(|name| names::project(name)).filter(|name| !name.is_empty()) {
         Some(name) => name,
-        None => discover::input(options, None, &options.access(true), &mut Report::default())?.name,
+        None => discover::input(options, None, &options.access_without_keys(), &mut Report::default())?.name,
     }))
 }
 
@@ -174,6 +197,7 @@ impl Input {
         let project =
             convert::project(&self.model, &self.options, &self.files, cluster, earlier, &mut report);
         Ok(Project {
+            redactor: report.redactor.clone(),
             diagnostics: report.finish(self.options.strict)?,
             input: Some(Arc::clone(self)),
             ..project

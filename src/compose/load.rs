@@ -5,6 +5,7 @@ mod canonical;
 mod defaults;
 pub(crate) mod discover;
 mod dotenv;
+mod env_file;
 mod interpolate;
 pub(crate) mod merge;
 pub(crate) mod scalar;
@@ -28,6 +29,8 @@ const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
 /// The fields of `x-quorate.backup` that name a secret.
 pub(crate) const BACKUP_SECRETS: [&str; 2] = ["passwordSecret", "credentialsSecret"];
 const MAX_SERVICES: usize = 500;
+/// Shown for a decrypted variable. It has the form of ciphertext, so that deploying the output is refused.
+const WITHHELD: &str = "ENC[AES256_GCM,data:hidden,iv:,tag:]";
 
 /// A loaded project.
 #[derive(Clone)]
@@ -83,6 +86,19 @@ impl Model {
                 defaults::read_files(service, &self.environment, files, &mut unreported);
             }
         }
+    }
+
+    /// The visible tree, without the decrypted values of any `environment`.
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        fn withhold(node: &mut Node) {
+            for value in node.each_mut("environment").into_iter().filter(|value| value.is_decrypted()) {
+                value.value = WITHHELD.into();
+            }
+            node.children_mut().into_iter().for_each(withhold);
+        }
+        let mut root = self.visible();
+        root.each_mut("services").into_iter().for_each(withhold);
+        root.to_json()
     }
 
     /// The tree with only the selected services, and without the values of secrets.

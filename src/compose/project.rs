@@ -11,10 +11,10 @@ use quorate_model::secret::DataKind;
 use quorate_model::{JobSpec, Name};
 
 use crate::convert::Document;
-use crate::{Diagnostic, Input, Level, Origin};
+use crate::{Diagnostic, Input, Level, Origin, Redactor};
 
 /// The jobs of a Compose project and the resources that they use.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Project {
     /// The stack's name.
     pub name: Name,
@@ -39,6 +39,16 @@ pub struct Project {
     /// The Traefik routers that got no route.
     pub unconverted_routers: Vec<UnconvertedRouter>,
     pub(crate) input: Option<Arc<Input>>,
+    pub(crate) redactor: Redactor,
+}
+
+impl fmt::Debug for Project {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, namespace, services, networks, volumes, data, builds, uploads, diagnostics, .. } =
+            self;
+        let parts = (services, networks, volumes, data, builds, uploads, diagnostics);
+        f.write_str(&self.redactor.redact(&format!("Project {namespace}/{name} {parts:?}")))
+    }
 }
 
 impl Project {
@@ -197,14 +207,24 @@ pub struct Upload {
 }
 
 /// Where a build gets a secret from.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub enum BuildSecret {
     /// A file, by its absolute path.
     File(String),
-    /// The value of a variable.
+    /// The value of a variable, or the content of a decrypted file.
     Value(String),
     /// Why it has no value. Only a build needs one.
     Missing(String),
+}
+
+impl fmt::Debug for BuildSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(f, "File({path:?})"),
+            Self::Value(_) => f.write_str("Value"),
+            Self::Missing(why) => write!(f, "Missing({why:?})"),
+        }
+    }
 }
 
 /// An image to build.

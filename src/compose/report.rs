@@ -8,6 +8,7 @@ use quorate_jobfile::sops;
 
 use crate::sources::Sources;
 use crate::tree::Node;
+use crate::{Redactor, decrypt};
 
 const MAX_ERRORS: usize = 100;
 const MAX_DIAGNOSTICS: usize = 2000;
@@ -65,7 +66,7 @@ fn remark(problem: &Problem, message: String) -> Option<Remark> {
     (problem.line > 0).then(|| (problem.file.clone(), problem.line, problem.column, message))
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Report {
     errors: Vec<Problem>,
     diagnostics: Vec<Diagnostic>,
@@ -76,9 +77,31 @@ pub(crate) struct Report {
     expanded: usize,
     /// What loading has read.
     pub(crate) sources: Sources,
+    /// The names and values of the variables that have a part from an encrypted file.
+    pub(crate) decrypted: BTreeSet<(String, String)>,
+    pub(crate) redactor: Redactor,
 }
 
 impl Report {
+    /// Remembers a variable if it is decrypted, so that the values that use it count as decrypted too.
+    pub(crate) fn track_variable(&mut self, name: &str, value: &Node) {
+        if value.is_decrypted() {
+            self.decrypted.insert((name.to_owned(), value.text().to_owned()));
+            self.redactor.add(value.text());
+        }
+    }
+
+    pub(crate) fn is_decrypted(&self, name: &str, value: &str) -> bool {
+        !self.decrypted.is_empty() && self.decrypted.contains(&(name.to_owned(), value.to_owned()))
+    }
+
+    /// Adds a variable to the sources that are stored with the stack, unless it is decrypted.
+    pub(crate) fn record_variable(&mut self, name: &str, value: &str) {
+        if !self.is_decrypted(name, value) {
+            self.sources.add_variable(name, value);
+        }
+    }
+
     pub(crate) fn error(&mut self, at: &Node, message: impl Into<String>) {
         if self.is_full() {
             return;
@@ -86,7 +109,15 @@ impl Report {
         let mut message: String = message.into();
         // That ciphertext is no port or number is not what the user needs to know.
         if sops::is_encrypted(at.text()) && !message.contains("SOPS") {
-            message = sops::refusal("the value");
+            message = decrypt::refusal("the value");
+        }
+        self.error_verbatim(at, self.redactor.redact(&message));
+    }
+
+    /// An error that quotes no value, and whose words must stay even if one of them is also a decrypted value.
+    pub(crate) fn error_verbatim(&mut self, at: &Node, message: String) {
+        if self.is_full() {
+            return;
         }
         let problem = at.origin.problem(message.as_str());
         if remark(&problem, message).is_none_or(|remark| self.seen_errors.insert(remark)) {
@@ -123,6 +154,7 @@ impl Report {
     }
 
     fn add(&mut self, level: Level, at: &Node, message: String) {
+        let message = self.redactor.redact(&message);
         let key = at.origin.key().to_owned();
         if self.diagnostics.len() >= MAX_DIAGNOSTICS {
             self.error(at, format!("{message} (after {MAX_DIAGNOSTICS} other warnings)"));

@@ -1,6 +1,8 @@
 //! Tests of whole projects. `chaos/drill.sh compose-samples` also compares `projects/` with Docker Compose.
 
 mod cases;
+mod confined;
+mod encrypted;
 mod hooks;
 mod limits;
 mod table;

@@ -6,17 +6,21 @@ use std::sync::Arc;
 
 use quorate_jobfile::document::{Problem, Source, Span};
 
+use crate::redactor::HIDDEN;
+
 /// Where a value was written.
 #[derive(Clone, Default)]
 pub struct Origin {
     pub(crate) at: Option<(Arc<Source>, Span)>,
     /// Such as `services.web.ports[0]`.
     pub(crate) key: Option<Arc<str>>,
+    /// Whether the value has a part from an encrypted file. What is derived from a value keeps its origin.
+    pub(crate) is_decrypted: bool,
 }
 
 impl Origin {
     pub(crate) fn new(source: &Arc<Source>, start: usize, end: usize) -> Self {
-        Self { at: Some((Arc::clone(source), Span { start, end })), key: None }
+        Self { at: Some((Arc::clone(source), Span { start, end })), ..Self::default() }
     }
 
     pub(crate) fn key(&self) -> &str {
@@ -25,9 +29,16 @@ impl Origin {
 
     /// A problem at this position. Its message starts with the key.
     pub fn problem(&self, message: impl Into<String>) -> Problem {
+        let mut message: String = message.into();
+        // A message may quote only a part of the value, which no redactor would recognize.
+        if self.is_decrypted
+            && let Some((start, end)) = message.find('"').zip(message.rfind('"'))
+        {
+            message.replace_range(start..=end, HIDDEN);
+        }
         let message = match self.key() {
-            "" => message.into(),
-            key => format!("{key}: {}", message.into()),
+            "" => message,
+            key => format!("{key}: {message}"),
         };
         // Keys and values can hold terminal escape sequences.
         let message = message.replace(char::is_control, " ");
@@ -35,6 +46,21 @@ impl Origin {
             Some((source, span)) => Problem::at(source, *span, message),
             None => Problem::of_file("compose", message),
         }
+    }
+}
+
+/// Positions in a file without its text. Messages quote their line, which must not reveal a password.
+pub(crate) struct Lines(Arc<Source>);
+
+impl Lines {
+    pub(crate) fn of(source: &Source) -> Self {
+        let text = "\n".repeat(source.text.lines().count());
+        Self(Arc::new(Source { name: source.name.clone(), text, format: source.format }))
+    }
+
+    /// Null at a line, counted from 0.
+    pub(crate) fn at(&self, line: usize) -> Node {
+        Node::new(Value::Null, Origin::new(&self.0, line, line))
     }
 }
 
@@ -74,8 +100,12 @@ pub(crate) struct Node {
     pub(crate) relative: bool,
 }
 
-pub(crate) static NULL: Node =
-    Node { value: Value::Null, origin: Origin { at: None, key: None }, tag: Tag::Merge, relative: false };
+pub(crate) static NULL: Node = Node {
+    value: Value::Null,
+    origin: Origin { at: None, key: None, is_decrypted: false },
+    tag: Tag::Merge,
+    relative: false,
+};
 
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
@@ -143,6 +173,10 @@ impl Node {
 
     pub(crate) fn is_null(&self) -> bool {
         matches!(self.value, Value::Null)
+    }
+
+    pub(crate) fn is_decrypted(&self) -> bool {
+        self.origin.is_decrypted && !self.is_empty()
     }
 
     pub(crate) fn is_map(&self) -> bool {

@@ -1,10 +1,14 @@
 //! A service's `build`, with what it takes from the rest of the project: secrets, and the images of other services.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
+use quorate_jobfile::sops;
+use quorate_model::secret::{DataKind, MAX_ENV_BYTES};
 use quorate_model::{Name, dependency::start_order};
 
-use super::Context;
+use super::{Context, build_paths, encrypted};
+use crate::decrypt;
 use crate::project::{Build, BuildSecret};
 use crate::tree::Node;
 
@@ -16,12 +20,36 @@ pub(super) fn default_image(cx: &Context<'_>, service: &str) -> String {
     format!("{}-{}", cx.model.name, service.to_ascii_lowercase())
 }
 
-fn secrets(cx: &Context<'_>, build: &Node) -> BTreeMap<String, BuildSecret> {
+/// Plaintext reaches the builder in a variable, so that it is never in a file.
+fn secret_file(cx: &mut Context<'_>, file: &Node) -> BuildSecret {
+    cx.files.admit(Path::new(file.text()), file, cx.report);
+    let content = match encrypted::read(cx, DataKind::Secret, file) {
+        None => return BuildSecret::File(file.text().to_owned()),
+        Some(Err(why)) => return BuildSecret::Missing(why),
+        Some(Ok(content)) => content,
+    };
+    match String::from_utf8(content) {
+        Ok(text) if text.len() <= MAX_ENV_BYTES && !text.contains('\0') => BuildSecret::Value(text),
+        _ => {
+            let limit = MAX_ENV_BYTES >> 10;
+            let why = format!(
+                "an encrypted build secret must be text of at most {limit} KiB: split it, or use Base64"
+            );
+            BuildSecret::Missing(file.origin.problem(why).to_string())
+        }
+    }
+}
+
+fn secrets(cx: &mut Context<'_>, build: &Node) -> BTreeMap<String, BuildSecret> {
+    let model = cx.model;
     let secret = |item: &Node| {
         let name = item.at("source").text();
-        let declared = cx.model.find("secrets", name);
+        let declared = model.find("secrets", name);
         let source = match (declared.get("file"), declared.entry("content"), declared.get("environment")) {
-            (Some(file), _, _) => BuildSecret::File(file.text().to_owned()),
+            (Some(file), _, _) => secret_file(cx, file),
+            (None, Some(content), _) if sops::is_encrypted(content.text()) => {
+                BuildSecret::Missing(decrypt::refusal(&format!("secret {name}")))
+            }
             (None, Some(content), _) => BuildSecret::Value(content.text().to_owned()),
             (None, None, Some(variable)) => {
                 BuildSecret::Missing(format!("variable {} of secret {name} is not set", variable.text()))
@@ -32,7 +60,10 @@ fn secrets(cx: &Context<'_>, build: &Node) -> BTreeMap<String, BuildSecret> {
         };
         (item.get("target").map_or(name, Node::text).to_owned(), source)
     };
-    build.at("secrets").items().iter().map(secret).collect()
+    // `compose build` loads without the keys, and must not put ciphertext into an image.
+    let locked = build.at("args").entries().filter(|(_, value)| sops::is_encrypted(value.text()));
+    let locked = locked.map(|(name, _)| (name.to_owned(), BuildSecret::Missing(decrypt::refusal(name))));
+    build.at("secrets").items().iter().map(secret).chain(locked).collect()
 }
 
 /// The image that a service's build is tagged as.
@@ -87,8 +118,9 @@ pub(super) fn bases<'a>(cx: &mut Context<'a>, name: &'a str, container: &Name) -
 }
 
 /// The build of a service, without its bases.
-pub(super) fn of<'a>(cx: &Context<'a>, name: &'a str, service: &Node, container: Name) -> Build {
+pub(super) fn of<'a>(cx: &mut Context<'a>, name: &'a str, service: &Node, container: Name) -> Build {
     let build = service.at("build");
+    build_paths::confine(cx, build);
     let platforms = build.at("platforms").items();
     let platform = service.get("platform").or(platforms.first().filter(|_| platforms.len() == 1));
     let text = |key: &str| build.get(key).map(|node| node.text().to_owned());

@@ -6,7 +6,7 @@ use quorate_model::Name;
 use quorate_model::container::STOP_SIGNALS;
 use quorate_model::stack::CONTAINER_SERVICE_LABEL;
 
-use super::{Context, Draft, builds, copy, deploy, literal, swarm};
+use super::{Context, Draft, builds, copy, deploy, literal, sealed, swarm};
 use crate::Build;
 use crate::files::{is_url, join};
 use crate::tree::Node;
@@ -49,7 +49,11 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     let service = draft.service;
     entrypoint(service, &mut draft.job);
     for (name, value) in service.at("environment").entries().filter(|(_, value)| !value.is_null()) {
-        let value = swarm::template(cx, draft, value);
+        let value = if value.is_decrypted() {
+            sealed::variable(cx, draft.name, name, value)
+        } else {
+            swarm::template(cx, draft, value)
+        };
         *draft.job.slot("env").slot(name) = value;
     }
     if let Some(hostname) = service.get("hostname").map(|name| swarm::template(cx, draft, name)) {

@@ -19,10 +19,7 @@ pub(super) fn declare(cx: &mut Context<'_>) {
                 continue;
             }
             let external = node.at("external").is(true) || node.get("driver").is_some();
-            let content = if external { None } else { content(cx, node) };
-            if let Some((file, content)) = node.get("file").zip(content.as_ref()) {
-                encrypted::check_file(cx, file, content);
-            }
+            let content = if external { None } else { content(cx, kind, node) };
             let name = node.at("name").text().to_owned();
             let labels = cx.labels(node.at("labels")).pairs();
             add(cx, node, Data { kind, name, content, external, labels, origin: node.origin.clone() });
@@ -30,9 +27,14 @@ pub(super) fn declare(cx: &mut Context<'_>) {
     }
 }
 
-fn content(cx: &mut Context<'_>, node: &Node) -> Option<Vec<u8>> {
+fn content(cx: &mut Context<'_>, kind: DataKind, node: &Node) -> Option<Vec<u8>> {
     match (node.get("file"), node.entry("content"), node.get("environment")) {
-        (Some(file), None, None) => return cx.files.content(Path::new(file.text()), file, cx.report),
+        (Some(file), None, None) => {
+            return match encrypted::read(cx, kind, file) {
+                Some(outcome) => outcome.ok(),
+                None => cx.files.content(Path::new(file.text()), file, cx.report),
+            };
+        }
         (None, Some(content), _) => return Some(content.text().as_bytes().to_vec()),
         (None, None, Some(variable)) => {
             let place =

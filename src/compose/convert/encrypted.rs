@@ -1,11 +1,14 @@
-//! Reports what is still encrypted by SOPS. A database would take the ciphertext for its password.
+//! Decrypts the files of secrets, and refuses all other ciphertext. A database would take the ciphertext for its password.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use quorate_jobfile::sops;
+use quorate_model::secret::DataKind;
 
 use super::Context;
-use crate::tree::Node;
+use crate::decrypt::{self, Encrypted};
+use crate::tree::{Lines, Node};
 
 /// Checks the values that the selected services use, wherever they came from.
 pub(super) fn check_values(cx: &mut Context<'_>) {
@@ -22,21 +25,45 @@ pub(super) fn check_values(cx: &mut Context<'_>) {
     found.sort_by_key(|(key, _)| key.starts_with("sops_"));
     let mut files = BTreeSet::new();
     for (key, node) in found {
-        if !sops::is_undecryptable(node.text()) {
+        if files.insert(node.origin.at.as_ref().map(|(source, _)| &source.name)) {
             let what = describe(cx, key, node.text());
-            cx.report.warn(node, sops::warning(&what));
-        } else if files.insert(node.origin.at.as_ref().map(|(source, _)| &source.name)) {
-            let what = describe(cx, key, node.text());
-            refuse(cx, node, sops::refusal(&what));
+            refuse(cx, node, decrypt::refusal(&what));
         }
     }
 }
 
-/// Only warns of the file of a secret or config, because the application may decrypt it.
-pub(super) fn check_file(cx: &mut Context<'_>, file: &Node, content: &[u8]) {
-    if std::str::from_utf8(content).is_ok_and(sops::is_encrypted) {
-        cx.report.warn(file, sops::warning("the file"));
+/// The plaintext of a secret's or config's `file`, or the message that has been reported. `None` if it has no ciphertext.
+pub(super) fn read(cx: &mut Context<'_>, kind: DataKind, file: &Node) -> Option<Result<Vec<u8>, String>> {
+    let source = cx.files.ciphertext(Path::new(file.text()))?;
+    if !cx.report.afford(file, source.text.len()) {
+        return Some(Err("the project is too large".to_owned()));
     }
+    if kind == DataKind::Config {
+        let remedy = "make it a secret, or bind-mount it if the application decrypts it";
+        let message =
+            format!("{} is encrypted by SOPS, but configs are stored unencrypted: {remedy}", source.name);
+        refuse(cx, file, message.clone());
+        return Some(Err(message));
+    }
+    let Some(encrypted) = Encrypted::recognize(&source) else {
+        let line = source.text.lines().position(sops::is_encrypted).unwrap_or_default();
+        let remedy = "restore the whole file, of at most 1 MiB, or encrypt the plain one again";
+        let message = format!("{} has ciphertext of SOPS without usable metadata: {remedy}", source.name);
+        refuse(cx, &Lines::of(&source).at(line), message.clone());
+        return Some(Err(message));
+    };
+    let outcome = cx.files.decrypt(&encrypted, encrypted.syntax, file, cx.report);
+    if let Ok(content) = &outcome {
+        let text = String::from_utf8_lossy(content);
+        if sops::is_encrypted(&text) {
+            let message =
+                format!("{} has a value that SOPS encrypted twice: correct it with `sops edit`", source.name);
+            refuse(cx, file, message.clone());
+            return Some(Err(message));
+        }
+        cx.report.redactor.add_file(&text);
+    }
+    Some(outcome)
 }
 
 fn is_unused_extension(key: &str) -> bool {

@@ -1,6 +1,6 @@
 //! A service's lifecycle hooks: commands in its container, and containers that run before it.
 
-use super::{Context, Draft, copy, deploy, literal};
+use super::{Context, Draft, copy, deploy, literal, sealed};
 use crate::keys;
 use crate::names;
 use crate::tree::Node;
@@ -102,7 +102,11 @@ pub(super) fn pre_start(cx: &mut Context<'_>, name: &str, job: &Node) -> Vec<(St
         }
         let mut container = container(hook, job);
         container.put("order", order);
-        containers.push((names::slug(&format!("{name}-pre-start-{}", order + 1)).to_string(), container));
+        let owner = format!("{name}-pre-start-{}", order + 1);
+        for (variable, value) in hook.at("environment").entries().filter(|(_, value)| value.is_decrypted()) {
+            *container.slot("env").slot(variable) = sealed::variable(cx, &owner, variable, value);
+        }
+        containers.push((names::slug(&owner).to_string(), container));
     }
     containers
 }

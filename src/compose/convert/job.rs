@@ -161,6 +161,7 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
     if job.at("type").text().ends_with("batch") {
         job.retain(&|key, _| !matches!(key, "update" | "migrate"));
     }
+    super::image_updates::restrict(cx, &mut job, service);
     protection::lift(cx, &mut job);
     extend(cx, &mut job, service);
     paths::declare(cx, &mut job);
@@ -212,10 +213,12 @@ fn validate(cx: &mut Context<'_>, name: &str, document: &Document) {
         })),
         Err(Problems(problems)) => {
             let moved = problems.iter().map(|problem| {
-                let message = problem.message.trim_start_matches("containers.app.");
+                let message =
+                    cx.report.redactor.redact(problem.message.trim_start_matches("containers.app."));
                 document.origin(problem.line).problem(format!("in the job, {message}"))
             });
-            cx.report.extend(Problems(moved.collect()));
+            let moved = Problems(moved.collect());
+            cx.report.extend(moved);
         }
     }
 }

@@ -95,7 +95,7 @@ fn has_volume(cx: &Context<'_>, path: &Path) -> bool {
     cx.cluster.volumes.contains(&object_name(cx, path))
 }
 
-fn is_local(mount: &Node) -> bool {
+pub(super) fn is_local(mount: &Node) -> bool {
     mount.at("type").text() == "bind" && mount.at("source").relative
 }
 

@@ -1,6 +1,7 @@
 //! Volumes, bind mounts of the node, and tmpfs mounts.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use quorate_model::machine::is_engine_socket;
 
@@ -22,6 +23,9 @@ pub(super) fn apply<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>) {
         return cx.report.error(draft.service, format!("too many mounts: at most {MAX_MOUNTS}"));
     }
     for (owner, mount) in mounts.values() {
+        if local::is_local(mount) && !cx.files.admit(Path::new(mount.at("source").text()), mount, cx.report) {
+            continue;
+        }
         match (mount.at("type").text(), mount.get("source")) {
             _ if cx.report.is_full() => return,
             _ if !mount.at("target").text().starts_with('/') => {

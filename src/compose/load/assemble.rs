@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_jobfile::document::Source;
 
-use super::canonical::Canonical;
+use super::canonical::{Canonical, NO_HOME};
 use super::interpolate::{self, Environment};
 use super::{defaults, discover, merge, yaml};
 use crate::files::{Files, is_url};
@@ -62,12 +62,18 @@ impl<'a> Assembler<'a> {
     }
 
     fn prepare(&mut self, document: &mut Node, directory: &Path) {
+        discover::refuse_encrypted(document, self.report);
         interpolate::tree(document, self.environment, self.report);
         // A value whose variable is missing would only cause further errors.
         if self.report.check().is_err() {
             *document = document.mapping();
         }
-        let home = self.environment.get("HOME").map(String::as_str);
+        let home = match self.files.root {
+            Some(_) => {
+                Err("~ is outside the repository: use a relative path, or an absolute one to mount a node's")
+            }
+            None => self.environment.get("HOME").map(String::as_str).ok_or(NO_HOME),
+        };
         Canonical { directory, home, report: self.report }.group(document, "");
     }
 
@@ -105,6 +111,9 @@ impl<'a> Assembler<'a> {
         for path in paths {
             let source = self.read(path)?;
             documents.extend(yaml::parse(&source, self.report));
+        }
+        if !self.files.admit(directory, include, self.report) {
+            return None;
         }
         let env_files = include.at("env_file").items();
         let environment =

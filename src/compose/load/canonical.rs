@@ -12,10 +12,13 @@ use crate::keys::{self, Key, Shape};
 use crate::report::Report;
 use crate::tree::{Node, Tag, Value};
 
+pub(super) const NO_HOME: &str = "~ needs the variable HOME";
+
 pub(super) struct Canonical<'a> {
     /// The base of relative paths.
     pub(super) directory: &'a Path,
-    pub(super) home: Option<&'a str>,
+    /// What `~` stands for, or why it cannot be used.
+    pub(super) home: Result<&'a str, &'static str>,
     pub(super) report: &'a mut Report,
 }
 
@@ -106,10 +109,7 @@ impl Canonical<'_> {
             Shape::Path if !is_url(&text) => {
                 node.relative |= !text.starts_with(['/', '~']);
                 let path = match text.strip_prefix('~') {
-                    Some(rest) => join(
-                        Path::new(self.home.ok_or("~ needs the variable HOME")?),
-                        rest.trim_start_matches('/'),
-                    ),
+                    Some(rest) => join(Path::new(self.home?), rest.trim_start_matches('/')),
                     None => join(self.directory, &text),
                 };
                 path.display().to_string().into()
@@ -206,7 +206,7 @@ pub(crate) fn checked_develop(service: &Node, directory: &Path, report: &mut Rep
             rule.put_default("initial_sync", older_spelling.value);
         }
     }
-    Canonical { directory, home: None, report }.group(&mut develop, "services.*.develop.");
+    Canonical { directory, home: Err(NO_HOME), report }.group(&mut develop, "services.*.develop.");
     develop
 }
 

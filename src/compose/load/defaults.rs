@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::interpolate::Environment;
-use super::{RESOURCES, dotenv, merge};
+use super::env_file::EnvFile;
+use super::interpolate::{self, Environment};
+use super::{RESOURCES, merge};
+use crate::decrypt::Encrypted;
 use crate::files::Files;
 use crate::report::Report;
 use crate::tree::Node;
@@ -19,13 +21,15 @@ pub(super) fn of_project(
     let mut lookup = |at: &Node, name: &str, is_secret: bool| {
         let value = environment.get(name).filter(|value| report.afford(at, value.len()))?;
         if !is_secret {
-            report.sources.add_variable(name, value);
+            report.record_variable(name, value);
         }
-        Some(value.clone())
+        Some(interpolate::inherited(at, name, value, report))
     };
     let mut inherit = |pairs: Option<&mut Node>| {
         for (name, node) in pairs.into_iter().flat_map(Node::entries_mut).filter(|(_, node)| node.is_null()) {
-            node.value = lookup(node, name, false).map(Into::into).unwrap_or_default();
+            if let Some(value) = lookup(node, name, false) {
+                *node = value;
+            }
         }
     };
     for service in project.each_mut("services") {
@@ -41,8 +45,10 @@ pub(super) fn of_project(
     }
     for kind in ["secrets", "configs"] {
         for data in project.each_mut(kind) {
-            if let Some(value) = lookup(data, data.at("environment").text(), kind == "secrets") {
-                data.put_default("content", value);
+            if let Some(value) = lookup(data, data.at("environment").text(), kind == "secrets")
+                && data.get("content").is_none()
+            {
+                data.set("content", value);
             }
         }
     }
@@ -98,6 +104,11 @@ fn service(service: &mut Node) {
 
 /// Reads a service's `env_file` and `label_file`. Values in the Compose file take precedence.
 pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &Files, report: &mut Report) {
+    // What one service decrypts must not affect another, whose job would then depend on the selection.
+    let shared = report.decrypted.clone();
+    for (name, value) in service.at("environment").entries() {
+        report.track_variable(name, value);
+    }
     for (list, target) in [("env_file", "environment"), ("label_file", "labels")] {
         let list = service.remove(list).unwrap_or_default();
         let mut values = BTreeMap::new();
@@ -120,7 +131,17 @@ pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &
             };
             if let Some(source) = files.source(path, item, report) {
                 report.sources.add_file(&source);
-                dotenv::parse(&source, format.text() == "raw", &outer, &mut values, report);
+                if target == "labels" && Encrypted::recognize(&source).is_some() {
+                    report.error(
+                        item,
+                        "the file is encrypted by SOPS, but labels are public: use a plain file",
+                    );
+                    continue;
+                }
+                let raw = format.text() == "raw";
+                let file =
+                    EnvFile { source: &source, reference: item, raw, outer: &outer, may_name_stack: false };
+                file.read(files, &mut values, report);
             }
         }
         for (name, value) in values {
@@ -129,4 +150,5 @@ pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &
             }
         }
     }
+    report.decrypted = shared;
 }

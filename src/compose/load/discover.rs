@@ -7,6 +7,7 @@ use std::sync::Arc;
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_jobfile::sops;
 
+use super::env_file::EnvFile;
 use super::interpolate::{self, Environment};
 use super::{dotenv, scalar, yaml};
 use crate::files::{Files, join};
@@ -53,18 +54,27 @@ pub(crate) fn input(
     }
     if let Some(source) = &options.env_text {
         let mut values = BTreeMap::new();
-        dotenv::parse(source, false, &|name| variables.get(name).cloned(), &mut values, report);
+        dotenv::parse(source, None, false, &|name| variables.get(name).cloned(), &mut values, report);
         for (name, node) in values {
             variables.entry(name).or_insert_with(|| node.text().to_owned());
         }
     }
     let mut paths = Vec::new();
     if given.is_none() {
+        let mut named_at = Node::default();
         if options.files.is_empty() {
             // This `.env` can set COMPOSE_FILE.
-            variables = environment(files, &variables, &env_files, start, report);
+            let values = read_variables(files, &variables, &env_files, start, report);
+            // Without its variables, the wrong files would be looked for.
+            report.check()?;
+            named_at = values.get("COMPOSE_FILE").cloned().unwrap_or_default();
+            variables = with_defaults(&variables, values);
         }
         paths = select(options, &variables, start, files, report)?;
+        for path in &paths {
+            files.admit(path.as_deref().unwrap_or(Path::new("/dev/stdin")), &named_at, report);
+        }
+        report.check()?;
     }
     let first = paths.iter().flatten().next().and_then(|path| path.parent());
     let directory = chosen.as_deref().or(first).unwrap_or(here).to_owned();
@@ -119,9 +129,33 @@ fn overlay(source: &Source, variables: &Environment, report: &mut Report) -> Vec
 
 fn written_name(documents: &[Node], variables: &Environment, report: &mut Report) -> Option<String> {
     let node = documents.iter().rev().find_map(|document| document.get("name"))?;
-    let name =
-        interpolate::text(&node.with(node.scalar().ok()?), &|name| variables.get(name).cloned(), report);
-    Some(name).filter(|name| !name.is_empty())
+    let name = interpolate::substitute(
+        &node.with(node.scalar().ok()?),
+        &|name| variables.get(name).cloned(),
+        report,
+    );
+    // An encrypted Compose file is reported as a whole.
+    if sops::is_encrypted(name.text()) && !documents.iter().any(|document| refuse_encrypted(document, report))
+    {
+        report.error(node, needed_to_select("the name"));
+    }
+    Some(name.text().to_owned()).filter(|name| !name.is_empty())
+}
+
+/// Whether SOPS has encrypted a Compose file; an error if so.
+pub(super) fn refuse_encrypted(document: &Node, report: &mut Report) -> bool {
+    let is_encrypted = document.get("sops.mac").is_some();
+    if is_encrypted {
+        let remedy = "decrypt it, and move its confidential values to an encrypted .env or env_file";
+        report.error(document.at("sops"), format!("a Compose file cannot be encrypted by SOPS: {remedy}"));
+    }
+    is_encrypted
+}
+
+fn needed_to_select(what: &str) -> String {
+    format!(
+        "{what} is still encrypted by SOPS: provide its file's key, leave it unencrypted, or name the stack with -p"
+    )
 }
 
 /// The items of a variable that holds a list.
@@ -149,6 +183,11 @@ fn select(
     } else {
         options.files.clone()
     };
+    if named.is_empty() && files.root.is_some() {
+        // The file of a directory above belongs to another project.
+        let missing = "no compose.yaml or docker-compose.yml in this directory: add one, or correct the path";
+        return standard(start, files, report).ok_or_else(|| Problem::of_file(&files.show(start), missing));
+    }
     if named.is_empty() {
         let found = start.ancestors().find_map(|directory| standard(directory, files, report));
         return found.ok_or_else(|| none(start, "this directory or above it"));
@@ -168,7 +207,8 @@ fn select(
 /// The Compose file of a directory, and its override file.
 fn standard(directory: &Path, files: &Files, report: &mut Report) -> Option<Vec<Option<PathBuf>>> {
     let mut first = |names: [&str; 4]| {
-        let mut found = names.into_iter().map(|name| directory.join(name)).filter(|path| files.is_file(path));
+        let mut found =
+            names.into_iter().map(|name| directory.join(name)).filter(|path| files.is_candidate(path));
         let path = found.next()?;
         for other in found {
             report.warn(
@@ -189,23 +229,41 @@ pub(super) fn environment(
     directory: &Path,
     report: &mut Report,
 ) -> Environment {
+    with_defaults(outer, read_variables(files, outer, named, directory, report))
+}
+
+fn with_defaults(outer: &Environment, defaults: BTreeMap<String, Node>) -> Environment {
+    defaults.into_iter().map(|(name, node)| (name, node.text().to_owned())).chain(outer.clone()).collect()
+}
+
+fn read_variables(
+    files: &Files,
+    outer: &Environment,
+    named: &[Node],
+    directory: &Path,
+    report: &mut Report,
+) -> BTreeMap<String, Node> {
+    let lookup = |name: &str| outer.get(name).cloned();
+    let may_name_stack = !files.is_stack_named && !outer.contains_key(PROJECT_NAME);
     let disabled = outer
         .get("COMPOSE_DISABLE_ENV_FILE")
         .is_some_and(|text| text == "1" || scalar::flag(text) == Ok(true));
     let standard =
-        Some(directory.join(".env")).filter(|path| named.is_empty() && !disabled && files.is_file(path));
+        Some(directory.join(".env")).filter(|path| named.is_empty() && !disabled && files.is_candidate(path));
     let standard = standard.map(|path| NULL.with(path.display().to_string()));
     let mut values = BTreeMap::new();
     for path in named.iter().chain(&standard) {
         if let Some(source) = files.source(Path::new(path.text()), path, report) {
-            dotenv::parse(&source, false, &|name| outer.get(name).cloned(), &mut values, report);
+            let file =
+                EnvFile { source: &source, reference: path, raw: false, outer: &lookup, may_name_stack };
+            file.read(files, &mut values, report);
         }
     }
     // These select the stack and its files, so no command can do without their values.
     for (name, node) in values.iter().filter(|(name, _)| name.starts_with("COMPOSE_")) {
         if sops::is_encrypted(node.text()) && !outer.contains_key(name) {
-            report.error(node, sops::refusal(name));
+            report.error(node, needed_to_select(name));
         }
     }
-    values.into_iter().map(|(name, node)| (name, node.text().to_owned())).chain(outer.clone()).collect()
+    values
 }

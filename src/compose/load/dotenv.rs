@@ -1,29 +1,26 @@
 //! Compose's environment files. Unlike a job's variable files, they interpolate and can inherit a value.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use quorate_jobfile::{document::Source, sops};
 
 use super::interpolate::{self, Lookup};
+use crate::decrypt::{self, Encrypted};
 use crate::report::Report;
-use crate::tree::{Node, Origin, Value};
+use crate::tree::{Lines, Node};
 
 /// Adds the assignments of `source` to `values`. References see `outer` first. `raw` keeps values as they are written.
+/// `encrypted` is the file that `source` was decrypted from.
 pub(super) fn parse(
     source: &Source,
+    encrypted: Option<&Encrypted<'_>>,
     raw: bool,
     outer: Lookup<'_>,
     values: &mut BTreeMap<String, Node>,
     report: &mut Report,
 ) {
     let text = source.text.replace("\r\n", "\n");
-    // Messages quote their line, which must not reveal a password.
-    let blank = Arc::new(Source {
-        name: source.name.clone(),
-        text: "\n".repeat(text.lines().count()),
-        format: source.format,
-    });
+    let lines = Lines::of(source);
     let mut rest = text.as_str();
     let mut line = 0;
     while !rest.is_empty() && !report.is_full() {
@@ -31,20 +28,28 @@ pub(super) fn parse(
         if next.starts_with('#') {
             next = &next[line_end(next)..];
         } else if next.len() == rest.len() {
-            let at = Node::new(Value::Null, Origin::new(&blank, line, line));
+            let mut at = lines.at(line);
             let (name, template, after) = match assignment(rest, raw) {
                 Ok(parts) => parts,
-                // SOPS writes JSON or YAML unless the file's name ends in `.env`.
-                Err(_) if sops::is_encrypted(&text) => return report.error(&at, sops::refusal("the file")),
+                // JSON or INI that has lost its metadata.
+                Err(_) if sops::is_encrypted(&text) => {
+                    return report.error(&at, decrypt::refusal("the file"));
+                }
                 Err(message) => return report.error(&at, message),
             };
             let lookup = |name: &str| outer(name).or_else(|| Some(values.get(name)?.text().to_owned()));
-            let value = template
-                .map(|text| interpolate::text(&at.with(text), &lookup, report))
-                .or_else(|| outer(name));
-            if let Some(node) =
-                value.map(|value| at.with(value)).filter(|node| report.afford(node, node.weight()))
-            {
+            let is_hidden =
+                encrypted.zip(template.as_ref()).is_some_and(|(file, text)| file.hides(name, text));
+            if is_hidden {
+                at.origin.is_decrypted = true;
+                at.origin.key = Some(name.into());
+            }
+            let value = match template {
+                Some(text) => Some(interpolate::substitute(&at.with(text), &lookup, report)),
+                None => outer(name).map(|value| interpolate::inherited(&at, name, &value, report)),
+            };
+            if let Some(node) = value.filter(|node| report.afford(node, node.weight())) {
+                report.track_variable(name, &node);
                 values.insert(name.to_owned(), node);
             }
             next = after;
@@ -52,6 +57,10 @@ pub(super) fn parse(
         line += rest[..rest.len() - next.len()].matches('\n').count();
         rest = next;
     }
+}
+
+pub(super) fn is_name(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "_.-[]".contains(c))
 }
 
 fn line_end(text: &str) -> usize {
@@ -63,7 +72,7 @@ fn assignment(text: &str, raw: bool) -> Result<(&str, Option<String>, &str), Str
     let text = text.strip_prefix("export").and_then(|rest| rest.strip_prefix([' ', '\t'])).unwrap_or(text);
     let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
     let name = name.trim();
-    if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "_.-[]".contains(c)) {
+    if !is_name(name) {
         return Err("expected NAME=VALUE, with a name of letters, digits and _.-".to_owned());
     }
     let Some(rest) = rest.strip_prefix(['=', ':']) else { return Ok((name, None, rest)) };

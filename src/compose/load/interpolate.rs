@@ -4,9 +4,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::report::Report;
-use crate::tree::{Node, Value};
+use crate::tree::Node;
 
 const MAX_DEPTH: usize = 16;
+/// It names no variable, because what follows a `$` may be the rest of a password.
+const UNUSABLE_REFERENCE: &str =
+    "a $ in this encrypted value starts a variable that is invalid or not set: use single quotes to keep it";
 
 pub(crate) type Environment = BTreeMap<String, String>;
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -20,9 +23,11 @@ pub(super) fn tree(node: &mut Node, environment: &Environment, report: &mut Repo
             used.borrow_mut().extend(environment.get_key_value(name));
             environment.get(name).cloned()
         };
-        node.value = Value::Text(text(node, &lookup, report));
+        let expanded = substitute(node, &lookup, report);
+        node.value = expanded.value;
+        node.origin = expanded.origin;
         for (name, value) in used.into_inner() {
-            report.sources.add_variable(name, value);
+            report.record_variable(name, value);
         }
     }
     for child in node.children_mut() {
@@ -30,16 +35,31 @@ pub(super) fn tree(node: &mut Node, environment: &Environment, report: &mut Repo
     }
 }
 
-/// The text of `node` with its variables substituted.
-pub(super) fn text(node: &Node, lookup: Lookup<'_>, report: &mut Report) -> String {
-    let result = Expander { at: node, lookup, report }.expand(node.text(), 0);
-    result.map_err(|message| report.error(node, message)).unwrap_or_default()
+/// The text of `node` with its variables substituted. The result counts as decrypted if one of them does.
+pub(super) fn substitute(node: &Node, lookup: Lookup<'_>, report: &mut Report) -> Node {
+    let mut expander = Expander { at: node, lookup, report, uses_decrypted: false };
+    let text = expander.expand(node.text(), 0).unwrap_or_else(|message| {
+        let message = if node.is_decrypted() { UNUSABLE_REFERENCE.to_owned() } else { message };
+        expander.report.error(node, message);
+        String::new()
+    });
+    let mut expanded = node.with(text);
+    expanded.origin.is_decrypted |= expander.uses_decrypted;
+    expanded
+}
+
+/// The value of a variable that `at` takes over by its name.
+pub(super) fn inherited(at: &Node, name: &str, value: &str, report: &Report) -> Node {
+    let mut node = at.with(value);
+    node.origin.is_decrypted = report.is_decrypted(name, value);
+    node
 }
 
 struct Expander<'a> {
     at: &'a Node,
     lookup: Lookup<'a>,
     report: &'a mut Report,
+    uses_decrypted: bool,
 }
 
 impl Expander<'_> {
@@ -80,6 +100,7 @@ impl Expander<'_> {
         if !self.report.afford(self.at, value.as_ref().map_or(0, String::len)) {
             return Ok(String::new());
         }
+        self.uses_decrypted |= value.as_ref().is_some_and(|value| self.report.is_decrypted(name, value));
         match (modifier.split_at_checked(1), value) {
             (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => self.expand(word, depth + 1),
             (Some(("?", "")), None) => {
@@ -87,6 +108,10 @@ impl Expander<'_> {
             }
             (Some(("?", why)), None) => {
                 Err(format!("variable {name} is required: {}", self.expand(why, depth + 1)?))
+            }
+            (None, None) if self.at.is_decrypted() => {
+                self.report.warn(self.at, UNUSABLE_REFERENCE);
+                Ok(String::new())
             }
             (None, None) => {
                 self.report.warn_once(self.at, format!("variable {name} is not set, so it is empty"));

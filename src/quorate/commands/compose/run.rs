@@ -237,6 +237,11 @@ fn read_env_files(files: &[String], options: &Options) -> Result<Vec<String>, Fa
         json!({"name": "flags", "services": {"run": {"image": "none", "env_file": paths}}}).to_string();
     let options = Options { services: Vec::new(), project_directory: None, ..options.clone() };
     let project = quorate_compose::load_text("--env-from-file", &text, &options)?;
+    // Decrypted variables have become secrets, which flags cannot carry.
+    if let Some(secret) = project.data.first() {
+        let why = "--env-from-file cannot pass encrypted values: add the file to the service's env_file";
+        return Err(Failure::new(exit::INVALID, secret.origin.problem(why).to_string()));
+    }
     let containers = project.services.iter().filter_map(|service| service.spec.main_container());
     Ok(containers
         .flat_map(|container| &container.env)

@@ -1,0 +1,100 @@
+//! Keeps decrypted values out of text.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+pub(crate) const HIDDEN: &str = "(hidden)";
+/// A shorter value, such as `1` or `on`, is part of too much other text.
+const MIN_BYTES: usize = 4;
+/// A shorter value is hidden only where it is not part of a longer word.
+const MIN_BYTES_IN_WORD: usize = 8;
+
+/// Hides the values that were decrypted for a project.
+#[derive(Clone, Default)]
+pub struct Redactor {
+    values: BTreeSet<String>,
+}
+
+impl fmt::Debug for Redactor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Redactor")
+    }
+}
+
+impl Redactor {
+    /// Whether it has no value to hide.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    /// `text` with `(hidden)` in place of each line of a decrypted value that has at least four bytes.
+    #[must_use]
+    pub fn redact(&self, text: &str) -> String {
+        let mut found = Vec::new();
+        for value in self.values.iter().filter(|value| value.len() <= text.len()) {
+            for (start, _) in text.match_indices(value.as_str()) {
+                let end = start + value.len();
+                let is_in_word = text[..start].ends_with(char::is_alphabetic)
+                    || text[end..].starts_with(char::is_alphabetic);
+                if value.len() >= MIN_BYTES_IN_WORD || !is_in_word {
+                    found.push((start, end));
+                }
+            }
+        }
+        // Values can overlap, so replacing them one by one would leave parts of them.
+        found.sort_unstable();
+        let mut redacted = String::new();
+        let mut done = 0;
+        for (start, end) in found {
+            if start >= done {
+                redacted.extend([&text[done..start], HIDDEN]);
+            }
+            done = done.max(end);
+        }
+        redacted + &text[done..]
+    }
+
+    /// Adds each line by itself, because logs are read by line, in the forms in which messages quote it.
+    pub(crate) fn add(&mut self, value: &str) {
+        for line in value.lines().map(str::trim).filter(|line| line.len() >= MIN_BYTES) {
+            for quoted in [format!("{line:?}"), serde_json::Value::from(line).to_string()] {
+                self.values.insert(quoted[1..quoted.len() - 1].to_owned());
+            }
+            self.values.extend([
+                line.to_owned(),
+                line.replace('$', "$$"),
+                line.replace(char::is_control, " "),
+            ]);
+        }
+    }
+
+    /// Adds a file, and what looks like a value in its lines.
+    pub(crate) fn add_file(&mut self, text: &str) {
+        self.add(text);
+        for (_, value) in text.lines().filter_map(|line| line.split_once(['=', ':'])) {
+            self.add(value.trim().trim_end_matches(',').trim_matches(['"', '\'']));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_quoted_and_multiline_values_are_hidden() {
+        let mut redactor = Redactor::default();
+        for value in ["abcd-1234", "1234-wxyz", "say \"hi\"", "first\nsecond", "1", "prod"] {
+            redactor.add(value);
+        }
+        for (text, expected) in [
+            ("é abcd-1234-wxyz é", "é (hidden) é"),
+            (r#"found "say \"hi\"""#, "found \"(hidden)\""),
+            ("#1 second", "#1 (hidden)"),
+            ("prod produces", "(hidden) produces"),
+        ] {
+            assert_eq!(redactor.redact(text), expected);
+        }
+    }
+}

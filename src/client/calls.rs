@@ -25,6 +25,7 @@ use quorate_wire::api::quota_service_client::QuotaServiceClient;
 use quorate_wire::api::raft_service_client::RaftServiceClient;
 use quorate_wire::api::scheduling_service_client::SchedulingServiceClient;
 use quorate_wire::api::secret_service_client::SecretServiceClient;
+use quorate_wire::api::source_service_client::SourceServiceClient;
 use quorate_wire::api::stack_service_client::StackServiceClient;
 use quorate_wire::api::task_service_client::TaskServiceClient;
 use quorate_wire::api::volume_service_client::VolumeServiceClient;
@@ -487,6 +488,22 @@ calls! {
     Write delete_notification_target(DeleteNotificationTargetRequest) -> DeleteNotificationTargetResponse, NotificationServiceClient;
     /// Sends a test message to a notification target.
     Ask test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse, NotificationServiceClient;
+    /// Adds a Git repository for a stack to follow.
+    Write create_source(CreateSourceRequest) -> CreateSourceResponse, SourceServiceClient;
+    /// Replaces the settings of a source.
+    Write update_source(UpdateSourceRequest) -> UpdateSourceResponse, SourceServiceClient;
+    /// Returns a source with its recent runs.
+    Read get_source(GetSourceRequest) -> GetSourceResponse, SourceServiceClient;
+    /// Lists sources.
+    Read list_sources(ListSourcesRequest) -> ListSourcesResponse, SourceServiceClient;
+    /// Has a source deploy its newest commit.
+    Write sync_source(SyncSourceRequest) -> SyncSourceResponse, SourceServiceClient;
+    /// Stops a source from deploying.
+    Write pause_source(PauseSourceRequest) -> PauseSourceResponse, SourceServiceClient;
+    /// Lets a paused source deploy again.
+    Write resume_source(ResumeSourceRequest) -> ResumeSourceResponse, SourceServiceClient;
+    /// Deletes a source and its keys, but not its stack.
+    Write delete_source(DeleteSourceRequest) -> DeleteSourceResponse, SourceServiceClient;
     /// Returns the DNS zones, and the records of the routed hosts in them.
     Read get_dns(GetDnsRequest) -> GetDnsResponse, DnsServiceClient;
     /// Adds or changes a DNS zone.

@@ -6,6 +6,8 @@ use crate::{Invalid, Name};
 
 /// The start of every reference to an uploaded image.
 pub const PREFIX: &str = "quorate.internal/";
+/// The tag, below [`PREFIX`], that keeps the layers of a source's last build on a node. No job can refer to it.
+pub const BUILD_CACHE_TAG: &str = "build-cache";
 /// The maximum amount of blob data in one message.
 pub const CHUNK_BYTES: usize = 512 << 10;
 /// The maximum size of an image.

@@ -1,4 +1,4 @@
-//! Removes unused images, but only those that this agent brought to the node.
+//! Removes unused images, but only those that this agent brought to the node or a source built there.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use bollard::errors::Error;
 use bollard::query_parameters::{ListImagesOptions, RemoveImageOptionsBuilder};
 use quorate_base::durable;
 use quorate_model::ContainerSpec;
-use quorate_model::image::PREFIX;
+use quorate_model::image::{BUILD_CACHE_TAG, PREFIX};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
@@ -16,6 +16,9 @@ use super::fault::is_status;
 use super::incomplete::inspect_image;
 use super::{DockerRuntime, platform};
 use crate::unit::Unit;
+
+/// A newer build may not have been uploaded yet.
+const MIN_BUILD_AGE_SECONDS: u64 = 3600;
 
 /// The images that this agent pulled.
 #[derive(Debug, Default)]
@@ -42,6 +45,20 @@ fn names(specs: &[ContainerSpec]) -> BTreeSet<String> {
 }
 
 impl DockerRuntime {
+    /// Removes the tags that keep the builds of sources cached, and with them the layers that nothing else uses.
+    pub(super) async fn collect_build_caches(&self, engine: &Docker) {
+        let newest = (self.clock.now().as_millis() / 1000).saturating_sub(MIN_BUILD_AGE_SECONDS);
+        let mut images = engine.list_images(None::<ListImagesOptions>).await.unwrap_or_default();
+        images.retain(|image| u64::try_from(image.created).unwrap_or(0) <= newest);
+        for name in images.into_iter().flat_map(|image| image.repo_tags).collect::<Vec<_>>() {
+            let is_cache = name.starts_with(PREFIX) && name.rsplit(':').next() == Some(BUILD_CACHE_TAG);
+            let options = Some(RemoveImageOptionsBuilder::new().build());
+            if is_cache && let Err(error) = engine.remove_image(&name, options, None).await {
+                tracing::debug!(image = name, %error, "cannot remove the build cache");
+            }
+        }
+    }
+
     /// Removes a container that has ended, if it holds an image that this agent brought and no longer needs.
     pub(super) async fn remove_for_space(&self, unit: &Unit, needed: &[ContainerSpec]) {
         let Ok(engine) = self.engine().await else { return };
@@ -143,7 +160,11 @@ async fn remove(engine: &Docker, image: &Pulled, needed: &BTreeSet<String>) -> R
         false if tags.is_empty() => &image.id,
         _ => return Ok(false),
     };
-    engine.remove_image(name, Some(RemoveImageOptionsBuilder::new().noprune(true).build()), None).await?;
+    // On the node that built an uploaded image, its untagged parents hold the layers.
+    let keeps_parents = !image.reference.starts_with(PREFIX);
+    engine
+        .remove_image(name, Some(RemoveImageOptionsBuilder::new().noprune(keeps_parents).build()), None)
+        .await?;
     tracing::info!(image = image.reference, "removed an unused image");
     Ok(true)
 }

@@ -15,6 +15,7 @@ pub(crate) mod node_flags;
 pub(crate) mod output;
 pub(crate) mod pages;
 pub(crate) mod print;
+pub(crate) mod redact;
 pub(crate) mod sites;
 pub(crate) mod stacks;
 mod suggest;
@@ -48,13 +49,12 @@ pub(crate) fn exit_code(global: &Global, result: Result<(), Failure>) -> ExitCod
             let failure = if stale { failure.without_hint("--consistency stale") } else { failure };
             let text = match &output {
                 // Templates apply only to results.
-                Output::Template(_) => failure.to_text(style),
-                form if form.is_document() => {
+                form if form.is_document() && !matches!(form, Output::Template(_)) => {
                     print::document(form, &failure.to_json()).unwrap_or_else(|why| why)
                 }
-                _ => failure.to_text(style),
+                _ => redact::text(&failure.to_text(style)).into_owned(),
             };
-            print::say(&quorate_telemetry::logging::as_error(text));
+            print::say_unredacted(&quorate_telemetry::logging::as_error(text));
             ExitCode::from(failure.exit)
         }
     }

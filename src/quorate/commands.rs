@@ -41,6 +41,7 @@ mod registry;
 mod secret;
 mod service;
 mod snapshot;
+mod source;
 mod status;
 mod task;
 #[cfg(test)]
@@ -53,6 +54,8 @@ mod volume;
 
 use clap::{Parser, Subcommand};
 
+#[cfg(feature = "server")]
+pub(crate) use self::compose::worker::main as source_worker;
 use self::job::JobCommand;
 use self::task::TaskCommand;
 use crate::cli::failure::Failure;
@@ -118,6 +121,9 @@ pub(crate) enum Command {
     Scale(job::scale::ScaleArgs),
     /// Deploy and manage Compose files
     Compose(Box<compose::ComposeArgs>),
+    /// Deploy stacks from Git repositories
+    #[command(subcommand)]
+    Source(source::SourceCommand),
     /// Manage jobs and job files
     #[command(subcommand)]
     Job(JobCommand),
@@ -225,6 +231,7 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Stop(args) => job::dispatch(global, JobCommand::Stop(args)),
         Command::Scale(args) => job::dispatch(global, JobCommand::Scale(args)),
         Command::Compose(args) => compose::dispatch(global, *args),
+        Command::Source(command) => with_client(global, command, source::run),
         Command::Job(command) => job::dispatch(global, command),
         Command::Task(command) => task::dispatch(global, command),
         Command::Node(command) => node::dispatch(global, command),

@@ -140,7 +140,8 @@ async fn upload(
 }
 
 fn unreadable(error: &io::Error) -> Failure {
-    let failure = Failure::new(exit::ERROR, format!("cannot export the image with docker save: {error}"));
+    let failure =
+        Failure::new(exit::ERROR, format!("cannot export the image with docker save: {error}")).local();
     if error.to_string().to_lowercase().contains("no space left") {
         failure.hint("the export needs room in TMPDIR, which defaults to /var/tmp")
     } else {

@@ -25,12 +25,19 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// The internal subcommand that supervises a process task.
 #[cfg(feature = "server")]
 const SHIM: &str = "agent-shim";
+/// The internal subcommand that deploys a commit of a source.
+#[cfg(feature = "server")]
+const SOURCE_WORKER: &str = "source-worker";
 
 fn main() -> ExitCode {
     // Handled before argument parsing, so that no flag or variable can prevent a shim from starting.
     #[cfg(feature = "server")]
     if std::env::args_os().nth(1).is_some_and(|first| first == SHIM) {
         return quorate_agent::shim_main(std::env::args_os().skip(2));
+    }
+    #[cfg(feature = "server")]
+    if std::env::args_os().nth(1).is_some_and(|first| first == SOURCE_WORKER) {
+        return commands::source_worker();
     }
     let definition = <commands::Cli as clap::CommandFactory>::command;
     clap_complete::CompleteEnv::with_factory(definition).var(cli::complete::REQUEST_VARIABLE).complete();

@@ -26,6 +26,7 @@ pub(crate) mod recovery;
 pub(crate) mod run;
 pub(crate) mod scheduling;
 pub(crate) mod secret;
+pub(crate) mod source;
 pub(crate) mod stack;
 pub(crate) mod style;
 pub(crate) mod survival;

@@ -56,20 +56,29 @@ impl Context {
     pub(crate) fn new(global: Global, trace: Option<TraceContext>) -> Result<Self, Failure> {
         check_consistency(&global)?;
         let (context, saved) = connection::resolve(&global)?;
+        let connected = Self::connect(global, &saved, trace)?;
+        Ok(Self { refreshed: context.zip(saved.refresh.then_some(saved)), ..connected })
+    }
+
+    /// Like [`Self::new`], with exactly these connection settings.
+    pub(crate) fn connect(
+        global: Global,
+        saved: &Saved,
+        trace: Option<TraceContext>,
+    ) -> Result<Self, Failure> {
         let defaults = Options::default();
         let deadline = global.timeout.unwrap_or(defaults.deadline);
         let options = Options { deadline, trace, learns: !global.balanced, ..defaults };
-        let security = connection::security(&saved)?;
-        let client = connection::client(&saved, options)?;
+        let security = connection::security(saved)?;
+        let client = connection::client(saved, options)?;
         let namespace = saved.namespace.as_deref().map(|text| name("--namespace", text)).transpose()?;
         let printer = Printer::new(&global);
-        let refreshed = context.zip(saved.refresh.then_some(saved));
         Ok(Self {
             client,
             security,
             global,
             namespace,
-            refreshed,
+            refreshed: None,
             clock: Clock::system(),
             printer,
             session: Mutex::default(),

@@ -16,6 +16,8 @@ use crate::render::words::age;
 
 /// Column at which the error code is printed, if the message is short enough.
 const CODE_COLUMN: usize = 60;
+/// The reason of an error that did not come from a manager.
+const FOREIGN: &str = "FOREIGN";
 
 /// Suggested when no manager can be reached.
 #[cfg(feature = "server")]
@@ -38,6 +40,9 @@ pub(crate) struct Failure {
     pub(crate) broken_pipe: bool,
     /// Exit without printing a message.
     pub(crate) quiet: bool,
+    /// This machine lacks a program or room, so the same command may work on another.
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the source worker reads it"))]
+    pub(crate) is_local: bool,
     /// The object that a manager reported as not found.
     pub(crate) missing: Option<(Reason, String)>,
     report: Box<Report>,
@@ -73,6 +78,11 @@ impl Failure {
     /// What failed, in one sentence.
     pub(crate) fn message(&self) -> &str {
         &self.report.message
+    }
+
+    /// Blames this machine.
+    pub(crate) fn local(self) -> Self {
+        Self { is_local: true, ..self }
     }
 
     /// Appends a line of context.
@@ -215,9 +225,39 @@ impl Failure {
     }
 }
 
+#[cfg(feature = "server")]
+impl Failure {
+    pub(crate) fn has_reason(&self, reason: Reason) -> bool {
+        self.report.code.as_ref().is_some_and(|(_, own)| *own == reason.to_string())
+    }
+
+    /// Whether the response did not come from a manager, as when a connection breaks.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.report.code.as_ref().is_some_and(|(_, reason)| reason == FOREIGN)
+    }
+
+    pub(crate) fn rename_files(mut self, rename: impl Fn(&str) -> String) -> Self {
+        for problem in &mut self.report.problems {
+            problem.file = rename(&problem.file);
+        }
+        self
+    }
+
+    /// The message and its first cause, without quoted files or logs.
+    pub(crate) fn summary(&self) -> String {
+        let Report { message, problems, details, .. } = &*self.report;
+        let located = problems.first().map(ToString::to_string).unwrap_or_default();
+        let detail = details.iter().map(String::as_str).find(|detail| !detail.contains('\n'));
+        let cause = located.lines().next().or(detail).unwrap_or_default();
+        let separator = if message.is_empty() || cause.is_empty() { "" } else { ": " };
+        format!("{message}{separator}{cause}")
+    }
+}
+
 impl From<Problems> for Failure {
     fn from(problems: Problems) -> Self {
-        Self::new(exit::INVALID, "").with_problems(problems.0)
+        let is_local = quorate_compose::is_sops_missing(&problems);
+        Self { is_local, ..Self::new(exit::INVALID, "").with_problems(problems.0) }
     }
 }
 
@@ -264,7 +304,7 @@ impl From<ClientError> for Failure {
             }
             ClientError::Foreign { code, .. } => {
                 let mut failure = Self::new(exit::ERROR, error.to_string());
-                failure.report.code = Some((code_name(*code), "FOREIGN".to_owned()));
+                failure.report.code = Some((code_name(*code), FOREIGN.to_owned()));
                 if *code == tonic::Code::Unimplemented {
                     failure = failure
                         .hint("if this is a manager's API address, upgrade the managers to use this command");

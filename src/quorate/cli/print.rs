@@ -10,7 +10,7 @@ use super::failure::Failure;
 use super::global::Global;
 use super::list::ListArgs;
 use super::output::Output;
-use crate::cli::exit;
+use crate::cli::{exit, redact};
 use crate::render::Style;
 use crate::render::style::Color;
 use crate::render::table::{self, Column, Layout};
@@ -87,13 +87,13 @@ impl Printer {
 
     /// Prints an object as a document, or only its name with `-o name`.
     pub(crate) fn object<T: Serialize>(&self, object: &T, name: &str) -> Result<(), Failure> {
-        if self.output == Output::Name { print(name) } else { self.document(object) }
+        if self.output == Output::Name { print_unredacted(name) } else { self.document(object) }
     }
 
     /// Prints a document. Table formats fall back to JSON.
     pub(crate) fn document<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         let text = document(&self.output, value);
-        print(&text.map_err(|why| match self.output {
+        print_unredacted(&text.map_err(|why| match self.output {
             Output::Template(_) => {
                 Failure::new(exit::USAGE, why).hint("quorate help output    show example templates")
             }
@@ -126,6 +126,15 @@ impl Printer {
 
 /// Serializes `value`. Table formats fall back to JSON.
 pub(crate) fn document<T: Serialize>(output: &Output, value: &T) -> Result<String, String> {
+    if !redact::is_active() {
+        return serialize(output, value);
+    }
+    let mut value = serde_json::to_value(value).map_err(|error| error.to_string())?;
+    redact::document(&mut value);
+    serialize(output, &value)
+}
+
+fn serialize<T: Serialize>(output: &Output, value: &T) -> Result<String, String> {
     let json = |error: serde_json::Error| error.to_string();
     match output {
         Output::Yaml => {
@@ -173,6 +182,11 @@ pub(crate) fn confirm(global: &Global, question: &str) -> Result<(), Failure> {
 
 /// Prints a line to standard output.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    print_unredacted(&redact::text(text))
+}
+
+/// For names, and for documents, whose strings are redacted before they are serialized.
+fn print_unredacted(text: &str) -> Result<(), Failure> {
     print_raw(&sanitize(text))
 }
 
@@ -186,6 +200,11 @@ pub(super) fn print_raw(text: &str) -> Result<(), Failure> {
 
 /// Prints a line to standard error.
 pub(crate) fn say(text: &str) {
+    say_unredacted(&redact::text(text));
+}
+
+/// Like [`say`], for text that has been redacted already.
+pub(super) fn say_unredacted(text: &str) {
     let _ = writeln!(io::stderr(), "{}", sanitize(text));
 }
 

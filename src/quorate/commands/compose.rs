@@ -46,6 +46,8 @@ pub(super) mod up;
 mod version;
 mod volume_list;
 mod watch;
+#[cfg(feature = "server")]
+pub(super) mod worker;
 
 use clap::{Args, Subcommand};
 

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use clap_complete::ArgValueCandidates;
-use quorate_wire::api::{GetNetworkSettingsRequest, GetStackRequest, Job, ListNodesRequest};
+use quorate_wire::api::{
+    GetNetworkSettingsRequest, GetStackRequest, Job, ListNodesRequest, ListSourcesRequest,
+};
 use quorate_wire::status::Reason;
 
 use super::job;
@@ -119,9 +121,20 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
             }
         }
         warn_of_sites(context, &response.jobs).await?;
+        Box::pin(warn_of_sources(context)).await?;
         print("")?;
     }
     job::ls::show(context, &mut response, &args)
+}
+
+/// Prints nothing if the caller may not list sources, or the managers are too old to have any.
+async fn warn_of_sources(context: &Context) -> Result<(), Failure> {
+    let request = ListSourcesRequest { namespace: context.listed_namespace(), read: context.read() };
+    let sources = context.client.list_sources(request).await.unwrap_or_default().sources;
+    sources
+        .iter()
+        .filter_map(crate::render::source::problem)
+        .try_for_each(|line| print(&format!("warning: {line}")))
 }
 
 /// The sites of a stack are part of its health, and so are left out.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 /// Each heading with its commands. Those that this build lacks are left out.
 pub(crate) const GROUPS: &[(&str, &[&str])] = &[
-    ("Deploy applications", &["compose", "run", "plan", "scale", "stop", "job", "deployment"]),
+    ("Deploy applications", &["compose", "source", "run", "plan", "scale", "stop", "job", "deployment"]),
     (
         "Inspect and debug",
         &["status", "ps", "logs", "top", "events", "exec", "cp", "port-forward", "task", "ui"],

@@ -12,6 +12,7 @@ use super::{Goal, Waiting};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
+use crate::cli::redact;
 use crate::render::deployment::{name, next_steps, reason, status, strategy};
 use crate::render::job::tasks;
 use crate::render::progress::Observation;
@@ -179,7 +180,8 @@ async fn last_output(context: &Context, task: &str) -> Vec<String> {
     let mut out = Vec::new();
     while let Ok(Some(event)) = logs.next().await {
         if let LogEvent::Lines(lines) = event {
-            let texts = lines.iter().map(|line| printable(&String::from_utf8_lossy(&line.data)));
+            let texts =
+                lines.iter().map(|line| printable(&redact::text(&String::from_utf8_lossy(&line.data))));
             out.extend(texts.map(|text| format!("  | {}", shortened(&text, LOG_WIDTH))));
         }
     }

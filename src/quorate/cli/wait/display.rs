@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::cli::context::Context;
 use crate::cli::global::Progress;
 use crate::cli::print::say;
+use crate::cli::redact;
 use crate::render::progress::{self, Observation};
 use crate::render::style::dumb;
 use crate::render::terminal::sanitize;
@@ -189,7 +190,7 @@ pub(crate) fn redraw(drawn: usize, frame: &[String]) -> usize {
         out.push_str(&format!("\x1b[{drawn}A"));
     }
     for line in frame {
-        out.push_str(&format!("\r{}\x1b[K\n", sanitize(line)));
+        out.push_str(&format!("\r{}\x1b[K\n", sanitize(&redact::text(line))));
     }
     out.push_str("\x1b[J\x1b[?7h");
     let _ = io::stderr().write_all(out.as_bytes());

@@ -2,6 +2,8 @@
 
 mod arguments;
 pub(super) mod command;
+mod inputs;
+pub(super) mod on_node;
 pub(super) mod publish;
 
 use std::collections::BTreeMap;
@@ -9,7 +11,7 @@ use std::io;
 
 use quorate_compose::{Build, Project};
 use quorate_model::platform::Platform;
-use quorate_model::{ImagePull, Placement};
+use quorate_model::{ImagePull, Name, Placement};
 use quorate_wire::api::{ListNodesRequest, Node};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
@@ -23,6 +25,8 @@ use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::pages;
+use crate::cli::print::say;
+use crate::cli::redact;
 use crate::cli::wait::display::Display;
 use crate::commands::job::warn;
 use crate::images::engine::{self, LocalImage};
@@ -31,6 +35,8 @@ use crate::render::words::printable;
 
 /// How many of the last lines of a failed build are shown.
 const TAIL_LINES: usize = 30;
+/// What Docker itself prints if the machine, and not the Dockerfile, keeps it from building.
+const LOCAL_OBSTACLES: [&str; 2] = ["no space left on device", "buildx component is missing"];
 
 /// The result of a build.
 struct Built {
@@ -46,11 +52,30 @@ pub(super) struct Images {
     uploads: Vec<Upload>,
     /// The cluster's name for each tag.
     references: BTreeMap<String, String>,
+    /// Further labels, by job.
+    labels: BTreeMap<Name, BTreeMap<String, String>>,
 }
 
 impl Images {
+    /// Gives the result of a build the cluster's name `reference`.
+    fn refer(&mut self, build: &Build, reference: &str) {
+        // Another service may name the image without building it.
+        let tags = build.tags.iter().chain([&build.image]);
+        self.references.extend(tags.map(|tag| (tagged(tag), reference.to_owned())));
+    }
+
+    /// Like [`Self::refer`], for an image that the cluster may lack.
+    fn add(&mut self, build: &Build, built: Built, reference: String) {
+        self.refer(build, &reference);
+        let id = built.local.map_or(built.digest, |local| local.id);
+        self.uploads.push(Upload { name: build.job.to_string(), id, reference });
+    }
+
     /// Makes the jobs refer to the images by content.
     pub(super) fn apply(&self, project: &mut Project) {
+        for spec in project.services.iter_mut().map(|service| &mut service.spec) {
+            spec.labels.extend(self.labels.get(&spec.name).cloned().unwrap_or_default());
+        }
         for container in project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut())
         {
             if let Some(reference) =
@@ -98,11 +123,7 @@ pub(super) async fn all(
         }
         let built = Box::pin(builder.provide(build, &architectures(project, build, &nodes))).await?;
         let reference = name(context, project, deployed, build, &built).await?;
-        // Another service may name the image without building it.
-        let tags = build.tags.iter().chain([&build.image]);
-        images.references.extend(tags.map(|tag| (tagged(tag), reference.clone())));
-        let id = built.local.map_or(built.digest, |local| local.id);
-        images.uploads.push(Upload { name: build.job.to_string(), id, reference });
+        images.add(build, built, reference);
     }
     Ok(images)
 }
@@ -176,7 +197,10 @@ fn failed(build: &Build, why: &str) -> Failure {
 fn cannot_run(build: &Build, error: &io::Error) -> Failure {
     let remedy =
         if error.kind() == io::ErrorKind::NotFound { "; install it, or use a registry image" } else { "" };
-    failed(build, &format!("cannot run docker: {}{remedy}", printable(&error.to_string())))
+    let failure = failed(build, &format!("cannot run docker: {}{remedy}", printable(&error.to_string())));
+    let is_of_arguments =
+        matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::ArgumentListTooLong);
+    if is_of_arguments { failure } else { failure.local() }
 }
 
 /// Whether this machine certainly lacks the image. An engine that does not answer may have it.
@@ -193,6 +217,8 @@ struct Builder<'a> {
     source: Source,
     default_platform: Option<String>,
     has_load_flag: bool,
+    /// Whether all output is printed, and not only the end of a build that fails.
+    logs_output: bool,
     /// Flags from the command line, which follow those of the file.
     flags: Vec<String>,
 }
@@ -201,7 +227,7 @@ impl<'a> Builder<'a> {
     async fn new(context: &'a Context, source: Source, flags: Vec<String>) -> Self {
         let default_platform = engine::default_platform().await;
         let has_load_flag = engine::build_has_load_flag().await;
-        Self { context, source, default_platform, has_load_flag, flags }
+        Self { context, source, default_platform, has_load_flag, logs_output: false, flags }
     }
 
     /// Builds or looks up an image, and checks that the nodes can run it.
@@ -283,14 +309,20 @@ impl<'a> Builder<'a> {
             .kill_on_drop(true)
             .spawn()?;
         let target = platform.map(|platform| format!(" for {}", printable(platform))).unwrap_or_default();
-        let tail = follow(self.context, &format!("building {}{target}", build.service), reader).await?;
+        let tail = follow(self, &format!("building {}{target}", build.service), reader).await?;
         let status = child.wait().await?;
         if status.success() {
             let id = std::fs::read_to_string(id_file).map(|id| id.trim().to_owned());
             return Ok(id.map_err(|error| failed(build, &format!("docker build reported no image: {error}"))));
         }
-        let failure =
-            failed(build, &format!("docker build{target} ended with {status}")).detail(tail.join("\n"));
+        let mut failure = failed(build, &format!("docker build{target} ended with {status}"));
+        let obstacle = LOCAL_OBSTACLES.into_iter().find(|text| tail.iter().any(|line| line.contains(text)));
+        if let Some(obstacle) = obstacle {
+            failure = failed(build, &format!("docker build{target} failed: {obstacle}")).local();
+        }
+        if !self.logs_output {
+            failure = failure.detail(tail.join("\n"));
+        }
         Ok(Err(match platform {
             Some(_) => failure
                 .hint("the nodes have another architecture, so the build needs buildx and a QEMU emulator"),
@@ -305,14 +337,18 @@ async fn described(build: &Build, local: LocalImage) -> Result<Built, Failure> {
 }
 
 /// Shows a build's output as progress, and returns its last lines.
-async fn follow(context: &Context, activity: &str, output: io::PipeReader) -> io::Result<Vec<String>> {
+async fn follow(builder: &Builder<'_>, activity: &str, output: io::PipeReader) -> io::Result<Vec<String>> {
+    let context = builder.context;
     let mut lines = BufReader::new(pipe::Receiver::from_owned_fd(output.into())?).split(b'\n');
     let mut display = Display::new(context);
     let mut tail = Vec::new();
     display.line(context, activity.to_owned());
     while let Some(line) = lines.next_segment().await? {
-        let line = printable(String::from_utf8_lossy(&line).trim_end());
+        let line = printable(redact::text(&String::from_utf8_lossy(&line)).trim_end());
         if !line.is_empty() {
+            if builder.logs_output {
+                say(&format!("| {line}"));
+            }
             display.frame(context, vec![format!("{activity}: {line}")]);
             tail.push(format!("| {line}"));
             tail.drain(..tail.len().saturating_sub(TAIL_LINES));

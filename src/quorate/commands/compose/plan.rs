@@ -17,6 +17,7 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
+use crate::cli::redact;
 use crate::cli::survival;
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
@@ -138,7 +139,9 @@ pub(super) fn check_host_ports(project: &Project, plan: &PlanStackResponse) -> R
 pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackResponse) -> Result<(), Failure> {
     let name = full_name(project);
     if context.json() || context.names_only() {
-        return context.printer.object(plan, &name);
+        let mut shown = plan.clone();
+        redact::changes(&mut shown.changes);
+        return context.printer.object(&shown, &name);
     }
     show_changes(context, &name, plan.changes.clone())
 }
@@ -156,6 +159,7 @@ pub(super) fn show_changes(
     stack: &str,
     mut changes: Vec<api::StackChange>,
 ) -> Result<(), Failure> {
+    redact::changes(&mut changes);
     for job in changes.iter_mut().filter_map(|change| change.plan.as_mut()) {
         context.printer.hide_values(&mut job.diff);
     }

@@ -16,6 +16,7 @@ use super::{build, files, older, plan, pulled, released};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
+use crate::cli::redact;
 use crate::commands::job::warn;
 
 /// A stack that is ready to be applied, once its images and files are sent.
@@ -40,6 +41,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     let loaded = widened.as_ref().unwrap_or(loaded);
     let cluster = Box::pin(cluster(context, loaded, &deployed, &capabilities)).await?;
     let mut project = loaded.for_cluster(&cluster)?;
+    redact::learn(&project);
     project.diagnostics.retain(|diagnostic| !reported.contains(diagnostic));
     report(&context.global, &project);
     args.adjust(&mut project)?;
@@ -47,7 +49,10 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         args.no_recreate && deployed.spec(service.spec.name.as_str()).is_some()
     });
     plan::check(context, &project).await?;
-    let images = Box::pin(build::all(context, &project, &deployed, args.image_source())).await?;
+    let images = match &args.source_run {
+        Some(run) => Box::pin(build::on_node::all(context, &project, &deployed, run)).await?,
+        None => Box::pin(build::all(context, &project, &deployed, args.image_source())).await?,
+    };
     images.apply(&mut project);
     let recreate = project.services.iter().filter(|service| args.recreates(service));
     let mut recreate: Vec<String> = recreate.map(|service| service.spec.name.to_string()).collect();
@@ -111,6 +116,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         pull,
         pull_jobs: pull_jobs.clone(),
         skip_pull_jobs: skip_pull_jobs.clone(),
+        origin: args.source_run.as_ref().map(|run| run.origin),
         ..plan::stack_spec(&project)
     };
     let mut plan = plan::request(context, &project, spec(&recreate), args.is_for_restore).await?;

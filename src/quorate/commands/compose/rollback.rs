@@ -33,22 +33,35 @@ pub(crate) struct RollbackArgs {
 }
 
 pub(super) async fn run(context: &Context, args: RollbackArgs) -> Result<(), Failure> {
-    let began = context.clock.monotonic();
     let stack = Stack::select(context, &args.change.project)?;
     let request = RollbackStackRequest {
-        namespace: stack.namespace.clone(),
-        name: stack.name.clone(),
         number: args.number.unwrap_or(0),
         request_id: context.request_id(1)?,
         validate_only: args.change.dry_run,
+        ..Default::default()
     };
+    let goal = if args.detach { Goal::Started } else { Goal::Healthy };
+    Box::pin(restore(context, &stack, request, goal)).await
+}
+
+/// Makes the request for `stack`, shows its changes and waits for them.
+pub(super) async fn restore(
+    context: &Context,
+    stack: &Stack,
+    request: RollbackStackRequest,
+    goal: Goal,
+) -> Result<(), Failure> {
+    let began = context.clock.monotonic();
+    let is_dry_run = request.validate_only;
+    let request =
+        RollbackStackRequest { namespace: stack.namespace.clone(), name: stack.name.clone(), ..request };
     let response =
         context.client.rollback_stack(request).await.map_err(older::explain("compose rollback"))?;
     context.observe(response.meta.as_ref());
     if context.json() || context.names_only() {
         context.printer.object(&response, &stack.to_string())?;
     } else {
-        let verb = if args.change.dry_run { "would roll" } else { "rolling" };
+        let verb = if is_dry_run { "would roll" } else { "rolling" };
         print(&format!("{verb} back to revision {}", response.restored))?;
         plan::show_changes(context, &stack.to_string(), response.changes.clone())?;
     }
@@ -56,10 +69,9 @@ pub(super) async fn run(context: &Context, args: RollbackArgs) -> Result<(), Fai
     for warning in &warnings {
         warn(&context.global, warning);
     }
-    if args.change.dry_run {
+    if is_dry_run {
         return Ok(());
     }
     let applied = ApplyStackResponse { changes, revision, operation, ..Default::default() };
-    let goal = if args.detach { Goal::Started } else { Goal::Healthy };
-    Box::pin(up::conclude(context, &stack, &applied, goal, began)).await
+    Box::pin(up::conclude(context, stack, &applied, goal, began)).await
 }

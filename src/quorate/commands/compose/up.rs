@@ -13,7 +13,7 @@ use quorate_wire::api::{
     StackHealth, StackSpec,
 };
 
-pub(crate) use self::args::{Pull, UpArgs, leave_out};
+pub(crate) use self::args::{Pull, SourceRun, UpArgs, leave_out};
 use self::survival::Ending;
 use super::deployed::Stack;
 use super::follow::{self, Follow, Goal};
@@ -26,6 +26,7 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::{confirm, print};
+use crate::cli::redact;
 use crate::cli::wait::display::succeeded;
 use crate::cli::with_client;
 use crate::commands::job::warn;
@@ -55,6 +56,7 @@ pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failu
     let options =
         Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
     let project = quorate_compose::load(&options)?;
+    redact::learn(&project);
     report(&context.global, &project);
     if args.is_direct {
         args.read_variables(&project)?;
@@ -111,7 +113,9 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     let applied = apply(context, &project, spec, plan, args.plan_first).await?;
     forget_pulls(context, &stack, &pulled_jobs, &applied).await;
     if !text {
-        context.printer.object(&applied, &name)?;
+        let mut shown = applied.clone();
+        redact::changes(&mut shown.changes);
+        context.printer.object(&shown, &name)?;
     }
     if args.attach.is_attached() {
         let start = awaited(&applied, Goal::Started);

@@ -1,7 +1,7 @@
 //! `compose watch`, and `compose up --watch`
 
 mod journal;
-mod patterns;
+pub(super) mod patterns;
 mod replica;
 mod service;
 mod tree;

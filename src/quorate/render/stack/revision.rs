@@ -1,5 +1,6 @@
 //! The revisions of a stack.
 
+use quorate_model::source::short_commit;
 use quorate_wire::api::{StackRevision, StackRevisionCause, StackRevisionJob, StackSources};
 
 use crate::render::table::Align::{Left, Right};
@@ -11,6 +12,7 @@ pub(crate) const REVISIONS: &[Column<StackRevision>] = &[
     column("age", "AGE", Right, Keep::Until(1), |row, now| ago(row.create_time.as_ref(), now)),
     column("author", "AUTHOR", Left, Keep::Shorten(12), |row, _| row.author.as_str().into()),
     column("cause", "CAUSE", Left, Keep::Always, |row, _| cause(row).into()),
+    column("commit", "COMMIT", Left, Keep::Always, |row, _| short_commit(&row.commit).into()),
     column("healthy", "WAS HEALTHY", Left, Keep::Always, |row, _| yes_or_no(row.healthy)),
     column("sources", "SOURCES", Left, Keep::Wide, |row, _| yes_or_no(row.has_sources)),
     column("changed", "CHANGED", Left, Keep::Shorten(16), |row, _| {

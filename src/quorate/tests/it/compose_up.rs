@@ -226,3 +226,20 @@ fn every_command_shows_the_same_status() {
     }
     home.fails(6, &dev.line("status --stack blog"), "there is no stack default/blog");
 }
+
+#[test]
+fn neither_a_decrypted_value_nor_the_one_it_replaces_is_printed() {
+    // The age key whose bits are all 0.
+    let key = format!("AGE-SECRET-KEY-1{}8H00W3", "Q".repeat(52));
+    let recipient = "age19ljhmg68e43yx9fgm2k9lwefquc0la5y4lzvlshdjzv47kxt8d6qr9vf4p";
+    let home = Home::new();
+    home.write("compose.yaml", "name: shop\nservices: {db: {image: 'db:1', command: ['${PASSWORD}']}}");
+    let dev = Dev::start(&home, home.command(DEV));
+    for (number, flags) in ["-d", "-d --show-values", "--dry-run -o json", "-d -o yaml"].iter().enumerate() {
+        home.write("plain.env", &format!("PASSWORD=hunter-{number}\n"));
+        home.ok(&format!("sops --encrypt --age {recipient} plain.env > .env"));
+        let up = dev.line(&format!("compose up {flags}"));
+        let (out, err) = home.exits(0, &format!("env SOPS_AGE_KEY={key} {up}"));
+        assert!(out.contains("shop-db") && !format!("{out}{err}").contains("hunter"), "{out}{err}");
+    }
+}

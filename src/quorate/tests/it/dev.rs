@@ -29,7 +29,7 @@ impl<'a> Dev<'a> {
         dev
     }
 
-    fn api(&self) -> &str {
+    pub(crate) fn api(&self) -> &str {
         self.banner.split_whitespace().skip_while(|word| *word != "API").nth(1).unwrap()
     }
 

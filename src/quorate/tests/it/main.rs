@@ -20,6 +20,7 @@ mod scheduling;
 mod screens;
 mod secrets;
 mod secure;
+mod sources;
 mod support;
 mod terminal;
 #[cfg(feature = "otel")]

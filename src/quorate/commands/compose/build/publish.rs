@@ -10,6 +10,7 @@ use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
+use crate::cli::redact;
 use crate::cli::wait::display::succeeded;
 use crate::commands::compose::general::ChangeArgs;
 use crate::commands::job::warn;
@@ -66,6 +67,7 @@ pub(super) fn load_builds(
         allow_missing_files: true,
         ..options
     })?;
+    redact::learn(&project);
     project
         .builds
         .retain(|build| with_dependencies || services.is_empty() || services.contains(&build.service));

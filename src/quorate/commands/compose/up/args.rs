@@ -4,6 +4,7 @@ use clap::{Args, ValueEnum};
 use quorate_compose::{Data, Project, Service};
 use quorate_model::stack::guests;
 use quorate_model::{ImagePull, JobKind, RestartCondition};
+use quorate_wire::api::StackOrigin;
 
 use super::attached::AttachArgs;
 use crate::cli::exit;
@@ -115,6 +116,19 @@ pub(crate) struct UpArgs {
     /// Whether the deployment is a step of another command, which neither reports nor awaits the stack's survival.
     #[arg(skip)]
     pub(crate) skips_survival: bool,
+    /// Set if a source deploys, and not a user.
+    #[arg(skip)]
+    pub(crate) source_run: Option<SourceRun>,
+}
+
+/// The run of a source that a deployment belongs to.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the source worker makes one"))]
+pub(crate) struct SourceRun {
+    pub(crate) origin: StackOrigin,
+    pub(crate) allows_build: bool,
+    /// Known only to the source's runs, so that a job's labels do not help to guess a decrypted build argument.
+    pub(crate) salt: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

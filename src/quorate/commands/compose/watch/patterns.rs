@@ -21,7 +21,7 @@ const ALWAYS_IGNORED: [&str; 10] = [
 ];
 
 /// The paths that a rule covers. All paths are absolute.
-pub(super) struct Filter {
+pub(crate) struct Filter {
     ignored: Vec<Patterns>,
     included: Patterns,
 }
@@ -36,7 +36,17 @@ impl Filter {
         Ok(Self { ignored, included: Patterns::new(&rule.path, &rule.include)? })
     }
 
-    pub(super) fn covers(&self, path: &Path) -> bool {
+    /// The paths that every builder gets of a context. `None` if the Dockerfile has patterns of its own, which only
+    /// some builders read.
+    pub(crate) fn of_context(context: &Path, dockerfile: &Path) -> Result<Option<Self>, String> {
+        if dockerfile.with_added_extension("dockerignore").exists() {
+            return Ok(None);
+        }
+        let ignored = of_build(context, dockerfile)?.into_iter().collect();
+        Ok(Some(Self { ignored, included: Patterns { base: context.to_owned(), list: Vec::new() } }))
+    }
+
+    pub(crate) fn covers(&self, path: &Path) -> bool {
         let is_included = self.included.list.is_empty() || self.included.matches(path);
         is_included && !self.ignored.iter().any(|patterns| patterns.matches(path))
     }

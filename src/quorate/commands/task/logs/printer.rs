@@ -9,6 +9,7 @@ use quorate_wire::common::moment;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
+use crate::cli::redact;
 use crate::render::style::{Style, Tint};
 use crate::render::terminal;
 
@@ -76,6 +77,9 @@ impl<'a> LogPrinter<'a> {
     }
 
     pub(super) fn lines(&mut self, lines: &[LogLine]) -> Result<(), Failure> {
+        let redacted: Option<Vec<LogLine>> =
+            redact::is_active().then(|| lines.iter().map(redact::log_line).collect());
+        let lines = redacted.as_deref().unwrap_or(lines);
         if self.context.json() {
             return lines.iter().try_for_each(|line| self.context.printer.document(line));
         }

@@ -1,0 +1,230 @@
+//! `source-worker`: deploys a commit that an agent has checked out, as `compose up` would.
+
+mod checkout;
+mod outcome;
+
+use std::io::Read as _;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::builder::{OsStr, Resettable};
+use clap::{Args as _, FromArgMatches as _};
+use prost::Message as _;
+use quorate_base::format_duration;
+use quorate_compose::Redactor;
+use quorate_pki::{Checksum, Mode};
+use quorate_wire::agent::{SourceDeployment, SourceFault, SourceOutcome, SourceWork};
+use quorate_wire::api::{
+    ListStackRevisionsRequest, RollbackStackRequest, ServiceVerdict, StackOrigin, StackRevision,
+};
+use quorate_wire::status::Reason;
+
+use self::outcome::Aftermath;
+use super::deployed::Stack;
+use super::follow::Goal;
+use super::project::report;
+use super::rollback;
+use super::up::{self, SourceRun, UpArgs};
+use crate::cli::context::Context;
+use crate::cli::contexts_file::Saved;
+use crate::cli::failure::Failure;
+use crate::cli::global::Global;
+use crate::cli::print::say;
+use crate::cli::wait::{has_reason, poll};
+use crate::cli::{exit, redact, stacks};
+use crate::render::Style;
+
+/// The time limit of one call, which outlasts an election.
+const CALL_LIMIT: Duration = Duration::from_secs(30);
+/// How long a manager may take to learn of the run's token.
+const TOKEN_LIMIT: Duration = Duration::from_secs(10);
+/// With the calls that precede it, this stays within the five minutes that the agent allows.
+const RESTORE_LIMIT: Duration = Duration::from_secs(220);
+
+/// Succeeds if it has written an outcome, whichever that is.
+pub(crate) fn main() -> ExitCode {
+    match serve() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            say(&failure.to_text(Style::plain()));
+            ExitCode::from(failure.exit)
+        }
+    }
+}
+
+fn serve() -> Result<(), Failure> {
+    let misuse = || {
+        Failure::new(exit::USAGE, "source-worker is run by an agent, and reads its work from standard input")
+    };
+    let mut input = Vec::new();
+    std::io::stdin().read_to_end(&mut input).map_err(|_| misuse())?;
+    let work = SourceWork::decode(input.as_slice()).map_err(|_| misuse())?;
+    let deployment = work.deployment.as_ref().ok_or_else(misuse)?;
+    // A plan may show the decrypted values of another commit, even if this one has none.
+    redact::add(Redactor::default());
+    let runtime = crate::cli::runtime()?;
+    let outcome = runtime.block_on(async {
+        match connect(&work, deployment) {
+            Ok(context) => Box::pin(Worker { context, work: &work, deployment }.run()).await,
+            Err(failure) => outcome::of(&failure.local(), &Aftermath::Unknown),
+        }
+    });
+    // Blocking work that has outlasted the time limit must not delay the exit.
+    runtime.shutdown_background();
+    std::fs::write(&work.outcome_file, outcome.encode_to_vec())
+        .map_err(|error| Failure::new(exit::ERROR, format!("cannot write {}: {error}", work.outcome_file)))
+}
+
+/// Uses no variable, saved context or credential of the node.
+fn connect(work: &SourceWork, deployment: &SourceDeployment) -> Result<Context, Failure> {
+    let command = Global::augment_args(clap::Command::new("quorate"));
+    let mut global = command
+        .mut_args(|arg| arg.env(Resettable::<OsStr>::Reset))
+        .try_get_matches_from(["quorate", "--no-input", "--progress=plain", "--color=never"])
+        .and_then(|matches| Global::from_arg_matches(&matches))
+        .map_err(|error| Failure::new(exit::ERROR, error.to_string()))?;
+    // The worker's own limits end every wait. One that ended by itself would look like an outage.
+    global.timeout = Some(Duration::from_millis(deployment.timeout_ms) + RESTORE_LIMIT);
+    let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let mode = if deployment.cluster_ca_pem.is_empty() { Mode::PlaintextAnywhere } else { Mode::Mtls };
+    let saved = Saved {
+        managers: deployment.managers.clone(),
+        namespace: Some(work.namespace.clone()),
+        security: Some(mode.to_string()),
+        ca: given(&deployment.cluster_ca_pem),
+        token: given(&deployment.api_token),
+        ..Saved::default()
+    };
+    if saved.managers.is_empty() {
+        return Err(Failure::new(exit::ERROR, "the run names no manager"));
+    }
+    let mut context = Context::connect(global, &saved, None)?;
+    context.client = context.client.with_deadline(CALL_LIMIT);
+    Ok(context)
+}
+
+struct Worker<'a> {
+    context: Context,
+    work: &'a SourceWork,
+    deployment: &'a SourceDeployment,
+}
+
+impl Worker<'_> {
+    async fn run(&self) -> SourceOutcome {
+        let deadline = tokio::time::sleep(self.limit());
+        let before = match self.newest_revision().await {
+            Ok(revision) => revision.number,
+            Err(failure) => return outcome::of(&failure, &Aftermath::Unknown),
+        };
+        let deployed = tokio::select! {
+            biased;
+            deployed = Box::pin(self.deploy()) => deployed,
+            () = deadline => Err(Box::pin(self.explain_timeout()).await),
+        };
+        let Err(failure) = deployed else { return SourceOutcome::default() };
+        let failure =
+            failure.rename_files(|file| checkout::repository_path(self.work, self.deployment, file));
+        say(&failure.to_text(Style::plain()));
+        // The next run carries on from here, and restoring would only replace the tasks twice more.
+        if outcome::fault(&failure) == SourceFault::Cluster {
+            return outcome::of(&failure, &Aftermath::Unknown);
+        }
+        let aftermath = Box::pin(self.settle(before)).await;
+        if let Some(line) = aftermath.describe() {
+            say(&line);
+        }
+        outcome::of(&failure, &aftermath)
+    }
+
+    fn limit(&self) -> Duration {
+        Duration::from_millis(self.deployment.timeout_ms)
+    }
+
+    fn origin(&self) -> StackOrigin {
+        StackOrigin { run_id: self.deployment.run_id }
+    }
+
+    /// Its number is 0 if there is no stack. A manager that does not know the run's token yet is asked again.
+    async fn newest_revision(&self) -> Result<StackRevision, Failure> {
+        let read = async || -> Result<Option<StackRevision>, Failure> {
+            let request = ListStackRevisionsRequest {
+                namespace: self.work.namespace.clone(),
+                name: self.work.name.clone(),
+                read: None,
+            };
+            match self.context.client.list_stack_revisions(request).await {
+                Err(error) if has_reason(&error, Reason::Unauthenticated) => Ok(None),
+                Err(error) if has_reason(&error, Reason::ResourceNotFound) => {
+                    Ok(Some(StackRevision::default()))
+                }
+                listed => Ok(Some(listed?.revisions.into_iter().next().unwrap_or_default())),
+            }
+        };
+        let what = "a manager to accept the run's token";
+        Box::pin(poll::until(&self.context, Some(TOKEN_LIMIT), what, "the run may have ended", read)).await
+    }
+
+    async fn deploy(&self) -> Result<(), Failure> {
+        if !self.work.refusal.is_empty() {
+            return Err(Failure::new(exit::INVALID, &self.work.refusal));
+        }
+        let project = checkout::load(self.work, self.deployment)?;
+        redact::learn(&project);
+        report(&self.context.global, &project);
+        let mut salt = Checksum::default();
+        salt.update(self.deployment.age_identity.as_bytes());
+        let run =
+            SourceRun { origin: self.origin(), allows_build: self.deployment.allow_build, salt: salt.hex() };
+        // A first standby copy can take hours, and must not get a healthy commit rolled back.
+        let args =
+            UpArgs { remove_orphans: true, skips_survival: true, source_run: Some(run), ..UpArgs::default() };
+        Box::pin(up::deploy(&self.context, project, &args)).await
+    }
+
+    /// Blames the commit only if the managers respond.
+    async fn explain_timeout(&self) -> Failure {
+        let services = match stacks::get(&self.context, &self.work.namespace, &self.work.name).await {
+            Ok(status) => status.unwrap_or_default().services,
+            Err(outage) => return outage,
+        };
+        let message =
+            format!("the commit was not deployed and healthy within {}", format_duration(self.limit()));
+        services
+            .iter()
+            .filter(|service| {
+                !matches!(service.verdict(), ServiceVerdict::Healthy | ServiceVerdict::Completed)
+            })
+            .map(|service| format!("service {}: {}", service.name, service.message))
+            .fold(Failure::new(exit::FAILED, message), Failure::detail)
+            .hint("if it needs longer, raise the source's --deploy-timeout")
+    }
+
+    /// Undoes what this run, or an unfinished one, has changed. `before` is the stack's revision at the start.
+    async fn settle(&self, before: u32) -> Aftermath {
+        let fallback = self.deployment.fallback_revision;
+        // The managers are asked, because a write whose response was lost may have been applied.
+        let has_written = match self.newest_revision().await {
+            Ok(newest) => newest.number != before,
+            Err(failure) => return Aftermath::NotRestored(failure),
+        };
+        if !has_written && !self.deployment.is_unsettled {
+            return Aftermath::Unchanged;
+        }
+        if fallback == 0 {
+            return Aftermath::NoFallback;
+        }
+        let stack = Stack { namespace: self.work.namespace.clone(), name: self.work.name.clone() };
+        let request =
+            RollbackStackRequest { number: fallback, origin: Some(self.origin()), ..Default::default() };
+        let restoring = Box::pin(rollback::restore(&self.context, &stack, request, Goal::Healthy));
+        match tokio::time::timeout(RESTORE_LIMIT, restoring).await {
+            Ok(Ok(())) => Aftermath::Restored(fallback),
+            Ok(Err(failure)) => Aftermath::NotRestored(failure),
+            Err(_) => {
+                let message =
+                    format!("revision {fallback} was not healthy within {}", format_duration(RESTORE_LIMIT));
+                Aftermath::NotRestored(Failure::new(exit::FAILED, message))
+            }
+        }
+    }
+}

@@ -122,7 +122,7 @@ Architecture: $DEBIAN_ARCH
 Maintainer: ${MAINTAINER:-The Quorate contributors}
 Installed-Size: $(du -sk --apparent-size "$root" | cut -f1)
 Depends: $libraries, conntrack, e2fsprogs, iproute2, iptables, nftables (>= 0.9.8), passwd
-Recommends: ca-certificates, docker.io | docker-ce | moby-engine, keepalived, restic
+Recommends: bubblewrap, ca-certificates, docker.io | docker-ce | moby-engine, git, keepalived, openssh-client, restic
 Suggests: wireguard-tools
 Section: admin
 Priority: optional

@@ -27,7 +27,7 @@ use crate::leader::storage::StorageClient;
 use crate::node::data_dir::{DataDir, DataDirError, Identity};
 use crate::node::facts;
 use crate::node::machine::Machine;
-use crate::relay::Relays;
+use crate::relay::{Relays, Sources};
 use crate::secrets::Secrets;
 use crate::session::Session;
 use crate::task::clone_marker::CloneMarker;
@@ -163,6 +163,7 @@ impl Agent {
             Arc::clone(&worker),
             config.security.clone(),
             node.clone(),
+            Sources::new(data_dir.as_ref().map(DataDir::sources), config.runtimes.docker.as_ref()),
             tasks.child("relays"),
         ));
         let session_worker = Arc::clone(&worker);

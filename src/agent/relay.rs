@@ -1,4 +1,5 @@
-//! Relays serve the leader's requests for logs, exec, attaching, ports, signals, file transfers, copies of volumes and images.
+//! Relays serve the leader's requests for logs, exec, attaching, ports, signals, file transfers, copies of volumes and images,
+//! and deploys from Git.
 //!
 //! The leader requests a relay over the session and the agent dials back on a separate connection, so a slow
 //! reader blocks nothing else. Each relay serves one request through bounded queues. It ends when either side
@@ -17,6 +18,7 @@ mod main_process;
 mod mirror;
 mod port;
 mod pull;
+mod source;
 mod transfer;
 
 use std::convert::Infallible;
@@ -47,6 +49,7 @@ use crate::task::worker::Worker;
 use crate::volumes::Volumes;
 use dedup::Dedup;
 use link::Link;
+pub(crate) use source::Sources;
 
 /// Maximum concurrent relays.
 const CAPACITY: usize = 64;
@@ -56,6 +59,8 @@ const MAX_LOGS: usize = 48;
 const MAX_TRANSFERS: usize = 8;
 /// Maximum concurrent forwarded connections. They do not count against [`CAPACITY`].
 const MAX_CONNECTIONS: usize = 256;
+/// Maximum concurrent orders of sources. They do not count either, so a forge that hangs cannot block exec.
+const MAX_SOURCE_ORDERS: usize = 128;
 /// Maximum additional relays opened only to report overload.
 const MAX_REFUSED: usize = 64;
 /// Capacity of a relay's outbound queue.
@@ -82,6 +87,8 @@ pub(crate) struct Relays {
     log_permits: Semaphore,
     transfer_permits: Semaphore,
     connection_permits: Arc<Semaphore>,
+    source_permits: Arc<Semaphore>,
+    sources: Sources,
     refusals: Arc<Semaphore>,
     /// Deduplicates signal requests.
     dedup: Arc<Dedup>,
@@ -134,6 +141,7 @@ impl Relays {
         worker: Arc<Worker>,
         security: Security,
         node: Name,
+        sources: Sources,
         tasks: TaskGroup,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(CAPACITY));
@@ -150,6 +158,8 @@ impl Relays {
             log_permits,
             transfer_permits,
             connection_permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            source_permits: Arc::new(Semaphore::new(MAX_SOURCE_ORDERS)),
+            sources,
             refusals,
             dedup: Arc::default(),
             overdue_hooks: watch::Sender::default(),
@@ -189,6 +199,9 @@ impl Relays {
         let (limit, what) = if matches!(order, Order::Port(_)) {
             permit = Arc::clone(&self.connection_permits).try_acquire_owned().ok();
             (MAX_CONNECTIONS, "forwarded connections")
+        } else if matches!(order, Order::Source(_)) {
+            permit = Arc::clone(&self.source_permits).try_acquire_owned().ok();
+            (MAX_SOURCE_ORDERS, "concurrent polls and runs of sources")
         } else {
             (CAPACITY, "concurrent log and exec streams")
         };
@@ -355,6 +368,7 @@ impl Relays {
                 Ok(outbound.send(relay_request::Body::ExitCode(status.into())).await?)
             }
             Order::Pull(order) => Box::pin(self.pull(order, outbound)).await,
+            Order::Source(order) => Box::pin(self.sources.serve(&order, outbound)).await,
             Order::ExportImage(image) => Box::pin(self.export_image(&image, outbound)).await,
             Order::ReleaseImage(image) => Box::pin(self.release_image(&image, outbound)).await,
             // Handled by the caller, because they also read the inbound stream.

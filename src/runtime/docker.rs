@@ -82,6 +82,7 @@ use crate::unit::{Owner, Unit};
 use crate::work::Work;
 use fault::{Operation, is_status};
 use host::Host;
+pub use connect::local_socket;
 pub use seed::{SQLITE_SUFFIXES, copy_time};
 pub use seed_record::copied_paths;
 pub use source::{ImageCopy, ImageRequest, ImageSource};
@@ -601,6 +602,7 @@ impl Runtime for DockerRuntime {
     fn collect_images<'a>(&'a self, needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Ok(engine) = self.engine().await {
+                self.collect_build_caches(&engine).await;
                 self.pulled.collect(&engine, needed, None).await;
             }
         })

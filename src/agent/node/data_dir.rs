@@ -258,6 +258,11 @@ impl DataDir {
         self.path.join("copies")
     }
 
+    /// The directory for the repositories of sources, while they are read.
+    pub(crate) fn sources(&self) -> PathBuf {
+        self.path.join("sources")
+    }
+
     /// The process runtime's root directory.
     pub(crate) fn tasks(&self) -> PathBuf {
         self.path.join("tasks")

@@ -60,6 +60,16 @@ pub(super) fn host_variable() -> Option<String> {
     std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty())
 }
 
+/// The engine's socket, unless it is reached over the network.
+#[must_use]
+pub fn local_socket(config: &crate::config::DockerConfig) -> Option<PathBuf> {
+    match (&config.socket, host_variable()) {
+        (Some(path), _) => std::path::absolute(path).ok(),
+        (None, Some(host)) => host.strip_prefix("unix://").map(PathBuf::from),
+        (None, None) => Some(PathBuf::from("/var/run/docker.sock")),
+    }
+}
+
 /// Connects to `socket`, or else to `DOCKER_HOST` or the standard socket.
 ///
 /// # Errors

@@ -1,0 +1,135 @@
+//! Resolves the ref of a source, or fetches a commit and has `quorate source-worker` deploy it.
+//!
+//! Neither the forge nor the repository is trusted, so every program runs in a sandbox. Git has the forge's credentials,
+//! the worker has the cluster's, and neither sees the other's.
+
+mod checkout;
+mod diagnosis;
+mod failure;
+mod git;
+mod process;
+mod refs;
+mod report;
+mod repository;
+mod run_dir;
+mod sandbox;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod worker;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate_wire::agent::relay_request::Body;
+use quorate_wire::agent::{FoundCommit, SourceDeployment, SourceFault, SourceOrder};
+
+use super::{Ended, Outbound};
+use crate::config::DockerConfig;
+use failure::Failure;
+use git::Git;
+use report::Report;
+use run_dir::RunDir;
+use tree::Limits;
+use worker::Worker;
+
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Carries out the orders of sources.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    /// Holds a directory for each order in progress.
+    dir: PathBuf,
+    executable: PathBuf,
+    docker_socket: Option<PathBuf>,
+    limits: Limits,
+    poll_timeout: Duration,
+}
+
+impl Sources {
+    /// Removes what an earlier agent has left in `dir`. An agent without a data directory uses the temporary one.
+    pub(crate) fn new(dir: Option<PathBuf>, docker: Option<&DockerConfig>) -> Self {
+        if let Some(dir) = &dir {
+            run_dir::remove_leftovers(dir);
+        }
+        Self {
+            dir: dir.unwrap_or_else(std::env::temp_dir),
+            // Unlike its path, this is still the running program after an upgrade.
+            executable: format!("/proc/{}/exe", std::process::id()).into(),
+            docker_socket: docker.and_then(quorate_runtime::docker::local_socket),
+            limits: Limits::STATED,
+            poll_timeout: POLL_TIMEOUT,
+        }
+    }
+
+    /// Dropping the future kills the order's processes and removes its files.
+    pub(super) async fn serve(&self, order: &SourceOrder, outbound: &Outbound) -> Result<(), Ended> {
+        let report = Report::new(order);
+        let result = tokio::select! {
+            result = Box::pin(self.carry_out(order, &report)) => result,
+            () = send_progress(&report, outbound) => return Err(Ended::Gone),
+        };
+        Ok(outbound.send(Body::Source(report.finish(result))).await?)
+    }
+
+    async fn carry_out(&self, order: &SourceOrder, report: &Report) -> Result<(), Failure> {
+        let remote = order.remote.as_ref().ok_or_else(|| Failure::forge("the source has no repository"))?;
+        let dir = RunDir::create(&self.dir)?;
+        let git = Git::new(&dir, remote)?;
+        let Some(deployment) = &order.deployment else {
+            let resolved = tokio::time::timeout(self.poll_timeout, Box::pin(repository::resolve(&git))).await;
+            let id = resolved.map_err(|_| Failure::forge(diagnosis::SILENT))??;
+            report.found(FoundCommit { id, ..FoundCommit::default() });
+            return Ok(());
+        };
+        let docker_socket = self.docker_socket.as_deref().filter(|_| deployment.allow_build);
+        let worker =
+            Worker { dir: &dir, executable: &self.executable, docker_socket, order, deployment, report };
+        let limit = FETCH_TIMEOUT.min(Duration::from_millis(deployment.timeout_ms));
+        let fetched = tokio::time::timeout(limit, Box::pin(self.fetch(&git, deployment, report))).await;
+        match fetched.map_err(|_| diagnosis::slow_fetch(limit))? {
+            Ok(()) => Box::pin(worker.deploy()).await,
+            Err(refusal) if refusal.fault == SourceFault::Commit && deployment.is_unsettled => {
+                Box::pin(worker.restore(refusal.message)).await
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn fetch(
+        &self,
+        git: &Git<'_>,
+        deployment: &SourceDeployment,
+        report: &Report,
+    ) -> Result<(), Failure> {
+        let SourceDeployment { commit, previous_commit, .. } = deployment;
+        report.log(&format!("Fetching commit {commit}"));
+        report.found(repository::fetch(git, commit, previous_commit, self.limits).await?);
+        let submodules = repository::check_out(git, commit, self.limits).await?;
+        let root = git.dir.checkout();
+        let project = deployment.path.clone();
+        let prepared = quorate_base::tasks::compute(move || checkout::prepare(&root, &project, &submodules));
+        for warning in prepared.await.map_err(std::io::Error::other)?? {
+            report.log(&warning);
+        }
+        Ok(())
+    }
+}
+
+/// Runs until the leader has disconnected.
+async fn send_progress(report: &Report, outbound: &Outbound) {
+    let mut silence = Duration::ZERO;
+    loop {
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        silence += REPORT_INTERVAL;
+        if report.has_news() || silence >= KEEPALIVE_INTERVAL {
+            // Wait for room first, so that no news is lost if the order ends meanwhile.
+            let Ok(room) = outbound.0.reserve().await else { return };
+            room.send(quorate_wire::agent::RelayRequest { body: Some(Body::Source(report.take())) });
+            silence = Duration::ZERO;
+        }
+    }
+}

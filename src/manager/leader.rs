@@ -10,12 +10,14 @@ mod consistency_check;
 mod controller;
 mod devices;
 mod dns;
+mod image_updates;
 mod images;
 mod members;
 mod notifications;
 mod one_offs;
 mod peer_health;
 mod promises;
+mod sources;
 mod stack_operations;
 #[cfg(test)]
 mod tests;
@@ -165,11 +167,13 @@ impl Duties {
         consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
         volumes::start(&self.core, &self.dispatcher, term, group);
+        image_updates::start(&self.core, &self.dispatcher, term, group);
         images::start(&self.core, &self.dispatcher, term, group);
         group.spawn(
             TaskKind::critical("devices"),
             devices::run(self.core.clone(), self.dispatcher.clone(), term),
         );
+        sources::start(&self.core, &self.dispatcher, term, group);
         stack_operations::start(&self.core, &self.dispatcher, term, group);
         group.spawn(TaskKind::best_effort("promises"), promises::run(self.core.clone(), term));
         notifications::start(&self.core, &self.dispatcher, term, group);

@@ -6,10 +6,12 @@
 mod backups;
 mod certificates;
 mod crashes;
+mod image_updates;
 mod jobs;
 mod machines;
 mod promises;
 mod sites;
+mod sources;
 mod stacks;
 mod survey;
 mod volumes;
@@ -107,8 +109,10 @@ pub fn transitions(view: &State, seen: &Observations) -> Vec<AlertTransition> {
     backups::judge(&mut survey, view, seen);
     volumes::judge(&mut survey, view, seen.now);
     jobs::judge(&mut survey, view, seen.now);
+    image_updates::judge(&mut survey, view);
     promises::judge(&mut survey, view);
     sites::judge(&mut survey, seen);
+    sources::judge(&mut survey, view, seen.now);
     stacks::judge(&mut survey, seen);
     let mut all = survey.finish();
     all.sort_by_key(|one| one.alert.as_ref().is_some_and(|alert| !alert.namespace.is_empty()));

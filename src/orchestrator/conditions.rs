@@ -11,6 +11,7 @@ mod deployments;
 mod dns;
 pub(crate) mod floating;
 pub(crate) mod gateways;
+mod image_updates;
 mod images;
 mod machine;
 mod observation;
@@ -53,6 +54,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("proxy", machine::proxies),
     ("placement", machine::groups),
     ("image", images::check),
+    ("image-update", image_updates::check),
     ("backup", backups::check),
     ("standby", standby::check),
     ("survival", survival::check),
@@ -133,7 +135,7 @@ impl<'a> Stack<'a> {
     }
 }
 
-fn command(namespace: &str, arguments: &str) -> String {
+pub(crate) fn command(namespace: &str, arguments: &str) -> String {
     if namespace == Name::default_namespace().as_str() {
         return format!("quorate {arguments}");
     }

@@ -28,6 +28,7 @@ pub mod dns;
 pub mod event;
 pub mod fencing;
 pub mod image;
+pub mod image_update;
 #[cfg(feature = "lab")]
 pub mod lab;
 pub mod neighbors;
@@ -47,6 +48,7 @@ pub mod request;
 pub mod resource;
 pub mod rollout;
 pub mod secret;
+pub mod source;
 pub mod stack;
 pub mod stack_intent;
 mod summary;

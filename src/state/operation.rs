@@ -37,6 +37,8 @@ impl Operation {
             | Area::Dns(_)
             | Area::Control(_)
             | Area::Image(_)
+            | Area::ImageUpdate(_)
+            | Area::Source(_)
             | Area::Stack(_) => ClusterVersion::V4,
             _ => ClusterVersion::V2,
         }
@@ -111,7 +113,9 @@ areas! {
     notification: Notification(NotificationOperation),
     clock: Clock(ClockOperation),
     image: Image(ImageOperation),
+    image_update: ImageUpdate(ImageUpdateOperation),
     stack: Stack(StackOperation),
+    source: Source(SourceOperation),
     stack_intent: Intent(IntentOperation),
     device_paths: Device(DeviceOperation),
     control: Control(ControlOperation),

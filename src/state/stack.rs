@@ -5,16 +5,18 @@ mod contents;
 mod health;
 mod history;
 mod index;
+mod repin;
 #[cfg(test)]
 mod tests;
 mod transfers;
 
 use quorate_model::ClusterVersion;
 
-pub(crate) use self::history::adopt_all;
+pub(crate) use self::history::{adopt, adopt_all};
+pub(crate) use self::repin::record_pin;
 pub use self::{
     apply::{STALE_BASIS, basis, write_of},
-    contents::{decode_spec, is_recorded, route_secrets, versions},
+    contents::{decode_spec, is_recorded, route_secrets, snapshot, versions},
     health::{has_exited, was_healthy},
     history::{MAX_REVISIONS, rollback_target},
     transfers::{awaited_restore, transfers_started_at},

@@ -79,6 +79,7 @@ pub(super) fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         json!({"type": "batch", "restart": "never", "oneOff": {"job": "y"}}),
         json!({"type": "batch", "restart": "never", "oneOff": {"job": "y", "attach": true}}),
         json!({"stack": "x"}),
+        json!({"imageUpdates": {"action": "notify"}}),
         tuned(json!({"type": "volume", "perSlot": true})),
         json!({"volumes": {}, "containers": {"x": {"image": "a", "postStart": [{"exec": "a"}], "stop": {"hooks": [{"exec": "a"}]}}}}),
     ];

@@ -9,7 +9,13 @@ use jiff::{ZonedDateTime, fmt::strtime, tz::TimeZone};
 use quorate_base::time::Timestamp;
 
 use super::cron;
-use crate::{Invalid, JobSpec, options::BackupOptions, task::cut, template};
+use crate::{
+    Invalid, JobSpec,
+    image_update::{DEFAULT_SCHEDULE, ImageUpdateOptions},
+    options::BackupOptions,
+    task::cut,
+    template,
+};
 
 /// The start of 2150. The fifty years that remain to be searched contain every possible calendar.
 const PROBE: Timestamp = Timestamp::from_millis(5_680_281_600_000);
@@ -59,12 +65,26 @@ impl Schedule {
     /// # Errors
     /// A malformed line, one that matches no time, or an unknown time zone.
     pub fn of_backup(options: &BackupOptions) -> Result<Self, ScheduleError> {
-        const PATH: &str = "backup.schedule";
-        let line = Some(&options.schedule).filter(|line| !line.is_empty());
-        let lines = Vec::from_iter(line.map(|line| parse_line(PATH, line)).transpose()?);
-        let schedule = Self { lines, zone: zone("backup.timeZone", options.time_zone.trim())? };
+        Self::of_line("backup", &options.schedule, &options.time_zone)
+    }
+
+    /// The schedule on which the tags of a job's images are checked.
+    ///
+    /// # Errors
+    /// As [`Self::of_backup`].
+    pub fn of_image_updates(options: &ImageUpdateOptions) -> Result<Self, ScheduleError> {
+        let line = if options.schedule.is_empty() { DEFAULT_SCHEDULE } else { options.schedule.as_str() };
+        Self::of_line("imageUpdates", line, &options.time_zone)
+    }
+
+    /// From the fields `schedule` and `timeZone` of `group`.
+    fn of_line(group: &str, line: &str, time_zone: &str) -> Result<Self, ScheduleError> {
+        let path = format!("{group}.schedule");
+        let line = Some(line).filter(|line| !line.is_empty());
+        let lines = Vec::from_iter(line.map(|line| parse_line(&path, line)).transpose()?);
+        let schedule = Self { lines, zone: zone(&format!("{group}.timeZone"), time_zone.trim())? };
         if schedule.impossible_line().is_some() {
-            return Err(Invalid::new(PATH, NEVER_OCCURS).into());
+            return Err(Invalid::new(path, NEVER_OCCURS).into());
         }
         Ok(schedule)
     }
@@ -79,6 +99,7 @@ impl Schedule {
     /// As [`Self::of`] and [`Self::times`], or a line that matches no time.
     pub fn check(spec: &JobSpec) -> Result<(), ScheduleError> {
         spec.job_options.backup.as_deref().map(Self::of_backup).transpose()?;
+        spec.job_options.image_updates.as_deref().map(Self::of_image_updates).transpose()?;
         if !spec.is_template() {
             return Ok(());
         }

@@ -39,6 +39,7 @@ impl JobSpec {
             crate::machine::check(self, out);
             crate::network::check(self, out);
             crate::protection::check(self, out);
+            crate::image_update::check(self, out);
             for (name, container) in &self.containers {
                 let path = format!("containers.{name}");
                 crate::health::check(self, &path, container, out);

@@ -81,6 +81,8 @@ fn main() -> Result<()> {
         .boxed(".quorate.common.v1.JobOptions.periodic")
         .boxed(".quorate.common.v1.JobOptions.backup")
         .boxed(".quorate.common.v1.JobOptions.standby")
+        .boxed(".quorate.common.v1.JobOptions.image_updates")
+        .boxed(".quorate.state.v1.ImageUpdateStep.update")
         .boxed(".quorate.api.v1.Job.template")
         .skip_debug(CONFIDENTIAL.iter().map(|(package, name)| format!(".quorate.{package}.v1.{name}")))
         .build_transport(false)

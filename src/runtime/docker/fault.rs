@@ -159,7 +159,8 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
         || has(&["rate limit", "rate-limit", "rate exceeded", "pull limit", "quota exceeded", "retry-after"]);
     if status == 429 || is_rate_limit {
         return Fault::throttled(format!(
-            "image {image}: its registry's rate limit is reached; a login or a mirror may raise it: {text}"
+            "image {image}: {}; a login or a mirror may raise it: {text}",
+            quorate_model::registry::RATE_LIMITED
         ));
     }
     if has(&["no matching manifest", "no match for platform", "the specified platform"]) {

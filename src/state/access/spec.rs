@@ -121,6 +121,7 @@ fn route_with_secret(options: &JobOptions) -> Option<usize> {
         service: _,
         image_volumes: _,
         failover_time: _,
+        image_updates: _,
         indexed: _,
         deadline: _,
         keep_finished: _,

@@ -35,11 +35,17 @@ pub enum AlertKind {
     SiteUnhealthy,
     /// A stack or a job would not survive the loss of a machine, although it promises to.
     PromiseBroken,
+    /// A commit of a source cannot be deployed, or its repository stays unreadable.
+    SourceFailed,
+    /// The tag of a service names a new image, which is left to a user.
+    ImageUpdate,
+    /// A new image could not be deployed or was rolled back, or a tag cannot be checked.
+    ImageUpdateFailed,
 }
 
 impl AlertKind {
     /// Every kind.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 19] = [
         Self::DeploymentFailed,
         Self::CrashLoop,
         Self::RunFailed,
@@ -56,6 +62,9 @@ impl AlertKind {
         Self::GatewayFailed,
         Self::SiteUnhealthy,
         Self::PromiseBroken,
+        Self::SourceFailed,
+        Self::ImageUpdate,
+        Self::ImageUpdateFailed,
     ];
 
     /// Its name in messages and filters.
@@ -78,6 +87,9 @@ impl AlertKind {
             Self::GatewayFailed => "gateway-failed",
             Self::SiteUnhealthy => "site-unhealthy",
             Self::PromiseBroken => "promise-broken",
+            Self::SourceFailed => "source-failed",
+            Self::ImageUpdate => "image-update",
+            Self::ImageUpdateFailed => "image-update-failed",
         }
     }
 

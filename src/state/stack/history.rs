@@ -11,6 +11,7 @@ use crate::{
     Resource, State,
     apply::Transaction,
     pb::{StackApply, StackRevision},
+    source::stacks::{commit_of, forget_revisions, is_needed},
 };
 
 /// How many revisions a stack keeps.
@@ -67,7 +68,7 @@ pub(crate) fn adopt_all(tx: &mut Transaction<'_>) {
 }
 
 /// Records the jobs of a stack that has no revision, under the name of whoever edited one last.
-pub(super) fn adopt(tx: &mut Transaction<'_>, namespace: &Name, stack: &str) {
+pub(crate) fn adopt(tx: &mut Transaction<'_>, namespace: &Name, stack: &str) {
     if tx.state.stack_revision(namespace, stack).is_none()
         && let Some(found) = contents::unrecorded(tx.state, namespace, stack)
         && let Some(last) = tx.state.stack_services(namespace, stack).max_by_key(|job| job.edited).cloned()
@@ -96,12 +97,18 @@ pub(super) fn record(tx: &mut Transaction<'_>, before: &State, namespace: &Name,
         author: tx.edit.by.to_string(),
         created_ms: tx.state.now().as_millis(),
         restores: change.restores,
+        commit: restored.map_or_else(|| commit_of(before, change), |restored| restored.commit.clone()),
         sources: restored.map_or(&change.sources, |restored| &restored.sources).clone(),
         changed_jobs: contents::changed_jobs(previous.map_or(&[], |previous| &previous.jobs), &found.jobs),
         ..found
     };
+    append(tx, namespace, added);
+}
+
+/// Stores a new revision, and makes room for it.
+pub(super) fn append(tx: &mut Transaction<'_>, namespace: &Name, added: StackRevision) {
     tx.put(added.clone());
-    keep_count(tx, namespace, &change.stack);
+    keep_count(tx, namespace, &added.stack);
     keep_size(tx, namespace, added);
 }
 
@@ -109,14 +116,14 @@ pub(super) fn record(tx: &mut Transaction<'_>, before: &State, namespace: &Name,
 fn keep_count(tx: &mut Transaction<'_>, namespace: &Name, stack: &str) {
     let all = || tx.state.stack_revisions(namespace, stack);
     let last_healthy = all().rfind(|revision| revision.was_healthy).map(|revision| revision.number);
-    let oldest = all().find(|revision| Some(revision.number) != last_healthy);
+    let oldest = all().find(|revision| Some(revision.number) != last_healthy && !is_needed(tx.state, revision));
     if let Some(key) = oldest.filter(|_| all().count() > MAX_REVISIONS).map(StackRevision::key) {
         tx.delete::<StackRevision>(&key);
     }
 }
 
 /// A full history never refuses a deployment. The namespace loses its oldest revisions, and at last the new sources. The
-/// newest revision of each stack stays, and is no larger than its jobs were.
+/// newest revision of each stack stays, and is no larger than its jobs were. So do those that its source needs.
 fn keep_size(tx: &mut Transaction<'_>, namespace: &Name, added: StackRevision) {
     let limit = tx.state.cap(namespace.as_str(), Cap::HistoryBytes);
     let fits = |state: &State| state.cap_bound(namespace.as_str())[Cap::HistoryBytes] <= limit;
@@ -127,6 +134,7 @@ fn keep_size(tx: &mut Transaction<'_>, namespace: &Name, added: StackRevision) {
     let stacks = view.stack_names(Some(namespace), None);
     let mut earlier: Vec<&StackRevision> =
         stacks.flat_map(|(_, stack)| view.stack_revisions(namespace, &stack).rev().skip(1)).collect();
+    earlier.retain(|revision| !is_needed(&view, revision));
     earlier.sort_by_key(|revision| (revision.was_healthy, revision.created_ms, revision.number));
     for revision in earlier {
         tx.delete::<StackRevision>(&revision.key());
@@ -143,4 +151,5 @@ pub(super) fn forget(state: &mut State, namespace: &Name, stack: &str) {
     for key in keys {
         state.delete_unwatched::<StackRevision>(&key);
     }
+    forget_revisions(state, namespace.as_str(), stack);
 }

@@ -139,3 +139,25 @@ async fn another_reference_does_not_run_the_image_of_the_old_one() {
     let meant = jobs.apply_job(masked(&edited, &["containers.app.image", "containers.app.digest"])).await;
     assert_eq!(spec(meant.unwrap().into_inner()).containers["app"].digest, digest("a"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_deploys_a_followed_tag_that_has_moved() {
+    use quorate_wire::common::ImageUpdateOptions;
+
+    let mut stage = Stage::set(1, 0).await;
+    let mut jobs = stage.cluster.jobs(0);
+    let mut spec = shop(0);
+    let options =
+        ImageUpdateOptions { action: "deploy".into(), schedule: "* * * * * *".into(), ..Default::default() };
+    spec.job_options.get_or_insert_default().image_updates = Some(Box::new(options));
+    let (created, ()) = tokio::join!(jobs.apply_job(apply(spec)), answer(&mut stage, Some(digest("a"))));
+    created.unwrap();
+    answer(&mut stage, Some(digest("a"))).await;
+    answer(&mut stage, Some(digest("b"))).await;
+    let updated = crate::cluster::until("a second version", async || {
+        let request = api::GetJobRequest { name: "shop".into(), ..Default::default() };
+        jobs.get_job(request).await.unwrap().into_inner().job.filter(|job| job.version == 2)
+    })
+    .await;
+    assert_eq!(updated.spec.unwrap().containers["app"].digest, digest("b"));
+}

@@ -52,14 +52,14 @@ fn set_policy(s: &mut Scenario, backup: BackupOptions) {
     );
 }
 
-fn set_target(s: &mut Scenario, target: &str) {
+pub(crate) fn set_target(s: &mut Scenario, target: &str) {
     set_policy(
         s,
         BackupOptions { target: target.into(), password_secret: "restic".into(), ..Default::default() },
     );
 }
 
-fn create_secret(s: &mut Scenario) {
+pub(crate) fn create_secret(s: &mut Scenario) {
     let keyring = pb::SecretKeyringInit { key_id: "k".into(), wrapped: "w".into(), ..Default::default() };
     s.run(secret_operation::Action::InitKeyring(keyring), 0);
     let id = DataId { kind: quorate_model::secret::DataKind::Secret, namespace: "default", name: "restic" };

@@ -2,11 +2,13 @@
 
 mod basic;
 mod copies;
+mod image_updates;
 mod intents;
 mod replicas;
 mod resources;
 mod rollout;
 mod security;
+mod sources;
 mod stacks;
 mod stranded;
 
@@ -28,6 +30,7 @@ struct Generator<'a> {
 pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
     let mut generator = Generator { rng: Rng::seeded(seed), state: &lab.state };
     let guided = generator.towards_rebuild(seed).or_else(|| generator.towards_stranding(seed));
+    let guided = guided.or_else(|| generator.source_command(seed));
     let command = guided.unwrap_or_else(|| generator.command());
     let rng = &mut generator.rng;
     // A rare leap lets long deadlines pass.
@@ -68,6 +71,7 @@ impl<'a> Generator<'a> {
             47..=48 => self.preemption(),
             49..=56 => self.volume_copy().into(),
             58 if self.flag() => self.intent().into(),
+            57 if self.flag() => self.image_update().into(),
             57..=58 => self.notification().into(),
             _ if self.rng.chance(0.2) => self.clock().into(),
             _ if self.rng.chance(0.15) => self.image().into(),

@@ -307,8 +307,11 @@ fn version_4(earlier: usize) -> Vec<Command> {
         Command::RaiseVersion { version },
         Command::RegisterNode { name: name("n1"), agent: "agent-1".into(), facts },
         images().into(),
+        image_update(),
         intent(),
         stack().into(),
+        keyring(),
+        source(),
         quorate_state::pb::dns_operation::Action::Forget("shop.example.com".into()).into(),
         quorate_state::pb::ControlOperation {
             tasks: (1..8).collect(),
@@ -326,6 +329,21 @@ fn version_4(earlier: usize) -> Vec<Command> {
     commands
 }
 
+fn keyring() -> Command {
+    use quorate_state::pb::{SecretKeyringInit, secret_operation::Action};
+    Action::InitKeyring(SecretKeyringInit { key_id: "k1".into(), wrapped: vec![4, 5].into(), ..Default::default() }).into()
+}
+
+fn source() -> Command {
+    use quorate_state::{
+        pb::{SourceCreate, SourceKeys},
+        source::{Action, command},
+    };
+    let settings = quorate_wire::api::SourceSettings { url: "https://git.test/blog".into(), ..Default::default() };
+    let keys = SourceKeys { key_id: "k1".into(), age_identity: vec![1, 2, 3].into(), ..Default::default() };
+    command("default", "blog", Action::Create(SourceCreate { settings: Some(settings), keys: Some(keys), paused: false }))
+}
+
 fn stack() -> quorate_state::pb::stack_operation::Action {
     use quorate_state::pb::{SealedSources, StackApply, stack_operation::Action};
     let mut spec = plain_batch("blog-setup");
@@ -338,6 +356,21 @@ fn stack() -> quorate_state::pb::stack_operation::Action {
         sources: Some(SealedSources { key_id: "k1".into(), data: vec![1, 2, 3].into() }),
         ..Default::default()
     })
+}
+
+fn image_update() -> Command {
+    use quorate_state::pb::{ImageUpdate, ImageUpdatePhase, ImageUpdateStep, image_update_operation::Action};
+    let update = ImageUpdate {
+        namespace: "default".into(),
+        stack: "shop".into(),
+        tag: "r.test/web:1".into(),
+        digest: format!("sha256:{}", "3".repeat(64)),
+        previous_digest: format!("sha256:{}", "1".repeat(64)),
+        phase: ImageUpdatePhase::Refused.into(),
+        reason: "it was rolled back".into(),
+        ..ImageUpdate::default()
+    };
+    Action::Step(ImageUpdateStep { update: Some(Box::new(update)), seen: 1 }).into()
 }
 
 fn images() -> quorate_state::pb::ImageOperation {

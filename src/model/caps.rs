@@ -73,6 +73,7 @@ caps! {
     Uploads: "uploads" 32, Everyone, "unfinished uploads";
     Plans: "plans" 4, Confined, "plans that a manager computes at once";
     HistoryBytes: "history-bytes" 64 * MIB, Everyone, "the revisions of stacks";
+    Sources: "sources" 200, Everyone, "Git repositories that stacks follow";
 }
 
 impl Cap {

@@ -41,7 +41,7 @@ pub fn duration(span: Duration) -> pbjson_types::Duration {
 }
 
 /// Decodes a non-negative duration of whole milliseconds; `default` when unset.
-fn span(
+pub(crate) fn span(
     path: &str,
     sent: Option<pbjson_types::Duration>,
     default: Duration,

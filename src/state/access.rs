@@ -155,6 +155,14 @@ fn apply_policy(tx: &mut Transaction<'_>, policy: &Policy) -> Result<Receipt, Re
 
 fn delete_policy(tx: &mut Transaction<'_>, name: &str) -> Result<(), Rejection> {
     refuse_built_in(name)?;
+    let is_role = |source: &&crate::pb::SourceRecord| {
+        crate::source::settings(source).policies.iter().any(|policy| policy == name)
+    };
+    if let Some(source) = tx.state.sources(None).find(is_role) {
+        let message =
+            format!("policy {name} is used by source {}: update or remove that first", source.key());
+        return Err(Rejection::new(ErrorKind::InUse, message));
+    }
     if let Some(holder) = holder_of(tx.state, name) {
         return Err(Rejection::new(
             ErrorKind::InUse,

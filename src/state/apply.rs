@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use quorate_model::{Job, Revision, TaskEdit, TraceContext};
 
-use crate::{Command, Envelope, Event, Position, Receipt, Rejection, State, caps::Author};
+use crate::{
+    Command, Envelope, Event, Position, Receipt, Rejection, State, caps::Author, source::stacks::Intervention,
+};
 
 /// The result of applying one envelope.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,7 +166,15 @@ fn run(
             cluster::raise_version(state, &Edit::of(at, envelope), *version, events)
         }
         Command::Operation(operation) => {
-            operation.apply(&mut Transaction { state, edit: &Edit::of(at, envelope), events })
+            // Only a command of its own can be an intervention: `up` and `start` contain reverts too.
+            let is_of_user = matches!(envelope.actor, crate::Actor::User(_));
+            let intervention = Intervention::of(state, operation).filter(|_| is_of_user);
+            let tx = &mut Transaction { state, edit: &Edit::of(at, envelope), events };
+            let receipt = operation.apply(tx)?;
+            if let Some(intervention) = intervention {
+                intervention.pause_source(tx);
+            }
+            Ok(receipt)
         }
         // The consistency check runs outside the state machine.
         Command::MarkState => Ok(Receipt::Done),

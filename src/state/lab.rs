@@ -1,5 +1,7 @@
 //! A test harness that applies commands one by one and tracks the log position (feature `lab`).
 
+mod source;
+
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::Timestamp;
@@ -8,6 +10,7 @@ use quorate_model::{
     ReschedulePolicy, Resources, RestartPolicy, Revision, RuntimeKind, TaskId, TaskState, TaskStatus, Term,
 };
 
+pub use self::source::shop_service;
 use crate::{Actor, Applied, Command, Envelope, Position, Receipt, Rejection, Report, State, apply};
 
 /// A state with the log position and the clock that drive it.

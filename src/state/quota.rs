@@ -54,8 +54,10 @@ impl State {
 pub(crate) fn since(operation: &QuotaOperation) -> ClusterVersion {
     let Some(Action::Set(change)) = &operation.action else { return ClusterVersion::V2 };
     let caps = change.limits.keys().chain(&change.remove).filter_map(|key| Cap::named(key));
-    let versions =
-        caps.map(|cap| if cap == Cap::HistoryBytes { ClusterVersion::V4 } else { ClusterVersion::V3 });
+    let versions = caps.map(|cap| match cap {
+        Cap::HistoryBytes | Cap::Sources => ClusterVersion::V4,
+        _ => ClusterVersion::V3,
+    });
     versions.max().unwrap_or(ClusterVersion::V2)
 }
 

@@ -1,6 +1,6 @@
 //! Secrets, configs and the wrapped data key. Secrets arrive sealed: this module never sees a value or a key.
 
-mod keyring;
+pub(crate) mod keyring;
 mod objects;
 mod pins;
 #[cfg(test)]

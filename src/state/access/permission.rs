@@ -69,6 +69,9 @@ permissions! {
     UseVolume: "use" "volume" true,
     ExportVolume: "export" "volume" true,
     ImportVolume: "import" "volume" true,
+    ReadSource: "read" "source" true,
+    WriteSource: "write" "source" true,
+    DeleteSource: "delete" "source" true,
     UseHostProcess: "use" "host-process" true,
     UseHostMount: "use" "host-mount" true,
     UseHostDriver: "use" "host-driver" true,
@@ -77,6 +80,7 @@ permissions! {
     UseHostDevice: "use" "host-device" true,
     UseHostNamespace: "use" "host-namespace" true,
     UseHostPort: "use" "host-port" true,
+    UseHostBuild: "use" "host-build" true,
     ReadNode: "read" "node" false,
     WriteNode: "write" "node" false,
     DeleteNode: "delete" "node" false,
@@ -161,6 +165,10 @@ impl Grants {
             if allowed & Permission::ExecTask.bit() != 0 {
                 allowed |= Permission::ForwardTask.bit();
             }
+            // The same goes for policies from before `source`, which says where jobs come from.
+            if allowed & Permission::ReadJob.bit() != 0 {
+                allowed |= Permission::ReadSource.bit();
+            }
             if is_cluster_wide(rule) {
                 grants.everywhere |= allowed;
             } else {
@@ -168,6 +176,20 @@ impl Grants {
             }
         }
         grants
+    }
+
+    /// The same with more permissions in every namespace.
+    pub(crate) fn with(mut self, added: &[Permission]) -> Self {
+        self.everywhere |= bits(|one| added.contains(&one));
+        self
+    }
+
+    /// The same without these permissions in any namespace.
+    pub(crate) fn without(mut self, removed: &[Permission]) -> Self {
+        let kept = bits(|one| !removed.contains(&one));
+        self.everywhere &= kept;
+        self.namespaces.values_mut().for_each(|allowed| *allowed &= kept);
+        self
     }
 
     fn allow_in(&mut self, namespace: &str, allowed: u64) {
@@ -191,7 +213,11 @@ impl Grants {
 
     /// Policies that spell out every permission of 0.2.0 made an admin there, and still must.
     fn keep_admin(&mut self) {
-        let added_since = Permission::ExportVolume.bit() | Permission::ImportVolume.bit();
+        let added_since = Permission::ExportVolume.bit()
+            | Permission::ImportVolume.bit()
+            | Permission::WriteSource.bit()
+            | Permission::DeleteSource.bit()
+            | Permission::UseHostBuild.bit();
         if self.everywhere | added_since == Self::ADMIN.everywhere {
             self.everywhere = Self::ADMIN.everywhere;
         }

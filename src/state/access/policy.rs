@@ -26,14 +26,14 @@ static BUILT_IN: LazyLock<[(Policy, Grants); 4]> = LazyLock::new(|| {
         let grants = Grants::of(&rules);
         (Policy { name: name.to_owned(), description: description.to_owned(), rules, built_in: true }, grants)
     };
-    let read = ("read", "job task log deployment secret config network volume node cluster");
+    let read = ("read", "job task log deployment secret config network volume source node cluster");
     [
         policy("admin", "Do everything, including root on every node", &[("*", "* host-*")]),
         policy(
             "operator",
             "Manage jobs, secrets and nodes; exec and debug",
             &[
-                ("*", "job task log deployment secret config network volume node debug"),
+                ("*", "job task log deployment secret config network volume source node debug"),
                 ("read", "cluster audit"),
             ],
         ),
@@ -97,13 +97,18 @@ impl State {
     pub fn grants(&self, bindings: &[String]) -> Grants {
         let mut grants = Grants::default();
         for (name, namespace) in bindings.iter().map(|binding| split_binding(binding)) {
-            if let Some((_, built_in)) = BUILT_IN.iter().find(|(policy, _)| policy.name == name) {
-                grants.add(built_in, namespace);
-            } else if let Some(policy) = self.get::<Policy>(name) {
-                grants.add(&Grants::of(&policy.rules), namespace);
-            }
+            let bound = crate::source::role::resolve(self, name).unwrap_or_else(|| self.policy_grants(name));
+            grants.add(&bound, namespace);
         }
         grants
+    }
+
+    /// What a built-in or stored policy allows.
+    pub(crate) fn policy_grants(&self, name: &str) -> Grants {
+        match BUILT_IN.iter().find(|(policy, _)| policy.name == name) {
+            Some((_, built_in)) => built_in.clone(),
+            None => self.get::<Policy>(name).map(|policy| Grants::of(&policy.rules)).unwrap_or_default(),
+        }
     }
 }
 

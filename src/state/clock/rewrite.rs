@@ -139,6 +139,13 @@ fn shift_progress(state: &mut State, shift: &Shift) {
             *time = shift.past(*time);
         }
     });
+    edit_all(state, |source: &mut pb::SourceRecord| {
+        let runs = source.runs.iter_mut().chain(&mut source.failure);
+        let own = [&mut source.created_ms, &mut source.prompted_ms, &mut source.unavailable_since_ms];
+        for time in runs.flat_map(|run| [&mut run.started_ms, &mut run.ended_ms]).chain(own) {
+            *time = shift.past(*time);
+        }
+    });
     edit_all(state, |deployment: &mut pb::Deployment| {
         for time in [
             &mut deployment.started_ms,

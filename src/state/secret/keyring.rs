@@ -21,6 +21,7 @@ impl State {
                 || self.authority().is_some()
                 || self.count::<crate::pb::AcmeAccount>() > 0
                 || self.count::<crate::pb::DnsZone>() > 0
+                || self.count::<crate::pb::SourceRecord>() > 0
                 || self.has_webhooks()
                 || self.list::<SecretRecord>("secret/").next().is_some()
         })
@@ -32,7 +33,7 @@ fn changed() -> Rejection {
 }
 
 /// The keyring, if its key is still the one that the proposer used.
-pub(super) fn with_key<'a>(state: &'a State, key_id: &str) -> Result<&'a SecretKeyring, Rejection> {
+pub(crate) fn with_key<'a>(state: &'a State, key_id: &str) -> Result<&'a SecretKeyring, Rejection> {
     state.keyring().filter(|keyring| keyring.key_id == key_id).ok_or_else(changed)
 }
 

@@ -45,6 +45,9 @@ pub fn write_of(command: &Command, audit: Option<AuditContext>) -> Option<StackW
 /// The receipt has the number of the stack's revision as its version, and that of the restored one as its key.
 pub(super) fn all_or_none(tx: &mut Transaction<'_>, change: &StackApply) -> Result<Receipt, Rejection> {
     let namespace = parse_name("namespace", &change.namespace)?;
+    if let Some(origin) = &change.origin {
+        crate::source::check_origin(tx.state, &change.namespace, &change.stack, origin)?;
+    }
     if change.basis.as_ref().is_some_and(|basis| is_stale(tx.state, &namespace, &change.stack, basis)) {
         return Err(STALE_BASIS);
     }
@@ -67,6 +70,7 @@ pub(super) fn all_or_none(tx: &mut Transaction<'_>, change: &StackApply) -> Resu
     *tx.state = state;
     tx.events.append(&mut events);
     let number = tx.state.stack_revision(&namespace, &change.stack).map_or(0, |newest| newest.number);
+    crate::source::stacks::record_change(tx, change, number);
     Ok(Receipt::Resource { key: change.restores.to_string(), version: number.into(), unchanged: false })
 }
 

@@ -35,7 +35,7 @@ pub fn is_recorded(state: &State, namespace: &Name, stack: &str) -> bool {
 
 /// The stack as it is, if it has services and differs from its newest revision.
 pub(super) fn unrecorded(state: &State, namespace: &Name, stack: &str) -> Option<StackRevision> {
-    let current = of(state, namespace, stack);
+    let current = snapshot(state, namespace, stack);
     let is_same = state.stack_revision(namespace, stack).is_some_and(|newest| are_same(newest, &current));
     (!is_same && !current.jobs.is_empty()).then_some(current)
 }
@@ -56,7 +56,9 @@ pub(super) fn changed_jobs(old: &[StackJob], new: &[StackJob]) -> Vec<String> {
     names
 }
 
-fn of(state: &State, namespace: &Name, stack: &str) -> StackRevision {
+/// The stack as it is, in the form of a revision without a number.
+#[must_use]
+pub fn snapshot(state: &State, namespace: &Name, stack: &str) -> StackRevision {
     let mut revision = StackRevision {
         namespace: namespace.to_string(),
         stack: stack.to_owned(),

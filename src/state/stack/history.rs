@@ -116,7 +116,8 @@ pub(super) fn append(tx: &mut Transaction<'_>, namespace: &Name, added: StackRev
 fn keep_count(tx: &mut Transaction<'_>, namespace: &Name, stack: &str) {
     let all = || tx.state.stack_revisions(namespace, stack);
     let last_healthy = all().rfind(|revision| revision.was_healthy).map(|revision| revision.number);
-    let oldest = all().find(|revision| Some(revision.number) != last_healthy && !is_needed(tx.state, revision));
+    let oldest =
+        all().find(|revision| Some(revision.number) != last_healthy && !is_needed(tx.state, revision));
     if let Some(key) = oldest.filter(|_| all().count() > MAX_REVISIONS).map(StackRevision::key) {
         tx.delete::<StackRevision>(&key);
     }

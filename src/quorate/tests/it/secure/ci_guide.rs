@@ -31,7 +31,7 @@ volumes:
 /// What the page says that the token can do in its namespace, apart from reading the cluster's status.
 const ALLOWED: &str = "read job, write job, read task, read log, read deployment, read secret, write secret, \
     use secret, read config, write config, use config, read network, write network, read volume, write volume, \
-    use volume";
+    use volume, read source";
 
 /// The first code block in this language below a heading.
 fn block(heading: &str, language: &str) -> &'static str {

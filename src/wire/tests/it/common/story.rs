@@ -331,7 +331,12 @@ fn version_4(earlier: usize) -> Vec<Command> {
 
 fn keyring() -> Command {
     use quorate_state::pb::{SecretKeyringInit, secret_operation::Action};
-    Action::InitKeyring(SecretKeyringInit { key_id: "k1".into(), wrapped: vec![4, 5].into(), ..Default::default() }).into()
+    Action::InitKeyring(SecretKeyringInit {
+        key_id: "k1".into(),
+        wrapped: vec![4, 5].into(),
+        ..Default::default()
+    })
+    .into()
 }
 
 fn source() -> Command {
@@ -339,9 +344,14 @@ fn source() -> Command {
         pb::{SourceCreate, SourceKeys},
         source::{Action, command},
     };
-    let settings = quorate_wire::api::SourceSettings { url: "https://git.test/blog".into(), ..Default::default() };
+    let settings =
+        quorate_wire::api::SourceSettings { url: "https://git.test/blog".into(), ..Default::default() };
     let keys = SourceKeys { key_id: "k1".into(), age_identity: vec![1, 2, 3].into(), ..Default::default() };
-    command("default", "blog", Action::Create(SourceCreate { settings: Some(settings), keys: Some(keys), paused: false }))
+    command(
+        "default",
+        "blog",
+        Action::Create(SourceCreate { settings: Some(settings), keys: Some(keys), paused: false }),
+    )
 }
 
 fn stack() -> quorate_state::pb::stack_operation::Action {

@@ -1,0 +1,7 @@
+//! Sources: what users are shown of one, and what the leader does next for it.
+
+mod drift;
+pub mod plan;
+mod status;
+
+pub use self::status::{Detail, describe};

@@ -5,6 +5,7 @@
 //! trust zone and its transport settings.
 
 pub mod access_token;
+pub mod age;
 mod authority;
 mod certificate;
 mod checksum;
@@ -17,6 +18,7 @@ mod dialer;
 mod directory;
 mod enroll;
 mod error;
+pub mod forge_hook;
 mod handover;
 mod handshake;
 mod join_token;

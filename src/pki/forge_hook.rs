@@ -1,0 +1,98 @@
+//! Verifies the webhooks that Git forges send.
+
+use ring::{
+    hmac,
+    rand::{SecureRandom as _, SystemRandom},
+};
+use subtle::ConstantTimeEq as _;
+
+use crate::keyring::KeyError;
+
+/// GitHub's header, which takes the result of [`sign`].
+pub const SIGNATURE_HEADER: &str = "x-hub-signature-256";
+const SIGNATURE_PREFIX: &str = "sha256=";
+const SECRET_BYTES: usize = 32;
+
+/// Generates a secret. Forges use its text as the key, without decoding it.
+///
+/// # Errors
+/// [`KeyError::Library`]
+pub fn generate_secret() -> Result<String, KeyError> {
+    let mut secret = [0_u8; SECRET_BYTES];
+    SystemRandom::new().fill(&mut secret)?;
+    Ok(hex::encode(secret))
+}
+
+/// Signs a body as GitHub does.
+#[must_use]
+pub fn sign(secret: &str, body: &[u8]) -> String {
+    format!("{SIGNATURE_PREFIX}{}", hex::encode(hmac::sign(&key(secret), body)))
+}
+
+fn key(secret: &str) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())
+}
+
+/// How a request shows that its sender knows the secret.
+pub enum Proof {
+    /// The HMAC-SHA256 of the body.
+    Signature(Vec<u8>),
+    /// The secret itself.
+    Token(Vec<u8>),
+}
+
+impl Proof {
+    /// Reads a header with a lowercase name. Returns `None` for an unrelated or malformed one.
+    #[must_use]
+    pub fn from_header(name: &str, value: &[u8]) -> Option<Self> {
+        let digits = match name {
+            SIGNATURE_HEADER => value.strip_prefix(SIGNATURE_PREFIX.as_bytes())?,
+            "x-gitea-signature" | "x-forgejo-signature" => value,
+            "x-gitlab-token" => return Some(Self::Token(value.to_vec())),
+            _ => return None,
+        };
+        hex::decode(digits).ok().map(Self::Signature)
+    }
+
+    /// Compares in constant time.
+    #[must_use]
+    pub fn matches(&self, secret: &str, body: &[u8]) -> bool {
+        match self {
+            Self::Signature(tag) => hmac::verify(&key(secret), body, tag).is_ok(),
+            Self::Token(token) => secret.as_bytes().ct_eq(token.as_slice()).into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `printf '{}' | openssl dgst -sha256 -hmac secret`
+    const TAG: &str = "77325902caca812dc259733aacd046b73817372c777b8d95b402647474516e13";
+
+    fn accepts(name: &str, value: &str, secret: &str, body: &str) -> bool {
+        Proof::from_header(name, value.as_bytes()).is_some_and(|proof| proof.matches(secret, body.as_bytes()))
+    }
+
+    #[test]
+    fn each_forge_needs_the_whole_proof_of_the_right_secret() {
+        let prefixed = format!("sha256={TAG}");
+        assert_eq!(sign("secret", b"{}"), prefixed);
+        for (name, value) in [
+            ("x-hub-signature-256", prefixed.as_str()),
+            ("x-gitea-signature", TAG),
+            ("x-forgejo-signature", TAG),
+            ("x-gitlab-token", "secret"),
+        ] {
+            assert!(accepts(name, value, "secret", "{}"), "{name}");
+            assert!(!accepts(name, value, "secreT", "{}"), "{name}");
+            assert!((0..value.len()).all(|end| !accepts(name, &value[..end], "secret", "{}")), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_signature_covers_the_body() {
+        assert!(!accepts("x-gitea-signature", TAG, "secret", "{ }"));
+    }
+}

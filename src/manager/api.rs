@@ -29,6 +29,7 @@ mod raft_status;
 mod scheduling;
 mod secrets;
 mod snapshots;
+mod sources;
 mod stacks;
 mod survival;
 mod tasks;
@@ -99,6 +100,7 @@ pub(crate) fn routes(context: &Context<'_>) -> Routes {
         .add_service(secrets::config_server(context))
         .add_service(secrets::server(context))
         .add_service(snapshots::server(context))
+        .add_service(sources::server(context))
         .add_service(stacks::server(context))
         .add_service(tasks::server(context))
         .add_service(transfers::server(context))

@@ -9,6 +9,7 @@ pub(crate) mod exchange;
 pub(crate) mod host_certificates;
 pub(crate) mod sealing;
 pub(crate) mod sites;
+pub(crate) mod sources;
 pub(crate) mod zones;
 
 use bytes::Bytes;

@@ -1,5 +1,7 @@
 //! The rule of every API method: what it needs, and how it is audited.
 
+mod sources;
+
 use bytes::Bytes;
 use prost::{DecodeError, Message as _};
 use quorate_model::secret::DataKind::{Config, Secret};
@@ -166,6 +168,16 @@ rules! { |c, r|
         Once RemoveStack(RemoveStackRequest) => remove_stack(c, r);
         Once RemoveStackServices(RemoveStackServicesRequest) => remove_stack_services(c, &r);
         No GetStackOperation(GetStackOperationRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
+    }
+    SourceService {
+        Once CreateSource(CreateSourceRequest) => sources::configure(c, &r.namespace, &r.name, &r.settings.unwrap_or_default());
+        Once UpdateSource(UpdateSourceRequest) => sources::configure(c, &r.namespace, &r.name, &r.settings.unwrap_or_default());
+        No GetSource(GetSourceRequest) => sources::get(c, &r);
+        No ListSources(ListSourcesRequest) => c.listing(&r.namespace, "").needs(ReadSource);
+        Once SyncSource(SyncSourceRequest) => sources::controls(c.object(&r.namespace, &r.name).needs(WriteSource));
+        Once PauseSource(PauseSourceRequest) => c.object(&r.namespace, &r.name).needs(WriteSource);
+        Once ResumeSource(ResumeSourceRequest) => sources::controls(c.object(&r.namespace, &r.name).needs(WriteSource));
+        Once DeleteSource(DeleteSourceRequest) => sources::controls(c.object(&r.namespace, &r.name).needs(DeleteSource));
     }
     DeploymentService {
         No GetDeployment(GetDeploymentRequest) => c.object(&r.namespace, &r.job).needs(ReadDeployment);

@@ -7,6 +7,7 @@ mod images;
 mod input;
 mod moved_routes;
 mod operations;
+mod origin;
 mod prepare;
 mod preview;
 mod removal;

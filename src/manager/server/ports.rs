@@ -85,7 +85,14 @@ pub(super) async fn serve(
     floating_names::start(core, group);
 
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
-    let api = http::routes_for(measured(api), &core.security, http::Origins::of(core), front, calls.clone());
+    let api = http::routes_for(
+        measured(api),
+        &core.security,
+        http::Origins::of(core),
+        front.clone(),
+        calls.clone(),
+    );
+    let api = http::hooks::add_to(api, core, &router, front);
     threads
         .api
         .within(|| listeners.api.moved_here().map(|listener| spawn_api(config, api, listener, calls)))?;

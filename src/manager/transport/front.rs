@@ -30,7 +30,7 @@ const FAILURE_LINES: Rate = Rate { interval: Duration::from_secs(1), burst: 10 }
 const CATCH_UP_DEADLINE: Duration = Duration::from_secs(1);
 /// What a connection or a public call is charged while it is open. This gives a credential a quarter of the port's
 /// connections at most.
-const OPEN_BYTES: usize = 32 << 10;
+pub(super) const OPEN_BYTES: usize = 32 << 10;
 
 /// Authenticates and rate-limits requests, and gives each an account for its memory.
 #[derive(Clone)]
@@ -97,13 +97,26 @@ impl Front {
         admitted.inspect(|admitted| drop(parts.extensions.insert(admitted.account.clone())))
     }
 
+    /// The account of a request without credentials.
+    pub(super) fn anonymous_account(&self, parts: &Parts) -> Account {
+        self.anonymous.account(intake::address_of(&parts.extensions))
+    }
+
+    /// Counts a failed authentication on a route that checks its own credentials.
+    pub(super) fn count_failure(&self, parts: &Parts) -> Result<(), ApiError> {
+        match (&self.authenticator, parts.extensions.get::<Connection>()) {
+            (Some(authenticator), Some(connection)) => authenticator.count_failure(connection.address().ip()),
+            _ => Ok(()),
+        }
+    }
+
     async fn decide(&self, parts: &Parts) -> Result<(Option<Caller>, Admitted), ApiError> {
         let Some(authenticator) = &self.authenticator else {
             let account = self.budget.account(intake::address_of(&parts.extensions));
             return Ok((None, Admitted { account, is_limited: false, charge: None }));
         };
         if PUBLIC.contains(&parts.uri.path()) {
-            let account = self.anonymous.account(intake::address_of(&parts.extensions));
+            let account = self.anonymous_account(parts);
             // A load balancer's check must pass whatever the clients behind its address do.
             let is_free = parts.uri.path() == HEALTH_CHECK;
             let charge = (!is_free).then(|| account.charge(OPEN_BYTES)).transpose()?;
@@ -142,13 +155,7 @@ impl Authenticator {
         };
         let source = connection.address();
         let now = core.clock.monotonic();
-        if let Err(wait) = self.failures.admit(source.ip(), FAILURES, now) {
-            return Err(ApiError::new(
-                Reason::Overloaded,
-                "too many failed authentications from this address",
-            )
-            .after(wait));
-        }
+        self.count_failure(source.ip())?;
         // The credential may be newer than this manager's state.
         if parts.headers.contains_key(header::AUTHORIZATION) || connection.certificate().is_some() {
             if !catch_up(core).await {
@@ -171,6 +178,12 @@ impl Authenticator {
             warn!(%source, error = error.message, left_out, "authentication failed");
         }
         Err(error)
+    }
+
+    fn count_failure(&self, address: IpAddr) -> Result<(), ApiError> {
+        self.failures.admit(address, FAILURES, self.core.clock.monotonic()).map(drop).map_err(|wait| {
+            ApiError::new(Reason::Overloaded, "too many failed authentications from this address").after(wait)
+        })
     }
 
     fn limit_rate(&self, caller: &Caller) -> Result<(), ApiError> {

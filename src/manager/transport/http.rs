@@ -6,6 +6,7 @@ mod connect;
 mod discovery;
 mod encoding;
 mod error;
+pub(crate) mod hooks;
 mod logs;
 mod origins;
 mod socket;

@@ -13,7 +13,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{draft::Step, input::Stack, operations, prepare::Writes, sources, stepwise};
+use super::{draft::Step, input::Stack, operations, origin, prepare::Writes, sources, stepwise};
 use crate::{
     access::principal,
     api::{JobApi, common::replayed, survival},
@@ -117,6 +117,7 @@ impl JobApi {
             writes: in_order(images.as_ref(), &steps, follow_up.iter().chain(&stack.restore))?,
             sources,
             restores: stack.restores,
+            origin: stack.rest.origin,
         };
         let bytes = change.encoded_len();
         let idempotency = request_hash_of(request_id, hash)?;
@@ -136,6 +137,7 @@ impl JobApi {
             &committed.receipt,
         );
         response.warnings.extend(warning);
+        response.warnings.extend(origin::drift_warning(&prepared.view, stack));
         response.warnings.extend(forecast.as_ref().and_then(survival::warning));
         Ok(Some(response))
     }

@@ -195,7 +195,7 @@ impl Stack {
 /// Whether a request has options that an older leader would ignore.
 pub(super) fn needs_stored_stacks(request: &pb::StackSpec) -> bool {
     let has_lists = !request.keep_jobs.is_empty() || !request.renew_anonymous_volumes.is_empty();
-    has_lists || request.no_start || request.no_deps || request.prune
+    has_lists || request.no_start || request.no_deps || request.prune || request.origin.is_some()
 }
 
 /// Checks the sources and the options that name jobs, and returns the jobs to keep.
@@ -215,6 +215,9 @@ fn check_options(request: &pb::StackSpec) -> Result<Vec<Name>, Invalid> {
     }
     if !request.renew_anonymous_volumes.iter().all(is_applied) {
         return Err(Invalid::new("spec.renewAnonymousVolumes", "must name only jobs that are in jobs"));
+    }
+    if request.origin.is_some() && !request.renew_anonymous_volumes.is_empty() {
+        return Err(Invalid::new("spec.renewAnonymousVolumes", "a source never deletes data: leave it out"));
     }
     request.keep_jobs.iter().map(|name| Name::parse("spec.keepJobs", name)).collect()
 }

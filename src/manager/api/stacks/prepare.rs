@@ -21,6 +21,7 @@ use super::{
     input::Stack,
     moved_routes,
     operations::{self, FollowUp, anonymous_volumes},
+    origin,
     survey::{self, Survey},
 };
 use crate::{
@@ -90,7 +91,10 @@ impl Prepared {
                 && !stack.jobs.is_empty()
                 && !quorate_state::stack::is_recorded(&after, &stack.namespace, stack.name.as_str())
         };
-        let is_needed = steps.iter().any(Step::writes) || follow_up.is_some() || lacks_revision();
+        let is_needed = steps.iter().any(Step::writes)
+            || follow_up.is_some()
+            || origin::affects_source(&self.view, stack)
+            || lacks_revision();
         Ok(Writes { steps, follow_up, is_needed, after })
     }
 }
@@ -121,11 +125,14 @@ fn warn_of_void_standby(after: &State, stack: &Stack, steps: &mut [Step]) {
 
 fn follow_up(before: &State, after: &State, stack: &Stack) -> Result<Option<Command>, ApiError> {
     let request = &stack.rest;
-    let prune = request.prune.then(|| pb::StackPruning {
+    let mut prune = request.prune.then(|| pb::StackPruning {
         keep_secrets: request.secrets.iter().map(|data| data.name.clone()).collect(),
         keep_configs: request.configs.iter().map(|data| data.name.clone()).collect(),
         keep_networks: request.networks.iter().map(|network| network.name.clone()).collect(),
     });
+    if let Some(pruning) = prune.as_mut().filter(|_| request.origin.is_some()) {
+        origin::keep_for_rollbacks(before, stack, pruning);
+    }
     let work = FollowUp {
         jobs: stack.job_names().filter(|job| !stack.stopped.contains(*job)).cloned().collect(),
         start: !request.no_start,
@@ -149,6 +156,7 @@ impl JobApi {
         mut view: State,
         resolve: &[StackAction],
     ) -> Result<Prepared, ApiError> {
+        origin::check(&view, &stack)?;
         let now = self.core.clock.now();
         let basis =
             quorate_state::stack::basis(&view, &stack.namespace, stack.name.as_str(), stack.data_keys());

@@ -104,6 +104,7 @@ fn summary(view: &State, namespace: &Name, revision: &StackRevision) -> pb::Stac
         healthy: was_healthy(view, revision),
         has_sources: sources::readable(view, revision).is_some(),
         changed_jobs: revision.changed_jobs.clone(),
+        commit: revision.commit.clone(),
         ..Default::default()
     }
 }

@@ -18,7 +18,7 @@ use quorate_wire::{
 use super::{
     commit::{MAX_ATTEMPTS, changes_at, keeps_changing},
     input::Stack,
-    revisions,
+    origin, revisions,
 };
 use crate::{
     api::{JobApi, common::replayed},
@@ -39,6 +39,8 @@ impl JobApi {
         let hash = || pb::fingerprint("RollbackStack", &request);
         let idempotency = request_hash_of(&request.request_id, hash)?.filter(|_| !request.validate_only);
         let mut view = self.core.view(None).await?;
+        let pause_warning =
+            origin::pause_warning(&view, &namespace, &name).filter(|_| request.origin.is_none());
         if let Some(record) = replayed(&view, idempotency.as_ref()) {
             let record = record?;
             let receipt = record.answer.clone()?;
@@ -51,14 +53,16 @@ impl JobApi {
             return Ok(response(
                 self.stack_response((&namespace, &name), changes, record.revision, &receipt),
                 restored,
-                Vec::new(),
+                Vec::from_iter(pause_warning),
             ));
         }
         // Chosen once, so that two concurrent rollbacks do not undo each other.
         let number = choose(&view, &namespace, &name, request.number)?;
         for _ in 0..MAX_ATTEMPTS {
             let revision = revisions::find(&view, &namespace, &name, number)?;
-            let (stack, warnings) = request_for(&self.core, &view, revision)?;
+            let (mut stack, mut warnings) = request_for(&self.core, &view, revision)?;
+            stack.rest.origin = request.origin;
+            warnings.extend(pause_warning.clone());
             if request.validate_only {
                 let stack_revision = revisions::find(&view, &namespace, &name, 0)?.number;
                 let pb::PlanStackResponse { meta, changes, .. } = Box::pin(self.preview(stack, view)).await?;

@@ -8,7 +8,7 @@ use quorate_wire::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Streaming, transport::Channel};
 
 use crate::{
     cluster::{Cluster, PATIENCE, SHORT_LEASE, channel, until},
@@ -21,7 +21,7 @@ const RUNNING: u32 = 512;
 pub(crate) struct Agent {
     pub(crate) say: mpsc::Sender<pb::SessionRequest>,
     hear: Streaming<pb::SessionResponse>,
-    address: String,
+    port: Channel,
     hello: pb::Hello,
 }
 
@@ -53,17 +53,17 @@ pub(crate) fn hello(node: &str, agent: &str) -> pb::Hello {
 
 impl Agent {
     pub(crate) async fn dial(cluster: &Cluster, manager: usize, hello: pb::Hello) -> Self {
-        Self::connect(cluster.members[manager].addresses.agents.to_string(), hello).await
+        Self::connect(channel(&cluster.members[manager].addresses.agents.to_string()), hello).await
     }
 
-    async fn connect(address: String, hello: pb::Hello) -> Self {
-        let mut client = AgentServiceClient::new(channel(&address));
+    pub(crate) async fn connect(port: Channel, hello: pb::Hello) -> Self {
+        let mut client = AgentServiceClient::new(port.clone());
         let (say, said) = mpsc::channel(16);
         say.send(pb::SessionRequest { body: Some(session_request::Body::Hello(hello.clone())) })
             .await
             .unwrap();
         let hear = client.session(ReceiverStream::new(said)).await.unwrap().into_inner();
-        Self { say, hear, address, hello }
+        Self { say, hear, port, hello }
     }
 
     pub(crate) async fn next(&mut self) -> Body {
@@ -81,7 +81,7 @@ impl Agent {
             Body::Welcome(welcome) => Some(welcome),
             // A new leader redirects until its dispatcher has started. A standby stream must not need that.
             Body::Redirect(_) if !self.hello.standby => {
-                *self = Self::connect(self.address.clone(), self.hello.clone()).await;
+                *self = Self::connect(self.port.clone(), self.hello.clone()).await;
                 None
             }
             other => panic!("no welcome: {other:?}"),

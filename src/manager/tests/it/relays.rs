@@ -16,7 +16,7 @@ use tokio::{
     sync::mpsc,
 };
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
-use tonic::{Status, Streaming};
+use tonic::{Status, Streaming, transport::Channel};
 
 use crate::{
     agents::{Agent, hello},
@@ -35,6 +35,19 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
+    pub(crate) async fn dial(port: Channel, id: &str, node: &str) -> Result<Self, Status> {
+        let (say, said) = mpsc::channel(16);
+        let hello = pb::RelayHello { relay_id: id.to_owned(), node: node.to_owned() };
+        say.send(pb::RelayRequest { body: Some(relay_request::Body::Hello(hello)) }).await.unwrap();
+        let call = AgentServiceClient::new(port).relay(ReceiverStream::new(said)).await;
+        let mut hear = call?.into_inner();
+        let first = hear.message().await?.and_then(|m| m.body);
+        let Some(relay_response::Body::Order(pb::RelayOrder { order: Some(order) })) = first else {
+            panic!("the first word must be the order")
+        };
+        Ok(Self { order, say, hear })
+    }
+
     pub(crate) async fn say(&self, body: relay_request::Body) {
         self.say.send(pb::RelayRequest { body: Some(body) }).await.unwrap();
     }
@@ -113,16 +126,7 @@ impl Stage {
 
     pub(crate) async fn dial(&self, id: &str, node: &str) -> Result<Relay, Status> {
         let address = self.cluster.members[self.leader].addresses.agents.to_string();
-        let (say, said) = mpsc::channel(16);
-        let hello = pb::RelayHello { relay_id: id.to_owned(), node: node.to_owned() };
-        say.send(pb::RelayRequest { body: Some(relay_request::Body::Hello(hello)) }).await.unwrap();
-        let call = AgentServiceClient::new(channel(&address)).relay(ReceiverStream::new(said)).await;
-        let mut hear = call?.into_inner();
-        let first = hear.message().await?.and_then(|m| m.body);
-        let Some(relay_response::Body::Order(pb::RelayOrder { order: Some(order) })) = first else {
-            panic!("the first word must be the order")
-        };
-        Ok(Relay { order, say, hear })
+        Relay::dial(channel(&address), id, node).await
     }
 
     pub(crate) fn of_job(&self) -> api::ReadLogsRequest {

@@ -27,7 +27,12 @@ fn key(namespace: &str, target: &str) -> String {
 /// Whether a target is a loopback or link-local address, or a known name or address of a machine of the cluster.
 #[must_use]
 pub fn names_node(state: &State, target: &str) -> bool {
-    let Some(host) = endpoint::host(target) else { return false };
+    endpoint::host(target).is_some_and(|host| is_node_host(state, host))
+}
+
+/// Like [`names_node`], for a host without its port and brackets.
+#[must_use]
+pub fn is_node_host(state: &State, host: &str) -> bool {
     let of_managers = state.managers().flat_map(|one| [&one.api_addr, &one.agent_addr, &one.raft_addr]);
     let peers = state.nodes().filter_map(|node| state.network_peer(node.id));
     let of_peers = peers.flat_map(|peer| peer.control_addresses.iter().chain([&peer.address]));

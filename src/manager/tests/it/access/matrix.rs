@@ -96,6 +96,8 @@ const EXPECTED: &[(Level, &str)] = &[
     (Reader, "GetStack ListStacks CheckStack CheckCluster"),
     (Admin, "UpdateGateway"),
     (Admin, "GetNotifications SetNotificationTarget DeleteNotificationTarget TestNotificationTarget"),
+    (Reader, "GetSource ListSources"),
+    (Owner, "CreateSource UpdateSource SyncSource PauseSource ResumeSource DeleteSource"),
     (Reader, "GetDns"),
     (Admin, "SetDnsZone DeleteDnsZone"),
     (Elsewhere, "GetManagerCheckup"),

@@ -198,6 +198,13 @@ need_lease() {
     export QUORATE_AGENT_PRESSURE__DISK_FREE=0B
 }
 
+# Gitea, and what a node and a developer need to deploy from it.
+need_forge() {
+    need_commands age-keygen:age bwrap:bubblewrap git openssl ssh:openssh-client
+    have gitea || need_conda gitea
+    need_sops
+}
+
 need_prometheus() { unpack_tool prometheus prometheus; }
 
 # Chromium, and a Python that can drive it.

@@ -1,0 +1,1 @@
+"""Stacks that follow a repository on a real Gitea."""

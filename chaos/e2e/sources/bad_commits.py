@@ -1,0 +1,51 @@
+"""Scenes with commits that must not end up deployed."""
+
+import secrets
+
+from e2e.harness.checks import expect, expect_equal, passed
+from e2e.sources.app import App, until
+from e2e.sources.project import worker
+
+MAX_FILES = 100_000
+
+
+def unhealthy(app: App) -> None:
+    good = app.start(tail=worker())
+    before = app.revision()["number"]
+    app.rejects(app.push("v2", worker(is_healthy=False) + worker("extra")), "worker")
+    app.serves("v1")
+    until("the added service to be removed", lambda: app.services() == ["web", "worker"])
+    restored = app.revision()
+    expect(restored["number"] > before, "the commit was never applied, so nothing was restored")
+    expect_equal("the restored revision's commit", restored.get("commit"), good)
+    until("the stack to be healthy", lambda: "is healthy" in app.cluster.attempt(f"status --stack {app.name}").stdout)
+    app.deploys(app.push("v3", worker()), "v3")
+    passed("one unhealthy service restores the whole stack, and the next commit is deployed")
+
+
+def outside_link(app: App) -> None:
+    app.start()
+    value = secrets.token_hex(12)
+    app.lab.secrets.add(value)
+    outside = app.cluster.home / "outside.env"
+    outside.write_text(f"PASSWORD={value}\n")
+    with app.untouched():
+        app.rejects(app.push("v2", f"    env_file: {outside}\n"), "outside.env", "repository")
+        (app.repository.directory / "linked.env").symlink_to(outside)
+        app.rejects(app.push("v3", "    env_file: linked.env\n"), "linked.env", "repository")
+    passed("a path or a link out of the repository is refused")
+
+
+def too_many_files(app: App) -> None:
+    app.start()
+    with app.untouched():
+        app.rejects(app.repository.push_crowded(MAX_FILES // 1000 + 1), f"{MAX_FILES} files")
+    passed("a commit with too many files is refused")
+
+
+def permissions(app: App) -> None:
+    app.start()
+    with app.untouched():
+        app.rejects(app.push("v2", "    privileged: true\n"), "privileged", "compose.yaml:")
+        app.rejects(app.push("v3", is_built=True), "--allow-build")
+    passed("a privileged service and a build are refused without their permissions")

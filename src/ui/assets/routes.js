@@ -9,6 +9,7 @@ import { overviewPage } from "./pages/overview.js";
 import { quotaPage, quotasPage } from "./pages/quotas.js";
 import { secretsPage } from "./pages/secrets.js";
 import { servicesPage } from "./pages/services.js";
+import { sourcePage, sourcesPage } from "./pages/sources.js";
 import { stackPage, stacksPage } from "./pages/stacks.js";
 import { submitPage } from "./pages/submit.js";
 import { survivalPage } from "./pages/survival.js";
@@ -22,6 +23,7 @@ export const SECTIONS = [
   { path: "topology", title: "Topology", key: "p", list: topologyPage },
   { path: "survival", title: "Survival", key: "u", list: survivalPage },
   { path: "stacks", title: "Stacks", key: "s", list: stacksPage, item: stackPage },
+  { path: "sources", title: "Sources", key: "i", list: sourcesPage, item: sourcePage },
   { path: "jobs", title: "Jobs", key: "j", list: jobsPage, item: jobPage },
   { path: "tasks", title: "Tasks", key: "t", list: tasksPage, item: taskPage },
   { path: "nodes", title: "Nodes", key: "n", list: nodesPage, item: nodePage },

@@ -73,6 +73,7 @@ interface Job extends Named {
   status: string;
   spec: JobSpec;
   etag: string;
+  createTime: string;
   updateTime: string;
   editedBy?: string;
   deployment?: Deployment;
@@ -227,6 +228,54 @@ interface StackRevision {
   current?: boolean;
   healthy?: boolean;
   changedJobs?: string[];
+  commit?: string;
+  hasSources?: boolean;
+  jobs?: { name: string; version: number; images?: string[]; files?: Record<string, string> }[];
+  secrets?: Record<string, number>;
+  configs?: Record<string, number>;
+}
+
+interface StackSources {
+  files?: { name: string; content?: string }[];
+  variables?: Record<string, string>;
+}
+
+interface Source extends Named {
+  settings: {
+    url: string;
+    gitRef?: string;
+    path?: string;
+    files?: string[];
+    profiles?: string[];
+    policies?: string[];
+    interval: string;
+    timeout: string;
+    allowBuild?: boolean;
+  };
+  state: string;
+  message?: string;
+  deployedCommit?: string;
+  drift?: string[];
+  ageRecipient: string;
+  webhookPath: string;
+  credentialKind?: string;
+  runs?: SourceRun[];
+  author?: string;
+}
+
+interface SourceRun {
+  number: string;
+  commit: string;
+  subject?: string;
+  state: string;
+  message?: string;
+  node?: string;
+  startTime: string;
+  endTime?: string;
+  stackRevision?: number;
+  historyRewritten?: boolean;
+  log?: string;
+  logOffset?: string;
 }
 
 interface StackChange {
@@ -342,6 +391,7 @@ interface Quota extends Usage {
   waitingNodes?: Record<string, number>;
 }
 interface DataObject extends Named {
+  labels?: Labels;
   version: number;
   createTime: string;
   versions?: { jobs?: string[] }[];
@@ -457,19 +507,34 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   };
   "QuotaService/GetQuota": { quota: Quota; jobs?: (Usage & { job: string })[] };
   "QuotaService/ListQuotas": { quotas?: Quota[] };
-  "RaftService/GetRaftStatus": { meta: Meta; members?: Member[]; divergences?: { manager: string }[] };
+  "RaftService/GetRaftStatus": {
+    meta: Meta;
+    clusterVersion?: number;
+    members?: Member[];
+    divergences?: { manager: string }[];
+  };
   "RaftService/GetReplication": { meta: Meta; committedIndex?: string; members: Member[]; failureTolerance?: number };
   "SchedulingService/CheckCluster": { report: SurvivalReport };
   "SchedulingService/ExplainTask": {
     summary: string;
     nodes?: { node: string; current?: boolean; rank?: number; reason?: string; scores?: { detail: string }[] }[];
   };
+  "SecretService/CreateSecret": { secret: DataObject };
   "SecretService/ListSecrets": { secrets?: DataObject[] };
+  "SecretService/RotateSecret": { secret: DataObject; unchanged?: boolean; updatedJobs?: Record<string, number> };
+  "SourceService/CreateSource": { source: Source; webhookSecret?: string };
+  "SourceService/DeleteSource": object;
+  "SourceService/GetSource": { source: Source };
+  "SourceService/ListSources": { sources?: Source[] };
+  "SourceService/PauseSource": object;
+  "SourceService/ResumeSource": object;
+  "SourceService/SyncSource": object;
   "StackService/ApplyStack": { changes?: StackChange[]; warnings?: string[] };
   "StackService/BackupStack": Started;
   "StackService/CheckStack": { report: SurvivalReport };
   "StackService/GetStack": { stack: Stack };
   "StackService/GetStackOperation": { operation: StackOperation };
+  "StackService/GetStackRevision": { revision: StackRevision; sources?: StackSources };
   "StackService/ListStackBackups": { backups?: StackBackup[] };
   "StackService/ListStackRevisions": { revisions?: StackRevision[] };
   "StackService/ListStacks": { stacks?: Stack[] };

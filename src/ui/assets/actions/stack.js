@@ -1,20 +1,23 @@
 // Changes to a stack. Each is one request, which the cluster carries out.
 
 import { bind, checkbox, code, field, href, muted, notice } from "../components/basics.js";
-import { action } from "../components/dialog.js";
+import { action, refusal } from "../components/dialog.js";
 import { stackPlanView } from "../components/plan.js";
 import { loaded } from "../components/states.js";
 import { query, write } from "../data/api.js";
+import { getSource, isPaused } from "../data/sources.js";
 import { operate, serviceName } from "../data/stacks.js";
-import { ApiError } from "../data/transport.js";
 import { h } from "../lib/dom.js";
 import { shortName, word } from "../lib/format.js";
 
 /** @param {Named} stack @param {...string} args */
 export const compose = ({ namespace, name }, ...args) => ["compose", "-p", name, "-n", namespace, ...args];
 
-/** @param {string} message */
-const refusal = (message) => new ApiError({ code: "invalid_argument", message });
+/** Whether a push would deploy the stack. @param {Named} stack */
+function followsSource(stack) {
+  const source = getSource(stack).data;
+  return source !== undefined && !isPaused(source);
+}
 
 /**
  * An operation on the services that the user selects.
@@ -126,6 +129,7 @@ const remove = (stack) =>
       title: `Remove ${shortName(stack)}`,
       body: [
         h("p", {}, "Stops and deletes the stack's jobs with their history. Data is kept unless you select it."),
+        followsSource(stack) && notice("warn", "Its source stays, and the next push deploys the stack again."),
         h("div", {}, loaded(plan, removedNames)),
         h(
           "div.field",

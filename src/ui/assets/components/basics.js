@@ -76,9 +76,9 @@ export function heading(title, { about, status, tools }) {
   );
 }
 
-/** A command line with a button that copies it. @param {...string} args */
-export function cli(...args) {
-  const state = retain(["copy", args], () => ({ copiedAt: 0 }));
+/** Text with a button that copies it. @param {string} selector @param {string} text */
+function copyable(selector, text) {
+  const state = retain(["copy", text], () => ({ copiedAt: 0 }));
   const onclick = (/** @type {{target: Element}} */ { target }) => {
     getSelection()?.selectAllChildren(target.previousSibling ?? target);
     // Unlike navigator.clipboard, this also works over plain HTTP.
@@ -86,12 +86,22 @@ export function cli(...args) {
     setTimeout(redraw, 1600);
   };
   return h(
-    "div.cli",
+    selector,
     {},
-    code(commandLine(args)),
+    code(text),
     h("button", { type: "button", onclick }, Date.now() - state.copiedAt < 1500 ? "Copied" : "Copy"),
   );
 }
+
+/** A command line to copy. @param {...string} args */
+export const cli = (...args) => copyable("div.cli", commandLine(args));
+
+/** A value to copy. @param {string} label @param {string} value */
+export const copyField = (label, value) =>
+  h("div.field", { role: "group", "aria-label": label }, h("span", {}, label), copyable("div.cli.value", value));
+
+/** The props of an input whose text the browser must not change, remember or send to a spelling service. */
+export const VERBATIM = { autocomplete: "off", autocapitalize: "off", autocorrect: "off", spellcheck: "false" };
 
 /** The props of an input that edits `state[field]`. @type {<K extends string>(state: Record<NoInfer<K>, string>, field: K) => Props} */
 export const bind = (state, field) => ({

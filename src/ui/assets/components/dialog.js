@@ -9,12 +9,15 @@ import { redraw } from "../lib/render.js";
 import { cli, muted, notice } from "./basics.js";
 
 /** @typedef {{command: string[], method: Method, request: object}} Write */
-/** Several calls. `perform` may report its steps, and return its outcome. @typedef {{commands: string[][], perform: (report: (step: string) => void) => Promise<string | void>}} Procedure */
+/** An outcome that stays on screen until the user closes it. @typedef {{title: string, body: Child}} Receipt */
+/** Several calls. `perform` may report its steps, and return its outcome. @typedef {{commands: string[][], perform: (report: (step: string) => void) => Promise<string | (() => Receipt) | void>}} Procedure */
 /** @typedef {{title: string, body: Child, danger?: boolean} & (Write | Procedure)} Action */
 /** @typedef {(input: Record<string, string>) => Action} Describe */
 
-/** @type {{label: string, describe: Describe, input: Record<string, string>, busy?: boolean, step?: string, error?: string, element?: HTMLDialogElement} | undefined} */
+/** @type {{label: string, describe: Describe, input: Record<string, string>, busy?: boolean, step?: string, error?: string, hasShownError?: boolean, element?: HTMLDialogElement} | undefined} */
 let open;
+/** @type {{view: () => Receipt, element?: HTMLDialogElement} | undefined} */
+let receipt;
 let message = { text: "", until: 0 };
 
 /** @param {string} text */
@@ -22,11 +25,26 @@ export function announce(text) {
   message = { text, until: Date.now() + 3000 + 50 * text.length };
 }
 
+/** An error in what the user has entered. @param {string} message */
+export const refusal = (message) => new ApiError({ code: "invalid_argument", message });
+
+/** @param {Parameters<typeof can>} permission */
+export const missingPermission = (permission) =>
+  !can(...permission) && `This needs the permission "${permission[0]} ${permission[1]}".`;
+
 /** Why a change is impossible now, if it is. @param {Parameters<typeof can>} permission */
 export function obstacle(permission) {
-  if (!can(...permission)) return `This needs the permission "${permission[0]} ${permission[1]}".`;
-  return ["no-quorum", "offline"].includes(clusterState()) && "Changes need a quorum of managers.";
+  const lacksQuorum = ["no-quorum", "offline"].includes(clusterState());
+  return missingPermission(permission) || (lacksQuorum && "Changes need a quorum of managers.");
 }
+
+/** A button that says `why` instead of acting, if that is set. @param {string} label @param {string | false} why @param {() => unknown} act */
+export const guardedButton = (label, why, act, { key = label, primary = false } = {}) =>
+  h(
+    primary ? "button.button.primary" : "button.button",
+    { key, "aria-disabled": why && "true", title: why, onclick: () => (why ? announce(why) : act()) },
+    label,
+  );
 
 /**
  * The dialog keeps the objects that `describe` had when the button was pressed, so a concurrent edit is detected.
@@ -35,14 +53,14 @@ export function obstacle(permission) {
  * @param {Describe} describe
  */
 export function action(label, permission, describe, primary = false) {
-  const why = obstacle(permission);
-  const onclick = () => (why ? announce(why) : (open = { label, describe, input: Object.create(null) }));
-  return h(
-    primary ? "button.button.primary" : "button.button",
-    { key: label, "aria-disabled": why && "true", title: why, onclick },
-    label,
-  );
+  const show = () => (open = { label, describe, input: Object.create(null) });
+  return guardedButton(label, obstacle(permission), show, { primary });
 }
+
+/** @param {{element?: HTMLDialogElement}} state */
+const showOnce = (state) => (/** @type {HTMLDialogElement} */ element) => {
+  if (state.element !== element) (state.element = element).showModal();
+};
 
 /** @param {NonNullable<typeof open>} state */
 function dialog(state) {
@@ -53,14 +71,20 @@ function dialog(state) {
     state.step = step;
     redraw();
   };
+  // In a long form, the error would be out of sight.
+  const revealError = (/** @type {HTMLElement} */ element) => {
+    if (!state.hasShownError) element.scrollIntoView();
+    state.hasShownError = true;
+  };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     if (state.busy) return;
-    Object.assign(state, { busy: true, error: undefined });
+    Object.assign(state, { busy: true, error: undefined, hasShownError: false });
     try {
       const now = state.describe(state.input);
       const outcome = "perform" in now ? await now.perform(report) : void (await write(now.method, now.request));
-      announce(outcome ?? `${title}: accepted`);
+      if (typeof outcome === "function") receipt = { view: outcome };
+      else announce(outcome ?? `${title}: accepted`);
       state.element?.close();
     } catch (caught) {
       const error = ApiError.from(caught);
@@ -73,12 +97,9 @@ function dialog(state) {
     Object.assign(state, { busy: false, step: undefined });
     redraw();
   };
-  const updated = (/** @type {HTMLDialogElement} */ element) => {
-    if (state.element !== element) (state.element = element).showModal();
-  };
   return h(
     "dialog",
-    { "aria-label": title, updated, onclose: () => (open = undefined) },
+    { "aria-label": title, updated: showOnce(state), onclose: () => (open = undefined) },
     h(
       "form.stack",
       { onsubmit },
@@ -92,7 +113,7 @@ function dialog(state) {
           commands.map((command) => cli(...command)),
         ),
       state.step && notice("busy", state.step),
-      state.error && notice("bad", state.error),
+      state.error && h("div", { updated: revealError }, notice("bad", state.error)),
       h(
         "footer.wrap",
         {},
@@ -111,7 +132,24 @@ function dialog(state) {
   );
 }
 
+/** It appears even if the action's own dialog was closed early. @param {NonNullable<typeof receipt>} state */
+function receiptDialog(state) {
+  const { title, body } = state.view();
+  return h(
+    "dialog",
+    { "aria-label": title, updated: showOnce(state), onclose: () => (receipt = undefined) },
+    h(
+      "div.stack",
+      {},
+      h("h2", {}, title),
+      body,
+      h("footer.wrap", {}, h("button.button.primary", { onclick: () => state.element?.close() }, "Done")),
+    ),
+  );
+}
+
 export const overlays = () => [
   open && dialog(open),
+  receipt && receiptDialog(receipt),
   h("div.toast", { role: "status" }, Date.now() < message.until && h("p", {}, message.text)),
 ];

@@ -1,9 +1,14 @@
-// Differences between two job specs.
+// Differences between two job specs, or two texts.
 
 import { STALE, query } from "../data/api.js";
 import { h } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { hunks } from "../lib/line-diff.js";
 import { code, muted } from "./basics.js";
 import { empty, loaded } from "./states.js";
+
+const MAX_LINES = 2000;
+const LINE_ELEMENTS = { same: "samp", removed: "del.bad", added: "ins.good" };
 
 /** @param {FieldDiff[]} [fields] */
 export function diff(fields) {
@@ -28,3 +33,17 @@ export const versionDiff = ({ namespace, name }, fromVersion, toVersion) =>
   loaded(query("JobService/DiffJobVersions", { namespace, name, fromVersion, toVersion, ...STALE }), (response) =>
     diff(response.diff),
   );
+
+export function textDiff(before = "", after = "") {
+  const rows = hunks(before, after).flatMap((lines) => [
+    h("small.muted", {}, `Line ${lines[0].number}`),
+    ...lines.map(({ kind, text }) => h(LINE_ELEMENTS[kind], {}, text)),
+  ]);
+  const omitted = rows.length - MAX_LINES;
+  return h(
+    "div.diff.lines",
+    {},
+    rows.slice(0, MAX_LINES),
+    omitted > 0 && muted(`${count(omitted, "further line")} not shown`),
+  );
+}

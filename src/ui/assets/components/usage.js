@@ -1,14 +1,21 @@
-// Charts of measured CPU and memory. Managers keep only the latest sample, so the history begins with the page.
+// Measured CPU and memory. Managers keep only the latest sample, so a chart begins with the page.
 
 import { attempt, poll } from "../data/api.js";
-import { sum } from "../lib/collections.js";
+import { serviceName } from "../data/stacks.js";
+import { isActive } from "../data/status.js";
+import { someTasks, tasksOf } from "../data/store.js";
+import { usages } from "../data/usage.js";
+import { memoize, sum } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
-import { bytes, clock, cpu } from "../lib/format.js";
+import { bytes, clock, count, cpu, natural } from "../lib/format.js";
 import { retain } from "../lib/render.js";
-import { card, muted } from "./basics.js";
+import { card, meter, muted } from "./basics.js";
 import { empty, loaded } from "./states.js";
+import { table } from "./table.js";
 
 /** @typedef {{time: number, cpuMillis: number, memoryBytes: number}} Sample */
+
+export const FORMATS = { cpuMillis: cpu, memoryBytes: bytes };
 
 const INTERVAL_MS = 2000;
 const HISTORY_MS = 15 * 60_000;
@@ -21,11 +28,16 @@ const LEAST_SCALE = { cpuMillis: 1000, memoryBytes: 256 << 20 };
 /** @param {ClusterNode} node @returns {Bound} */
 export const nodeBound = (node) => (resource) => ({ name: "capacity", amount: Number(node.capacity?.[resource] ?? 0) });
 
+/** Those that run as long as their task. @param {Job} [job] */
+const lastingContainers = (job) =>
+  Object.values(job?.spec.containers ?? {}).filter(({ options }) => (options?.hook ?? "sidecar") === "sidecar");
+
+/** @param {{taskId?: string}} usage */
+const taskIdOf = ({ taskId }) => `t${taskId ?? 0}`;
+
 /** @param {Job | undefined} job @param {number} tasks @returns {Bound} */
 export const jobBound = (job, tasks) => (resource) => {
-  const running = Object.values(job?.spec.containers ?? {}).filter(
-    ({ options }) => (options?.hook ?? "sidecar") === "sidecar",
-  );
+  const running = lastingContainers(job);
   const isLimited = running.every((container) => container.limit?.[resource]);
   const amount = tasks * sum(running, (container) => (isLimited ? container.limit : container.reserve)?.[resource]);
   return amount ? { name: isLimited ? "limit" : "reserved", amount } : undefined;
@@ -77,7 +89,7 @@ export function usageCharts(key, bound, node, tasks) {
       const ids = new Set(current.tasks?.map((task) => task.id));
       /** @type {Resources[]} */
       const parts = current.tasks
-        ? usages.flatMap((usage) => usage.tasks ?? []).filter((task) => ids.has(`t${task.taskId ?? 0}`))
+        ? usages.flatMap((usage) => usage.tasks ?? []).filter((task) => ids.has(taskIdOf(task)))
         : usages;
       const sample = {
         time: Date.now(),
@@ -99,5 +111,59 @@ export function usageCharts(key, bound, node, tasks) {
       "Memory usage",
       loaded(history, (samples) => chart(samples, "memoryBytes", bytes, bound("memoryBytes"))),
     ),
+  );
+}
+
+const samplesByTask = memoize(
+  (/** @type {Map<string, NodeUsage | undefined>} */ nodes) =>
+    new Map([...nodes.values()].flatMap((usage) => usage?.tasks ?? []).map((sample) => [taskIdOf(sample), sample])),
+);
+
+/** @typedef {{job: Job, tasks: number, samples: Resources[]}} ServiceUsage */
+
+/** @param {string} title @param {keyof Resources} resource @returns {Column<ServiceUsage>[]} */
+function resourceColumns(title, resource) {
+  const format = FORMATS[resource];
+  const used = (/** @type {ServiceUsage} */ { samples }) => sum(samples, (sample) => sample[resource]);
+  const reserved = (/** @type {ServiceUsage} */ { job, tasks }) =>
+    tasks * sum(lastingContainers(job), ({ reserve }) => reserve?.[resource]);
+  const measurement = (/** @type {ServiceUsage} */ row) => [
+    h(
+      "span.progress.gauge",
+      {},
+      reserved(row) > 0 && meter(used(row), reserved(row), used(row) > reserved(row) ? "warn" : "busy"),
+      format(used(row)),
+    ),
+    row.samples.length < row.tasks &&
+      h("small.muted", {}, `${count(row.tasks - row.samples.length, "task")} not measured`),
+  ];
+  return [
+    [`${title} used`, (row) => (row.samples.length ? measurement(row) : muted("not measured")), used],
+    [`${title} reserved`, (row) => (reserved(row) ? format(reserved(row)) : muted("none")), reserved],
+  ];
+}
+
+/** What the placed tasks of each job use, beside what they reserve. @param {string} namespace @param {Job[]} jobs */
+export function resourceCard(namespace, jobs) {
+  const nodes = usages();
+  const samples = nodes && samplesByTask(nodes);
+  const tasks = someTasks({ namespace });
+  const rows = jobs
+    .map((job) => {
+      const placed = tasksOf(tasks, job).filter((task) => task.node && isActive(task));
+      return { job, tasks: placed.length, samples: placed.flatMap(({ id }) => samples?.get(id) ?? []) };
+    })
+    .filter((row) => row.tasks > 0)
+    .sort((a, b) => natural(a.job.name, b.job.name));
+  /** @type {Column<ServiceUsage>[]} */
+  const columns = [
+    ["Service", ({ job }) => serviceName(job)],
+    ["Tasks", (row) => row.tasks],
+    ...resourceColumns("CPU", "cpuMillis"),
+    ...resourceColumns("Memory", "memoryBytes"),
+  ];
+  return (
+    rows.length > 0 &&
+    card("CPU and memory", table("Usage of each service", rows, columns, { key: ({ job }) => job.name }))
   );
 }

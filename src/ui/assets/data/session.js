@@ -26,5 +26,9 @@ export function namespace() {
   return can("read", "job", selected) ? selected : (grantedNamespaces().find((name) => can("read", "job", name)) ?? "");
 }
 
+/** The namespace to suggest for a new object. @param {string} resource */
+export const writableNamespace = (resource) =>
+  namespace() || (["default", ...grantedNamespaces()].find((name) => can("write", resource, name)) ?? "default");
+
 /** @param {string} name */
 export const selectNamespace = (name) => sessionStorage.setItem(selection(), name);

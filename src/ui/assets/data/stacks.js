@@ -24,6 +24,14 @@ export const getStack = ({ namespace, name }) =>
 export const revisionsOf = ({ namespace, name }) =>
   query("StackService/ListStackRevisions", { namespace, name, ...STALE }).data?.revisions ?? [];
 
+/** @param {Named} stack @param {StackRevision} revision */
+export const getRevision = ({ namespace, name }, { number }) =>
+  query("StackService/GetStackRevision", { namespace, name, number, ...STALE });
+
+/** It is read once, because each read is audited. @param {Named} stack @param {StackRevision} revision */
+export const revisionWithFiles = ({ namespace, name }, { number }) =>
+  query("StackService/GetStackRevision", { namespace, name, number, includeSources: true }, Infinity);
+
 /**
  * Records an operation, reports what it waits for, and returns its warnings. The leader carries it out.
  * @param {OperationMethod} method

@@ -29,6 +29,8 @@ export function duration(seconds) {
   return `${Math.max(0, Math.floor(seconds))}s`;
 }
 
+export const firstLine = (text = "") => text.split("\n", 1)[0];
+
 /** The local time of day. @param {string | number} time */
 export const clock = (time) => new Date(time).toTimeString().slice(0, 8);
 
@@ -61,7 +63,7 @@ export function commandWords(text) {
 export const fromBase64 = (text = "") => Uint8Array.from(atob(text), (c) => c.charCodeAt(0));
 
 /** @param {Uint8Array} bytes */
-export const toBase64 = (bytes) => btoa(String.fromCharCode(...bytes));
+export const toBase64 = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 
 /** Orders n2 before n10. */
 export const natural = new Intl.Collator("en", { numeric: true }).compare;

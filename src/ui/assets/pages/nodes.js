@@ -5,13 +5,13 @@ import { badge, card, chips, cli, facts, heading, meter, muted, nodeLink, notice
 import { empty, loaded, notFound } from "../components/states.js";
 import { listing, table } from "../components/table.js";
 import { taskLink, taskTable } from "../components/tasks.js";
-import { nodeBound, usageCharts } from "../components/usage.js";
-import { attempt, poll } from "../data/api.js";
+import { FORMATS, nodeBound, usageCharts } from "../components/usage.js";
 import { nodeStatus, severity, zoneOf } from "../data/status.js";
 import { listedNodes, someTasks } from "../data/store.js";
+import { usages } from "../data/usage.js";
 import { groupBy } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
-import { bytes, cpu, natural, share } from "../lib/format.js";
+import { bytes, natural, share } from "../lib/format.js";
 
 export const noNodes = () =>
   empty(
@@ -19,20 +19,6 @@ export const noNodes = () =>
     "Jobs wait until a machine joins. This prints the command to run on it:",
     cli("cluster", "token", "create"),
   );
-
-const USAGE_MS = 5000;
-const FORMATS = { cpuMillis: cpu, memoryBytes: bytes };
-
-/** The latest sample of one node, or of all, by name. */
-const usages = (node = "") =>
-  poll(
-    ["node usage", node],
-    async (signal) => {
-      const { nodes = [] } = await attempt("NodeService/ListUsage", { node }, signal);
-      return new Map(nodes.map((one) => [one.node, one.usage]));
-    },
-    USAGE_MS,
-  ).data;
 
 /** @param {ClusterNode} node @param {keyof Resources} resource */
 const reservation = (node, resource) =>

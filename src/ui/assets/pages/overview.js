@@ -2,6 +2,7 @@
 
 import { ago, badge, card, cli, heading, href, jobLink, meter, muted, nodeLink } from "../components/basics.js";
 import { jobProgress, jobRows, noJobs, submitLink } from "../components/jobs.js";
+import { sourceLink, sourceStatus } from "../components/sources.js";
 import { shown, stackPageLink, worstCondition } from "../components/stacks.js";
 import { loaded } from "../components/states.js";
 import { table } from "../components/table.js";
@@ -10,16 +11,18 @@ import { distinctConditions, gatewayRoutes } from "../data/gateway.js";
 import { managers, replication } from "../data/managers.js";
 import { quotaStatus, quotas } from "../data/quotas.js";
 import { namespace } from "../data/session.js";
+import { listSources } from "../data/sources.js";
 import { listStacks } from "../data/stacks.js";
 import { activeCount, nodeStatus, severity } from "../data/status.js";
 import { listedNodes, objects, tasksForStatus } from "../data/store.js";
+import { usages } from "../data/usage.js";
 import { sum } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
-import { bytes, count, cpu, fullName, share } from "../lib/format.js";
+import { bytes, count, cpu, firstLine, fullName, share } from "../lib/format.js";
 import { noNodes } from "./nodes.js";
 import { quotaLink } from "./quotas.js";
 
-/** @type {(label: string, page: string, value: string, detail: string, bar: Child) => Child} */
+/** @type {(label: string, page: string, value: string, detail: Child, bar: Child) => Child} */
 const tile = (label, page, value, detail, bar) =>
   h("a.card.tile", { href: href(page) }, muted(label), h("strong", {}, value), bar, muted(detail));
 
@@ -65,11 +68,14 @@ function capacityTile(label, resource, format) {
     sum(nodes, (node) => node.reserved?.[resource]),
     sum(nodes, (node) => node.allocatable?.[resource]),
   ];
+  const byNode = usages();
+  const samples = nodes.flatMap(({ name }) => byNode?.get(name) ?? []);
+  const measured = samples.length > 0 && `${format(sum(samples, (sample) => sample[resource]))} in use`;
   return tile(
     label,
     "nodes",
     total ? `${Math.round((100 * used) / total)}%` : "–",
-    total ? share(format(used), format(total)) : "",
+    total ? [share(format(used), format(total)), h("br"), measured] : "",
     meter(used, total, used > 0.9 * total ? "warn" : "busy"),
   );
 }
@@ -99,6 +105,13 @@ function attention(jobs) {
       kind: "stack",
       name: fullName(stack),
       link: stackPageLink(stack),
+    })),
+    ...(listSources().data ?? []).map((source) => ({
+      ...sourceStatus(source),
+      why: firstLine(source.message),
+      kind: "source",
+      name: fullName(source),
+      link: sourceLink(source),
     })),
     ...siteProblems(),
     ...(jobs.data ?? []).map((row) => ({ ...row, kind: "job", name: fullName(row.job), link: jobLink(row.job) })),

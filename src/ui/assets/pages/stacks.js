@@ -5,6 +5,8 @@ import { rollBack, stackActions } from "../actions/stack.js";
 import { ago, badge, bind, card, cli, heading, select } from "../components/basics.js";
 import { submitLink } from "../components/jobs.js";
 import { logCard } from "../components/logs.js";
+import { differencesCard, filesCard } from "../components/revisions.js";
+import { commitView, deployLog } from "../components/sources.js";
 import {
   conditionCard,
   operationNotices,
@@ -16,6 +18,8 @@ import {
 import { empty, loaded, notFound } from "../components/states.js";
 import { survivalCards } from "../components/survival.js";
 import { listing, table } from "../components/table.js";
+import { resourceCard } from "../components/usage.js";
+import { getSource } from "../data/sources.js";
 import { getStack, isOneOff, listStacks, revisionsOf, serviceName } from "../data/stacks.js";
 import { isTemplate, severity, status } from "../data/status.js";
 import { objects } from "../data/store.js";
@@ -23,6 +27,7 @@ import { checkStack } from "../data/survival.js";
 import { fullName, natural, shortName, word } from "../lib/format.js";
 import { retain } from "../lib/render.js";
 import { serviceTables } from "./services.js";
+import { sourceCard } from "./sources.js";
 import { listVolumes, volumeTable } from "./volumes.js";
 
 /** Each job needs a stream of its own. */
@@ -75,13 +80,13 @@ function mergedLogs({ namespace, name }, jobs) {
   );
 }
 
-/** @param {Named} stack */
-function historyCard(stack) {
-  const revisions = revisionsOf(stack);
+/** @param {Named} stack @param {StackRevision[]} revisions @param {Source} [source] */
+function historyCard(stack, revisions, source) {
   /** @type {Column<StackRevision>[]} */
   const columns = [
     ["Revision", ({ number }) => number],
     ["Change", ({ cause, restores }) => (restores ? `rollback to ${restores}` : word(cause, 3))],
+    ["Commit", ({ commit }) => commitView(commit, source)],
     ["Jobs", ({ changedJobs }) => changedJobs?.join(", ")],
     ["Was healthy", ({ healthy }) => (healthy ? "yes" : "no")],
     ["By", ({ author }) => author],
@@ -105,6 +110,8 @@ export function stackPage(namespace, name) {
     const { services, routes, hasRoutes } = serviceTables(namespace, (service) =>
       jobs.some((job) => job.name === service.name),
     );
+    const source = getSource(stack).data;
+    const revisions = revisionsOf(stack);
     const volumes = listVolumes({ namespace, stack: name });
     return [
       heading(name, {
@@ -114,11 +121,16 @@ export function stackPage(namespace, name) {
       }),
       operationNotices(stack),
       conditionCard(stack),
+      source && sourceCard(source),
       hasRoutes && routes,
       verdictCard(stack),
+      resourceCard(namespace, jobs),
       survivalCards(checkStack(stack), ({ service }) => service, cli("compose", "-p", name, "-n", namespace, "check")),
       mergedLogs(stack, jobs),
-      historyCard(stack),
+      source && deployLog(source),
+      historyCard(stack, revisions, source),
+      revisions.length > 1 && differencesCard(stack, revisions, jobs),
+      revisions.length > 0 && filesCard(stack, revisions),
       Boolean(volumes.data?.length) && volumeTable(volumes),
       stackBackups(stack),
       services,

@@ -129,7 +129,7 @@ const remove = (stack) =>
       title: `Remove ${shortName(stack)}`,
       body: [
         h("p", {}, "Stops and deletes the stack's jobs with their history. Data is kept unless you select it."),
-        followsSource(stack) && notice("warn", "Its source stays, and the next push deploys the stack again."),
+        followsSource(stack) && notice("warn", "This pauses its source. Resuming that deploys the stack again."),
         h("div", {}, loaded(plan, removedNames)),
         h(
           "div.field",

@@ -11,10 +11,10 @@ mod tests;
 
 pub use self::{
     log::{MAX_LOG_BYTES, keep_tail},
-    record::{MAX_INTERRUPTIONS, MAX_RUNS, has_given_up, is_paused, one_line, running, settings},
-    role::grants,
+    record::{MAX_INTERRUPTIONS, MAX_RUNS, is_paused, is_stalled, one_line, running, settings},
+    role::{grants, is_run_author},
     runs::time_limit,
-    stacks::check_origin,
+    stacks::{check_origin, down_data_node},
 };
 pub use crate::pb::source_operation::Action;
 use crate::{

@@ -53,6 +53,7 @@ fn step(view: &State, update: &ImageUpdate, now: Timestamp) -> Option<ImageUpdat
     let enter = |phase: Phase| Some(in_phase(update, phase, ""));
     match update.phase() {
         Phase::Deployed if is_deployed => None,
+        Phase::Deployed if watch.has_source_replaced(&update.digest) => enter(Phase::Unspecified),
         Phase::Deployed if is_unchanged || watch.has_returned_from(&update.digest) => {
             Some(in_phase(update, Phase::Refused, "it was rolled back"))
         }

@@ -97,8 +97,21 @@ impl<'a> Watch<'a> {
         self.next_tick(since).is_some_and(|tick| tick <= now)
     }
 
-    /// Whether a job has had `digest`, and has returned to what it had before.
+    /// Whether a source's run has replaced `digest`. It undoes a failed commit as a whole, which says nothing about an image.
+    pub(super) fn has_source_replaced(&self, digest: &str) -> bool {
+        let lacks_it = |spec: &JobSpec| spec.digests_of(&self.update.tag).all(|one| one != digest);
+        self.users.iter().any(|job| {
+            let last = job.specs.iter().filter(|(_, spec)| !lacks_it(spec)).map(|(at, _)| *at).max();
+            let next = last.and_then(|last| job.history.iter().find(|info| info.version > last));
+            next.is_some_and(|info| quorate_state::source::is_run_author(&info.author))
+        })
+    }
+
+    /// Whether a job has had `digest`, and a user or a failed deployment has returned it to what it had before.
     pub(super) fn has_returned_from(&self, digest: &str) -> bool {
+        if self.has_source_replaced(digest) {
+            return false;
+        }
         let tag = &self.update.tag;
         self.users.iter().any(|job| {
             let history: Vec<&str> =

@@ -10,11 +10,15 @@ use quorate_model::{Name, Node, NodeStatus, RuntimeKind, capability, source::int
 use quorate_state::{
     Resource as _, State,
     pb::{SourceBegin, SourceEnd, SourceProblem, SourceProgress, SourceRecord},
-    source::{MAX_INTERRUPTIONS, is_paused, one_line, running, settings},
+    source::{MAX_INTERRUPTIONS, down_data_node, is_paused, is_stalled, one_line, running, settings},
 };
 use quorate_wire::api::SourceRunState;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// The seconds between the runs of a stalled source.
+const STALLED_SECONDS: u64 = 300;
+/// How often a stalled source checks whether the node with its data is back.
+const DATA_CHECK: Duration = Duration::from_secs(5);
 /// The seconds before a commit's next run, by the number of its interrupted ones.
 const BACKOFF_SECONDS: [u64; MAX_INTERRUPTIONS as usize] = [0, 0, 1, 5, 15, 60];
 /// The pause after one failed poll. It doubles up to the source's interval.
@@ -55,6 +59,17 @@ pub enum Step {
     End(SourceEnd),
     /// Wait for a change, or at most this long.
     Wait(Option<Duration>),
+}
+
+impl Step {
+    /// Postpones the retry of a stalled source while the stack's data is away: it would only deploy and roll back again.
+    #[must_use]
+    pub fn unless_futile(self, view: &State, source: &SourceRecord) -> Self {
+        let Self::Begin(begin) = &self else { return self };
+        let is_retry = source.runs.first().is_some_and(|run| run.commit == begin.commit);
+        let is_futile = is_retry && is_stalled(source) && down_data_node(view, source).is_some();
+        if is_futile { Self::Wait(Some(DATA_CHECK)) } else { self }
+    }
 }
 
 /// When either of these changes, earlier polls no longer count.
@@ -219,7 +234,8 @@ impl Planner {
         if is_preparing || !is_wanted {
             return None;
         }
-        let backoff = if is_new { 0 } else { *BACKOFF_SECONDS.get(source.interruptions as usize)? };
+        let interruptions = if is_new { 0 } else { source.interruptions as usize };
+        let backoff = BACKOFF_SECONDS.get(interruptions).copied().unwrap_or(STALLED_SECONDS);
         let begin = SourceBegin {
             generation: source.generation,
             number: newest.map_or(1, |run| run.number.saturating_add(1)),

@@ -5,7 +5,7 @@ use quorate_model::{proto::timestamp, source::short_commit};
 use quorate_state::{
     State,
     pb::{SourceRecord, SourceRunRecord},
-    source::{has_given_up, is_paused, running, settings},
+    source::{is_paused, is_stalled, running, settings},
 };
 use quorate_wire::api::{Source, SourceRun, SourceRunState, SourceState};
 
@@ -109,11 +109,8 @@ fn assess(source: &SourceRecord, has_drift: bool) -> (SourceState, String) {
     let commit = short_commit(&run.commit);
     let cause = run.message.trim_end_matches('.');
     let sync = command_line(source, "sync");
-    if has_given_up(source) {
-        let attempts = source.interruptions;
-        let message = format!(
-            "{attempts} runs of commit {commit} were interrupted: {cause}. To try again, run: {sync}"
-        );
+    if is_stalled(source) {
+        let message = format!("commit {commit} will be tried again later: {cause}. To try now, run: {sync}");
         (SourceState::Unavailable, message)
     } else if is_retry {
         (SourceState::Pending, format!("commit {commit} will be tried again: {cause}"))

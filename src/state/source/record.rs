@@ -15,7 +15,7 @@ use crate::{
 
 /// How many runs a source keeps.
 pub const MAX_RUNS: usize = 10;
-/// After this many interrupted runs in a row, a commit waits for a sync.
+/// After this many interrupted runs in a row, a source is stalled.
 pub const MAX_INTERRUPTIONS: u32 = 6;
 const MAX_MESSAGE_BYTES: usize = 2048;
 
@@ -50,9 +50,9 @@ pub fn running(source: &SourceRecord) -> Option<&SourceRunRecord> {
     source.runs.first().filter(|run| run.state() == SourceRunState::Running)
 }
 
-/// Whether the newest run's commit was interrupted too often to be tried again.
+/// Whether a lasting outage holds up the newest run's commit, which is then reported and retried slowly.
 #[must_use]
-pub fn has_given_up(source: &SourceRecord) -> bool {
+pub fn is_stalled(source: &SourceRecord) -> bool {
     source.interruptions >= MAX_INTERRUPTIONS
 }
 

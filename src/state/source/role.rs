@@ -43,9 +43,17 @@ pub(crate) fn resolve(state: &State, name: &str) -> Option<Grants> {
     Some(state.policy_grants(policy).without(&withheld))
 }
 
+const AUTHOR_PREFIX: &str = "source:";
+
 /// The name under which the runs of a source write.
 pub(super) fn author(source: &SourceRecord) -> String {
-    format!("source:{}", source.key())
+    format!("{AUTHOR_PREFIX}{}", source.key())
+}
+
+/// Whether the author of a change is a source's run. In a cluster without TLS, runs are anonymous.
+#[must_use]
+pub fn is_run_author(name: &str) -> bool {
+    name.starts_with(AUTHOR_PREFIX)
 }
 
 /// The end of the run deletes the token. It also expires, in case that is never recorded.

@@ -8,7 +8,9 @@ use quorate_model::{
 };
 use quorate_proto::api::SourceRunState;
 
-use super::{MAX_RUNS, has_given_up, is_paused, log, one_line, role, running, settings, stacks};
+use super::{
+    MAX_INTERRUPTIONS, MAX_RUNS, is_paused, is_stalled, log, one_line, role, running, settings, stacks,
+};
 use crate::{
     ErrorKind, Rejection,
     apply::Transaction,
@@ -119,17 +121,27 @@ pub(super) fn end(
         return Err(Rejection::new(ErrorKind::Invalid, "the end of the run has no outcome"));
     };
     advance(tx, &mut source, progress)?;
-    close(tx, &mut source, state, &end.message);
+    let has_applied = running(&source).is_some_and(|run| run.stack_revision != 0);
+    // No commit becomes healthy without the stack's data, so this one gets another run once that is back.
+    let (state, message) = if state == Failed
+        && has_applied
+        && let Some(node) = stacks::down_data_node(tx.state, &source)
+    {
+        source.interruptions = source.interruptions.max(MAX_INTERRUPTIONS);
+        (Interrupted, format!("node {node} has data of the stack, and is down: {}", end.message))
+    } else {
+        (state, end.message.clone())
+    };
+    close(tx, &mut source, state, &message);
     // A sync that came during the run starts the count again.
     let counts = state == Interrupted && !source.needs_run;
     source.interruptions = if counts { source.interruptions.saturating_add(1) } else { 0 };
+    source.needs_run |= state == Interrupted;
     if state == Succeeded {
         source.failure = None;
         stacks::record_success(tx.state, &mut source);
-    } else if state == Failed || has_given_up(&source) {
+    } else if state == Failed || is_stalled(&source) {
         source.failure = source.runs.first().cloned();
-    } else {
-        source.needs_run = true;
     }
     tx.put(source);
     Ok(())

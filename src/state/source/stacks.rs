@@ -1,6 +1,6 @@
 //! How a source and its stack affect each other.
 
-use quorate_model::{JobVersion, Name};
+use quorate_model::{JobVersion, Name, NodeStatus};
 use quorate_proto::api::{SourceRunState, StackOrigin};
 
 use super::{edits, role, running, runs::running_mut};
@@ -14,7 +14,21 @@ use crate::{
     rollout::find_job,
     stack,
     stack_intent::IntentKind,
+    volume::{self, groups},
 };
+
+/// A node that is down, and has volumes that a task of the source's stack needs.
+#[must_use]
+pub fn down_data_node(state: &State, source: &SourceRecord) -> Option<String> {
+    groups::of_namespace(state, &source.namespace).iter().find_map(|group| {
+        let node = group.node()?;
+        let is_down = volume::node(state, node)?.status == NodeStatus::Down;
+        let mut specs = group.jobs.iter().filter(|job| job.status.wants_tasks()).filter_map(|job| job.spec());
+        let is_of_stack = specs.any(|spec| spec.job_options.stack == source.name);
+        let is_awaited = is_down && is_of_stack && !group.is_shared() && !group.tasks(state).is_empty();
+        is_awaited.then(|| node.to_owned())
+    })
+}
 
 /// Checks that a write to a stack comes from the run that its source has in progress.
 ///
@@ -47,6 +61,8 @@ pub(crate) fn record_change(tx: &mut Transaction<'_>, change: &StackApply, numbe
     match (change.origin.is_some(), is_rollback) {
         (false, false) => {}
         (false, true) => {
+            // A commit that fails later must not bring back the one that the user has rejected.
+            source.fallback_revision = number;
             source.is_unsettled = false;
             edits::pause(tx, source, &format!("rolled the stack back to revision {}", change.restores));
         }

@@ -148,6 +148,9 @@ fn a_manual_rollback_or_removal_pauses_the_source() {
     let refusal = lab.on_source(Action::Sync(pb::SourceSync {})).unwrap_err();
     assert!(refusal.to_string().contains("back to revision 1"), "{refusal}");
     assert!(lab.begin_run("c").is_err());
+    lab.on_source(Action::Resume(pb::SourceResume {})).unwrap();
+    lab.begin_run("c").unwrap();
+    assert_eq!(lab.source().fallback_revision, 3, "revision 2 was rejected");
 }
 
 #[test]

@@ -87,6 +87,7 @@ impl Follower {
         }
         let now = self.now();
         let step = self.planner.step(source, self.run.as_ref().map(|(id, _)| *id), now);
+        let step = step.unless_futile(&self.duty.core.node.view(), source);
         match step {
             Step::Poll(kind) => {
                 let view = self.duty.core.node.view();

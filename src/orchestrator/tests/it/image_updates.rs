@@ -222,6 +222,30 @@ fn an_update_is_a_revision_and_is_not_repeated_after_a_rollback() {
 }
 
 #[test]
+fn a_digest_that_a_source_has_taken_back_is_deployed_again() {
+    let mut bench = Bench::new("deploy");
+    bench.after(3 * HOUR);
+    bench.settle();
+    let digests = [("app".to_owned(), digest("a"))].into();
+    let pull = pb::RolloutRestart { namespace: "default".into(), job: "web".into(), expect: None, digests };
+    let envelope = quorate_state::Envelope {
+        proposed_at: bench.s.cluster.lab.now,
+        fence: None,
+        actor: quorate_state::Actor::User("source:default/shop".into()),
+        request: None,
+        trace: None,
+        audit: None,
+        command: pb::rollout_operation::Kind::Restart(pull).into(),
+    };
+    bench.s.cluster.lab.push(&envelope).outcome.unwrap();
+    bench.settle();
+    assert_eq!(bench.digits(), "a");
+    assert_eq!(bench.alerts(), "");
+    bench.after(DAY);
+    assert_eq!(bench.digits(), "b");
+}
+
+#[test]
 fn services_that_share_a_tag_move_together_or_not_at_all() {
     let mut bench = Bench::new("deploy");
     bench.up(worker(""));

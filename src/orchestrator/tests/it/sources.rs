@@ -48,7 +48,8 @@ impl Leader {
     }
 
     fn step(&mut self) -> Step {
-        self.planner.step(&self.lab.source(), self.followed, self.now)
+        let source = self.lab.source();
+        self.planner.step(&source, self.followed, self.now).unless_futile(&self.lab.state, &source)
     }
 
     /// Lets time pass, takes all steps with this response of the forge, and returns the number of writes.
@@ -157,18 +158,44 @@ fn quick_pushes_end_at_the_last_across_an_election() {
 }
 
 #[test]
-fn interrupted_runs_back_off_and_then_stop() {
+fn a_commit_that_fails_while_its_data_is_away_is_retried_when_that_is_back() {
+    use quorate_model::{NodeId, NodeStatus};
+
+    use crate::{conditions::in_shop, volume_copies::running, volumes::database};
+
+    let spec = in_shop(database(1, 1));
+    let mut cluster = running(spec.clone()).cluster;
+    cluster.lab.add_source(SourceSettings::default()).unwrap();
+    cluster.judge(NodeId(0), NodeStatus::Down);
+    cluster.lab.begin_run("invalid").unwrap();
+    cluster.lab.end_run(Failed).unwrap();
+    let origin = cluster.lab.begin_run("b").unwrap();
+    cluster.lab.apply_shop(spec, origin, 0).unwrap();
+    cluster.lab.end_run(Failed).unwrap();
+    let runs = cluster.lab.source().runs;
+    assert_eq!([runs[0].state(), runs[1].state()], [Interrupted, Failed]);
+
+    let writes = |lab: &Lab, commit: &str| Leader::elected(lab.clone()).after(HOUR, Ok(commit));
+    assert_eq!([writes(&cluster.lab, "b"), writes(&cluster.lab, "c")], [0, 1]);
+    cluster.judge(NodeId(0), NodeStatus::Ready);
+    assert_eq!(writes(&cluster.lab, "b"), 1);
+}
+
+#[test]
+fn interrupted_runs_back_off_and_never_stop() {
     let mut leader = Leader::synced();
     leader.push("b");
-    for count in 1..=MAX_INTERRUPTIONS {
+    for count in 1..=3 * MAX_INTERRUPTIONS {
         leader.lab.end_run(Interrupted).unwrap();
         let expected = match count {
-            1 => [1, 0],
-            MAX_INTERRUPTIONS => [0, 0],
-            _ => [0, 1],
+            1 => [1, 0, 0],
+            MAX_INTERRUPTIONS.. => [0, 0, 1],
+            _ => [0, 1, 0],
         };
-        assert_eq!([Duration::ZERO, HOUR].map(|span| leader.after(span, Ok("b"))), expected, "{count}");
+        let writes = [0, 299, 1].map(|seconds| leader.after(Duration::from_secs(seconds), Ok("b")));
+        assert_eq!(writes, expected, "{count}");
     }
+    leader.lab.end_run(Interrupted).unwrap();
     assert_eq!(leader.state(), SourceState::Unavailable);
     assert_eq!(leader.alerts(Duration::ZERO), ["source shop/b"]);
     assert_eq!((leader.push("c"), leader.lab.source().interruptions), (1, 0));

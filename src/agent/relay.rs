@@ -368,7 +368,12 @@ impl Relays {
                 Ok(outbound.send(relay_request::Body::ExitCode(status.into())).await?)
             }
             Order::Pull(order) => Box::pin(self.pull(order, outbound)).await,
-            Order::Source(order) => Box::pin(self.sources.serve(&order, outbound)).await,
+            Order::Source(mut order) => {
+                if let Some((deployment, tls)) = order.deployment.as_mut().zip(self.security.tls()) {
+                    source::use_loopback(&mut deployment.managers, |address| tls.local_address(address));
+                }
+                Box::pin(self.sources.serve(&order, outbound)).await
+            }
             Order::ExportImage(image) => Box::pin(self.export_image(&image, outbound)).await,
             Order::ReleaseImage(image) => Box::pin(self.release_image(&image, outbound)).await,
             // Handled by the caller, because they also read the inbound stream.

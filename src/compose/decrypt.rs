@@ -40,7 +40,7 @@ impl fmt::Debug for AgeIdentity {
 /// Whether loading failed because the `sops` program is not installed.
 #[must_use]
 pub fn is_sops_missing(problems: &Problems) -> bool {
-    problems.0.iter().any(|problem| problem.message.ends_with(NOT_INSTALLED))
+    problems.0.iter().any(|problem| problem.message.contains(NOT_INSTALLED))
 }
 
 /// The error for ciphertext that is not part of a file that can be decrypted.

@@ -187,16 +187,17 @@ impl Files {
         sops::is_encrypted(&text).then(|| Source { name: self.show(path), text, format: Format::Yaml })
     }
 
-    /// The plaintext, or the message that has been reported.
+    /// The plaintext, or the message that has been reported, which ends with `advice`.
     pub(crate) fn decrypt(
         &self,
         file: &Encrypted<'_>,
         output: Syntax,
         at: &Node,
+        advice: &str,
         report: &mut Report,
     ) -> Result<Vec<u8>, String> {
         let name = report.redactor.redact(&file.source.name);
-        let outcome = self.decryptor.decrypt(file, output).map_err(|failure| failure.message(&name));
+        let outcome = self.decryptor.decrypt(file, output).map_err(|failure| failure.message(&name) + advice);
         match &outcome {
             Ok(_) => {}
             Err(message) if self.needs_keys => report.error_verbatim(at, message.clone()),

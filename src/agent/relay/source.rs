@@ -18,6 +18,7 @@ mod tests;
 mod tree;
 mod worker;
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -116,6 +117,18 @@ impl Sources {
             report.log(&warning);
         }
         Ok(())
+    }
+}
+
+/// Has the worker reach this machine's manager without its advertised address, which a NAT may not route back. Of the
+/// local addresses, a manager's certificate names only `127.0.0.1` and `::1`.
+pub(super) fn use_loopback(managers: &mut [String], local_address: impl Fn(&str) -> Option<SocketAddr>) {
+    let is_named =
+        |local: &SocketAddr| local.ip() == Ipv4Addr::LOCALHOST || local.ip() == Ipv6Addr::LOCALHOST;
+    for address in managers {
+        if let Some(local) = local_address(address).filter(is_named) {
+            *address = local.to_string();
+        }
     }
 }
 

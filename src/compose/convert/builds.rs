@@ -21,9 +21,10 @@ pub(super) fn default_image(cx: &Context<'_>, service: &str) -> String {
 }
 
 /// Plaintext reaches the builder in a variable, so that it is never in a file.
-fn secret_file(cx: &mut Context<'_>, file: &Node) -> BuildSecret {
+fn secret_file(cx: &mut Context<'_>, declared: &Node) -> BuildSecret {
+    let file = declared.at("file");
     cx.files.admit(Path::new(file.text()), file, cx.report);
-    let content = match encrypted::read(cx, DataKind::Secret, file) {
+    let content = match encrypted::read(cx, DataKind::Secret, declared) {
         None => return BuildSecret::File(file.text().to_owned()),
         Some(Err(why)) => return BuildSecret::Missing(why),
         Some(Ok(content)) => content,
@@ -46,8 +47,8 @@ fn secrets(cx: &mut Context<'_>, build: &Node) -> BTreeMap<String, BuildSecret> 
         let name = item.at("source").text();
         let declared = model.find("secrets", name);
         let source = match (declared.get("file"), declared.entry("content"), declared.get("environment")) {
-            (Some(file), _, _) => secret_file(cx, file),
-            (None, Some(content), _) if sops::is_encrypted(content.text()) => {
+            (Some(_), _, _) => secret_file(cx, declared),
+            (None, Some(content), _) if sops::is_undecryptable(content.text()) => {
                 BuildSecret::Missing(decrypt::refusal(&format!("secret {name}")))
             }
             (None, Some(content), _) => BuildSecret::Value(content.text().to_owned()),
@@ -61,7 +62,7 @@ fn secrets(cx: &mut Context<'_>, build: &Node) -> BTreeMap<String, BuildSecret> 
         (item.get("target").map_or(name, Node::text).to_owned(), source)
     };
     // `compose build` loads without the keys, and must not put ciphertext into an image.
-    let locked = build.at("args").entries().filter(|(_, value)| sops::is_encrypted(value.text()));
+    let locked = build.at("args").entries().filter(|(_, value)| sops::is_undecryptable(value.text()));
     let locked = locked.map(|(name, _)| (name.to_owned(), BuildSecret::Missing(decrypt::refusal(name))));
     build.at("secrets").items().iter().map(secret).chain(locked).collect()
 }

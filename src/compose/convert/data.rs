@@ -30,7 +30,7 @@ pub(super) fn declare(cx: &mut Context<'_>) {
 fn content(cx: &mut Context<'_>, kind: DataKind, node: &Node) -> Option<Vec<u8>> {
     match (node.get("file"), node.entry("content"), node.get("environment")) {
         (Some(file), None, None) => {
-            return match encrypted::read(cx, kind, file) {
+            return match encrypted::read(cx, kind, node) {
                 Some(outcome) => outcome.ok(),
                 None => cx.files.content(Path::new(file.text()), file, cx.report),
             };

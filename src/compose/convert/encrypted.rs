@@ -1,4 +1,4 @@
-//! Decrypts the files of secrets, and refuses all other ciphertext. A database would take the ciphertext for its password.
+//! Decrypts the files of secrets, and reports all other ciphertext. A database would take the ciphertext for its password.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,34 +25,43 @@ pub(super) fn check_values(cx: &mut Context<'_>) {
     found.sort_by_key(|(key, _)| key.starts_with("sops_"));
     let mut files = BTreeSet::new();
     for (key, node) in found {
-        if files.insert(node.origin.at.as_ref().map(|(source, _)| &source.name)) {
+        if !sops::is_undecryptable(node.text()) {
+            let what = describe(cx, key, node.text());
+            cx.report.warn(node, sops::warning(&what));
+        } else if files.insert(node.origin.at.as_ref().map(|(source, _)| &source.name)) {
             let what = describe(cx, key, node.text());
             refuse(cx, node, decrypt::refusal(&what));
         }
     }
 }
 
-/// The plaintext of a secret's or config's `file`, or the message that has been reported. `None` if it has no ciphertext.
-pub(super) fn read(cx: &mut Context<'_>, kind: DataKind, file: &Node) -> Option<Result<Vec<u8>, String>> {
+/// The plaintext of the `file` of a secret or config, or the message that has been reported. `None` if the file is to be
+/// delivered as it is.
+pub(super) fn read(cx: &mut Context<'_>, kind: DataKind, declared: &Node) -> Option<Result<Vec<u8>, String>> {
+    const OPT_OUT: &str = ". If the application decrypts it, give the secret `x-quorate: {decrypt: false}`";
+    if declared.at("x-quorate.decrypt").is(false) {
+        return None;
+    }
+    let file = declared.at("file");
     let source = cx.files.ciphertext(Path::new(file.text()))?;
+    // Configs are stored unencrypted, so only the application may decrypt one.
+    if kind == DataKind::Config {
+        let message = "the file is encrypted by SOPS, and tasks get it as it is: unless they decrypt it, make it a secret";
+        cx.report.warn(file, message);
+        return None;
+    }
     if !cx.report.afford(file, source.text.len()) {
         return Some(Err("the project is too large".to_owned()));
-    }
-    if kind == DataKind::Config {
-        let remedy = "make it a secret, or bind-mount it if the application decrypts it";
-        let message =
-            format!("{} is encrypted by SOPS, but configs are stored unencrypted: {remedy}", source.name);
-        refuse(cx, file, message.clone());
-        return Some(Err(message));
     }
     let Some(encrypted) = Encrypted::recognize(&source) else {
         let line = source.text.lines().position(sops::is_encrypted).unwrap_or_default();
         let remedy = "restore the whole file, of at most 1 MiB, or encrypt the plain one again";
-        let message = format!("{} has ciphertext of SOPS without usable metadata: {remedy}", source.name);
+        let message =
+            format!("{} has ciphertext of SOPS without usable metadata: {remedy}{OPT_OUT}", source.name);
         refuse(cx, &Lines::of(&source).at(line), message.clone());
         return Some(Err(message));
     };
-    let outcome = cx.files.decrypt(&encrypted, encrypted.syntax, file, cx.report);
+    let outcome = cx.files.decrypt(&encrypted, encrypted.syntax, file, OPT_OUT, cx.report);
     if let Ok(content) = &outcome {
         let text = String::from_utf8_lossy(content);
         if sops::is_encrypted(&text) {

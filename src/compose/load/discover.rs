@@ -252,6 +252,7 @@ fn read_variables(
         Some(directory.join(".env")).filter(|path| named.is_empty() && !disabled && files.is_candidate(path));
     let standard = standard.map(|path| NULL.with(path.display().to_string()));
     let mut values = BTreeMap::new();
+    let decrypted_before = report.decrypted.clone();
     for path in named.iter().chain(&standard) {
         if let Some(source) = files.source(Path::new(path.text()), path, report) {
             let file =
@@ -259,6 +260,8 @@ fn read_variables(
             file.read(files, &mut values, report);
         }
     }
+    // `sops exec-env` sets the same values. Making secrets of them would replace the tasks of an unchanged project.
+    report.decrypted.retain(|one| decrypted_before.contains(one) || !outer.contains_key(&one.0));
     // These select the stack and its files, so no command can do without their values.
     for (name, node) in values.iter().filter(|(name, _)| name.starts_with("COMPOSE_")) {
         if sops::is_encrypted(node.text()) && !outer.contains_key(name) {

@@ -32,7 +32,7 @@ impl EnvFile<'_> {
         let at = if self.reference.origin.at.is_some() { self.reference } else { &start };
         let is_dotenv = matches!(file.syntax, Syntax::Dotenv | Syntax::Binary);
         let output = if is_dotenv { file.syntax } else { Syntax::Json };
-        match files.decrypt(&file, output, at, report).map(String::from_utf8) {
+        match files.decrypt(&file, output, at, "", report).map(String::from_utf8) {
             Ok(Ok(text)) if is_dotenv => {
                 let text = text.trim_start_matches('\u{feff}').to_owned();
                 let plain = Source { name: self.source.name.clone(), text, format: self.source.format };

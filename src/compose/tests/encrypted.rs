@@ -149,10 +149,33 @@ fn a_build_gets_its_secret_without_a_file() {
 }
 
 #[test]
-fn ciphertext_is_never_deployed() {
+fn an_application_may_decrypt_its_own_files() {
+    let whole = encrypt("dotenv", "A=hunter2\n");
+    let config = SECRET.replace("secrets", "configs");
+    let inline = config.replace("file: values", &format!("content: {}", serde_json::json!(whole)));
+    let secret = SECRET.replace("file: values", "file: values, x-quorate: {decrypt: false}");
+    for (compose, warns) in [(config, true), (inline, true), (secret, false)] {
+        let project = load(&compose, &whole).unwrap();
+        assert_eq!(project.data[0].content.as_deref(), Some(whole.as_bytes()));
+        assert_eq!(describe(&Ok(project)).contains("tasks get it as it is"), warns, "{compose}");
+    }
+}
+
+#[test]
+fn a_variable_that_the_caller_has_decrypted_stays_in_the_job() {
+    let encrypted = encrypt("dotenv", "A=hunter2\n");
+    let (_root, mut options) =
+        prepare("services: {a: {image: a, environment: [A]}}", &[(".env", &encrypted)]);
+    options.environment.insert("A".to_owned(), "hunter2".to_owned());
+    let project = crate::load(&options).unwrap();
+    assert!(project.data.is_empty());
+    assert_eq!(delivered(&project)["A"], "hunter2");
+}
+
+#[test]
+fn ciphertext_is_never_deployed_as_a_value() {
     let whole = encrypt("dotenv", "A=hunter2\nB=other\n");
     let (first_line, without_first_line) = whole.split_once('\n').unwrap();
-    let config = SECRET.replace("secrets", "configs");
     let pasted = format!("services:\n  a: {{image: a, environment: ['{first_line}']}}");
     let encrypted_compose = encrypt("yaml", ENV_FILE);
     let twice = encrypt("binary", &whole);
@@ -162,7 +185,7 @@ fn ciphertext_is_never_deployed() {
         (ENV_FILE, first_line, "values:1", "metadata"),
         (SECRET, first_line, "values:1", "metadata"),
         (SECRET, twice.as_str(), "compose.yaml:2", "twice"),
-        (config.as_str(), whole.as_str(), "compose.yaml:2", "make it a secret"),
+        (SECRET, without_first_line, "compose.yaml:2", "decrypt: false"),
         (pasted.as_str(), "", "compose.yaml:2", "still encrypted"),
         (encrypted_compose.as_str(), "", "compose.yaml:5", "a Compose file cannot be encrypted"),
     ] {

@@ -42,6 +42,8 @@ fn every_honoured_key_changes_the_result() {
     let honoured = KEYS.iter().filter(|key| matches!(key.support, Support::Field | Support::Yes));
     // These change no job, and `watch.rs` covers them.
     let honoured = honoured.filter(|key| !key.in_service().starts_with("develop."));
+    // This needs an encrypted file, and `encrypted.rs` covers it.
+    let honoured = honoured.filter(|key| key.path != "secrets.*.x-quorate.decrypt");
     let ignored =
         honoured.filter(|key| !LOADED.iter().any(|path| key.path.starts_with(path))).filter(|key| {
             let mut without = model.clone();

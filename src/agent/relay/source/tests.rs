@@ -230,6 +230,16 @@ async fn an_abandoned_order_leaves_no_process_and_no_file() {
     until(|| lock.try_lock().is_ok() && runs().next().is_none()).await;
 }
 
+#[test]
+fn the_nodes_own_manager_is_reached_through_loopback() {
+    for (bound, expected) in [("0.0.0.0:1", "127.0.0.1:1"), ("[::]:1", "[::1]:1"), ("10.0.0.1:1", "m1:1")] {
+        let route = quorate_pki::LocalRoute::new("m1:1", bound.parse().unwrap());
+        let mut managers = ["m1:1".to_owned(), "m2:1".to_owned()];
+        use_loopback(&mut managers, |address| route.resolve(address));
+        assert_eq!(managers, [expected, "m2:1"]);
+    }
+}
+
 #[tokio::test]
 async fn the_files_of_a_crashed_agent_are_removed() {
     let dir = tempfile::tempdir().unwrap();

@@ -35,8 +35,14 @@ use crate::render::words::printable;
 
 /// How many of the last lines of a failed build are shown.
 const TAIL_LINES: usize = 30;
-/// What Docker itself prints if the machine, and not the Dockerfile, keeps it from building.
-const LOCAL_OBSTACLES: [&str; 2] = ["no space left on device", "buildx component is missing"];
+/// What Docker itself prints if the machine or its way to a registry, and not the Dockerfile, keeps it from building.
+const LOCAL_OBSTACLES: [&str; 5] = [
+    "no space left on device",
+    "buildx component is missing",
+    "toomanyrequests",
+    "TLS handshake timeout",
+    "Client.Timeout exceeded",
+];
 
 /// The result of a build.
 struct Built {

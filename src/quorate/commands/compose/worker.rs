@@ -93,6 +93,8 @@ fn connect(work: &SourceWork, deployment: &SourceDeployment) -> Result<Context, 
         security: Some(mode.to_string()),
         ca: given(&deployment.cluster_ca_pem),
         token: given(&deployment.api_token),
+        // The list is complete, and the node's own manager may be out of reach at the address that it advertises.
+        balanced: true,
         ..Saved::default()
     };
     if saved.managers.is_empty() {
@@ -112,8 +114,8 @@ struct Worker<'a> {
 impl Worker<'_> {
     async fn run(&self) -> SourceOutcome {
         let deadline = tokio::time::sleep(self.limit());
-        let before = match self.newest_revision().await {
-            Ok(revision) => revision.number,
+        let before = match self.revisions().await {
+            Ok(revisions) => revisions.first().map_or(0, |newest| newest.number),
             Err(failure) => return outcome::of(&failure, &Aftermath::Unknown),
         };
         let deployed = tokio::select! {
@@ -144,9 +146,9 @@ impl Worker<'_> {
         StackOrigin { run_id: self.deployment.run_id }
     }
 
-    /// Its number is 0 if there is no stack. A manager that does not know the run's token yet is asked again.
-    async fn newest_revision(&self) -> Result<StackRevision, Failure> {
-        let read = async || -> Result<Option<StackRevision>, Failure> {
+    /// The stack's revisions, newest first. A manager that does not know the run's token yet is asked again.
+    async fn revisions(&self) -> Result<Vec<StackRevision>, Failure> {
+        let read = async || -> Result<Option<Vec<StackRevision>>, Failure> {
             let request = ListStackRevisionsRequest {
                 namespace: self.work.namespace.clone(),
                 name: self.work.name.clone(),
@@ -154,10 +156,8 @@ impl Worker<'_> {
             };
             match self.context.client.list_stack_revisions(request).await {
                 Err(error) if has_reason(&error, Reason::Unauthenticated) => Ok(None),
-                Err(error) if has_reason(&error, Reason::ResourceNotFound) => {
-                    Ok(Some(StackRevision::default()))
-                }
-                listed => Ok(Some(listed?.revisions.into_iter().next().unwrap_or_default())),
+                Err(error) if has_reason(&error, Reason::ResourceNotFound) => Ok(Some(Vec::new())),
+                listed => Ok(Some(listed?.revisions)),
             }
         };
         let what = "a manager to accept the run's token";
@@ -203,8 +203,8 @@ impl Worker<'_> {
     async fn settle(&self, before: u32) -> Aftermath {
         let fallback = self.deployment.fallback_revision;
         // The managers are asked, because a write whose response was lost may have been applied.
-        let has_written = match self.newest_revision().await {
-            Ok(newest) => newest.number != before,
+        let has_written = match self.revisions().await {
+            Ok(revisions) => outcome::has_written(&revisions, before, &self.deployment.commit),
             Err(failure) => return Aftermath::NotRestored(failure),
         };
         if !has_written && !self.deployment.is_unsettled {

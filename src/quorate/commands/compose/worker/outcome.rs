@@ -1,6 +1,7 @@
 //! Decides what is at fault for a failed run, and words its message.
 
 use quorate_wire::agent::{SourceFault, SourceOutcome};
+use quorate_wire::api::StackRevision;
 use quorate_wire::status::Reason;
 
 use crate::cli::failure::Failure;
@@ -11,7 +12,8 @@ use crate::render::words::{printable, shortened};
 const MAX_CAUSE_CHARS: usize = 400;
 
 /// Refusals that the same commit may not get the next time.
-const TRANSIENT: [Reason; 7] = [
+const TRANSIENT: [Reason; 8] = [
+    Reason::Internal,
     Reason::Unauthenticated,
     Reason::KeyringLocked,
     Reason::StateMoved,
@@ -43,6 +45,11 @@ impl Aftermath {
             }
         })
     }
+}
+
+/// Whether the commit was applied after revision `before`. A failed build must not undo what others deployed meanwhile.
+pub(super) fn has_written(revisions: &[StackRevision], before: u32, commit: &str) -> bool {
+    revisions.iter().any(|revision| revision.number > before && revision.commit == commit)
 }
 
 pub(super) fn fault(failure: &Failure) -> SourceFault {
@@ -81,8 +88,17 @@ mod tests {
     }
 
     #[test]
+    fn a_revision_of_someone_else_is_not_the_runs() {
+        let revision =
+            |number, commit: &str| StackRevision { number, commit: commit.into(), ..Default::default() };
+        let revisions = [revision(3, ""), revision(2, "abc")];
+        assert!(has_written(&revisions, 1, "abc"));
+        assert!(!has_written(&revisions, 2, "abc"));
+    }
+
+    #[test]
     fn a_commit_is_not_blamed_for_the_cluster_or_the_node() {
-        for reason in [Reason::NoLeader, Reason::CommitTimeout, Reason::Unauthenticated] {
+        for reason in [Reason::NoLeader, Reason::CommitTimeout, Reason::Unauthenticated, Reason::Internal] {
             assert_eq!(fault(&refusal(reason)), SourceFault::Cluster, "{reason}");
         }
         for reason in [Reason::JobInvalid, Reason::PermissionDenied, Reason::QuotaExceeded] {

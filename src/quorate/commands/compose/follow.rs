@@ -148,7 +148,7 @@ impl Wait<'_> {
     /// Whether a service's first certificate or DNS records are on their way.
     fn has_pending_site(&self) -> bool {
         let is_awaited = |name: &str| self.status.services.iter().any(|service| service.name == name);
-        self.follow.goal == Goal::Healthy
+        matches!(self.follow.goal, Goal::Healthy | Goal::RolledOut)
             && self.status.conditions.iter().any(|one| {
                 one.severity() == ConditionSeverity::Pending
                     && matches!(one.kind.as_str(), "certificate" | "dns")

@@ -121,8 +121,15 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
         let start = awaited(&applied, Goal::Started);
         return Box::pin(attached::run(context, &project, args, start, ending, applying_since)).await;
     }
-    // The promise also holds after a failed update has been rolled back, which must not pass for a success.
-    let goal = if ending == Ending::Promise { Goal::Healthy } else { args.goal() };
+    let goal = if args.source_run.is_some() {
+        // A commit that succeeds is what later failures return to.
+        Goal::RolledOut
+    } else if ending == Ending::Promise {
+        // The promise also holds after a failed update has been rolled back, which must not pass for a success.
+        Goal::Healthy
+    } else {
+        args.goal()
+    };
     let outcome = Box::pin(conclude(context, &stack, &applied, goal, began)).await;
     // A file that was not delivered may be why a service has failed.
     let reported = Box::pin(files::report_conflicts(context, &project)).await;

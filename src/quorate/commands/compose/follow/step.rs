@@ -19,6 +19,8 @@ pub(crate) enum Goal {
     Healthy,
     /// Like `Healthy`, but an update that waits for a user is not this command's concern.
     Scaled,
+    /// Like `Healthy`, but it also waits for a user to promote a canary or to unpause a service.
+    RolledOut,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +43,10 @@ pub(super) fn rows(services: &[StackServiceStatus], goal: Goal, unchanged_for: D
         Goal::Started => until_started(service),
         Goal::Scaled if is_held_back(service) => Step::Done,
         Goal::Healthy | Goal::Scaled => until_healthy(service, unchanged_for),
+        Goal::RolledOut => match until_healthy(service, unchanged_for) {
+            Step::Deferred => Step::Pending,
+            step => step,
+        },
     };
     services.iter().map(|service| (service, step(service))).collect()
 }
@@ -137,6 +143,13 @@ mod tests {
         };
         assert_eq!(until_healthy(&rolling_back, UNPLACEABLE), Step::Pending);
         assert_eq!(late_exit(&rolling_back), exit::FAILED);
+    }
+
+    #[test]
+    fn a_canary_is_not_rolled_out_until_it_is_promoted() {
+        let services = [service(ServiceVerdict::Stalled, reason::AWAITING_PROMOTION)];
+        assert!(is_over(&rows(&services, Goal::Healthy, Duration::ZERO)));
+        assert!(!is_over(&rows(&services, Goal::RolledOut, UNPLACEABLE)));
     }
 
     #[test]

@@ -71,7 +71,7 @@ fn of_job(view: &State, job: &Job, recorded: &JobSpec) -> Vec<String> {
     }
     if job.status == JobStatus::Stopped {
         changes.push("stopped".to_owned());
-    } else if view.tasks_of(job.id).any(|task| task.is_live() && task.is_suspended()) {
+    } else if view.tasks_of(job.id).any(|task| task.is_live() && task.status.is_suspended()) {
         changes.push("stopped or paused".to_owned());
     }
     changes

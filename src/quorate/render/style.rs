@@ -46,7 +46,7 @@ impl Style {
     }
 
     /// Without colors.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "server"))]
     pub(crate) const fn plain() -> Self {
         Self(false)
     }

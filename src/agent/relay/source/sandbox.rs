@@ -106,8 +106,13 @@ impl<'a> Sandbox<'a> {
         Ok(())
     }
 
-    /// Puts a copy of a program on the sandbox's `PATH`. A file that was deleted can be read, but not mounted.
-    pub(super) fn copy_program(&mut self, path: &Path, name: &str) {
+    /// Puts a running program on the sandbox's `PATH`, even if its file is private or an upgrade has replaced it.
+    pub(super) fn running_program(&mut self, path: &Path, name: &str) {
+        let is_public = |real: &PathBuf| real.metadata().is_ok_and(|file| file.mode() & 0o005 == 0o005);
+        if let Some(real) = path.canonicalize().ok().filter(is_public) {
+            return self.read_only(&real, Path::new(BIN).join(name));
+        }
+        // A file that was deleted can be copied, but not mounted.
         self.command.env("EXECUTABLE", path);
         self.command.args(["--perms", "0555", "--file", "3"]).arg(Path::new(BIN).join(name));
     }

@@ -114,7 +114,7 @@ impl Worker<'_> {
         if let Some(socket) = self.docker_socket {
             sandbox.docker(socket);
         }
-        sandbox.copy_program(self.executable, "quorate");
+        sandbox.running_program(self.executable, "quorate");
         let mut command = sandbox.command("quorate")?;
         command.arg("source-worker");
         Ok(command)

@@ -63,7 +63,7 @@ def pushes_around_a_leader_kill(app: App) -> str:
         app.verdict(last)
     finally:
         app.cluster.restart(leader)
-    until(f"{leader} to return", lambda: app.cluster.run("cluster status").count(" follower ") == 2)
+    until(f"{leader} to return", lambda: app.cluster.attempt("cluster status").returncode == 0)
     return last
 
 

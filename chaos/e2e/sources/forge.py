@@ -19,7 +19,7 @@ from e2e.harness.checks import Failure, expect
 from e2e.harness.commands import run_command
 from e2e.harness.wait import Wait
 
-OWNER = "ada"
+OWNER = "acme"
 
 SETTINGS = """\
 WORK_PATH = {home}

@@ -10,7 +10,7 @@ services:
     {image}
     command: [httpd, -f, -p, "8080", -h, /site]
     stop_signal: SIGKILL
-    ports: [{{target: 8080, published: "{port}", host_ip: 127.0.0.1, mode: ingress}}]
+    ports: [{{target: 8080, published: "{port}", mode: ingress}}]
     volumes: ["./site:/site:ro", "data:/data"]
     deploy: {{update_config: {{monitor: 1s}}}}
     healthcheck: {{test: [CMD, wget, -qO-, "http://127.0.0.1:8080/version"], interval: 1s, retries: 10}}

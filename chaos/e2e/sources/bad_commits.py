@@ -3,7 +3,7 @@
 import secrets
 
 from e2e.harness.checks import expect, expect_equal, passed
-from e2e.sources.app import App, until
+from e2e.sources.app import FREQUENT_POLLS, App, until
 from e2e.sources.project import worker
 
 MAX_FILES = 100_000
@@ -37,7 +37,8 @@ def outside_link(app: App) -> None:
 
 
 def too_many_files(app: App) -> None:
-    app.start()
+    # Gitea's webhook lists every file, and is refused for its size.
+    app.start(FREQUENT_POLLS)
     with app.untouched():
         app.rejects(app.repository.push_crowded(MAX_FILES // 1000 + 1), f"{MAX_FILES} files")
     passed("a commit with too many files is refused")

@@ -1,6 +1,6 @@
 //! `compose config`
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum, ValueHint};
@@ -168,7 +168,7 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConfigArgs) -> Resu
         options.profiles.push("*".to_owned());
     }
     let lines = if args.list.environment {
-        quorate_compose::variables(&options)?.iter().map(|(name, value)| format!("{name}={value}")).collect()
+        variables(global, options)?.iter().map(|(name, value)| format!("{name}={value}")).collect()
     } else {
         let project = quorate_compose::load(&options)?;
         report(global, &project);
@@ -187,6 +187,20 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConfigArgs) -> Resu
             Failure::new(exit::ERROR, format!("cannot write to {}: {error}", path.display()))
         }),
     }
+}
+
+/// The variables of interpolation, with a warning for each file that cannot be decrypted.
+fn variables(global: &Global, options: Options) -> Result<BTreeMap<String, String>, Failure> {
+    let strict = Options { allow_missing_files: false, ..options };
+    let problems = match quorate_compose::variables(&strict) {
+        Ok(values) => return Ok(values),
+        Err(problems) => problems,
+    };
+    let values = quorate_compose::variables(&Options { allow_missing_files: true, ..strict })?;
+    for problem in problems.0 {
+        warn(global, &problem.to_string());
+    }
+    Ok(values)
 }
 
 impl ListArgs {

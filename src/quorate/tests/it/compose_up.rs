@@ -243,3 +243,13 @@ fn neither_a_decrypted_value_nor_the_one_it_replaces_is_printed() {
         assert!(out.contains("shop-db") && !format!("{out}{err}").contains("hunter"), "{out}{err}");
     }
 }
+
+#[test]
+fn listing_variables_warns_of_a_file_that_cannot_be_decrypted() {
+    let home = Home::new();
+    home.write("compose.yaml", "name: shop\nservices: {db: {image: 'db:1'}}");
+    home.write(".env", "A=ENC[AES256_GCM,data:AA==,iv:AA==,tag:AA==,type:str]\nsops_lastmodified=never\n");
+    let (out, err) = home.exits(0, "quorate compose config --environment");
+    assert!(out.contains("A=ENC["), "{out}");
+    assert!(err.contains("warning:") && err.contains(".env"), "{err}");
+}

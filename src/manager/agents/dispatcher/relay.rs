@@ -265,7 +265,8 @@ async fn hear(stream: &mut Streaming<pb::RelayRequest>, node: &Name) -> Result<A
         Ok(Some(message)) => Ok(message.body),
         Ok(None) => Ok(None),
         Err(status) => {
-            Err(unreachable(node, format!("the stream with node {node} broke: {}", status.message())))
+            tracing::info!(%node, error = status.message(), "a relay broke");
+            Err(unreachable(node, format!("the connection to node {node} was lost")))
         }
     }
 }

@@ -62,7 +62,7 @@ def keep_running(lab: Lab) -> None:
         print(f"""\
 # In another shell:
 export HOME={cluster.home} PATH={path}
-unset XDG_CONFIG_HOME
+unset XDG_CONFIG_HOME GIT_SSL_CAINFO
 cd {app.repository.directory}    # publish with: git push origin main
 quorate source add shop {app.repository.url} {lab.login()}
 curl http://127.0.0.1:{app.port}/version

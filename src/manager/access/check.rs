@@ -96,11 +96,17 @@ impl<'a> Check<'a> {
 
     /// Requires a permission in the request's namespace.
     pub(super) fn needs(&mut self, permission: Permission) -> &mut Self {
+        self.needs_because(permission, "")
+    }
+
+    /// Like [`Self::needs`], with a clause that follows the permission in a denial.
+    pub(super) fn needs_because(&mut self, permission: Permission, cause: &str) -> &mut Self {
         let space = Some(self.verdict.context.namespace.as_str()).filter(|space| !space.is_empty());
         if self.caller.grants.allows(permission, space) {
             return self;
         }
-        let advice = if space.is_none() && permission.is_namespaced() { ": specify a namespace" } else { "" };
+        let advice =
+            if space.is_none() && permission.is_namespaced() { ": specify a namespace" } else { cause };
         let error = denied(self.caller, permission, space, advice);
         self.require(Err(error))
     }

@@ -1,10 +1,10 @@
 //! A source as the API returns it.
 
 use quorate_base::time::Timestamp;
-use quorate_model::{proto::timestamp, source::short_commit};
+use quorate_model::{Name, proto::timestamp, source::short_commit};
 use quorate_state::{
     State,
-    pb::{SourceRecord, SourceRunRecord},
+    pb::{DeploymentStatus, SourceRecord, SourceRunRecord},
     source::{is_paused, is_stalled, running, settings},
 };
 use quorate_wire::api::{Source, SourceRun, SourceRunState, SourceState};
@@ -26,7 +26,7 @@ pub enum Detail {
 #[must_use]
 pub fn describe(view: &State, source: &SourceRecord, detail: Detail) -> Source {
     let drift = drift::of(view, source);
-    let (state, message) = assess(source, !drift.is_empty());
+    let (state, message) = assess(view, source, !drift.is_empty());
     let mut settings = settings(source).clone();
     if detail == Detail::Summary {
         settings.ca_pem.clear();
@@ -82,8 +82,17 @@ fn command_line(source: &SourceRecord, verb: &str) -> String {
     format!("quorate source {verb} {name}{scope}")
 }
 
+/// What a user must do before a run can succeed, as the end of its message.
+fn promotion_advice(view: &State, source: &SourceRecord) -> Option<String> {
+    let namespace = source.namespace.parse::<Name>().ok()?;
+    let job = view.stack_services(&namespace, &source.name).find(|job| {
+        view.deployment(job).is_some_and(|latest| latest.status() == DeploymentStatus::AwaitingPromotion)
+    })?;
+    Some(format!(". A canary waits for: quorate deployment promote {namespace}/{}", job.name))
+}
+
 /// Clients wait while a source is pending or deploying, so a sync must never show the result of an earlier run.
-fn assess(source: &SourceRecord, has_drift: bool) -> (SourceState, String) {
+fn assess(view: &State, source: &SourceRecord, has_drift: bool) -> (SourceState, String) {
     if is_paused(source) {
         let resume = command_line(source, "resume");
         return (
@@ -92,7 +101,8 @@ fn assess(source: &SourceRecord, has_drift: bool) -> (SourceState, String) {
         );
     }
     if let Some(run) = running(source) {
-        let message = format!("deploying commit {} on node {}", short_commit(&run.commit), run.node);
+        let advice = promotion_advice(view, source).unwrap_or_default();
+        let message = format!("deploying commit {} on node {}{advice}", short_commit(&run.commit), run.node);
         return if source.needs_run {
             (SourceState::Pending, format!("still {message}"))
         } else {

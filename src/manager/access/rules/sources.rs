@@ -57,6 +57,6 @@ fn holds_role(check: &mut Check<'_>, settings: &SourceSettings) {
     }
     // Git runs in the network of the node. The handler refuses a URL without a host.
     if host(settings.url.trim()).is_some_and(|host| is_node_host(check.view, host)) {
-        check.needs(UseHostNamespace);
+        check.needs_because(UseHostNamespace, ", which a forge at a loopback or node address needs");
     }
 }

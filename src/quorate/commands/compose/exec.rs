@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgAction, Args};
+use quorate_compose::Options;
 use quorate_wire::api::{ExecStart, Task};
 
 use super::deployed::{Service, Stack};
@@ -10,6 +11,7 @@ use super::project::ProjectArgs;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
+use crate::commands::job::warn;
 use crate::commands::task::exec::{execute, target, terminal};
 
 const EXAMPLES: &str = "\
@@ -100,7 +102,7 @@ pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure
         tty,
         size: tty.then(terminal::window),
         stdin: process.has_stdin() && !process.detach,
-        env: variables(&project, &process.env)?.into_iter().collect(),
+        env: variables(context, &project, &process.env)?.into_iter().collect(),
         user: process.user.unwrap_or_default(),
         workdir: process.workdir.unwrap_or_default(),
         detach: process.detach,
@@ -147,14 +149,25 @@ fn replica(tasks: &[Task], index: Option<u32>, is_global: bool) -> Option<&Task>
 }
 
 /// The values of `--env`. A name alone stands for the variable of this process or of `.env`, if there is one.
-fn variables(project: &ProjectArgs, flags: &[String]) -> Result<Vec<(String, String)>, Failure> {
+fn variables(
+    context: &Context,
+    project: &ProjectArgs,
+    flags: &[String],
+) -> Result<Vec<(String, String)>, Failure> {
     let options = project.options(None)?;
     let has_unknown_name =
         flags.iter().any(|text| !text.contains('=') && !options.environment.contains_key(text));
     // Standard input belongs to the command, and with -p there need not be a project.
     let reads_project = has_unknown_name && !options.files.iter().any(|file| file == "-");
-    let of_project = reads_project.then(|| quorate_compose::variables(&options).ok()).flatten();
-    let known = of_project.unwrap_or(options.environment);
+    let of_project = reads_project.then(|| quorate_compose::variables(&options));
+    if let Some(Err(problems)) = &of_project {
+        // This tells a file that cannot be decrypted from the lack of a project.
+        let lenient = Options { allow_missing_files: true, ..options.clone() };
+        if quorate_compose::variables(&lenient).is_ok() {
+            problems.0.iter().for_each(|problem| warn(&context.global, &problem.to_string()));
+        }
+    }
+    let known = of_project.and_then(Result::ok).unwrap_or(options.environment);
     let variable = |text: &String| match text.split_once('=') {
         Some((name, value)) => Some((name.to_owned(), value.to_owned())),
         None => Some((text.clone(), known.get(text)?.clone())),

@@ -22,7 +22,7 @@ use crate::{
 pub(crate) const KINDS: &[Kind] = &[Kind::of::<ImageUpdate>()];
 
 impl Resource for ImageUpdate {
-    const KIND: u32 = 135;
+    const KIND: u32 = 136;
 
     fn key(&self) -> String {
         format!("{}{}", owner_key(self), self.tag)

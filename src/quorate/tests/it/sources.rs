@@ -76,7 +76,7 @@ fn a_commit_that_cannot_be_deployed_says_where_and_changes_nothing() {
     for (path, allow_build, fault, text) in [
         ("missing", false, SourceFault::Commit, "missing: no compose.yaml"),
         ("empty", false, SourceFault::Commit, "empty/compose.yaml"),
-        ("idle", false, SourceFault::Commit, "no service is enabled"),
+        ("idle", false, SourceFault::Commit, "every service has a profile"),
         ("broken", false, SourceFault::Commit, "broken/compose.yaml:3:"),
         ("link", false, SourceFault::Commit, "not a directory inside the repository"),
         ("built", false, SourceFault::Commit, "--allow-build"),

@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn a_repository_cannot_choose_its_stack_or_read_the_nodes_variables() {
         let checkout = tempfile::tempdir().unwrap();
-        let file = "name: bank\nx-quorate: {namespace: bank}\nservices: {web: {image: 'web:${PATH:-unset}'}}";
+        let file = "name: bank\nservices: {web: {image: 'web:${PATH:-unset}'}}";
         std::fs::write(checkout.path().join("compose.yaml"), file).unwrap();
         std::fs::write(checkout.path().join(".env"), "COMPOSE_PROJECT_NAME=bank").unwrap();
         let work = SourceWork {
@@ -68,5 +68,10 @@ mod tests {
         let spec = &project.services[0].spec;
         assert_eq!((spec.namespace.as_str(), spec.name.as_str()), ("team", "shop-web"));
         assert_eq!(spec.containers.values().next().unwrap().image.as_deref(), Some("web:unset"));
+
+        let foreign = format!("{file}\nx-quorate: {{namespace: bank}}");
+        std::fs::write(checkout.path().join("compose.yaml"), foreign).unwrap();
+        let refusal = load(&work, &SourceDeployment::default()).map(drop).unwrap_err().summary();
+        assert!(refusal.contains("x-quorate.namespace"), "{refusal}");
     }
 }

@@ -3,6 +3,7 @@
 mod arguments;
 pub(super) mod command;
 mod inputs;
+mod obstacle;
 pub(super) mod on_node;
 pub(super) mod publish;
 
@@ -35,14 +36,6 @@ use crate::render::words::printable;
 
 /// How many of the last lines of a failed build are shown.
 const TAIL_LINES: usize = 30;
-/// What Docker itself prints if the machine or its way to a registry, and not the Dockerfile, keeps it from building.
-const LOCAL_OBSTACLES: [&str; 5] = [
-    "no space left on device",
-    "buildx component is missing",
-    "toomanyrequests",
-    "TLS handshake timeout",
-    "Client.Timeout exceeded",
-];
 
 /// The result of a build.
 struct Built {
@@ -322,8 +315,7 @@ impl<'a> Builder<'a> {
             return Ok(id.map_err(|error| failed(build, &format!("docker build reported no image: {error}"))));
         }
         let mut failure = failed(build, &format!("docker build{target} ended with {status}"));
-        let obstacle = LOCAL_OBSTACLES.into_iter().find(|text| tail.iter().any(|line| line.contains(text)));
-        if let Some(obstacle) = obstacle {
+        if let Some(obstacle) = tail.iter().find_map(|line| obstacle::named_in(line)) {
             failure = failed(build, &format!("docker build{target} failed: {obstacle}")).local();
         }
         if !self.logs_output {

@@ -9,6 +9,7 @@ mod admin;
 mod attach;
 mod backup;
 mod dedup;
+mod destination;
 mod exec;
 mod hooks;
 mod images;

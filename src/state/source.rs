@@ -22,6 +22,7 @@ use crate::{
     apply::Transaction,
     pb::{SourceLog, SourceOperation, SourceRecord},
     resource::Kind,
+    volume::backups::targets::is_node_host,
 };
 
 pub(crate) const KINDS: &[Kind] = &[Kind::of::<SourceRecord>(), Kind::of::<SourceLog>()];
@@ -49,6 +50,13 @@ impl State {
 pub fn find<'a>(state: &'a State, namespace: &str, name: &str) -> Result<&'a SourceRecord, Rejection> {
     let missing = || Rejection::new(ErrorKind::NotFound, format!("there is no source {namespace}/{name}"));
     state.source(namespace, name).ok_or_else(missing)
+}
+
+/// Whether a node must refuse a forge whose name resolves to itself. A URL that visibly names a node has needed a permission.
+#[must_use]
+pub fn is_confined(state: &State, source: &SourceRecord) -> bool {
+    let host = quorate_model::source::host(&settings(source).url);
+    source.has_confined_url && !host.is_some_and(|host| is_node_host(state, host))
 }
 
 /// The command that does `action` to a source. Settings must have passed [`quorate_model::source::accept`].

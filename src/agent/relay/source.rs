@@ -23,8 +23,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_wire::agent::relay_request::Body;
-use quorate_wire::agent::{FoundCommit, SourceDeployment, SourceFault, SourceOrder};
+use quorate_wire::agent::{FoundCommit, GitRemote, SourceDeployment, SourceFault, SourceOrder};
 
+use super::destination::Destination;
 use super::{Ended, Outbound};
 use crate::config::DockerConfig;
 use failure::Failure;
@@ -78,6 +79,7 @@ impl Sources {
 
     async fn carry_out(&self, order: &SourceOrder, report: &Report) -> Result<(), Failure> {
         let remote = order.remote.as_ref().ok_or_else(|| Failure::forge("the source has no repository"))?;
+        admit(remote).await?;
         let dir = RunDir::create(&self.dir)?;
         let git = Git::new(&dir, remote)?;
         let Some(deployment) = &order.deployment else {
@@ -118,6 +120,20 @@ impl Sources {
         }
         Ok(())
     }
+}
+
+/// Git runs in the node's network, which a confined caller must not reach through a name that resolves to it.
+async fn admit(remote: &GitRemote) -> Result<(), Failure> {
+    if !remote.confined {
+        return Ok(());
+    }
+    let host = quorate_model::source::host(&remote.url).unwrap_or_default();
+    if Destination::resolve(host).await.map_err(Failure::node)?.is_node_local() {
+        return Err(Failure::forge(format!(
+            "{host} leads to the node itself or to a link-local address: use another URL, or let an admin update the source"
+        )));
+    }
+    Ok(())
 }
 
 /// Has the worker reach this machine's manager without its advertised address, which a NAT may not route back. Of the

@@ -69,7 +69,7 @@ impl<'a> Encrypted<'a> {
         Some(Self { source, syntax, entries })
     }
 
-    /// Whether the file hides this value. SOPS can be told to leave some readable.
+    /// Whether the file hides this value. SOPS can be configured to leave some readable.
     pub(crate) fn hides(&self, name: &str, value: &str) -> bool {
         let is_readable = self.entries.get(name).is_some_and(|(_, written)| *written == value);
         !value.is_empty() && !is_readable

@@ -8,6 +8,7 @@ use crate::{
     ErrorKind, Rejection, Resource as _, State,
     access::check_bindings,
     apply::Transaction,
+    caps::Author,
     pb::{SourceCreate, SourceRecord, SourceUpdate},
     secret::keyring,
 };
@@ -32,6 +33,7 @@ pub(super) fn create(
         settings: create.settings.clone(),
         keys: create.keys.clone(),
         author: tx.edit.by.to_string(),
+        has_confined_url: tx.edit.author == Author::Confined,
         created_ms: tx.state.now().as_millis(),
         ..SourceRecord::default()
     };
@@ -54,6 +56,8 @@ pub(super) fn update(
     }
     let old = settings(&source);
     let is_same_server = new.url == old.url && new.host_keys == old.host_keys && new.ca_pem == old.ca_pem;
+    let is_approved_url = new.url == old.url && !source.has_confined_url;
+    source.has_confined_url = tx.edit.author == Author::Confined && !is_approved_url;
     let keys = source.keys.get_or_insert_default();
     if let Some(credentials) = &update.credentials {
         keys.credentials.clone_from(credentials);

@@ -1,6 +1,5 @@
 //! What a node can find out about a backup target before restic uses it.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,10 +10,11 @@ use quorate_restic::{Repository, Save};
 use quorate_wire::agent::BackupRepository;
 use quorate_wire::status::ApiError;
 
+use crate::relay::destination::Destination;
 use crate::volumes::mirror::failure;
 use crate::volumes::{is_on_this_machine, require_mounted};
 
-/// A network file system or a name server may hang.
+/// A network file system may hang.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// What a snapshot takes besides the content of its files, at the least.
 const OVERHEAD_BYTES: u64 = 64 << 10;
@@ -29,9 +29,7 @@ pub(super) async fn admit(access: &BackupRepository) -> Result<(), ApiError> {
     if !access.confined {
         return Ok(());
     }
-    let own = own_addresses()?;
-    let is_forbidden = |address: &IpAddr| endpoint::is_node_local(*address) || own.contains(address);
-    if resolve(target).await?.iter().any(is_forbidden) {
+    if resolve(target).await?.is_node_local() {
         return Err(failure(format_args!(
             "the target {target} leads to the node itself or to a link-local address: use another one, or let an admin \
              set such a target"
@@ -45,12 +43,7 @@ pub(super) async fn warning(target: &str) -> Option<String> {
     let is_here = if is_directory(target) {
         on_directory(target, is_on_this_machine).await.ok()?
     } else {
-        let own = own_addresses().ok()?;
-        resolve(target)
-            .await
-            .ok()?
-            .iter()
-            .any(|address| endpoint::is_loopback(*address) || own.contains(address))
+        resolve(target).await.ok()?.is_this_machine()
     };
     is_here.then(|| {
         format!(
@@ -102,22 +95,8 @@ async fn on_directory<T: Send + 'static>(target: &str, inspect: fn(&Path) -> T) 
     inspected.await.map_err(hangs)?.map_err(failure)
 }
 
-/// The addresses of an S3 target. There are none if its name is unknown here, which restic reports, or a proxy resolves.
-async fn resolve(target: &str) -> Result<Vec<IpAddr>, ApiError> {
-    let host = endpoint::host(target).unwrap_or_default();
-    let found = tokio::time::timeout(INSPECTION_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
-    let found =
-        found.map_err(|_| failure(format_args!("cannot resolve {host}: check the node's name servers")))?;
-    Ok(found.into_iter().flatten().map(|address| address.ip().to_canonical()).collect())
-}
-
-fn own_addresses() -> Result<Vec<IpAddr>, ApiError> {
-    let interfaces = nix::ifaddrs::getifaddrs().map_err(failure)?;
-    let addresses = interfaces.filter_map(|interface| interface.address).filter_map(|address| {
-        let v4 = address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
-    });
-    Ok(addresses.collect())
+async fn resolve(target: &str) -> Result<Destination, ApiError> {
+    Destination::resolve(endpoint::host(target).unwrap_or_default()).await.map_err(failure)
 }
 
 #[cfg(test)]

@@ -12,6 +12,9 @@ pub(super) const SILENT: &str =
     "the forge did not respond within 30s: check that it is up, and that nodes can reach it";
 pub(super) const NO_COMMIT: &str =
     "the forge does not have the commit, which a force-push may have removed: check --ref";
+const UNRESOLVED: &str = "the forge's host name cannot be resolved: check the URL and the nodes' DNS";
+const UNREACHABLE: &str =
+    "cannot connect to the forge: check the URL, that the forge is up, and that nodes can reach it";
 
 /// Parts of errors in lower case, and what they mean. The first match counts.
 const FORGE_PROBLEMS: &[(&[&str], &str)] = &[
@@ -36,15 +39,9 @@ const FORGE_PROBLEMS: &[(&[&str], &str)] = &[
         &["certificate ", "server verification failed", "ssl ca cert"],
         "the forge's TLS certificate cannot be verified: check its name and expiry, or set --git-ca to its CA",
     ),
-    (
-        &["could not resolve host"],
-        "the forge's host name cannot be resolved: check the URL and the nodes' DNS",
-    ),
+    (&["could not resolve host"], UNRESOLVED),
     (&["timed out", "too slow", "not responding"], SILENT),
-    (
-        &["failed to connect", "connect to host"],
-        "cannot connect to the forge: check the URL, that the forge is up, and that nodes can reach it",
-    ),
+    (&["failed to connect", "connect to host"], UNREACHABLE),
     (
         &["connection reset", "connection closed", "empty reply", "early eof"],
         "the forge closed the connection: check the URL and the forge's log",
@@ -84,6 +81,8 @@ pub(super) fn of_node(output: &Output) -> Option<Failure> {
 pub(super) fn of_forge(errors: &str) -> Failure {
     let text = own_lines(errors).collect::<Vec<_>>().join("\n").to_lowercase();
     match FORGE_PROBLEMS.iter().find(|(signs, _)| signs.iter().any(|sign| text.contains(sign))) {
+        // Another node may have a way to the forge.
+        Some((_, message)) if [UNRESOLVED, UNREACHABLE].contains(message) => Failure::node(*message),
         Some((_, message)) => Failure::forge(*message),
         None => Failure::forge(format!(
             "cannot read the repository ({}): check the URL, the credentials and the forge",

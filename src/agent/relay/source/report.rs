@@ -1,4 +1,4 @@
-//! Collects what the leader has not been told yet. All text passes through here, and is made safe to show.
+//! Collects what has not been reported to the leader yet. All text passes through here, and is made safe to show.
 
 use std::sync::Mutex;
 

@@ -94,13 +94,8 @@ async fn every_kind_of_ref_is_resolved_and_fetched() {
 async fn a_problem_of_the_forge_reads_the_same_at_every_poll() {
     let forge = Forge::start().await;
     let mut node = Node::new("");
-    let closed = quorate_base::test_util::ReservedPort::new().unwrap();
     for (remote, text) in [
         (GitRemote { token: "wrong-token".to_owned(), ..forge.remote("app", "") }, "refused the credentials"),
-        (
-            GitRemote { url: format!("http://{}/app", closed.addr()), ..GitRemote::default() },
-            "cannot connect",
-        ),
         (forge.remote("app", "next"), "no branch or tag \"next\""),
         (forge.remote("app", ""), "no default branch"),
         (forge.remote("moved", ""), "redirects"),
@@ -111,6 +106,31 @@ async fn a_problem_of_the_forge_reads_the_same_at_every_poll() {
     }
     node.sources.poll_timeout = Duration::from_millis(300);
     assert_fails(&node.serve(forge.remote("silent", ""), None).await, SourceFault::Forge, "did not respond");
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_connect_leaves_the_forge_to_another() {
+    let closed = quorate_base::test_util::ReservedPort::new().unwrap();
+    let remote = GitRemote { url: format!("http://{}/app", closed.addr()), ..GitRemote::default() };
+    let node = Node::new("");
+    let report = node.serve(remote.clone(), None).await;
+    assert_fails(&report, SourceFault::Node, "cannot connect");
+    assert_eq!(node.serve(remote, None).await, report);
+}
+
+#[tokio::test]
+async fn a_name_that_leads_to_the_node_is_refused_to_a_confined_caller() {
+    let forge = Forge::start().await;
+    let commit = forge.commit("a", "1");
+    let node = Node::new("");
+    let mut remote = forge.remote("app", "");
+    remote.url = remote.url.replace("127.0.0.1", "localhost");
+    assert_eq!(success(&node.serve(remote.clone(), None).await).id, commit);
+    remote.confined = true;
+    for deployment in [None, Some(run_of(&commit))] {
+        let report = node.serve(remote.clone(), deployment).await;
+        assert_fails(&report, SourceFault::Forge, "localhost leads to the node itself");
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use quorate_model::source::timeout;
 use quorate_pki::{access_token::AccessToken, keyring::DataKey};
 use quorate_state::{
     pb::{SourceBegin, SourceRecord, SourceRunRecord},
-    source::settings,
+    source::{is_confined, settings},
 };
 use quorate_wire::{
     agent::{GitRemote, SourceDeployment, SourceOrder},
@@ -15,7 +15,7 @@ use crate::{core::Core, keys};
 
 /// The order that resolves a source's ref.
 pub(super) async fn for_poll(core: &Core, source: &SourceRecord) -> Result<SourceOrder, ApiError> {
-    with_remote(source, &data_key(core).await?)
+    with_remote(core, source, &data_key(core).await?)
 }
 
 async fn data_key(core: &Core) -> Result<DataKey, ApiError> {
@@ -23,7 +23,7 @@ async fn data_key(core: &Core) -> Result<DataKey, ApiError> {
     Box::pin(keys::ensure_key(core)).await
 }
 
-fn with_remote(source: &SourceRecord, key: &DataKey) -> Result<SourceOrder, ApiError> {
+fn with_remote(core: &Core, source: &SourceRecord, key: &DataKey) -> Result<SourceOrder, ApiError> {
     let settings = settings(source);
     let credentials = keys::sources::credentials(source, key)?;
     let remote = GitRemote {
@@ -34,6 +34,7 @@ fn with_remote(source: &SourceRecord, key: &DataKey) -> Result<SourceOrder, ApiE
         ssh_key: credentials.ssh_key,
         host_keys: settings.host_keys.clone(),
         ca_pem: settings.ca_pem.clone(),
+        confined: is_confined(&core.node.view(), source),
     };
     Ok(SourceOrder {
         namespace: source.namespace.clone(),
@@ -56,7 +57,7 @@ impl RunSecrets {
         let key = data_key(core).await?;
         let token = core.security.tls().map(|_| AccessToken::generate()).transpose();
         Ok(Self {
-            order: with_remote(source, &key)?,
+            order: with_remote(core, source, &key)?,
             age_identity: keys::sources::age_identity(source, &key)?,
             token: token.map_err(|error| ApiError::new(Reason::Internal, error.to_string()))?,
         })

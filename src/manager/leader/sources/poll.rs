@@ -82,7 +82,12 @@ async fn ask_in_turn(duty: &Duty, source: &SourceRecord, mut nodes: Vec<(NodeId,
             tokio::time::timeout(NODE_TIMEOUT, Box::pin(ask(duty, id, &node, order.clone()))).await;
         match response.unwrap_or_else(|_| Err(Failure::Node("the agent did not finish in time".to_owned()))) {
             Ok(commit) => return Polled { result: Ok(Head { commit, node }), failed_nodes },
-            Err(Failure::Forge(message)) => return Polled { result: Err(message), failed_nodes },
+            Err(Failure::Forge(message)) => {
+                // A firewall or an address filter may stop only this node, so the next poll asks another. Asking all now
+                // would multiply the wait for a forge that hangs, and the failed logins.
+                failed_nodes.push(node);
+                return Polled { result: Err(message), failed_nodes };
+            }
             Err(Failure::Node(message)) => {
                 problems.push(format!("no node can read the repository. On node {node}: {message}"));
                 failed_nodes.push(node);

@@ -23,12 +23,39 @@ use crate::{
     relays::Relay,
 };
 
+struct Node {
+    name: &'static str,
+    agent: Agent,
+    port: Channel,
+}
+
+impl Node {
+    async fn join(cluster: &SecureCluster, name: &'static str) -> Self {
+        let port = cluster.agents(0, &cluster.agent(name).await);
+        let mut hello = hello(name, name);
+        hello.facts.as_mut().unwrap().capabilities.push(capability::SOURCES.to_owned());
+        let mut agent = Agent::connect(port.clone(), hello).await;
+        agent.opened().await;
+        Self { name, agent, port }
+    }
+
+    async fn next_order(&mut self) -> (Relay, SourceOrder) {
+        loop {
+            let Body::OpenRelay(open) = self.agent.next().await else { continue };
+            // The leader may have given up on an order that arrived while the test was the worker.
+            let Ok(relay) = Relay::dial(self.port.clone(), &open.relay_id, self.name).await else { continue };
+            if let Order::Source(order) = relay.order.clone() {
+                return (relay, order);
+            }
+        }
+    }
+}
+
 /// A cluster with one node and the source `shop`.
 struct Stage {
     cluster: SecureCluster,
     admin: Api,
-    agent: Agent,
-    agent_port: Channel,
+    node: Node,
     webhook_secret: String,
 }
 
@@ -43,26 +70,17 @@ impl Stage {
     async fn start() -> Self {
         let cluster = SecureCluster::start(1).await;
         let admin = Api::admin(&cluster, 0);
-        let agent_port = cluster.agents(0, &cluster.agent("n1").await);
-        let mut hello = hello("n1", "a");
-        hello.facts.as_mut().unwrap().capabilities.push(capability::SOURCES.to_owned());
-        let mut agent = Agent::connect(agent_port.clone(), hello).await;
-        agent.opened().await;
+        let node = Box::pin(Node::join(&cluster, "n1")).await;
         let mut request = source(json!({}));
         request["credentials"] = json!({"token": "hunter2"});
         let webhook_secret = secret_of(&admin.ok("CreateSource", request).await);
-        Self { cluster, admin, agent, agent_port, webhook_secret }
+        Self { cluster, admin, node, webhook_secret }
     }
 
     /// Resolves the ref to `commit` until the leader orders a run.
     async fn next_run(&mut self, commit: &str) -> Run {
         loop {
-            let Body::OpenRelay(open) = self.agent.next().await else { continue };
-            // The leader may have given up on an order that arrived while the test was the worker.
-            let Ok(relay) = Relay::dial(self.agent_port.clone(), &open.relay_id, "n1").await else {
-                continue;
-            };
-            let Order::Source(SourceOrder { remote, deployment, .. }) = relay.order.clone() else { continue };
+            let (relay, SourceOrder { remote, deployment, .. }) = Box::pin(self.node.next_order()).await;
             assert_eq!(remote.unwrap().token, "hunter2");
             let Some(deployment) = deployment else {
                 report(relay, commit, SourceFault::Unspecified).await;
@@ -109,7 +127,7 @@ async fn report(mut relay: Relay, commit: &str, fault: SourceFault) {
     let report = SourceReport {
         log: "a line\n".to_owned(),
         found: Some(FoundCommit { id: commit.to_owned(), ..Default::default() }),
-        outcome: Some(SourceOutcome { fault: fault.into(), message: String::new() }),
+        outcome: Some(SourceOutcome { fault: fault.into(), message: "why".to_owned() }),
     };
     relay.say(relay_request::Body::Source(report)).await;
     let _ended = relay.heard().await;
@@ -157,4 +175,49 @@ async fn a_pushed_commit_that_drops_a_service_and_fails_is_undone_without_a_paus
     report(run.relay, &bad, SourceFault::Commit).await;
     assert_eq!(stage.reaches("SOURCE_STATE_FAILED").await["deployedCommit"], good);
     assert_eq!(stage.newest_commit().await, good);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_the_forge_turns_away_does_not_keep_the_source() {
+    let mut stage = Box::pin(Stage::start()).await;
+    let commit = "a".repeat(40);
+    let run = Box::pin(stage.next_run(&commit)).await;
+    report(run.relay, &commit, SourceFault::Commit).await;
+    stage.reaches("SOURCE_STATE_FAILED").await;
+    let mut other = Box::pin(Node::join(&stage.cluster, "n2")).await;
+
+    // The node of the last run is the first choice.
+    stage.admin.ok("SyncSource", json!({"name": "shop"})).await;
+    let (relay, _) = Box::pin(stage.node.next_order()).await;
+    report(relay, "", SourceFault::Forge).await;
+    stage.reaches("SOURCE_STATE_UNAVAILABLE").await;
+
+    stage.admin.ok("SyncSource", json!({"name": "shop"})).await;
+    let (relay, _) = Box::pin(other.next_order()).await;
+    report(relay, &commit, SourceFault::Unspecified).await;
+    assert_eq!(stage.reaches("SOURCE_STATE_DEPLOYING").await["runs"][0]["node"], "n2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_check_the_url_of_a_confined_caller_until_an_admin_updates_the_source() {
+    let cluster = SecureCluster::start(1).await;
+    let admin = Api::admin(&cluster, 0);
+    let operator = Api::user(&cluster, 0, "ops", &["operator:default"]).await;
+    let mut node = Box::pin(Node::join(&cluster, "n1")).await;
+    for (step, caller, method, host, is_confined) in [
+        ("created", &operator, "CreateSource", "one.invalid", true),
+        ("repeated", &operator, "UpdateSource", "one.invalid", true),
+        ("approved", &admin, "UpdateSource", "one.invalid", false),
+        ("kept", &operator, "UpdateSource", "one.invalid", false),
+        ("moved", &operator, "UpdateSource", "two.invalid", true),
+    ] {
+        caller.ok(method, source(json!({"url": format!("https://{host}/shop.git"), "gitRef": step}))).await;
+        let remote = loop {
+            let (_, order) = Box::pin(node.next_order()).await;
+            if let Some(remote) = order.remote.filter(|remote| remote.git_ref == step) {
+                break remote;
+            }
+        };
+        assert_eq!(remote.confined, is_confined, "{step}");
+    }
 }

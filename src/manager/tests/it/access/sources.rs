@@ -60,6 +60,7 @@ async fn a_caller_must_hold_both_the_new_and_the_stored_role() {
         (json!({"policies": ["admin"]}), "use host-"),
         (json!({"allowBuild": true}), "use host-build"),
         (json!({"url": format!(" http://{own_address}/shop.git")}), "use host-namespace"),
+        (json!({"url": "http://localhost/shop.git"}), "a forge at a loopback or node address"),
     ] {
         let privileged = source(settings);
         operator.denied("CreateSource", privileged.clone(), lacked).await;

@@ -38,6 +38,11 @@ impl Trial {
     pub fn compare(&self) -> Result<(), Mismatch> {
         let lost_quorum = self.observed.lost_quorum;
         ensure(self.stated.quorum_lost == lost_quorum, "quorum", || format!("really lost: {lost_quorum}"))?;
+        // The report counts a preemption that the registry's return would bring. That moves other tasks, so only the
+        // verdict is comparable.
+        if self.spares_stated_victim() {
+            return self.compare_verdict();
+        }
         let unaffected = ServiceImpact::default();
         // A wrong statement about one service explains those about its dependents, so each rule goes over all services.
         for rule in [Self::compare_tasks, Self::compare_effect, Self::compare_time, Self::compare_writes] {
@@ -50,6 +55,16 @@ impl Trial {
             }
         }
         self.compare_verdict()
+    }
+
+    /// Whether a service has lost fewer tasks than stated, while a preemption waits for an image.
+    #[must_use]
+    pub fn spares_stated_victim(&self) -> bool {
+        let is_spared = |impact: &ServiceImpact| {
+            let service = self.observed.services.get(&impact.job);
+            service.is_some_and(|service| service.stopped.len() < impact.replicas_lost as usize)
+        };
+        self.observed.has_withheld_preemption && self.stated.impacts.iter().any(is_spared)
     }
 
     fn compare_tasks(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {

@@ -1,8 +1,10 @@
-//! Unplugs machines and watches the containers of the others. Of the replicated state, only the jobs' specs are read.
+//! Unplugs machines and watches the containers of the others. Of the replicated state, only the jobs' specs and the
+//! preparations are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{JobId, TaskId};
+use quorate_state::pb::Preparation;
 use quorate_wire::api::LossEffect;
 
 use crate::world::{Failure, Rollback, World};
@@ -26,6 +28,8 @@ pub struct Observation {
     pub lost_leader: bool,
     /// Whether no leader was elected afterwards.
     pub lost_quorum: bool,
+    /// Whether a task still waits for its image before it preempts others.
+    pub has_withheld_preemption: bool,
     /// By the name of the job.
     pub services: BTreeMap<String, Service>,
 }
@@ -92,7 +96,15 @@ impl Observation {
             Some((world.state().job(id)?.name.to_string(), service))
         };
         let services = services.into_iter().filter_map(complete).collect();
-        Ok(Self { lost_leader, lost_quorum: world.leader_machine().is_none(), services })
+        let view = world.state();
+        let mut preparing = view.list::<Preparation>("").filter_map(|record| view.task(TaskId(record.task)));
+        let has_withheld_preemption = preparing.any(|task| task.is_unplaced());
+        Ok(Self {
+            lost_leader,
+            lost_quorum: world.leader_machine().is_none(),
+            has_withheld_preemption,
+            services,
+        })
     }
 
     /// A service and all that it needs, directly or not.

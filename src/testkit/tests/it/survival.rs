@@ -9,7 +9,7 @@ use crate::world::{fresh_base, setting};
 
 /// Together they reach all of [`REQUIRED`]. A longer run prints the first seed that reaches each situation.
 /// In the last one, the data of a replica that was not running is promoted.
-const FIXED_SEEDS: [u64; 8] = [1, 2, 5, 9, 14, 33, 58, 265_323_489_371_966];
+const FIXED_SEEDS: [u64; 9] = [1, 2, 5, 9, 14, 33, 58, 900_117, 265_323_489_371_966];
 /// Further seeds with `QUORATE_FRESH_SEEDS=1`. `QUORATE_SEEDS` overrides their count, and `QUORATE_SEED` the first.
 const FRESH_SEEDS: u64 = 128;
 /// How many seeds are searched for a report to falsify.
@@ -44,6 +44,7 @@ const REQUIRED: &[&str] = &[
     "promoted: stale copy",
     "refused: stale copy",
     "preempted",
+    "preemption withheld",
     "promise kept",
 ];
 
@@ -58,6 +59,7 @@ fn situations(trial: &Trial) -> Vec<String> {
         ("promoted: stale copy", trial.is_disturbed && rollbacks().any(|one| one.lost_ms > 30_000)),
         ("refused: stale copy", gaps.iter().any(|gap| gap.remedy.contains("maxAge"))),
         ("preempted", gaps.iter().any(|gap| gap.message.contains("higher priority"))),
+        ("preemption withheld", trial.spares_stated_victim()),
         ("promise kept", !promises.is_empty()),
     ];
     let mut all = vec![format!("lost: {}", stated.kind), format!("verdict: {:?}", stated.verdict())];

@@ -18,6 +18,7 @@ until = Wait(120, interval=0.3, tolerated=(OSError, HTTPException)).until
 
 SUCCEEDED = "SOURCE_RUN_STATE_SUCCEEDED"
 FAILED = "SOURCE_RUN_STATE_FAILED"
+INTERRUPTED = "SOURCE_RUN_STATE_INTERRUPTED"
 RUNNING = "SOURCE_RUN_STATE_RUNNING"
 # With this, only a webhook can explain a deployment.
 RARE_POLLS = "--interval 24h"

@@ -3,7 +3,7 @@
 import secrets
 
 from e2e.harness.checks import expect, expect_equal, passed
-from e2e.sources.app import FREQUENT_POLLS, RARE_POLLS, App, expect_words
+from e2e.sources.app import FREQUENT_POLLS, INTERRUPTED, RARE_POLLS, App, expect_words, until
 from e2e.sources.forge import make_ssh_key
 from e2e.sources.lab import signed_by
 
@@ -80,3 +80,15 @@ def hanging_forge(app: App) -> None:
         expect_words("the source's message", app.reaches("unavailable")["message"], "respond")
     app.deploys(app.push("v2"), "v2")
     passed("a forge that hangs is reported while the stack keeps serving, and a poll then finds the next commit")
+
+
+def registry_outage(app: App) -> None:
+    app.start(f"{RARE_POLLS} --allow-build")
+    closed = app.cluster.address(app.name, "registry")
+    with app.untouched():
+        app.write("v2", is_built=True)
+        app.repository.write({"app/Dockerfile": f"FROM {closed}/base:1\n"})
+        commit = app.repository.push("Use another base image")
+        until("a second attempt", lambda: len(app.runs(commit, INTERRUPTED)) >= 2)
+        expect_words("the run's message", app.runs(commit, INTERRUPTED)[0]["message"], "a registry is unavailable")
+    passed("a build whose registry is down is tried again, while the stack keeps serving")

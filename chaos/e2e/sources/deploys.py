@@ -139,3 +139,15 @@ def idle_polls(app: App) -> None:
     # Other duties write now and then. A poll that writes would spoil every attempt.
     until("two polls without a log entry", is_quiet, 60)
     passed("polls that find nothing new write nothing to the Raft log")
+
+
+def canary(app: App) -> None:
+    with_canary = worker() + "    x-quorate: {update: {canary: 1}}\n"
+    app.start(tail=with_canary)
+    commit = app.push("v1", with_canary + "    environment: {RELEASE: next}\n")
+    promote = f"deployment promote default/{app.name}-worker"
+    until("the advice to promote", lambda: f"quorate {promote}" in app.source()["message"])
+    expect(app.runs(commit, RUNNING), "the run has ended before the promotion")
+    app.cluster.run(promote)
+    app.deploys(commit, "v1")
+    passed("a run waits for its canary, and names the command that promotes it")

@@ -23,6 +23,8 @@ SCENES: dict[str, Callable[[App], None]] = {
     "wrong-age-key": encryption.wrong_age_key,
     "ssh": connections.ssh,
     "hanging-forge": connections.hanging_forge,
+    "registry-outage": connections.registry_outage,
+    "canary": deploys.canary,
     "force-push": deploys.force_push,
     "outside-link": bad_commits.outside_link,
     "too-many-files": bad_commits.too_many_files,

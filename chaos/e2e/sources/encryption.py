@@ -1,7 +1,7 @@
 """Scenes with SOPS files, and the search for plaintext that follows every scene."""
 
 from e2e.harness.checks import expect, expect_equal, passed
-from e2e.sources.app import App
+from e2e.sources.app import App, expect_words
 from e2e.sources.project import WITH_SECRETS
 from e2e.sources.repository import make_age_key
 
@@ -42,6 +42,8 @@ def local_up(app: App) -> None:
     app.serves("v1")
     expect_equal("the secrets", app.get("cgi-bin/secrets"), values)
     expect_no_plaintext(app, done.stdout + done.stderr)
+    without_key = app.cluster.attempt(f"{app.local_compose} exec -T -e SALT web true")
+    expect_words("the warning of exec -e", without_key.stderr, "warning", ".env", "decrypt")
     passed("a local up decrypts with the user's key, and deploys nothing without it")
 
 

@@ -1,4 +1,4 @@
-"""A Gitea on loopback, with HTTPS under its own CA, SSH and signed webhooks."""
+"""A Gitea with HTTPS under its own CA, SSH and signed webhooks."""
 
 import json
 import os
@@ -25,16 +25,16 @@ SETTINGS = """\
 WORK_PATH = {home}
 [server]
 PROTOCOL = https
-DOMAIN = 127.0.0.1
-HTTP_ADDR = 127.0.0.1
+DOMAIN = {host}
+HTTP_ADDR = {host}
 HTTP_PORT = {https_port}
-ROOT_URL = https://127.0.0.1:{https_port}/
+ROOT_URL = https://{host}:{https_port}/
 CERT_FILE = {home}/server.pem
 KEY_FILE = {home}/server.key
 OFFLINE_MODE = true
 START_SSH_SERVER = true
 BUILTIN_SSH_SERVER_USER = git
-SSH_LISTEN_HOST = 127.0.0.1
+SSH_LISTEN_HOST = {host}
 SSH_PORT = {ssh_port}
 SSH_SERVER_HOST_KEYS = {home}/host-key
 [database]
@@ -52,7 +52,7 @@ ENABLED = false
 [queue]
 TYPE = channel
 [webhook]
-ALLOWED_HOST_LIST = loopback
+ALLOWED_HOST_LIST = {host}/24
 DELIVER_TIMEOUT = 20
 [log]
 MODE = console
@@ -67,27 +67,27 @@ def make_ssh_key(file: Path) -> str:
     return Path(f"{file}.pub").read_text().strip()
 
 
-def make_certificates(directory: Path) -> None:
+def make_certificates(directory: Path, host: str) -> None:
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30"
     root = "-subj /CN=forge-ca -keyout ca.key -out ca.pem -addext keyUsage=critical,keyCertSign"
     server = "-subj /CN=forge -keyout server.key -out server.pem -CA ca.pem -CAkey ca.key"
-    server += " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    server += f" -addext subjectAltName=IP:{host} -addext basicConstraints=CA:FALSE"
     for options in (root, server):
         run_command(f"{request} {options}".split(), 60, directory=directory).checked()
 
 
 class Forge:
-    def __init__(self, home: Path, log: Path, https_port: int, ssh_port: int) -> None:
+    def __init__(self, home: Path, log: Path, host: str, https_port: int, ssh_port: int) -> None:
         self.home = home
         self.log = log
-        self.url = f"https://127.0.0.1:{https_port}"
-        self.ssh_url = f"ssh://git@127.0.0.1:{ssh_port}"
+        self.url = f"https://{host}:{https_port}"
+        self.ssh_url = f"ssh://git@{host}:{ssh_port}"
         self.ca = home / "ca.pem"
         self.password = secrets.token_hex(12)
         self.token = ""
         self.host_key = make_ssh_key(home / "host-key")
-        make_certificates(home)
-        (home / "app.ini").write_text(SETTINGS.format(home=home, https_port=https_port, ssh_port=ssh_port))
+        make_certificates(home, host)
+        (home / "app.ini").write_text(SETTINGS.format(home=home, host=host, https_port=https_port, ssh_port=ssh_port))
         self._client = build_opener(ProxyHandler({}), HTTPSHandler(context=ssl.create_default_context(cafile=self.ca)))
         self._account: dict[str, Any] = {}
         self._server: subprocess.Popen[str] | None = None
@@ -163,9 +163,11 @@ class Forge:
 
 
 @contextmanager
-def running_forge(log: Path, https_port: int, ssh_port: int, webhook_ca: Path) -> Iterator[Forge]:
+def running_forge(
+    log: Path, https_port: int, ssh_port: int, webhook_ca: Path, host: str = "127.0.0.1"
+) -> Iterator[Forge]:
     with tempfile.TemporaryDirectory(prefix="quorate-forge.", ignore_cleanup_errors=True) as home:
-        forge = Forge(Path(home), log, https_port, ssh_port)
+        forge = Forge(Path(home), log, host, https_port, ssh_port)
         try:
             forge.start(webhook_ca)
             yield forge

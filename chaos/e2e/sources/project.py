@@ -11,8 +11,8 @@ services:
     command: [httpd, -f, -p, "8080", -h, /site]
     stop_signal: SIGKILL
     ports: [{{target: 8080, published: "{port}", mode: ingress}}]
-    volumes: ["./site:/site:ro", "data:/data"]
-    deploy: {{update_config: {{monitor: 1s}}}}
+    volumes: [{volumes}]
+    deploy: {{replicas: {replicas}, update_config: {{monitor: 1s}}}}
     healthcheck: {{test: [CMD, wget, -qO-, "http://127.0.0.1:8080/version"], interval: 1s, retries: 10}}
 """
 
@@ -40,6 +40,7 @@ PAGES = {
     "secrets": 'echo "$PASSWORD $SALT $(cat /run/secrets/api-key)"',
     # The start time of the first process, which differs in a replaced or restarted container.
     "instance": "cut -d ' ' -f 22 /proc/1/stat",
+    "replica": 'echo "$(hostname)/$(cut -d " " -f 22 /proc/1/stat) $(cat /built) $(cat /site/version) $PASSWORD"',
     "note": '[ -z "$QUERY_STRING" ] || echo "$QUERY_STRING" >/data/note; cat /data/note',
 }
 
@@ -48,12 +49,14 @@ def worker(name: str = "worker", *, is_healthy: bool = True) -> str:
     return WORKER.format(name=name, image=IMAGE, check="true" if is_healthy else "false")
 
 
-def files(port: int, version: str, tail: str, *, is_built: bool) -> dict[str, str]:
+def files(port: int, version: str, tail: str, *, is_built: bool, replicas: int = 1) -> dict[str, str]:
     """`tail` is appended to the Compose file, which ends inside the service `web`."""
     image = "build: ./app" if is_built else f"image: {IMAGE}\n    pull_policy: never"
+    # A volume would keep all replicas on one node.
+    volumes = '"./site:/site:ro"' + (', "data:/data"' if replicas == 1 else "")
     header = "#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\n"
     return {
-        "compose.yaml": WEB.format(port=port, image=image) + tail,
+        "compose.yaml": WEB.format(port=port, image=image, volumes=volumes, replicas=replicas) + tail,
         "app/Dockerfile": f"FROM {IMAGE}\nCOPY built /built\nLABEL {image_label(port)}\n",
         "app/built": version,
         "site/version": version,

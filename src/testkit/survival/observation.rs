@@ -152,7 +152,14 @@ fn watch(
                 if service.after.is_empty() && !tasks.is_empty() && !service.stopped.is_empty() {
                     service.back_ms = Some(elapsed_ms);
                 }
-                service.stopped.extend(service.before.difference(&tasks));
+                let earlier = if previous.is_some() { &service.after } else { &service.before };
+                // Spreading may later move a replica, and stops it only once an additional one serves.
+                let was_surplus = earlier.len() > service.before.len() && tasks.len() >= service.before.len();
+                if !was_surplus {
+                    service
+                        .stopped
+                        .extend(earlier.difference(&tasks).filter(|task| service.before.contains(task)));
+                }
                 service.after = tasks;
             }
             previous = Some(current);

@@ -4,18 +4,18 @@ import shutil
 from contextlib import suppress
 from functools import partial
 
-from e2e.harness.bed import BED, HOSTS, OUTSIDE
+from e2e.harness.bed import BED, HOSTS, OUTSIDE, run
 from e2e.harness.checks import Failure, exit_on_failure, expect, expect_equal, passed
 from e2e.harness.cli import leader, until_healthy
 from e2e.harness.engines import containers, expect_untouched
 from e2e.harness.power import PowerCut, plug_in, unplug
 from e2e.notifications.receiver import Receiver
-from e2e.sources.app import FAILED, SUCCEEDED, expect_words
+from e2e.sources.app import FAILED, INTERRUPTED, SUCCEEDED, expect_words
 from e2e.sources.forge import running_forge
 from e2e.sources.shop import REPLICAS, Shop, quorate, visit, wait
 
 CLUSTER_CA = BED / "hosts/m1/var/lib/quorate/node/tls/ca.pem"
-INTERRUPTED = "SOURCE_RUN_STATE_INTERRUPTED"
+FORGE_PORT = 3000
 
 
 def push_to_deploy(shop: Shop) -> None:
@@ -70,6 +70,18 @@ def lost_builder(shop: Shop) -> None:
     bring_back(shop, cut)
 
 
+def lost_route(shop: Shop) -> None:
+    for verdict in ("reject with tcp reset", "drop"):
+        host = last_runner(shop)
+        chain = f"chain out {{ type filter hook output priority 0; tcp dport {FORGE_PORT} {verdict}; }}"
+        run("on", host, "nft", "-f", "-", stdin=f"table inet drill {{\n{chain}\n}}\n")
+        shop.repository.write({"README.md": f"After {verdict}\n"})
+        successor = shop.deploys(shop.repository.push("Edit the README"), "v6")
+        run("on", host, "nft", "delete table inet drill")
+        expect(successor != host, f"{host} has still reached the forge")
+        passed(f"{host} cannot reach the forge ({verdict}), and {successor} deploys the commit")
+
+
 def moved_runs(shop: Shop) -> None:
     before = containers()
     builds = len(shop.builds.accepted)
@@ -119,11 +131,11 @@ def main() -> None:
     for host in HOSTS:
         (BED / "hosts" / host / "bin/sops").symlink_to(sops)
     until_healthy()
-    with running_forge(BED / "gitea.log", 3000, 2222, CLUSTER_CA, OUTSIDE) as forge:
+    with running_forge(BED / "gitea.log", FORGE_PORT, 2222, CLUSTER_CA, OUTSIDE) as forge:
         shop = Shop(forge)
         try:
             shop.add_source()
-            for scene in (push_to_deploy, broken_commit, lost_leader, lost_builder, moved_runs):
+            for scene in (push_to_deploy, broken_commit, lost_leader, lost_builder, lost_route, moved_runs):
                 scene(shop)
         except Failure:
             with suppress(Failure):

@@ -99,7 +99,7 @@ pub struct Planner {
     next_poll: Option<Duration>,
     found: Option<Result<Head, String>>,
     failed_polls: u32,
-    /// The nodes that have failed this source, the latest last.
+    /// The nodes that have failed this source since its last successful run, the latest last.
     avoided: Vec<Name>,
 }
 
@@ -180,6 +180,13 @@ impl Planner {
     pub fn avoid(&mut self, node: Name) {
         self.avoided.retain(|other| *other != node);
         self.avoided.push(node);
+    }
+
+    /// Takes the outcome of a run. After a success its node stays first, and the others may have been repaired.
+    pub fn run_ended(&mut self, state: SourceRunState) {
+        if state == SourceRunState::Succeeded {
+            self.avoided.clear();
+        }
     }
 
     /// The nodes that could serve the source, best first. The one of the last run has the build cache.

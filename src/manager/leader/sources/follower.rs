@@ -136,6 +136,7 @@ impl Follower {
             }
             Event::Ended(Ended { end, failed_node }) => {
                 self.run = None;
+                self.planner.run_ended(end.state());
                 if let Some(node) = failed_node {
                     self.planner.avoid(node);
                 }

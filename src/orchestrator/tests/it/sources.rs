@@ -226,7 +226,10 @@ fn a_source_keeps_its_node_until_that_fails_and_skips_old_agents() {
     };
     assert_eq!(order(&planner), ["n1", "n2"]);
     planner.avoid("n1".parse().unwrap());
+    planner.run_ended(Interrupted);
     assert_eq!(order(&planner), ["n2", "n1"]);
+    planner.run_ended(Succeeded);
+    assert_eq!(order(&planner), ["n1", "n2"]);
 }
 
 fn drift(lab: &Lab) -> String {

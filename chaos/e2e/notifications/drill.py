@@ -1,7 +1,9 @@
 """Failures reach webhooks, signed and grouped, across a leader kill and while a webhook is down or hangs."""
 
+import os
 import signal
 import subprocess
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -152,6 +154,18 @@ def refused_events(drill: Drill) -> None:
     passed("events that a webhook refuses arrive in a shorter form, and hold up no others")
 
 
+def files_with(text: str, root: Path) -> list[str]:
+    """The agents remove the directories of crashed tasks during the search."""
+    found = []
+    for directory, _, names in os.walk(root):
+        for name in names:
+            file = Path(directory, name)
+            with suppress(FileNotFoundError):
+                if file.is_file() and text.encode() in file.read_bytes():
+                    found.append(str(file))
+    return found
+
+
 def review(drill: Drill) -> None:
     cluster = drill.cluster
     expect(all(one.is_signed_with(drill.secret) for one in drill.ops.accepted), "a signature is wrong")
@@ -159,9 +173,8 @@ def review(drill: Drill) -> None:
     chat = "\n".join(one.json()["text"] for one in drill.chat.accepted)
     expect("RESOLVED run-failed: job report" in chat and "node-lost" not in chat, f"the chat got:\n{chat}")
     shown = cluster.run("notify ls -o json") + cluster.run("audit -o json") + cluster.run("raft log tail -o json")
-    stored = [file for file in cluster.home.rglob("*") if file.is_file()]
     for text in (PATH, drill.secret):
-        leaks = [str(file) for file in stored if text.encode() in file.read_bytes()]
+        leaks = files_with(text, cluster.home)
         expect(text not in shown and not leaks, f"a credential is shown or stored in the clear: {leaks}")
     passed("every message is signed, filters apply, and no log or file has a URL's path or the secret")
 

@@ -193,7 +193,11 @@ async fn a_node_that_the_forge_turns_away_does_not_keep_the_source() {
     stage.reaches("SOURCE_STATE_UNAVAILABLE").await;
 
     stage.admin.ok("SyncSource", json!({"name": "shop"})).await;
-    let (relay, _) = Box::pin(other.next_order()).await;
+    // If the first node were left silent, the leader would pass it over for that reason.
+    let (relay, _) = tokio::select! {
+        order = Box::pin(other.next_order()) => order,
+        _ = Box::pin(stage.node.next_order()) => panic!("n1 was asked again"),
+    };
     report(relay, &commit, SourceFault::Unspecified).await;
     assert_eq!(stage.reaches("SOURCE_STATE_DEPLOYING").await["runs"][0]["node"], "n2");
 }

@@ -170,6 +170,8 @@ async fn a_pushed_commit_that_drops_a_service_and_fails_is_undone_without_a_paus
     let run = Box::pin(stage.next_run(&bad)).await;
     let applied = run.worker.ok("ApplyStack", run.up("web")).await;
     assert!(applied["operation"].is_null(), "nothing is pruned: {applied}");
+    // A job cannot be restored while it is being purged.
+    until("the purge", async || stage.admin.call("GetJob", json!({"name": "db"})).await.err()).await;
     let restore = json!({"name": "shop", "number": run.deployment.fallback_revision, "origin": run.origin()});
     assert!(!run.worker.ok("RollbackStack", restore).await.to_string().contains("pauses source"));
     report(run.relay, &bad, SourceFault::Commit).await;

@@ -39,27 +39,3 @@ fn is_public(address: IpAddr) -> bool {
         IpAddr::V6(ip) => !(ip.is_unique_local() || ip.is_loopback() || ip.is_unicast_link_local()),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_vxlan_with_a_public_end_is_warned_about() {
-        for (tunnel, first, second, warns) in [
-            ("vxlan", "203.0.113.1", "198.51.100.2", true),
-            ("vxlan", "203.0.113.1", "10.0.0.2", true),
-            ("vxlan", "2001:db8::1", "2001:db8::2", true),
-            ("vxlan", "203.0.113.1", "", false),
-            ("vxlan", "172.16.0.1", "100.127.0.2", false),
-            ("vxlan", "fd00::1", "::ffff:192.168.0.2", false),
-            ("wireguard", "203.0.113.1", "198.51.100.2", false),
-        ] {
-            let settings =
-                NetworkSettings { mode: "overlay".into(), tunnel: tunnel.into(), ..Default::default() };
-            let warning = settings.encryption_warning([("n1", first), ("n2", second)]);
-            let names_node = warning.map(|text| text.contains(&format!("{first} (n1)")));
-            assert_eq!(names_node, warns.then_some(true), "{tunnel} {first} {second}");
-        }
-    }
-}

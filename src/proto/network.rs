@@ -285,39 +285,3 @@ impl MapEndpoint {
         port.target(&self.address, node_address)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn open_ports_follow_the_setting_and_exclude_the_gateway() {
-        for (setting, expected) in
-            [("", vec![1024, 65_535]), ("none", vec![]), ("25,80-1024", vec![25, 1023, 1024])]
-        {
-            let settings = NetworkSettings {
-                open_ports: setting.into(),
-                http_port: 80,
-                https_port: 8443,
-                ..NetworkSettings::default()
-            };
-            let mut ports = vec![0, 25, 80, 1023, 1024, 8443, 65_535, 66_560];
-            ports.retain(|port| settings.is_open_port(*port));
-            assert_eq!(ports, expected, "{setting}");
-        }
-    }
-
-    #[test]
-    fn only_a_setting_that_was_never_made_is_warned_about() {
-        let settings = NetworkSettings {
-            mode: "overlay".into(),
-            allow_control_ports: "ci,monitoring".into(),
-            allow_docker_networks: "all".into(),
-            ..NetworkSettings::default()
-        };
-        assert!(settings.allows(Restricted::ControlPorts, "ci"));
-        assert!(!settings.allows(Restricted::ControlPorts, "c"));
-        assert!(settings.allows(Restricted::LinkLocal, "shop"));
-        assert!(settings.reach_warning().unwrap().ends_with("configure --allow-link-local none"));
-    }
-}

@@ -1,0 +1,6 @@
+//! Integration tests of `quorate-proto`.
+
+#![cfg(test)]
+
+mod footprint;
+mod network;

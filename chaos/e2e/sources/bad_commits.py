@@ -3,7 +3,7 @@
 import secrets
 
 from e2e.harness.checks import expect, expect_equal, passed
-from e2e.sources.app import FREQUENT_POLLS, App, until
+from e2e.sources.app import FREQUENT_POLLS, INTERRUPTED, App, expect_words, until
 from e2e.sources.project import worker
 
 MAX_FILES = 100_000
@@ -21,6 +21,19 @@ def unhealthy(app: App) -> None:
     until("the stack to be healthy", lambda: "is healthy" in app.cluster.attempt(f"status --stack {app.name}").stdout)
     app.deploys(app.push("v3", worker()), "v3")
     passed("one unhealthy service restores the whole stack, and the next commit is deployed")
+
+
+def dropped_service(app: App) -> None:
+    # The first process of a container ignores SIGTERM, so this service is still stopping when the commit fails.
+    slow = worker("slow").replace("stop_signal: SIGKILL", "stop_grace_period: 45s")
+    app.start(tail=worker() + slow)
+    bad = app.push("v2", worker(is_healthy=False))
+    app.rejects(bad, "worker", "rolled back")
+    expect_equal("the earlier runs of the bad commit", app.runs(bad, INTERRUPTED), [])
+    expect_words("the run's log", app.cluster.run(f"source logs {app.name}"), "still being removed")
+    app.serves("v1")
+    expect_equal("the services", app.services(), ["slow", "web", "worker"])
+    passed("a rollback waits for a dropped service to stop and restores it, and the bad commit runs once")
 
 
 def outside_link(app: App) -> None:

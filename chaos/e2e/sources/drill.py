@@ -17,6 +17,7 @@ from e2e.sources.lab import CLUSTER_CA, Lab, running_lab
 SCENES: dict[str, Callable[[App], None]] = {
     "push-to-deploy": deploys.push_to_deploy,
     "unhealthy": bad_commits.unhealthy,
+    "dropped-service": bad_commits.dropped_service,
     "wrong-signature": connections.wrong_signature,
     "wrong-token": connections.wrong_token,
     "wrong-host-key": connections.wrong_host_key,

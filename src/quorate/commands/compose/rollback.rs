@@ -1,7 +1,11 @@
 //! `compose rollback`
 
+use std::time::Duration;
+
 use clap::Args;
+use quorate_client::ClientError;
 use quorate_wire::api::{ApplyStackResponse, RollbackStackRequest, RollbackStackResponse};
+use quorate_wire::status::Reason;
 
 use super::deployed::Stack;
 use super::follow::Goal;
@@ -10,7 +14,13 @@ use super::{older, plan, up};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::print::print;
+use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
+
+/// How long a rollback waits for a removed service to stop. A source's run needs the rest of its time for the rollout.
+const PURGE_LIMIT: Duration = Duration::from_secs(90);
+/// Each attempt makes the leader plan the whole stack.
+const PURGE_POLL: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -55,8 +65,7 @@ pub(super) async fn restore(
     let is_dry_run = request.validate_only;
     let request =
         RollbackStackRequest { namespace: stack.namespace.clone(), name: stack.name.clone(), ..request };
-    let response =
-        context.client.rollback_stack(request).await.map_err(older::explain("compose rollback"))?;
+    let response = Box::pin(submit(context, &request)).await.map_err(older::explain("compose rollback"))?;
     context.observe(response.meta.as_ref());
     if context.json() || context.names_only() {
         context.printer.object(&response, &stack.to_string())?;
@@ -74,4 +83,29 @@ pub(super) async fn restore(
     }
     let applied = ApplyStackResponse { changes, revision, operation, ..Default::default() };
     Box::pin(up::conclude(context, stack, &applied, goal, began)).await
+}
+
+/// Repeats the request while it is refused because a service that it restores is still being removed.
+async fn submit(
+    context: &Context,
+    request: &RollbackStackRequest,
+) -> Result<RollbackStackResponse, ClientError> {
+    let began = context.clock.monotonic();
+    let limit = context.wait_timeout().min(PURGE_LIMIT);
+    let mut has_warned = false;
+    loop {
+        let response = context.client.rollback_stack(request.clone()).await;
+        let is_purging = response.as_ref().is_err_and(|error| has_reason(error, Reason::JobPurging));
+        if !is_purging || context.clock.monotonic().since(began) >= limit {
+            return response;
+        }
+        if !has_warned {
+            warn(
+                &context.global,
+                "a service of that revision is still being removed; waiting for it to stop",
+            );
+            has_warned = true;
+        }
+        context.clock.sleep(PURGE_POLL).await;
+    }
 }

@@ -254,3 +254,25 @@ fn config_needs_no_cluster_and_its_output_flag_takes_a_file_or_a_format() {
     home.write("compose.yaml", "services: {db: {}}");
     home.fails(5, "quorate compose config -q", "needs an image");
 }
+
+#[test]
+fn a_rollback_waits_for_a_service_that_is_still_being_removed() {
+    let home = project();
+    home.write("hold", "");
+    home.write("slow.sh", &PROGRAM.replace("exit", "while [ -e hold ]; do sleep 0.1; done; exit"));
+    let db = service(&home, "slow.sh, db", "stop_grace_period: 2m");
+    let app = service(&home, "program.sh, app", "restart: always");
+    home.write("compose.yaml", &format!("name: shop\nservices: {{db: {db}, app: {app}}}"));
+    let dev = Dev::start(&home, home.command(DEV));
+    home.ok(&dev.line("compose up"));
+    expect_starts(&home, 2);
+    home.ok(&dev.line("job stop --purge --detach --yes shop-db"));
+    home.fails(7, &dev.line("compose rollback 1 --timeout 3s"), "is being purged");
+
+    let mut rollback = Terminal::start(home.command(&dev.line("compose rollback 1")), 200);
+    rollback.until("still being removed");
+    std::fs::remove_file(home.path("hold")).unwrap();
+    let (code, output) = rollback.end();
+    assert_eq!(code, 0, "{output}");
+    assert_eq!(expect_starts(&home, 1), "db stops, db starts");
+}

@@ -259,16 +259,20 @@ async fn every_api_method_and_route_admits_exactly_the_expected_identities() {
     let set = descriptors();
     assert_eq!(Api::admin(&cluster, 0).run(&spec("default", "web")).await, "t0");
     let identities = identities(&cluster).await;
+    let mut calls = Vec::new();
+    for method in METHODS {
+        let name = name_of(method.path);
+        let listed = EXPECTED.iter().find(|(_, names)| names.split(' ').any(|listed| listed == name));
+        let (needed, _) = listed.unwrap_or_else(|| panic!("add {name} to EXPECTED"));
+        calls.push((method, name, *needed, sample(&set, name)));
+    }
     let mut wrong = Vec::new();
     for (protocol, who) in
         identities.iter().flat_map(|who| ["grpc", "grpc-web", "connect"].map(|one| (one, who)))
     {
         let api = Api { channel: cluster.api(0, &who.security), headers: who.headers.clone() };
-        for method in METHODS {
-            let name = name_of(method.path);
-            let listed = EXPECTED.iter().find(|(_, names)| names.split(' ').any(|listed| listed == name));
-            let (needed, _) = listed.unwrap_or_else(|| panic!("add {name} to EXPECTED"));
-            let outcome = attempt(&api, protocol, method, &sample(&set, name)).await;
+        for (method, name, needed, request) in &calls {
+            let outcome = attempt(&api, protocol, method, request).await;
             if outcome != who.expects(*needed) {
                 wrong.push(format!("{}: {name} over {protocol}: {outcome:?}", who.name));
             }

@@ -78,9 +78,8 @@ fn is_map(all: &Messages<'_>, field: &FieldDescriptorProto) -> bool {
 fn flood(all: &Messages<'_>, path: &Path<'_>, count: usize) -> Vec<u8> {
     let (last, parents) = path.split_last().unwrap();
     let entries = if is_map(all, last) {
-        (0..count)
-            .flat_map(|key| delimited(last.number(), &delimited(1, format!("{key:x}").as_bytes())))
-            .collect()
+        let entry = |key| delimited(last.number(), &delimited(1, format!("{key:x}").as_bytes()));
+        (0..count).map(entry).collect::<Vec<_>>().concat()
     } else {
         delimited(last.number(), &[]).repeat(count)
     };
@@ -94,7 +93,7 @@ fn json_flood(all: &Messages<'_>, path: &Path<'_>, count: usize) -> Option<Strin
         |field: &&FieldDescriptorProto| !is_map(all, field) && !field.type_name().starts_with(".google");
     path.iter().all(is_plain).then_some(())?;
     let entry = if last.r#type() == Type::Message { "{}" } else { "\"\"" };
-    let list = format!("{{\"{}\":[{}]}}", last.name(), vec![entry; count].join(","));
+    let list = format!("{{\"{}\":[{}]}}", last.name(), format!("{entry},").repeat(count - 1) + entry);
     Some(parents.iter().rev().fold(list, |inner, field| match field.label() {
         Label::Repeated => format!("{{\"{}\":[{inner}]}}", field.name()),
         _ => format!("{{\"{}\":{inner}}}", field.name()),

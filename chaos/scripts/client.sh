@@ -8,19 +8,27 @@ cd "$ROOT"
 
 client=(--locked --package quorate --no-default-features)
 
+# lint CRATES: lints our own crates in the output of `cargo tree`, with only the features that they ask of each other.
+lint() {
+    local selection
+    # quorate-proto takes longest and has no features, so the `clippy` stage has linted the same code.
+    mapfile -t selection < <(awk '/^quorate/ && $1 != "quorate-proto" { print "--package=" $1 }' <<<"$1" | sort -u)
+    cargo clippy --locked "${selection[@]}" --no-default-features --no-deps -- -D warnings
+}
+
 check_here() {
     local crates
     crates=$(cargo tree "${client[@]}" --edges normal --prefix none --format '{p}')
     if grep -E '^(quorate-(daemon|manager|agent|runtime|network|gateway|raft)|bollard|openraft|metrics-exporter-prometheus|nix|sd-notify) ' <<<"$crates" >&2; then
         fail "the client depends on these crates of a node; make them part of the feature 'server'"
     fi
-    cargo clippy "${client[@]}" -- -D warnings
+    lint "$crates"
 
     crates=$(cargo tree --locked --package quorate-client --edges normal --prefix none --format '{p}')
     if grep '^quorate-state ' <<<"$crates" >&2; then
         fail "the client library depends on the state machine; keep that code behind quorate-wire's feature 'state'"
     fi
-    cargo clippy --locked --package quorate-client -- -D warnings
+    lint "$crates"
 }
 
 build_for_macos() {

@@ -25,6 +25,9 @@ need_toolchain() {
     have make || apt_install make || fail "make is missing and could not be installed"
 }
 
+# rustc is faster if its allocator asks for huge pages. Other programs read this variable too, so it is only for stages that compile.
+need_huge_pages() { export MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always}; }
+
 need_nextest() {
     cargo nextest --version >/dev/null 2>&1 && return 0
     say "installing cargo-nextest, the test runner (once, takes a few minutes) …"

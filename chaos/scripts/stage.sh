@@ -37,7 +37,8 @@ lint_alerts() {
 # check_dependencies CHECK…
 check_dependencies() { cargo deny --workspace --locked check --config .config/deny.toml "$@"; }
 
-lint_rust() { cargo clippy "${WORKSPACE[@]}" --all-targets -- -D warnings; }
+# With other options than those of client.sh, each would lint the crates that they share again.
+lint_rust() { cargo clippy "${WORKSPACE[@]}" --all-targets --no-deps -- -D warnings; }
 
 build_documentation() { RUSTDOCFLAGS="-D warnings" cargo doc "${WORKSPACE[@]}" --no-deps --document-private-items; }
 
@@ -50,6 +51,8 @@ build_fuzz_targets() {
 # The tests and both executables in one build. Clippy checks the examples.
 build_tests() {
     need_nextest
+    export USERS_RUSTC_WRAPPER=${RUSTC_WRAPPER:-}
+    export RUSTC_WRAPPER=$ROOT/chaos/scripts/rustc.sh
     cargo build "${WORKSPACE[@]}" --bins --tests
     cargo nextest list "${WORKSPACE[@]}" --tests --list-type binaries-only --message-format json >"$TEST_BINARIES"
 }

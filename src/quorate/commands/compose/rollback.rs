@@ -92,11 +92,14 @@ async fn submit(
 ) -> Result<RollbackStackResponse, ClientError> {
     let began = context.clock.monotonic();
     let limit = context.wait_timeout().min(PURGE_LIMIT);
+    // The leader would choose the default revision anew each time, and so go further back after someone else's rollback.
+    let may_wait = request.number != 0 && !request.validate_only;
     let mut has_warned = false;
     loop {
         let response = context.client.rollback_stack(request.clone()).await;
         let is_purging = response.as_ref().is_err_and(|error| has_reason(error, Reason::JobPurging));
-        if !is_purging || context.clock.monotonic().since(began) >= limit {
+        let has_time = context.clock.monotonic().since(began) < limit;
+        if !(is_purging && may_wait && has_time) {
             return response;
         }
         if !has_warned {

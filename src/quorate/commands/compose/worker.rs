@@ -221,8 +221,10 @@ impl Worker<'_> {
             Ok(Ok(())) => Aftermath::Restored(fallback),
             Ok(Err(failure)) => Aftermath::NotRestored(failure),
             Err(_) => {
-                let message =
-                    format!("revision {fallback} was not healthy within {}", format_duration(RESTORE_LIMIT));
+                let message = format!(
+                    "revision {fallback} was not restored and healthy within {}",
+                    format_duration(RESTORE_LIMIT)
+                );
                 Aftermath::NotRestored(Failure::new(exit::FAILED, message))
             }
         }

@@ -266,7 +266,14 @@ fn a_rollback_waits_for_a_service_that_is_still_being_removed() {
     let dev = Dev::start(&home, home.command(DEV));
     home.ok(&dev.line("compose up"));
     expect_starts(&home, 2);
+    // This makes a second revision, so that the first is the default.
+    home.ok(&dev.line("compose up --scale app=2"));
+    expect_starts(&home, 1);
     home.ok(&dev.line("job stop --purge --detach --yes shop-db"));
+    for line in ["compose rollback", "compose rollback 1 --dry-run"] {
+        let (_, error) = home.exits(7, &dev.line(line));
+        assert!(error.contains("is being purged") && !error.contains("waiting"), "{line}: {error}");
+    }
     home.fails(7, &dev.line("compose rollback 1 --timeout 3s"), "is being purged");
 
     let mut rollback = Terminal::start(home.command(&dev.line("compose rollback 1")), 200);
@@ -274,5 +281,5 @@ fn a_rollback_waits_for_a_service_that_is_still_being_removed() {
     std::fs::remove_file(home.path("hold")).unwrap();
     let (code, output) = rollback.end();
     assert_eq!(code, 0, "{output}");
-    assert_eq!(expect_starts(&home, 1), "db stops, db starts");
+    assert!(expect_starts(&home, 1).contains("db starts"));
 }

@@ -1,4 +1,4 @@
-"""Checks the layout of the repository: import cycles, unused dependencies and dead links.
+"""Checks the layout of the repository: import cycles, unused dependencies, tests that never run and dead links.
 
 Usage: python3 chaos/scripts/layout.py
 
@@ -355,6 +355,20 @@ def unused_dependencies(files: list[Path]) -> Iterator[str]:
             yield f"{place}: no crate uses {name}; remove it from [workspace.dependencies]"
 
 
+# Tests that never run
+
+
+def skipped_unit_tests(files: list[Path]) -> Iterator[str]:
+    for manifest in (file for file in files if file.name == "Cargo.toml"):
+        library = tomllib.loads(read(manifest)).get("lib", {})
+        if library.get("test", True):
+            continue
+        root = manifest.parent / library.get("path", "src/lib.rs")
+        for file in sorted({module.file for module in modules((), root, root.parent)}):
+            if "#[cfg(test)]" in read(file):
+                yield f"{file}: its tests never run, because {manifest} sets test = false; move them to tests/it"
+
+
 # Dead links
 
 FENCED = re.compile(r"^[ \t]*(`{3,}|~{3,})[^`\n]*\n.*?^[ \t]*\1|<!--.*?-->", re.MULTILINE | re.DOTALL)
@@ -466,7 +480,7 @@ def main() -> int:
     os.chdir(Path(__file__).resolve().parents[2])
     files = repository_files()
     problems = [problem for crate in LAYERED_CRATES for problem in import_cycles(Path(crate))]
-    problems += [*unused_dependencies(files), *dead_links(files), *dead_mentions(files)]
+    problems += [*unused_dependencies(files), *skipped_unit_tests(files), *dead_links(files), *dead_mentions(files)]
     for problem in problems:
         print(problem, file=sys.stderr)
     return 1 if problems else 0

@@ -8,7 +8,7 @@ has() { [[ $arguments == *" $1"* ]]; }
 
 options=()
 if has '--test '; then
-    # Cargo optimises a package as a whole, but only its library runs long enough to repay that.
+    # Cargo optimises a package as a whole, but its tests, and the copy of the library in its unit tests, never repay that.
     options+=(-C opt-level=0)
 elif has '-C opt-level=' && ! has '-C incremental='; then
     # Each unit optimises its own copy of the generic code. Only an incremental build gains from having several.

@@ -37,7 +37,7 @@ lint_alerts() {
 # check_dependencies CHECK…
 check_dependencies() { cargo deny --workspace --locked check --config .config/deny.toml "$@"; }
 
-# With other options than those of client.sh, each would lint the crates that they share again.
+# Keep Clippy's options the same as in client.sh, or each stage invalidates the build scripts that they share.
 lint_rust() { cargo clippy "${WORKSPACE[@]}" --all-targets --no-deps -- -D warnings; }
 
 build_documentation() { RUSTDOCFLAGS="-D warnings" cargo doc "${WORKSPACE[@]}" --no-deps --document-private-items; }
@@ -51,7 +51,7 @@ build_fuzz_targets() {
 # The tests and both executables in one build. Clippy checks the examples.
 build_tests() {
     need_nextest
-    export USERS_RUSTC_WRAPPER=${RUSTC_WRAPPER:-}
+    export USERS_RUSTC_WRAPPER=${RUSTC_WRAPPER:-${CARGO_BUILD_RUSTC_WRAPPER:-}}
     export RUSTC_WRAPPER=$ROOT/chaos/scripts/rustc.sh
     cargo build "${WORKSPACE[@]}" --bins --tests
     cargo nextest list "${WORKSPACE[@]}" --tests --list-type binaries-only --message-format json >"$TEST_BINARIES"
@@ -91,7 +91,8 @@ check_changed_crates() {
         [[ $crate != quorate ]] || selection+=(--features quorate/otel)
     done
     need_nextest
-    cargo clippy "${selection[@]}" --all-targets --no-deps -- -D warnings
+    # Spelled differently from lint_rust, which would otherwise reuse the crates that are only compiled here as if linted.
+    cargo clippy "${selection[@]}" --all-targets --no-deps -- --deny warnings
     nextest 'all()' cargo nextest run "${selection[@]}" --no-tests=warn
 }
 

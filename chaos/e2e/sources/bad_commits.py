@@ -24,11 +24,13 @@ def unhealthy(app: App) -> None:
 
 
 def dropped_service(app: App) -> None:
-    # The first process of a container ignores SIGTERM, so this service is still stopping when the commit fails.
-    slow = worker("slow").replace("stop_signal: SIGKILL", "stop_grace_period: 45s")
+    # The first process of a container ignores SIGTERM, so this service is still stopping when the run times out.
+    slow = worker("slow").replace("stop_signal: SIGKILL", "stop_grace_period: 50s")
     app.start(tail=worker() + slow)
+    app.cluster.run(f"source update {app.name} --deploy-timeout 30s")
+    app.reaches("synced")
     bad = app.push("v2", worker(is_healthy=False))
-    app.rejects(bad, "worker", "rolled back")
+    app.rejects(bad, "rolled back to revision")
     expect_equal("the earlier runs of the bad commit", app.runs(bad, INTERRUPTED), [])
     expect_words("the run's log", app.cluster.run(f"source logs {app.name}"), "still being removed")
     app.serves("v1")

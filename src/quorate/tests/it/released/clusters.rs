@@ -51,9 +51,21 @@ pub(super) fn listings(released: &Released, command: &str, key: &str) -> [Vec<Va
     })
 }
 
+/// The template of these runs has `keepFinished`, so a manager purges them a week after the recording.
+fn is_expiring_run(name: &Value) -> bool {
+    name.as_str().is_some_and(|name| name.starts_with("parameterized-"))
+}
+
+fn without_expiring_runs(mut objects: Vec<Value>) -> Vec<Value> {
+    for jobs in objects.iter_mut().filter_map(|object| object.get_mut("jobs")?.as_array_mut()) {
+        jobs.retain(|name| !is_expiring_run(name));
+    }
+    objects
+}
+
 fn assert_objects_are_listed(released: &Released) {
     for (command, key) in STABLE_LISTINGS {
-        let [expected, actual] = listings(released, command, key);
+        let [expected, actual] = listings(released, command, key).map(without_expiring_runs);
         assert_eq!(actual.len(), expected.len(), "{command}");
         for (expected, actual) in expected.iter().zip(&actual) {
             assert!(includes(actual, expected), "{command}:\n{expected}\n{actual}");
@@ -75,9 +87,7 @@ pub(super) fn assert_files_are_unchanged(release: &str, released: &Released) {
         succeed(&mut released.client(&["compose", "up", "-d", "-f", &file]));
     }
     let [expected, actual] = listings(released, "job ls", "jobs");
-    // Runs come and go with time.
-    let is_run = |job: &&Value| job["name"].as_str().unwrap().starts_with("parameterized-");
-    for job in expected.iter().filter(|job| !is_run(job)) {
+    for job in expected.iter().filter(|job| !is_expiring_run(&job["name"])) {
         let now =
             actual.iter().find(|now| now["name"] == job["name"] && now["namespace"] == job["namespace"]);
         let now = now.unwrap_or_else(|| panic!("{job} is missing"));

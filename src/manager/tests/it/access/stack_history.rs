@@ -7,7 +7,7 @@ use super::{
     harness::{Api, spec},
     stacks::{changes, shop, version},
 };
-use crate::ca::cluster::SecureCluster;
+use crate::{ca::cluster::SecureCluster, cluster::until};
 
 async fn newest(api: &Api) -> Value {
     api.ok("GetStackRevision", json!({"name": "shop"})).await["revision"].take()
@@ -118,7 +118,11 @@ async fn sources_need_the_permissions_of_secrets_and_outlast_a_new_unlock_key() 
     admin.ok("UpdateKeyring", json!({"rotateUnlockKey": true})).await;
     let request = json!({"name": "shop", "includeSources": true});
     assert_eq!(admin.ok("GetStackRevision", request.clone()).await["sources"], sources);
-    assert!(admin.ok("ListAuditEvents", json!({})).await.to_string().contains("source files"));
+    // A read is recorded in the background, after its response.
+    until("the audit event of the read", async || {
+        admin.ok("ListAuditEvents", json!({})).await.to_string().contains("source files").then_some(())
+    })
+    .await;
 
     let reader = Api::user(&cluster, 0, "ann", &["reader"]).await;
     reader.denied("GetStackRevision", request, "use secret").await;

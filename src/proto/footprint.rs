@@ -25,6 +25,9 @@ const MAP_VALUE: u32 = 2;
 const WORST_EXPANSION: usize = 4 << 10;
 /// Decoders refuse deeper messages.
 const MAX_DEPTH: u32 = 128;
+/// The low bits of a field's key are its wire type, and the others its number.
+const WIRE_TYPE_BITS: u32 = 3;
+const WIRE_TYPE_MASK: u8 = (1 << WIRE_TYPE_BITS) - 1;
 
 /// The layout of a message type.
 #[derive(Debug)]
@@ -174,6 +177,14 @@ struct Field<'a> {
 }
 
 fn next_field<'a>(encoded: &mut &'a [u8]) -> Option<Field<'a>> {
+    // A message with very many fields has short ones, whose key and length are a byte each. Keys below 8 are invalid.
+    if let [key @ 8..0x80, length @ 0..0x80, rest @ ..] = *encoded
+        && *key & WIRE_TYPE_MASK == WireType::LengthDelimited as u8
+    {
+        let (content, rest) = rest.split_at_checked(usize::from(*length))?;
+        *encoded = rest;
+        return Some(Field { number: u32::from(*key >> WIRE_TYPE_BITS), content: Some(content) });
+    }
     let (number, wire_type) = decode_key(encoded).ok()?;
     if wire_type != WireType::LengthDelimited {
         skip_field(wire_type, number, encoded, DecodeContext::default()).ok()?;

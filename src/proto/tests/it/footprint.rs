@@ -21,3 +21,18 @@ fn empty_list_entries_count_with_their_size_in_memory() {
     // Nor must a fault that the decoder finds last.
     assert!(shape.of_protobuf(&[&encoded[..], &[0x0a, 0x7f]].concat()) >= real);
 }
+
+#[test]
+fn a_field_counts_the_same_however_its_key_is_padded() {
+    let shape = method("/quorate.api.v1.SchedulingService/PlanOutage").unwrap().request();
+    // An unknown field with a padded value, so that both messages have the same length.
+    let filler = [0x78, 0];
+    let longer_filler = [0x78, 0x80, 0];
+    for key in 0..0x80_u8 {
+        for value in [&[0][..], &[2, 0x0a, 0], &[3, 0], &[0x80, 0], &[0x7f]] {
+            let plain = [&longer_filler[..], &[key], value].concat();
+            let padded = [&filler[..], &[key | 0x80, 0], value].concat();
+            assert_eq!(shape.of_protobuf(&plain), shape.of_protobuf(&padded), "{plain:x?}");
+        }
+    }
+}

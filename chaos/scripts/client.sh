@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Guards the client-only build: it contains none of a node's crates, and compiles without a warning.
-# With --macos it is also compiled and linked for Apple silicon, with a Rust from conda-forge and Zig as the C compiler.
+# With --library the client library is linted alone, with the few features that it asks for.
+# With --macos the client is compiled and linked for Apple silicon, with a Rust from conda-forge and Zig as the C compiler.
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -16,6 +17,8 @@ lint() {
     cargo clippy --locked "${selection[@]}" --no-default-features --no-deps -- -D warnings
 }
 
+library_crates() { cargo tree --locked --package quorate-client --edges normal --prefix none --format '{p}'; }
+
 check_here() {
     local crates
     crates=$(cargo tree "${client[@]}" --edges normal --prefix none --format '{p}')
@@ -24,10 +27,15 @@ check_here() {
     fi
     lint "$crates"
 
-    crates=$(cargo tree --locked --package quorate-client --edges normal --prefix none --format '{p}')
+    crates=$(library_crates)
     if grep '^quorate-state ' <<<"$crates" >&2; then
         fail "the client library depends on the state machine; keep that code behind quorate-wire's feature 'state'"
     fi
+}
+
+lint_library() {
+    local crates
+    crates=$(library_crates)
     lint "$crates"
 }
 
@@ -47,6 +55,7 @@ build_for_macos() {
 
 case ${1:-} in
     '') check_here ;;
+    --library) lint_library ;;
     --macos) build_for_macos ;;
-    *) fail "usage: chaos/scripts/client.sh [--macos]" ;;
+    *) fail "usage: chaos/scripts/client.sh [--library|--macos]" ;;
 esac

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The RUSTC_WRAPPER of the `build` stage, for what a Cargo profile cannot express: rustc.sh RUSTC ARGUMENT…
+# The RUSTC_WRAPPER of the stages `build`, `clippy` and `client`, for what a Cargo profile cannot express: rustc.sh RUSTC ARGUMENT…
 # Cargo does not know of these options, so the results must remain usable by a build without them.
 set -euo pipefail
 
@@ -18,4 +18,9 @@ if has '--test ' || has '--crate-name quorate '; then
     # The tests start thousands of processes, and each would first relocate a large executable.
     options+=(-C relocation-model=static)
 fi
-exec ${USERS_RUSTC_WRAPPER:+"$USERS_RUSTC_WRAPPER"} "$@" "${options[@]}"
+if has '--emit=' && ! has '-C debug-assertions=off'; then
+    # Keeps `debug_assert!` and overflow checks, but not the checks around every raw pointer and unsafe function of the
+    # standard library. Our code uses neither, and stable Rust has no option for those checks alone.
+    options+=(-C debug-assertions=off -C overflow-checks=on --cfg debug_assertions --allow explicit_builtin_cfgs_in_flags)
+fi
+exec "${BASH_SOURCE[0]%/*}/reuse-metadata.sh" ${USERS_RUSTC_WRAPPER:+"$USERS_RUSTC_WRAPPER"} "$@" "${options[@]}"

@@ -50,9 +50,6 @@ build_fuzz_targets() {
 
 # The tests and both executables in one build. Clippy checks the examples.
 build_tests() {
-    need_nextest
-    export USERS_RUSTC_WRAPPER=${RUSTC_WRAPPER:-${CARGO_BUILD_RUSTC_WRAPPER:-}}
-    export RUSTC_WRAPPER=$ROOT/chaos/scripts/rustc.sh
     cargo build "${WORKSPACE[@]}" --bins --tests
     cargo nextest list "${WORKSPACE[@]}" --tests --list-type binaries-only --message-format json >"$TEST_BINARIES"
 }

@@ -4,7 +4,7 @@
 # METADATA_STORE is a directory for one version of rustc. Its entries are named by the inputs of each compilation.
 set -euo pipefail
 
-# Cargo caps the lints of exactly those crates that it has downloaded, and their sources never change.
+# Cargo caps the lints of exactly those crates that it has downloaded, and their own files never change.
 [[ $* == *' --cap-lints allow'* && $* == *' --crate-type lib '* ]] || exec "$@"
 
 inputs=("${OUT_DIR:-}")
@@ -25,6 +25,8 @@ done
 
 # Metadata is valid only with the very files that it was compiled against. A check knows them by other names.
 ((${#dependencies[@]} == 0)) || inputs+=("$(cksum "${dependencies[@]}" | cut -d ' ' -f 1,2)")
+# A build script may generate other code each time it runs.
+[[ ! -d ${OUT_DIR:-} ]] || inputs+=("$(find "$OUT_DIR" -type f -name '*.rs' -exec cksum {} + | sort)")
 digest=$(sha256sum <<<"${inputs[*]}")
 stored=$METADATA_STORE/$crate-${digest%% *}
 metadata=$directory/lib$crate$suffix.rmeta

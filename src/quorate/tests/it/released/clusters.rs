@@ -51,21 +51,25 @@ pub(super) fn listings(released: &Released, command: &str, key: &str) -> [Vec<Va
     })
 }
 
-/// The template of these runs has `keepFinished`, so a manager purges them a week after the recording.
-fn is_expiring_run(name: &Value) -> bool {
-    name.as_str().is_some_and(|name| name.starts_with("parameterized-"))
+/// Whether the date decides if the job with this name exists.
+fn is_transient_run(name: &Value) -> bool {
+    let Some((template, number)) = name.as_str().unwrap().split_once("-run-") else { return false };
+    let expires_after_a_week = template == "parameterized";
+    // The recording has the first run of each schedule, and they are due again on 29 February.
+    let started_since_recording = number != "1";
+    expires_after_a_week || started_since_recording
 }
 
-fn without_expiring_runs(mut objects: Vec<Value>) -> Vec<Value> {
+fn without_transient_runs(mut objects: Vec<Value>) -> Vec<Value> {
     for jobs in objects.iter_mut().filter_map(|object| object.get_mut("jobs")?.as_array_mut()) {
-        jobs.retain(|name| !is_expiring_run(name));
+        jobs.retain(|name| !is_transient_run(name));
     }
     objects
 }
 
 fn assert_objects_are_listed(released: &Released) {
     for (command, key) in STABLE_LISTINGS {
-        let [expected, actual] = listings(released, command, key).map(without_expiring_runs);
+        let [expected, actual] = listings(released, command, key).map(without_transient_runs);
         assert_eq!(actual.len(), expected.len(), "{command}");
         for (expected, actual) in expected.iter().zip(&actual) {
             assert!(includes(actual, expected), "{command}:\n{expected}\n{actual}");
@@ -87,7 +91,7 @@ pub(super) fn assert_files_are_unchanged(release: &str, released: &Released) {
         succeed(&mut released.client(&["compose", "up", "-d", "-f", &file]));
     }
     let [expected, actual] = listings(released, "job ls", "jobs");
-    for job in expected.iter().filter(|job| !is_expiring_run(&job["name"])) {
+    for job in expected.iter().filter(|job| !is_transient_run(&job["name"])) {
         let now =
             actual.iter().find(|now| now["name"] == job["name"] && now["namespace"] == job["namespace"]);
         let now = now.unwrap_or_else(|| panic!("{job} is missing"));

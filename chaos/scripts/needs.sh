@@ -25,19 +25,6 @@ need_toolchain() {
     have make || apt_install make || fail "make is missing and could not be installed"
 }
 
-# rustc is faster if its allocator asks for huge pages. Other programs read this variable too, so it is only for stages that compile.
-need_huge_pages() { export MALLOC_CONF=${MALLOC_CONF-thp:always,metadata_thp:always}; }
-
-# Compiles through rustc.sh, and through the user's own wrapper inside that.
-need_rustc_wrapper() {
-    local version
-    version=$(rustc -vV | sha256sum)
-    export METADATA_STORE=$TARGET/debug/metadata/${version:0:16}
-    export USERS_RUSTC_WRAPPER=${RUSTC_WRAPPER:-${CARGO_BUILD_RUSTC_WRAPPER:-}}
-    export RUSTC_WRAPPER=$ROOT/chaos/scripts/rustc.sh
-    mkdir -p "$METADATA_STORE"
-}
-
 need_nextest() {
     cargo nextest --version >/dev/null 2>&1 && return 0
     say "installing cargo-nextest, the test runner (once, takes a few minutes) …"

@@ -1,6 +1,7 @@
 """Runs rows of stages.toml, for test.sh and drill.sh.
 
-stages.py test STAGE|GROUP…         runs them in their lanes. KEEP_GOING=1 goes on after a failure; SERIAL=1 runs one at a time
+stages.py test STAGE|GROUP…         runs them in their lanes
+    KEEP_GOING=1 goes on after a failure, SERIAL=1 runs one at a time, and RESUME=1 leaves out those that have passed
 stages.py uses-engine STAGE|GROUP…  prints yes or no
 stages.py drill NAME [OPTION…]      runs what it requires, and then becomes it
 """
@@ -17,7 +18,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from table import Stage, UsageError, load, next_to_start, select
+from passes import Passes, describe_checkout
+from table import Stage, UsageError, load, next_to_start, remaining, select
 
 ROOT = Path(__file__).resolve().parents[2]
 LOGS = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").absolute() / "logs"
@@ -108,7 +110,8 @@ def stop(stages: Sequence[Running]) -> None:
 class Run:
     """The stages of one command, on their way from waiting to ended."""
 
-    def __init__(self, stages: Sequence[Stage]) -> None:
+    def __init__(self, stages: Sequence[Stage], passes: Passes) -> None:
+        self.passes = passes
         self.is_serial = os.environ.get("SERIAL") == "1" or len({stage.lane for stage in stages}) == 1
         self.keeps_going = os.environ.get("KEEP_GOING") == "1"
         self.waiting = list(stages)
@@ -118,6 +121,8 @@ class Run:
 
     def complete(self) -> None:
         """Returns when every stage has ended, or at the first failure."""
+        # A stage that this run does not reach must not count as passed when the run is resumed.
+        self.passes.forget(stage.name for stage in self.waiting)
         try:
             while (self.waiting or self.running) and (self.keeps_going or not self.failed):
                 self.start_stages()
@@ -155,25 +160,35 @@ class Run:
     def record(self, stage: Stage, seconds: int, outcome: str) -> None:
         say(f"── {stage.name}: {outcome} ({seconds} s)")
         self.report.append(f"{seconds:5} s  {stage.lane:4}  {stage.name}: {outcome}")
-        if outcome != "passed":
+        if outcome == "passed":
+            self.passes.record(stage.name, seconds)
+        else:
             self.failed.append(stage.name)
 
 
 def test(names: Sequence[str]) -> int:
     """Runs the stages, and returns the exit status."""
     started = time.monotonic()
-    stages = select(load(), names)
+    table = load()
+    selected = select(table, names)
     may_leave_out = os.geteuid() != 0 and list(names) == ["fast"]
-    left_out = [stage for stage in stages if stage.root and may_leave_out]
-    run = Run([stage for stage in stages if stage not in left_out])
+    left_out = [stage for stage in selected if stage.root and may_leave_out]
+    wanted = [stage.name for stage in selected if stage not in left_out]
+    passes = Passes(LOGS / "passed", describe_checkout(ROOT))
+    earlier = passes.earlier(wanted) if os.environ.get("RESUME") == "1" else {}
+    stages = remaining(table, wanted, earlier)
+    not_repeated = [f"      -  {name}: {result}" for name, result in earlier.items() if table[name] not in stages]
+    run = Run(stages, passes)
     run.complete()
-    say("\n" + "\n".join(run.report))
+    say("\n" + "\n".join([*not_repeated, *run.report]))
     for stage in left_out:
         say(f"note: the stage {stage.name} needs root and was left out; as root, run: make test STAGES={stage.name}")
     if run.failed:
-        say(f'error: not every stage passed; to repeat them: make test STAGES="{" ".join(run.failed)}"')
+        say(f"error: not every stage passed: {' '.join(run.failed)}")
+        say(f'to go on without those that passed: make test STAGES="{" ".join(names)}" RESUME=1')
         return 1
-    say(f"all stages passed ({round(time.monotonic() - started)} s)")
+    resumed = f", {len(not_repeated)} of them in earlier runs" if not_repeated else ""
+    say(f"all stages passed{resumed} ({round(time.monotonic() - started)} s)")
     return 0
 
 

@@ -89,6 +89,19 @@ def select(table: Mapping[str, Stage], names: Iterable[str]) -> list[Stage]:
     return [stage for stage in table.values() if stage.name in selected]
 
 
+def remaining(table: Mapping[str, Stage], names: Iterable[str], passed: Collection[str]) -> list[Stage]:
+    """The named stages that have not passed. What they require runs again, so that a build picks up a fix.
+
+    >>> rows = [Stage("a", programs="none"), Stage("b", programs="none"), Stage("c", programs="none", requires=["a"])]
+    >>> table = {row.name: row for row in rows}
+    >>> [stage.name for stage in remaining(table, table, passed=["a", "b"])]
+    ['a', 'c']
+    >>> remaining(table, table, passed=["a", "b", "c"])
+    []
+    """
+    return select(table, (name for name in names if name not in passed))
+
+
 def next_to_start(waiting: Sequence[Stage], running: Collection[Stage]) -> Stage | None:
     """The first waiting stage whose lane is free, and whose predecessors have ended.
 

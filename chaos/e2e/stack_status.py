@@ -1,4 +1,7 @@
-"""A port that a node cannot open fails `up`, and shows on every manager, in the metrics and in a notification."""
+"""A port that a node cannot open fails `up`, and shows on every manager, in the metrics and in a notification.
+
+Three agents share the machine, and none takes another's listener for such a fault.
+"""
 
 import signal
 import socket
@@ -11,6 +14,7 @@ from e2e.notifications.receiver import Receiver
 
 until = Wait(150, interval=0.5).until
 
+AGENTS = ("n1", "n2", "n3")
 SHOP = """\
 name: shop
 services:
@@ -18,7 +22,7 @@ services:
     image: quorate-test/busybox:1
     pull_policy: never
     init: true
-    command: [httpd, -f, -p, "8080"]
+    command: [httpd, -f, -p, "8080", -h, /www]
     ports: [{{target: 8080, published: "{port}", host_ip: 127.0.0.1, mode: ingress}}]
 """
 
@@ -30,7 +34,7 @@ def metrics(cluster: LocalCluster) -> str:
 
 def a_taken_port_shows_everywhere(cluster: LocalCluster, receiver: Receiver, port: int) -> None:
     (cluster.home / "compose.yaml").write_text(SHOP.format(port=port))
-    problem = f"port {port}/tcp: it is not open on n1"
+    problem = f"port {port}/tcp: it is not open on {', '.join(AGENTS)}"
     cluster.refused("compose up", 4, problem)
     for command in ("compose ps", "compose ls", "status"):
         cluster.refused(command, 0, "down", problem)
@@ -56,18 +60,40 @@ def the_next_leader_reports_the_recovery(cluster: LocalCluster, receiver: Receiv
     passed("the stack recovers once the port is free, and its series end with it")
 
 
+def responds(port: int) -> bool:
+    try:
+        with urlopen(f"http://127.0.0.1:{port}/", timeout=5) as response:
+            return bool(response.read() == b"quorate\n")
+    except OSError:
+        return False
+
+
+def the_port_outlives_any_agent(cluster: LocalCluster, port: int) -> None:
+    cluster.run("compose up")
+    for name in AGENTS:
+        cluster.kill(name)
+        until(f"the port to respond without {name}", lambda: responds(port))
+        cluster.restart(name)
+        cluster.wait_node(name)
+    until("the stack to be healthy", lambda: "is healthy" in cluster.attempt("status shop").stdout)
+    passed("another agent takes the port over when one dies")
+
+
 def main() -> None:
     # Unwind on SIGTERM, so that the cluster is removed.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with exit_on_failure(), local_cluster(3, {"nodes.lease": "30s"}) as cluster:
         cluster.run("network configure --mode bridge")
-        cluster.add_agent("n1", runtime="docker")
+        for name in AGENTS:
+            cluster.add_agent(name, runtime="docker")
         receiver = Receiver()
         cluster.run(f"notify set ops {receiver.url} --group-wait 1s")
         with socket.create_server(("127.0.0.1", 0)) as rival:
-            a_taken_port_shows_everywhere(cluster, receiver, rival.getsockname()[1])
+            port = rival.getsockname()[1]
+            a_taken_port_shows_everywhere(cluster, receiver, port)
             cluster.kill_leader()
         the_next_leader_reports_the_recovery(cluster, receiver)
+        the_port_outlives_any_agent(cluster, port)
 
 
 if __name__ == "__main__":

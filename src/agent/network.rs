@@ -5,6 +5,7 @@ mod floating;
 mod kept_tls;
 mod manager_hosts;
 mod mode;
+mod port_owner;
 mod route_metrics;
 
 use std::collections::BTreeSet;

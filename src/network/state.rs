@@ -143,7 +143,8 @@ impl Desired {
     }
 
     /// The address of listeners that name none. `None` means all addresses.
-    pub(crate) fn listen(&self) -> Option<IpAddr> {
+    #[must_use]
+    pub fn listen(&self) -> Option<IpAddr> {
         let default = self.map.settings().is_bridge().then_some(Ipv4Addr::LOCALHOST.into());
         self.node.config.listen.or(default)
     }

@@ -5,6 +5,7 @@ mod attachment;
 mod attachment_table;
 mod authenticator;
 mod claims;
+mod closed_ports;
 pub mod floating;
 mod gateways;
 pub(crate) mod handover;
@@ -24,6 +25,7 @@ use quorate_model::ClusterVersion;
 pub use self::{
     attachment::{NetworkNeed, declared_ports},
     attachment_table::Attachment,
+    closed_ports::ClosedPorts,
     gateways::{GatewayFault, NodeGateway},
     settings::merge_settings,
     tunnels::{FailingTunnels, TunnelFault},

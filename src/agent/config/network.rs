@@ -12,7 +12,7 @@ pub struct NetworkConfig {
     pub enabled: bool,
     /// Starts the network daemon, which overlay mode needs.
     pub daemon: Option<ShimCommand>,
-    /// Whether this agent serves ingress ports and the gateway in bridge mode.
+    /// Whether this agent may serve ingress ports and the gateway in bridge mode. One agent of a machine does.
     pub proxy: bool,
     /// The part of the map that the agent asks for.
     pub scope: MapScope,

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use super::Network;
+use super::port_owner::Candidate;
 
 /// How long a saved WireGuard tunnel waits for a leader. With the default lease, one refuses a clone within three seconds.
 const ADMISSION_WAIT: Duration = Duration::from_secs(5);
@@ -61,7 +62,7 @@ impl Modes {
     }
 
     async fn serve(&self, settings: &NetworkSettings) {
-        let mut desired = self.network.desired.subscribe();
+        let desired = self.network.desired.subscribe();
         let status = &self.network.status;
         match (&self.supervisor, settings.is_overlay()) {
             (Some(supervisor), true) => return supervisor.run(desired, status).await,
@@ -78,13 +79,56 @@ impl Modes {
             (None, false) => {}
         }
         if settings.is_bridge() && self.proxy {
-            return DataPlane::userspace(status.clone(), &self.tasks).run(desired).await;
+            Box::pin(self.share_ports()).await;
+        } else if settings.is_enabled() {
+            self.acknowledge_maps().await;
         }
-        // With nothing to program, every map is applied as it arrives.
+    }
+
+    /// Serves the ports of bridge mode, except while another agent on this machine does.
+    async fn share_ports(&self) {
+        let Network { desired, status, following, .. } = &self.network;
+        let map_source = || {
+            let is_following = *following.borrow();
+            is_following.then(|| desired.borrow().map.head.manager_addresses.join(","))
+        };
+        let cluster_id = desired.borrow().map.head.cluster_id.clone();
+        let listen = desired.borrow().listen();
+        let candidate = Candidate::new(&cluster_id, listen, &map_source);
+        let mut serves = candidate.serves();
+        let follow_choice = async {
+            loop {
+                let is_serving = *serves.borrow_and_update();
+                let work = async {
+                    if is_serving {
+                        DataPlane::userspace(status.clone(), &self.tasks).run(desired.subscribe()).await;
+                    } else {
+                        self.acknowledge_maps().await;
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    _ = serves.changed() => {}
+                    () = work => return,
+                }
+                status.send_replace(Status::default());
+            }
+        };
+        // The choice comes first, so that an agent that is alone acknowledges no map before it has opened the ports.
+        tokio::select! {
+            biased;
+            never = candidate.run() => match never {},
+            () = follow_choice => {}
+        }
+    }
+
+    /// With nothing to program, every map is applied as it arrives.
+    async fn acknowledge_maps(&self) {
+        let mut desired = self.network.desired.subscribe();
         desired.mark_changed();
-        while settings.is_enabled() && desired.changed().await.is_ok() {
+        while desired.changed().await.is_ok() {
             let version = desired.borrow().map.version();
-            status.send_modify(|status| status.applied = Some(version));
+            self.network.status.send_modify(|status| status.applied = Some(version));
         }
     }
 }

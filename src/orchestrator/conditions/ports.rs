@@ -48,10 +48,11 @@ struct Reports<'a> {
 impl<'a> Reports<'a> {
     fn of(view: &'a State) -> Self {
         let mut reports = Self { nodes: 0, closed: Vec::new() };
-        for node in view.nodes().filter(|node| node.status == NodeStatus::Ready) {
-            let Some(peer) = view.network_peer(node.id) else { continue };
+        let closed_ports = view.closed_ports();
+        let ready = view.nodes().filter(|node| node.status == NodeStatus::Ready);
+        for node in ready.filter(|node| view.network_peer(node.id).is_some()) {
             reports.nodes += 1;
-            let closed = peer.warnings.iter().filter_map(|warning| ClosedPort::parse(warning));
+            let closed = closed_ports.of(node.id).into_iter();
             reports.closed.extend(closed.map(|port| (node.name.as_str(), port)));
         }
         reports

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_model::{Node, NodeStatus, port_warning::ClosedPort};
+use quorate_model::{Node, NodeStatus};
 
 use super::NETWORKING_OFF;
 use crate::State;
@@ -81,16 +81,14 @@ impl State {
     #[must_use]
     pub fn gateways(&self) -> Vec<NodeGateway<'_>> {
         let cut_off = self.failing_tunnels().cut_off_nodes();
-        // In bridge mode the nodes share one machine and its ports, so what one of them reports holds for all.
-        let shared_ports: Option<Vec<GatewayFault>> = self.network_settings().is_bridge().then(|| {
-            let ready = self.nodes().filter(|node| node.status == NodeStatus::Ready);
-            ready.map(|node| self.port_faults(node)).find(|faults| !faults.is_empty()).unwrap_or_default()
-        });
+        let closed_ports = self.closed_ports();
         let mut all = Vec::new();
         for node in self.nodes() {
             let mut faults = Vec::from_iter(self.data_plane_fault(node));
             faults.extend(cut_off.contains(&node.id).then_some(GatewayFault::CutOff));
-            faults.extend(shared_ports.clone().unwrap_or_else(|| self.port_faults(node)));
+            for port in closed_ports.of(node.id).into_iter().filter(|port| port.is_gateway) {
+                faults.push(GatewayFault::Port { number: port.number, cause: port.cause.to_owned() });
+            }
             all.push(NodeGateway { node, faults });
         }
         all
@@ -107,12 +105,6 @@ impl State {
         let problem = self.overlay_problem(node.id).filter(|_| settings.is_overlay())?;
         let has_joined = self.network_peer(node.id).is_some_and(|peer| !peer.address.is_empty());
         Some(if has_joined { GatewayFault::Network(problem) } else { GatewayFault::Absent(problem) })
-    }
-
-    fn port_faults(&self, node: &Node) -> Vec<GatewayFault> {
-        let warnings = self.network_peer(node.id).into_iter().flat_map(|peer| &peer.warnings);
-        let closed = warnings.filter_map(|warning| ClosedPort::parse(warning)).filter(|port| port.is_gateway);
-        closed.map(|port| GatewayFault::Port { number: port.number, cause: port.cause.to_owned() }).collect()
     }
 }
 

@@ -61,10 +61,14 @@ pub(crate) fn announce(s: &mut Scenario, node: u32, warnings: &[&str]) {
 
 /// Two nodes, and a site with the ingress port 8080.
 pub(crate) fn site(edit: impl FnOnce(&mut Route)) -> Scenario {
+    site_in("overlay", edit)
+}
+
+fn site_in(mode: &str, edit: impl FnOnce(&mut Route)) -> Scenario {
     // Only a job that is created after the overlay joins it.
     let mut s = Scenario::new(2, lab::spec("earlier", JobKind::Service { replicas: 0 }).unwrap());
     let mut settings = s.cluster.lab.state.network_settings().clone();
-    settings.mode = "overlay".into();
+    settings.mode = mode.into();
     s.run(network_operation::Action::Configure(settings), 0);
     (0..2).for_each(|node| announce(&mut s, node, &[]));
     let mut port = Port { container: 80, host: Some(8080), ..Port::default() };
@@ -204,6 +208,14 @@ fn a_port_fails_a_deployment_only_if_no_node_could_open_it() {
         announce(&mut s, 1, &[warning]);
         assert_eq!(summary(&s.cluster), "Down port/not-open!");
     }
+}
+
+#[test]
+fn in_bridge_mode_the_node_that_serves_a_port_speaks_for_all() {
+    let mut s = site_in("bridge", |_| {});
+    assert_eq!(summary(&s.cluster), "Healthy");
+    announce(&mut s, 1, &["cannot publish 127.0.0.1:8080/tcp: address in use"]);
+    assert_eq!(summary(&s.cluster), "Down port/not-open!");
 }
 
 #[test]

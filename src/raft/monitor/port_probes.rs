@@ -47,7 +47,14 @@ struct Received {
     report: Report,
     /// Identifies the peer's process.
     run: u64,
+    /// When the first report of that process arrived.
+    first_at: Mono,
     at: Mono,
+}
+
+/// How many probes in a row can have failed in this time. One may have been under way.
+fn max_failures_within(time: Duration) -> u32 {
+    u32::try_from(time.as_millis() / RETRY.as_millis() + 1).unwrap_or(u32::MAX)
 }
 
 fn put_report(report: &Report, run: u64) -> pb::ProbeReport {
@@ -92,7 +99,14 @@ impl Core {
         let probes = lock(&self.port_probes);
         let current = probes.received.iter().filter(|(_, received)| self.is_current_report(received));
         let theirs = current.map(|(id, received)| (*id, received.report.clone()));
-        Reachability { configs, reports: theirs.chain([(self.id, probes.own.clone())]).collect() }
+        let reports = theirs.chain([(self.id, probes.own.clone())]).collect();
+        let mut reachability = Reachability { configs, reports };
+        // The others' reports lag, and still count the time for which a restarted peer was down.
+        let now = self.clock.monotonic();
+        for (id, received) in &probes.received {
+            reachability.limit_failures(*id, max_failures_within(now.since(received.first_at)));
+        }
+        reachability
     }
 
     /// When the oldest current report of a peer arrived.
@@ -111,11 +125,13 @@ impl Core {
     pub(crate) fn record_probe_report(&self, from: u64, reported: Option<pb::ProbeReport>) {
         let is_member = self.metrics().membership_config.get_node(&from).is_some();
         let Some(reported) = reported.filter(|_| is_member) else { return };
-        let received =
-            Received { report: get_report(&reported), run: reported.run, at: self.clock.monotonic() };
+        let now = self.clock.monotonic();
         let mut probes = lock(&self.port_probes);
-        let has_started =
-            probes.received.insert(from, received).is_none_or(|before| before.run != reported.run);
+        let same_process = probes.received.get(&from).filter(|before| before.run == reported.run);
+        let has_started = same_process.is_none();
+        let first_at = same_process.map_or(now, |before| before.first_at);
+        let received = Received { report: get_report(&reported), run: reported.run, first_at, at: now };
+        probes.received.insert(from, received);
         if has_started {
             // Its ports were closed because it was not running.
             probes.own.retain(|(member, _), _| *member != from);

@@ -32,27 +32,35 @@ impl Progress {
     /// Adds a sample, taken while the leader's log ends at `last`.
     fn sampled(self, member: &Member, last: u64) -> Progress {
         let unhealthy_for = if member.is_healthy() { Duration::ZERO } else { self.unhealthy_for + INTERVAL };
-        let has_arrived = member.behind.is_some_and(|behind| last.saturating_sub(behind) >= self.awaited);
-        if has_arrived {
+        if self.has_arrived(member, last) {
             return Progress { awaited: last, awaited_for: Duration::ZERO, unhealthy_for };
         }
         Progress { awaited_for: self.awaited_for + INTERVAL, unhealthy_for, ..self }
+    }
+
+    fn has_arrived(self, member: &Member, last: u64) -> bool {
+        member.behind.is_some_and(|behind| last.saturating_sub(behind) >= self.awaited)
+    }
+
+    /// The samples are older than `member`, so one that has just recovered gets the benefit.
+    fn is_stalled(self, member: &Member, last: u64, limit: Duration) -> bool {
+        self.awaited_for >= limit && !self.has_arrived(member, last)
     }
 }
 
 impl Core {
     /// The roster with the findings of the monitors. A member is reachable for `silence` after its last response.
     pub(crate) fn monitored_roster(&self, silence: Duration) -> Roster {
-        let mut roster = Roster::new(&self.metrics(), silence);
+        let metrics = self.metrics();
+        let last = metrics.last_log_index.unwrap_or(0);
+        let mut roster = Roster::new(&metrics, silence);
         let reachability = self.reachability();
         let skewed = self.skewed_clocks();
         for (id, member) in &mut roster.members {
             let progress = lock(&self.progress).get(id).copied().unwrap_or_default();
-            let is_overdue = progress.awaited_for >= self.timing.extend(STALLED_AFTER);
             member.clock = skewed.get(id).copied();
             member.blocked = reachability.blocked(*id);
-            // The samples are older than the metrics, so a member that has just recovered gets the benefit.
-            member.stalled = is_overdue && member.behind != Some(0);
+            member.stalled = progress.is_stalled(member, last, self.timing.extend(STALLED_AFTER));
             member.lost = progress.unhealthy_for >= self.config.replace_after && !member.is_healthy();
         }
         roster
@@ -121,6 +129,13 @@ mod tests {
         let busy =
             (1..9).fold(Progress::default(), |progress, step| progress.sampled(&behind(50), step * 100));
         assert_eq!(busy.awaited_for, Duration::ZERO);
+    }
+
+    #[test]
+    fn a_member_that_has_caught_up_is_not_stalled_by_a_new_entry() {
+        let absent = (0..20).fold(Progress::default(), |progress, _| progress.sampled(&behind(10), 100));
+        assert!(absent.is_stalled(&behind(10), 100, STALLED_AFTER));
+        assert!(!absent.is_stalled(&behind(1), 101, STALLED_AFTER));
     }
 
     #[test]

@@ -63,6 +63,14 @@ impl Reachability {
         self.configs.iter().flatten().copied().collect()
     }
 
+    /// Forgets the failures at the ports of `id` beyond the last `max`, because it was not running at their time.
+    pub(crate) fn limit_failures(&mut self, id: u64, max: u32) {
+        let all = self.reports.values_mut().flatten();
+        for (_, failures) in all.filter(|((member, _), _)| *member == id) {
+            *failures = max.min(*failures);
+        }
+    }
+
     fn failures(&self, from: u64, to: u64, port: Port) -> u32 {
         self.reports.get(&from).and_then(|report| report.get(&(to, port))).copied().unwrap_or(0)
     }

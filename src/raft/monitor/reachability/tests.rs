@@ -31,6 +31,16 @@ pub(crate) fn network(size: u64, faults: &str) -> Reachability {
 }
 
 #[test]
+fn failures_from_before_a_restart_do_not_lower_the_tolerance() {
+    let mut network = network(3, "3>2:agr");
+    network.limit_failures(1, 1);
+    network.limit_failures(2, BLOCKED_AFTER);
+    assert_eq!(network.tolerance(&ids("123")), 0);
+    network.limit_failures(2, 1);
+    assert_eq!(network.tolerance(&ids("123")), 1);
+}
+
+#[test]
 fn a_leader_is_replaced_only_by_a_voter_that_would_serve_better() {
     for (size, faults, successors, why) in [
         (3, "", "", "nothing is blocked"),

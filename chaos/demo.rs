@@ -140,7 +140,7 @@ async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
     let leader = term
         .step("Starting six processes", async |note| {
             cluster.start()?;
-            let leader = cluster.ready(LIMIT, &note).await?;
+            let leader = ready_for_a_failure(cluster, &note).await?;
             let summary =
                 format!("{} is the leader in term {}", cluster.manager_name(leader.index), leader.seen.term);
             Ok((leader, summary))
@@ -285,7 +285,7 @@ async fn bring_back(cluster: &mut Cluster, fallen: &Leader, term: &Term) -> Resu
     term.step(&title, async |note: Note| {
         let pid = cluster.start_manager(fallen.index)?;
         let seen = cluster.caught_up(fallen.index, target, LIMIT, &note).await?;
-        let leader = cluster.ready(LIMIT, &note).await?;
+        let leader = ready_for_a_failure(cluster, &note).await?;
         let summary = format!(
             "pid {pid} is at revision {} and follows {} in term {}",
             seen.applied,
@@ -293,6 +293,19 @@ async fn bring_back(cluster: &mut Cluster, fallen: &Leader, term: &Term) -> Resu
             seen.term
         );
         Ok(((), summary))
+    })
+    .await
+}
+
+/// Waits until the cluster is ready, and its leader has learned that every follower keeps up.
+async fn ready_for_a_failure(cluster: &mut Cluster, note: &Note) -> Result<Leader> {
+    until("the cluster to tolerate a failure", LIMIT, async || {
+        let leader = cluster.ready(LIMIT, note).await?;
+        let look = match leader.seen.failure_tolerance {
+            Some(1..) => Poll::Done(leader),
+            _ => Poll::NotYet("the leader does not count on every follower yet".to_owned()),
+        };
+        Ok(look.noted(note))
     })
     .await
 }

@@ -32,6 +32,7 @@ pub(super) async fn deploy(cluster: &Cluster, root: &Path, term: &Term) -> Resul
     let variables = cluster.directory().join("hello.env").display().to_string();
     let mut up = vec!["compose", "-f", FILE, "up", "--progress", "none"];
     if port != PORT {
+        term.say(&format!("Port {PORT} is not free, so the application gets port {port}."));
         std::fs::write(&variables, format!("HELLO_PORT={port}\n"))?;
         up.extend(["--env-file", &variables]);
     }

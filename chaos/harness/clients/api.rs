@@ -435,6 +435,8 @@ pub struct ManagerStatus {
     pub tasks_running: u32,
     /// Tasks that wait for a node.
     pub tasks_pending: u32,
+    /// On the leader, how many more managers may fail before writes stop.
+    pub failure_tolerance: Option<u32>,
     /// Index of its newest snapshot.
     pub snapshot: u64,
     /// Its notices about clock skew.
@@ -455,6 +457,7 @@ impl From<GetClusterStatusResponse> for ManagerStatus {
             nodes_ready: response.nodes_ready,
             tasks_running: response.tasks_running,
             tasks_pending: response.tasks_pending,
+            failure_tolerance: response.failure_tolerance,
             snapshot: raft.image_index,
             clock_notices: response
                 .notices

@@ -7,6 +7,8 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/../../chaos/scripts/lib.sh"
 # shellcheck source=chaos/scripts/architectures.sh
 source "$ROOT/chaos/scripts/architectures.sh"
+# shellcheck source=config/package/relations.sh
+source "$ROOT/config/package/relations.sh"
 umask 022
 
 LARGEST_ARM64_PAGE=65536
@@ -121,9 +123,9 @@ Version: $release
 Architecture: $DEBIAN_ARCH
 Maintainer: ${MAINTAINER:-The Quorate contributors}
 Installed-Size: $(du -sk --apparent-size "$root" | cut -f1)
-Depends: $libraries, conntrack, e2fsprogs, iproute2, iptables, nftables (>= 0.9.8), passwd
-Recommends: bubblewrap, ca-certificates, docker.io | docker-ce | moby-engine, git, keepalived, openssh-client, restic
-Suggests: wireguard-tools
+Depends: $libraries, $DEPENDS
+Recommends: $RECOMMENDS
+Suggests: $SUGGESTS
 Section: admin
 Priority: optional
 Description: highly available container orchestrator

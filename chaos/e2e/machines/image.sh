@@ -9,12 +9,17 @@
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
+# shellcheck source=config/package/relations.sh
+source "$ROOT/config/package/relations.sh"
 
 SELF=$ROOT/chaos/e2e/machines/image.sh
 IMAGE=$(realpath --canonicalize-missing "$1")
 shift
 # Increase this when a layer's contents change, so that cached layers are rebuilt.
-REVISION=3
+REVISION=4
+# The machines have no uplink, so the image must hold every package that installing Quorate's asks for.
+DOWNLOADED="$DEPENDS, $RECOMMENDS, $SUGGESTS, wireguard-go"
+STAMP="$REVISION $DOWNLOADED"
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 
@@ -60,8 +65,8 @@ base() {
         echo "admin ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/admin
         systemctl enable systemd-networkd systemd-resolved
         systemctl disable firewalld apt-daily.timer apt-daily-upgrade.timer
-        apt-get update
-        apt-get install -y --download-only docker.io nftables conntrack keepalived restic wireguard-go wireguard-tools'
+        apt-get update'
+    inside "$root" "apt-get satisfy -y --download-only '$DOWNLOADED'"
 }
 
 # layer NAME LOWER SCRIPT: keeps what the script changes in the LOWER layers (an overlay lowerdir) as layer NAME.
@@ -128,7 +133,7 @@ build() {
     unshare --mount --propagation private --pid --fork --kill-child --mount-proc "$SELF" "$IMAGE" --unshared "$1" >"$log" 2>&1 ||
         fail "the layer $1 could not be built: $(tail -n 5 "$log")"
     remove_tree "$IMAGE/$1.scratch"
-    echo "$REVISION" >"$IMAGE/$1.done"
+    echo "$STAMP" >"$IMAGE/$1.done"
 }
 
 if [[ ${1-} == --unshared ]]; then
@@ -142,6 +147,6 @@ for name in "$@"; do
     [[ $name =~ ^(base|docker2[68](-programs)?|kernel)$ ]] || fail "unknown layer '$name'"
     exec {lock}>"$IMAGE/$name.lock"
     flock "$lock"
-    [[ $(cat "$IMAGE/$name.done" 2>/dev/null) == "$REVISION" ]] || build "$name"
+    [[ $(cat "$IMAGE/$name.done" 2>/dev/null) == "$STAMP" ]] || build "$name"
     exec {lock}>&-
 done

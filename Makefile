@@ -23,13 +23,13 @@ dist: ## build a Debian package and a tarball, with checksums, in target/dist (A
 dist-docker: ## the same in a container, for both architectures; works on macOS and needs only Docker
 	@exec config/package/in-docker.sh
 
-test: ## the gate for every change: lints, all tests and a short drill (STAGES="clippy tests" selects stages)
+test: ## the gate for every change: lints, all tests, short drills and the README's commands (STAGES="clippy tests" selects stages)
 	@exec chaos/scripts/test.sh $(STAGES)
 
 test-changed: ## lint and test only the crates that differ from main (BASE=COMMIT compares with another)
 	@exec chaos/scripts/test.sh format changed
 
-test-full: ## the gate, then fresh seeds, rustdoc, the Raft simulation, the release build and every drill (needs root)
+test-full: ## the gate, then fresh seeds, rustdoc, the Raft simulation, the release build and every drill (needs root; RESUME=1 skips what has passed)
 	@exec chaos/scripts/test.sh full
 
 check: ## formatting, lints, proto checks and rustdoc

@@ -6,12 +6,10 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 trap stop_engine EXIT
-need_toolchain
-# The demo needs no optimisation, which would take most of its time.
-(cd "$ROOT" && cargo build --locked -p quorate -p quorate-chaos)
+build_quick
 if [[ " $* " != *"process"* ]]; then
     if start_engine; then "$ROOT/chaos/images.sh" || say "the test image could not be built"; fi
 fi
 # The demo handles Ctrl-C and stops its cluster; then this script stops the engine it started.
 trap '' INT
-CHAOS=$TARGET/debug/chaos QUORATE=$TARGET/debug/quorate run_chaos demo "$@"
+CHAOS=$TARGET/quick/chaos QUORATE=$TARGET/quick/quorate run_chaos demo "$@"

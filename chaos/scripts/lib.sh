@@ -151,6 +151,14 @@ build_release() {
     (cd "$ROOT" && cargo build --release --locked -p quorate -p quorate-chaos)
 }
 
+# Unoptimised builds, for the demo. They are separate, so that quorate has the same features as with the README's
+# `cargo install`, and either of the two finds it compiled by the other.
+build_quick() {
+    need_toolchain
+    (cd "$ROOT" && cargo build --profile quick --locked -p quorate --no-default-features --features server)
+    (cd "$ROOT" && cargo build --profile quick --locked -p quorate-chaos)
+}
+
 # Runs the harness. CHAOS and QUORATE override the release builds.
 run_chaos() { "${CHAOS:-$TARGET/release/chaos}" --quorate "${QUORATE:-$TARGET/release/quorate}" --root "$ROOT" "$@"; }
 

@@ -25,7 +25,7 @@ lint_python() {
     "$VENV/bin/ruff" format --check --no-cache --config .config/ruff.toml "${files[@]}"
     # The protobuf modules are generated when the drill runs.
     MYPYPATH=chaos "$VENV/bin/mypy" --strict --ignore-missing-imports --follow-imports=skip --cache-dir "$TARGET/mypy" "${files[@]}"
-    "$VENV/bin/python" -B -m doctest chaos/e2e/manual/page.py chaos/e2e/scheduling/soak_rule.py chaos/scripts/{changed,layout,table}.py
+    "$VENV/bin/python" -B -m doctest chaos/e2e/manual/page.py chaos/e2e/scheduling/soak_rule.py chaos/scripts/{changed,layout,passes,table}.py
 }
 
 lint_alerts() {
@@ -127,8 +127,16 @@ test_on_other_engines() {
 }
 
 demo_on_each_runtime() {
-    run_chaos demo --exit --runtime docker "$@"
-    run_chaos demo --exit --runtime process "$@"
+    make demo DEMO_ARGS="--exit --runtime docker $*"
+    make demo DEMO_ARGS="--exit --runtime process $*"
+}
+
+# The commands run in a test bed, because they name public images and a fixed port.
+follow_readme() {
+    local prefix=$TARGET/readme
+    rm -rf "$prefix"
+    CARGO_INSTALL_ROOT=$prefix e2e e2e.manual.readme_install
+    QUORATE=$prefix/bin/quorate CHAOS=$TARGET/quick/chaos in_bed --empty --managers 1 "$@" -- e2e.manual.readme_commands
 }
 
 # compare_compose_samples [DIRECTORY]

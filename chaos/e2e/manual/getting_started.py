@@ -16,9 +16,9 @@ from e2e.machines.machine import host, until
 from e2e.machines.steps import run_steps
 from e2e.machines.traffic import enter
 from e2e.manual import surroundings
-from e2e.manual.page import Action, Command, Edit, instructions, missing_lines, sections
+from e2e.manual.page import Action, Command, Edit, instructions, sections
+from e2e.manual.readme import README
 
-README = sections((ROOT / "README.md").read_text())
 PAGE = (ROOT / "docs/start/getting-started.md").read_text()
 # Each command has its own shell, so the working directory is kept in this file on the laptop.
 DIRECTORY_FILE = "/root/directory"
@@ -37,7 +37,7 @@ class Reader(Client):
     def follow(self, markdown: str) -> None:
         for instruction in instructions(markdown):
             match instruction:
-                case Command(line) if line.split("#")[0].strip() == "quorate dev":
+                case Command(starts_dev=True):
                     self.start_dev()
                 case Command():
                     self.run(instruction)
@@ -59,9 +59,8 @@ class Reader(Client):
         began = time.monotonic()
         status, printed = self.client.attempt(f"{prelude}; {substituted(command.line)}\npwd >{DIRECTORY_FILE}", 600)
         print(f"{printed}\n({time.monotonic() - began:.0f} s)".lstrip(), flush=True)
-        expect(status == command.status, f"`{command.line}` exited with {status}, not {command.status}")
-        missing = missing_lines(substituted(command.shown), printed)
-        expect(not missing, "\n".join([f"`{command.line}` did not print these lines of the page:", *missing]))
+        fault = Command(command.line, substituted(command.shown)).deviation(status, printed)
+        expect(not fault, str(fault))
 
     def edit(self, edit: Edit) -> None:
         file = f"$(cat {DIRECTORY_FILE})/compose.yaml"

@@ -23,6 +23,27 @@ class Command:
         stated = re.search(r"# exits with (\d+)", self.line)
         return int(stated[1]) if stated else 0
 
+    @property
+    def starts_dev(self) -> bool:
+        """Whether it is `quorate dev`, which the reader leaves running."""
+        return self.line.split("#")[0].split()[:2] == ["quorate", "dev"]
+
+    def deviation(self, status: int, printed: str) -> str | None:
+        r"""How a run differs from the page, if it does.
+
+        >>> Command("a", "b\n").deviation(0, "b") is None
+        True
+        >>> Command("a", "b\n").deviation(1, "b")
+        '`a` exited with 1, not 0'
+        >>> Command("a", "b\n").deviation(0, "c")
+        '`a` did not print these lines of the page:\nb'
+        """
+        if status != self.status:
+            return f"`{self.line}` exited with {status}, not {self.status}"
+        if missing := missing_lines(self.shown, printed):
+            return "\n".join([f"`{self.line}` did not print these lines of the page:", *missing])
+        return None
+
 
 @dataclass(frozen=True)
 class Edit:

@@ -12,6 +12,7 @@ from e2e.machines import outside
 from e2e.machines.lab import LAPTOP_NUMBER, Lab
 from e2e.machines.machine import SUBNET, Machine, until
 from e2e.machines.steps import packages
+from e2e.manual.readme import IMAGES
 
 NODES = ("m1", "m2", "m3")
 SITE = "counter.example.com"
@@ -20,7 +21,6 @@ CHECKOUT = "/root/quorate"
 # The laptop also runs the registry and the ACME authority.
 LAPTOP = f"{SUBNET}.{LAPTOP_NUMBER}"
 REGISTRY = f"{LAPTOP}:5000"
-IMAGES = {"busybox:1": "quorate-test/busybox:1", "redis:7": "quorate-test/redis:1"}
 # The only changes to what the page says.
 SUBSTITUTIONS = {
     "acme letsencrypt": f"acme https://{LAPTOP}:14000/dir --directory-ca /root/pebble.pem",

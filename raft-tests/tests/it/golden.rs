@@ -76,6 +76,9 @@ fn released_golden_files_are_unchanged() {
         ("0.3.0/data.tar.zst", 4806, 0x5c0f_2f92),
         ("0.3.0/image.hex", 10_964, 0x3414_bbe1),
         ("0.3.0/log.hex", 9852, 0xaae3_2bf7),
+        ("0.4.0/data.tar.zst", 4670, 0x2839_2fe9),
+        ("0.4.0/image.hex", 14_364, 0x07c6_767d),
+        ("0.4.0/log.hex", 13_574, 0x9fe1_6739),
     ] {
         let bytes = fs::read(directory().join(file)).unwrap();
         assert_eq!((bytes.len(), crc32fast::hash(&bytes)), (len, crc), "{file} must never be regenerated");

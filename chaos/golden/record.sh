@@ -12,9 +12,8 @@ out=$ROOT/chaos/golden/$("$released" --version | cut -d ' ' -f 2)
 
 trap stop_engine EXIT
 need_bed
-have zstd || apt_install zstd
-have restic || apt_install restic
-have mkfs.ext4 || apt_install e2fsprogs
+need_registry
+need_commands zstd restic mkfs.ext4:e2fsprogs git bwrap:bubblewrap knotd:knot /usr/sbin/keepalived:keepalived
 [[ -n ${CHAOS:-} ]] || need_programs
 export QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT=100 QUORATE_AGENT_PRESSURE__DISK_FREE=0B
 QUORATE=$released PYTHONPATH=$ROOT/chaos \

@@ -154,7 +154,12 @@ mod tests {
     #[test]
     fn the_records_of_releases_load_without_loss() {
         let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden");
-        for (release, expected) in [("0.2.0", vec![0, 8 << 20]), ("0.3.0", vec![0, 0, 8 << 20])] {
+        let releases = [
+            ("0.2.0", vec![0, 8 << 20]),
+            ("0.3.0", vec![0, 0, 8 << 20]),
+            ("0.4.0", vec![0, 0, 0, 0, 0, 0, 8 << 20]),
+        ];
+        for (release, expected) in releases {
             let root = golden.join(release).join("agent");
             let records = load(&root);
             let mut sizes: Vec<u64> = records.iter().map(|held| held.image_bytes).collect();

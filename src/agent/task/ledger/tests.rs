@@ -176,7 +176,7 @@ fn a_released_ledger_loads_without_loss() {
 #[test]
 fn the_ledgers_of_releases_load_without_loss() {
     let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden");
-    for release in ["0.2.0", "0.3.0"] {
+    for release in ["0.2.0", "0.3.0", "0.4.0"] {
         let path = golden.join(release).join("agent/ledger");
         let contents = file::read(&path).unwrap();
         for job in ["reader", "canary", "shop-web", "shop-db"] {

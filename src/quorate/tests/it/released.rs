@@ -4,9 +4,11 @@ mod clusters;
 mod v0_1;
 mod v0_2;
 mod v0_3;
+mod v0_4;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -17,8 +19,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
-/// The manager's addresses in the recorded data, and that of its webhook.
-const RECORDED: [&str; 4] = ["127.10.1.1:17420", "127.10.1.1:17421", "127.10.1.1:17422", "127.10.1.1:17423"];
+/// The only address that the recorded data dials.
+const RECORDED_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 10, 1, 1);
+/// The manager's three ports, then those of the webhook, the name server, the registry and the forge.
+const RECORDED_PORTS: [u16; 7] = [17420, 17421, 17422, 17423, 17424, 17425, 17426];
 
 /// An unpacked copy of the golden data, and the daemons that run on it.
 struct Released {
@@ -30,8 +34,8 @@ struct Released {
     /// API, agents, Raft and admin.
     ports: [ReservedPort; 4],
     daemons: Vec<Child>,
-    /// The agent and `snapshot restore` dial the recorded addresses. These bound sockets refuse them.
-    _recorded: [TcpSocket; 4],
+    /// The daemons and `snapshot restore` dial the recorded ports. These bound sockets refuse them.
+    _recorded: [TcpSocket; RECORDED_PORTS.len()],
 }
 
 impl Released {
@@ -41,10 +45,11 @@ impl Released {
         fs::write(dir.path().join("data.tar"), archive).unwrap();
         // The tar crate cannot create the FIFO in the task's directory.
         succeed(Command::new("tar").args(["-xmf", "data.tar"]).current_dir(&dir));
-        let recorded = RECORDED.map(|address| {
+        let recorded = RECORDED_PORTS.map(|port| {
+            let address = SocketAddr::from((RECORDED_ADDRESS, port));
             let socket = TcpSocket::new_v4().unwrap();
             socket.set_reuseaddr(true).unwrap();
-            socket.bind(address.parse().unwrap()).expect(address);
+            socket.bind(address).unwrap_or_else(|error| panic!("{address}: {error}"));
             socket
         });
         let ports = [(); 4].map(|()| ReservedPort::new().unwrap());

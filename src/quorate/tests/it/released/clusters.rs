@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use quorate_base::Clock;
 use quorate_raft::{Backup, OfflineStore};
 use serde_json::Value;
 
@@ -39,14 +40,35 @@ pub(super) fn unpack(release: &str, cluster: &'static str) -> Released {
     released
 }
 
-fn recorded(released: &Released, name: &str) -> Value {
+pub(super) fn recorded(released: &Released, name: &str) -> Value {
     serde_json::from_slice(&fs::read(released.path(&format!("expected/{name}.json"))).unwrap()).unwrap()
+}
+
+/// Whether this machine's clock is before the recording, so that a manager sets the stored times back.
+fn is_rewound(released: &Released) -> bool {
+    let recorded_at = Backup::read(&released.path("cluster.backup")).unwrap().taken_at.unwrap();
+    Clock::system().now() < recorded_at
+}
+
+fn remove_times(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|name, _| !name.ends_with("Time"));
+            fields.values_mut().for_each(remove_times);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_times),
+        _ => {}
+    }
 }
 
 /// The release's own listing of `command` and this build's.
 pub(super) fn listings(released: &Released, command: &str, key: &str) -> [Vec<Value>; 2] {
     let words: Vec<&str> = command.split(' ').collect();
-    [&recorded(released, "listings")[command], &released.json(&words)].map(|listing| {
+    let mut listings = [recorded(released, "listings")[command].take(), released.json(&words)];
+    if is_rewound(released) {
+        listings.iter_mut().for_each(remove_times);
+    }
+    listings.map(|listing| {
         listing[key].as_array().unwrap_or_else(|| panic!("{command} has no {key}: {listing}")).clone()
     })
 }
@@ -100,6 +122,18 @@ pub(super) fn assert_files_are_unchanged(release: &str, released: &Released) {
     }
 }
 
+/// Checks that the backup has records of each of these stored kinds, and that replaying the log gives as many.
+pub(super) fn assert_kinds_are_stored(release: &str, cluster: &'static str, kinds: &[(u32, &str)]) {
+    let released = unpack(release, cluster);
+    let backup = Backup::read(&released.path("cluster.backup")).unwrap();
+    let replayed = OfflineStore::open(&released.path("manager")).unwrap().state().unwrap();
+    for &(kind, name) in kinds {
+        let saved = backup.state().scan(kind, "", None).count();
+        assert!(saved > 0, "{cluster} has no {name}");
+        assert_eq!(replayed.scan(kind, "", None).count(), saved, "{cluster}: {name}");
+    }
+}
+
 /// Reading a backup verifies the digest that the release computed, which covers every stored field.
 pub(super) fn the_log_and_the_backup_give_the_state_that_the_release_had(release: &str) {
     for cluster in [MTLS, PLAINTEXT] {
@@ -127,18 +161,22 @@ pub(super) fn a_manager_opens_its_data_directory_and_reapplying_changes_nothing(
     }
 }
 
+pub(super) fn start_restored_manager(released: &mut Released) {
+    let restore = ["snapshot", "restore", "cluster.backup", "--unlock-key-file", "unlock.key"];
+    succeed(&mut released.manager_command(&restore, "restored"));
+    if released.cluster == MTLS {
+        // The restore makes the directory of a whole node, with new keys.
+        released.environment.push(("QUORATE_MANAGER_TLS__DIR", released.path("restored/tls").into()));
+        released.start_manager("restored/manager");
+    } else {
+        released.start_manager("restored");
+    }
+}
+
 pub(super) fn a_backup_is_restored_completely(release: &str) {
     for cluster in [MTLS, PLAINTEXT] {
         let mut released = unpack(release, cluster);
-        let restore = ["snapshot", "restore", "cluster.backup", "--unlock-key-file", "unlock.key"];
-        succeed(&mut released.manager_command(&restore, "restored"));
-        if cluster == MTLS {
-            // The restore makes the directory of a whole node, with new keys.
-            released.environment.push(("QUORATE_MANAGER_TLS__DIR", released.path("restored/tls").into()));
-            released.start_manager("restored/manager");
-        } else {
-            released.start_manager("restored");
-        }
+        start_restored_manager(&mut released);
         assert_objects_are_listed(&released);
         assert_files_are_unchanged(release, &released);
     }

@@ -1,8 +1,8 @@
 //! The data of release 0.3.0.
 
-use quorate_raft::{Backup, OfflineStore};
-
-use super::clusters::{MTLS, PLAINTEXT, assert_files_are_unchanged, golden, listings, tests_of, unpack};
+use super::clusters::{
+    MTLS, PLAINTEXT, assert_files_are_unchanged, assert_kinds_are_stored, golden, listings, tests_of, unpack,
+};
 use super::{assert_unmodified, includes, succeed};
 
 const RELEASE: &str = "0.3.0";
@@ -27,14 +27,7 @@ fn the_log_and_the_backup_hold_each_kind_that_the_release_added() {
         (94, "last run"),
     ];
     for cluster in [MTLS, PLAINTEXT] {
-        let released = unpack(RELEASE, cluster);
-        let backup = Backup::read(&released.path("cluster.backup")).unwrap();
-        let replayed = OfflineStore::open(&released.path("manager")).unwrap().state().unwrap();
-        for (kind, name) in kinds {
-            let saved = backup.state().scan(kind, "", None).count();
-            assert!(saved > 0, "{cluster} has no {name}");
-            assert_eq!(replayed.scan(kind, "", None).count(), saved, "{cluster}: {name}");
-        }
+        assert_kinds_are_stored(RELEASE, cluster, &kinds);
     }
 }
 

@@ -5,7 +5,8 @@
 //! belongs to the network namespace, and the kernel frees it when its process dies.
 //!
 //! An owner that is frozen, or has lost the managers, would open no new port and report nothing. The others therefore
-//! keep asking it, and choose a deputy in the same way while it fails. The deputy reports the ports that it cannot take over.
+//! keep asking it, and choose a deputy in the same way while it fails. An owner without managers then gives way.
+//! A frozen one keeps its ports, and the deputy reports them.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,10 +19,12 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// The pause between checks of the owner, and the timeout of each.
+/// The interval between checks of another agent, and the timeout of each.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Consecutive failed checks after which a deputy is chosen. They outlast an election, after which agents reconnect one by one.
 const MAX_FAILED_CHECKS: u32 = 10;
+/// How long an owner that has given way leaves the socket to its deputy.
+const HANDOVER: Duration = INTERVAL.saturating_mul(4);
 const MAX_RESPONSE_BYTES: u64 = 4096;
 
 /// The managers that are sending an agent the map, if any. They tell a cluster from a restored copy, which has the same ID.
@@ -55,35 +58,46 @@ impl<'a> Candidate<'a> {
     /// Rank 0 is the owner, rank 1 its deputy, and so on.
     fn compete(&self, rank: u32) -> BoxFuture<'_, Infallible> {
         Box::pin(async move {
-            let socket = format!("\0quorate/ports/{}/{rank}", self.scope);
-            let holder_fails = watch::Sender::new(false);
-            let acquired = tokio::select! {
-                biased;
-                acquired = self.acquire(&socket, &holder_fails) => acquired,
-                never = self.deputize(rank, holder_fails.subscribe()) => match never {},
-            };
-            self.set_serves(true);
-            match acquired {
-                Ok(listener) => self.respond(&listener).await,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot look for other agents on this machine; serving the ports regardless");
-                    std::future::pending().await
+            loop {
+                let holder_fails = watch::Sender::new(false);
+                let acquired = tokio::select! {
+                    biased;
+                    acquired = self.acquire(rank, &holder_fails) => acquired,
+                    never = self.deputize(rank, holder_fails.subscribe()) => match never {},
+                };
+                self.set_serves(true);
+                let listener = match acquired {
+                    Ok(listener) => listener,
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot look for other agents on this machine; serving its ports");
+                        return std::future::pending().await;
+                    }
+                };
+                tokio::select! {
+                    never = self.respond(listener) => match never {},
+                    () = self.until_deputy_is_better(rank) => self.set_serves(false),
                 }
+                sleep(HANDOVER).await;
             }
         })
     }
 
-    /// Waits until the socket is free, and checks its holder meanwhile.
-    async fn acquire(&self, socket: &str, holder_fails: &watch::Sender<bool>) -> io::Result<UnixListener> {
+    fn socket(&self, rank: u32) -> String {
+        format!("\0quorate/ports/{}/{rank}", self.scope)
+    }
+
+    /// Waits until the rank's socket is free, and checks its holder meanwhile.
+    async fn acquire(&self, rank: u32, holder_fails: &watch::Sender<bool>) -> io::Result<UnixListener> {
         let mut failed_checks = 0_u32;
         loop {
-            match UnixListener::bind(socket) {
+            match UnixListener::bind(self.socket(rank)) {
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 result => return result,
             }
-            failed_checks = if self.holder_works(socket).await { 0 } else { failed_checks.saturating_add(1) };
+            let pause = sleep(INTERVAL);
+            failed_checks = if self.holder_works(rank).await { 0 } else { failed_checks.saturating_add(1) };
             holder_fails.send_replace(failed_checks >= MAX_FAILED_CHECKS);
-            sleep(INTERVAL).await;
+            pause.await;
         }
     }
 
@@ -99,18 +113,33 @@ impl<'a> Candidate<'a> {
         std::future::pending().await
     }
 
-    async fn holder_works(&self, socket: &str) -> bool {
-        let ask = async {
-            let mut response = String::new();
-            UnixStream::connect(socket).await?.take(MAX_RESPONSE_BYTES).read_to_string(&mut response).await?;
-            io::Result::Ok(response)
-        };
-        let Ok(Ok(response)) = timeout(INTERVAL, ask).await else { return false };
+    async fn holder_works(&self, rank: u32) -> bool {
+        let Some(response) = self.ask(rank).await else { return false };
         // Without managers of its own, this agent could do no better.
-        (self.map_source)().is_none() || response == self.response()
+        !self.has_managers() || response == self.response()
     }
 
-    async fn respond(&self, listener: &UnixListener) -> Infallible {
+    async fn until_deputy_is_better(&self, rank: u32) {
+        loop {
+            sleep(INTERVAL).await;
+            if !self.has_managers() && self.ask(rank + 1).await.is_some_and(|response| !response.is_empty()) {
+                return;
+            }
+        }
+    }
+
+    /// The [`Self::response`] of the rank's holder.
+    async fn ask(&self, rank: u32) -> Option<String> {
+        let exchange = async {
+            let mut response = String::new();
+            let holder = UnixStream::connect(self.socket(rank)).await?;
+            holder.take(MAX_RESPONSE_BYTES).read_to_string(&mut response).await?;
+            io::Result::Ok(response)
+        };
+        timeout(INTERVAL, exchange).await.ok()?.ok()
+    }
+
+    async fn respond(&self, listener: UnixListener) -> Infallible {
         loop {
             match listener.accept().await {
                 // It fits in the socket's buffer, so a caller that does not read cannot hold up the others.
@@ -120,6 +149,11 @@ impl<'a> Candidate<'a> {
         }
     }
 
+    fn has_managers(&self) -> bool {
+        (self.map_source)().is_some()
+    }
+
+    /// Empty without managers.
     fn response(&self) -> String {
         (self.map_source)().map_or_else(String::new, |managers| format!("follows {managers}"))
     }

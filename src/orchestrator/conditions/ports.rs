@@ -50,7 +50,9 @@ impl<'a> Reports<'a> {
         let mut reports = Self { nodes: 0, closed: Vec::new() };
         let closed_ports = view.closed_ports();
         let ready = view.nodes().filter(|node| node.status == NodeStatus::Ready);
-        for node in ready.filter(|node| view.network_peer(node.id).is_some()) {
+        // In bridge mode, a node becomes a peer only once it has something to report.
+        let is_bridge = view.network_settings().is_bridge();
+        for node in ready.filter(|node| is_bridge || view.network_peer(node.id).is_some()) {
             reports.nodes += 1;
             let closed = closed_ports.of(node.id).into_iter();
             reports.closed.extend(closed.map(|port| (node.name.as_str(), port)));

@@ -66,9 +66,11 @@ async fn a_frozen_owner_has_one_deputy_until_it_returns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_owner_without_managers_gets_a_deputy_only_if_that_has_some() {
+async fn an_owner_without_managers_gives_way_only_to_an_agent_that_has_some() {
     let mut owner = start("cut-off", 1, CUT_OFF);
     let mut as_bad = start("cut-off", 1, CUT_OFF);
+    assert_eq!(run([&mut owner, &mut as_bad]).await, [true, false]);
     let mut better = start("cut-off", 1, FOLLOWS);
-    assert_eq!(run([&mut owner, &mut as_bad, &mut better]).await, [true, false, true]);
+    assert_eq!(run([&mut owner, &mut better]).await, [false, true]);
+    assert_eq!(run([&mut owner, &mut as_bad, &mut better]).await, [false, false, true]);
 }

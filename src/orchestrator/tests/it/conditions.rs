@@ -70,7 +70,9 @@ fn site_in(mode: &str, edit: impl FnOnce(&mut Route)) -> Scenario {
     let mut settings = s.cluster.lab.state.network_settings().clone();
     settings.mode = mode.into();
     s.run(network_operation::Action::Configure(settings), 0);
-    (0..2).for_each(|node| announce(&mut s, node, &[]));
+    if mode == "overlay" {
+        (0..2).for_each(|node| announce(&mut s, node, &[]));
+    }
     let mut port = Port { container: 80, host: Some(8080), ..Port::default() };
     port.options.publish.get_or_insert_default().mode = "ingress".into();
     let mut route = Route { host: "shop.test".into(), ..Route::default() };
@@ -216,6 +218,9 @@ fn in_bridge_mode_the_node_that_serves_a_port_speaks_for_all() {
     assert_eq!(summary(&s.cluster), "Healthy");
     announce(&mut s, 1, &["cannot publish 127.0.0.1:8080/tcp: address in use"]);
     assert_eq!(summary(&s.cluster), "Down port/not-open!");
+    let names: Vec<&str> = s.cluster.lab.state.nodes().map(|node| node.name.as_str()).collect();
+    let message = format!("it is not open on {}: address in use", names.join(", "));
+    assert_eq!(report(&s.cluster).conditions[0].message, message);
 }
 
 #[test]

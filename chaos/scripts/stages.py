@@ -32,6 +32,13 @@ def say(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
+def is_on(variable: str) -> bool:
+    value = os.environ.get(variable, "")
+    if value not in ("", "0", "1"):
+        raise UsageError(f"invalid {variable}={value}; use 1 or 0")
+    return value == "1"
+
+
 def command_of(stage: Stage, options: Sequence[str]) -> list[str]:
     variables = [f"{name}={value}" for name, value in stage.env.items()]
     set_up = "\n".join(f"need_{need}" for need in stage.needs)
@@ -112,8 +119,8 @@ class Run:
 
     def __init__(self, stages: Sequence[Stage], passes: Passes) -> None:
         self.passes = passes
-        self.is_serial = os.environ.get("SERIAL") == "1" or len({stage.lane for stage in stages}) == 1
-        self.keeps_going = os.environ.get("KEEP_GOING") == "1"
+        self.is_serial = is_on("SERIAL") or len({stage.lane for stage in stages}) == 1
+        self.keeps_going = is_on("KEEP_GOING")
         self.waiting = list(stages)
         self.running: list[Running] = []
         self.failed: list[str] = []
@@ -175,7 +182,7 @@ def test(names: Sequence[str]) -> int:
     left_out = [stage for stage in selected if stage.root and may_leave_out]
     wanted = [stage.name for stage in selected if stage not in left_out]
     passes = Passes(LOGS / "passed", describe_checkout(ROOT))
-    earlier = passes.earlier(wanted) if os.environ.get("RESUME") == "1" else {}
+    earlier = passes.earlier(wanted) if is_on("RESUME") else {}
     stages = remaining(table, wanted, earlier)
     not_repeated = [f"      -  {name}: {result}" for name, result in earlier.items() if table[name] not in stages]
     run = Run(stages, passes)
@@ -185,7 +192,7 @@ def test(names: Sequence[str]) -> int:
         say(f"note: the stage {stage.name} needs root and was left out; as root, run: make test STAGES={stage.name}")
     if run.failed:
         say(f"error: not every stage passed: {' '.join(run.failed)}")
-        say(f'to go on without those that passed: make test STAGES="{" ".join(names)}" RESUME=1')
+        say("to go on without those that passed, repeat the command with RESUME=1")
         return 1
     resumed = f", {len(not_repeated)} of them in earlier runs" if not_repeated else ""
     say(f"all stages passed{resumed} ({round(time.monotonic() - started)} s)")

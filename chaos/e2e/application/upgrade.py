@@ -24,6 +24,8 @@ from e2e.harness.tasks import job
 AGENT = "n1"
 PROJECT = BED / "notes"
 INGRESS_PORT = 8080
+# The cluster version from which a stack has revisions. One from before is adopted.
+REVISIONS_SINCE = 4
 # Merged into the example stack, so that the gateway carries traffic as well as the ingress port.
 OVERRIDE = {"services": {"web": {"expose": [8080], "x-quorate": {"routes": ["shop.test"]}}}}
 
@@ -163,16 +165,19 @@ def upgrade_managers(new: Cli) -> None:
     passed(f"The cluster version went from {initial} to {supported}")
 
 
-def expect_adopted(new: Cli) -> None:
+def expect_one_revision(new: Cli, initial_version: int) -> None:
     """The running stack has exactly one revision, which records its jobs as they are."""
+    is_adopted = initial_version < REVISIONS_SINCE
+    cause = "STACK_REVISION_CAUSE_ADOPTION" if is_adopted else "STACK_REVISION_CAUSE_APPLY"
     history = ("compose", "-p", "notes", "history")
     revisions = new.document(*history)["revisions"]
     causes = [revision["cause"] for revision in revisions]
-    expect(causes == ["STACK_REVISION_CAUSE_ADOPTION"] and revisions[0]["healthy"], f"the history is {revisions}")
+    expect(causes == [cause] and revisions[0]["healthy"], f"the history is {revisions}")
     recorded = {one["name"]: one["version"] for one in new.document(*history, "1")["revision"]["jobs"]}
     running = {name: version for name, version in new.job_versions().items() if name.startswith("notes-")}
     expect(recorded == running, f"the revision has {recorded}, but the stack has {running}")
-    passed(f"The stack is adopted as a healthy revision 1, with its {len(recorded)} jobs")
+    verb = "is adopted as" if is_adopted else "keeps"
+    passed(f"The stack {verb} a healthy revision 1, with its {len(recorded)} jobs")
 
 
 def use_old_cli_and_agent(old: Cli) -> None:
@@ -221,12 +226,13 @@ def main() -> None:
     remove_stack_with_new_cli(old, new)
     before = containers()
     versions = old.job_versions()
+    initial_version = cluster_version(old)
     gateway_load = Load(["m1", "m2"])
     ingress_load = Load(["m3", AGENT], port=INGRESS_PORT)
     writer = Writer(old)
 
     upgrade_managers(new)
-    expect_adopted(new)
+    expect_one_revision(new, initial_version)
     use_old_cli_and_agent(old)
     expect(next_host(new) == AGENT, f"upgrade-plan does not name {AGENT}")
     upgrade(AGENT, new)
@@ -240,7 +246,7 @@ def main() -> None:
         cli.compose_up()
         upgrade_data.up(cli.run)
         expect(cli.job_versions() == versions, f"compose up with the {cli.version} CLI changed a job")
-    expect_adopted(new)
+    expect_one_revision(new, initial_version)
     # A node that is wrongly declared down, or a lease that is no longer renewed, shows only after this time.
     time.sleep(upgrade_fenced.time_to_kill(options.lease))
     expect_untouched("Restarting an agent and applying the unchanged stack", before)

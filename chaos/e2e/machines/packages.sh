@@ -5,8 +5,8 @@ set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
-RELEASE=0.3.0
-COMMIT=4968099a7d0a80a78f15c5792a6747d0fad10b98
+RELEASE=0.4.0
+COMMIT=2ec9aa035f6a3a97384ae6d4a6a42de4aaedb6b5
 out=$1
 
 case $2 in

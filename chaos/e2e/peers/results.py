@@ -26,12 +26,11 @@ NAMES = {
     "nomad": "Nomad",
     "swarm": "Swarm",
 }
-# These take part only in some rows.
+# The systems that are not peers, and the rows in which they take part.
 BASELINES = {
     "quorate-no-overlay": ("start",),
     "engine": ("start", "idle"),
-    # It has no floating addresses.
-    RELEASED: tuple(row for row in ROWS if row != "power-loss"),
+    RELEASED: ROWS,
 }
 # A row is flagged if it costs more than this many times the last release's.
 MAX_REGRESSION = 1.1

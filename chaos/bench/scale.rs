@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use quorate_base::Clock;
 
 use crate::bench::comparison::Median;
-use crate::bench::fleet::{Bench, FleetMap, SETTLE};
+use crate::bench::fleet::{Bench, SETTLE};
 use crate::bench::{LIMIT, Plan, rate};
 use crate::harness::cluster::Cluster;
 use crate::harness::system::machine::{cores_and_load, version};
@@ -34,9 +34,7 @@ const HEAD: [&str; 10] = [
 /// A cluster fails or times out.
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     term.say(&cores_and_load());
-    // The fake agents of the last release cannot receive the network map.
-    let baseline =
-        plan.baseline.clone().map(|quorate| Plan { quorate, fleet_map: FleetMap::None, ..plan.clone() });
+    let baseline = plan.baseline.clone().map(|quorate| Plan { quorate, ..plan.clone() });
     let mut rows = vec![HEAD.map(ToOwned::to_owned).to_vec()];
     let mut ratios = Vec::new();
     for _ in 0..plan.rounds {

@@ -19,7 +19,8 @@ Json = dict[str, Any]
 Write = tuple[str, Json]
 # Enough to fill log entries, and below what a small machine can serve in time.
 WRITERS = 16
-FILLED_BY_FEW = {"ports", "replicas", "blob-bytes"}
+# `blob-bytes` must find upload number 0 begun, because no slot is left for another. Racing writers could skip it.
+FILLED_BY_FEW = {"ports", "replicas", "uploads", "blob-bytes"}
 # The errors after which a client tries again.
 TRANSIENT = {"unavailable", "deadline_exceeded"}
 # Refusals that end by themselves. They have the same code as a full cap.

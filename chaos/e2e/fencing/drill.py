@@ -23,7 +23,8 @@ OUTAGE = 35
 # Long enough for a lease to lapse.
 LEASE = 20
 MAX_FAILOVER = 35
-AGENT_PORT = 7421
+# Only packets with data. The managers' probes of the port must still connect, or the leader would hand over.
+AGENT_MESSAGES = "tcp dport 7421 tcp flags & psh == psh"
 WRITERS = ("db", "host-port", "on-host")
 
 
@@ -140,10 +141,11 @@ def managers_unreachable() -> str:
     with writing(primary) as clients:
         # One after the other, or the leader would wait out a mass silence.
         with ExitStack() as last:
-            with dropping(standby, f"tcp dport {AGENT_PORT}"):
+            with dropping(standby, AGENT_MESSAGES):
                 time.sleep(7)
-                last.enter_context(dropping(primary, f"tcp dport {AGENT_PORT}"))
+                last.enter_context(dropping(primary, AGENT_MESSAGES))
                 time.sleep(OUTAGE)
+                expect_equal("the leader", leader(), third)
                 expect("UNAVAILABLE" in volume()["state"], "the primary was not marked down")
             until("the standby to return", lambda: "READY" in document("node", "inspect", standby)["node"]["status"])
             time.sleep(2)

@@ -18,6 +18,9 @@ from e2e.protection.hosts import crash, erase
 from e2e.transfers.round_trip import refused, sleeper
 
 MAX_AGE = 30
+MAX_PAUSE = 3
+# After an update has failed in its pause, the leader waits for twenty pauses. Only then does it begin to copy again.
+WAIT_FOR_PAUSE = 20 * MAX_PAUSE + 90
 
 
 def copy_time(name: str = VOLUME) -> float:
@@ -81,7 +84,7 @@ def check_pause_ends() -> str:
     host = inspect()["node"]
     # A file that changes all the time makes each pause long enough to be seen.
     busy = "while :; do dd if=/dev/urandom of=/data/file bs=1M count=64 conv=notrunc; sleep 0.1; done"
-    standby = {"every": "5s", "maxPause": "3s"}
+    standby = {"every": "5s", "maxPause": f"{MAX_PAUSE}s"}
     fields = {"volumes": {"busy": {"managed": True}}, "mounts": ["busy:/data"], "standby": standby, "placement": {}}
     quorate("volume", "create", "busy", "--node", host)
     quorate("run", job("busy", "", ["sh", "-c", busy], **fields))
@@ -98,7 +101,7 @@ def check_pause_ends() -> str:
 
     for fate in ("hangs", "dies"):
         agent = int((BED / f"{host}.pid").read_text())
-        until("a pause", stop_agent_in_pause, interval=0.002)
+        until("a pause", stop_agent_in_pause, seconds=WAIT_FOR_PAUSE, interval=0.002)
         if fate == "dies":
             kill(host)
         until(f"the task to resume although its agent {fate}", lambda: not is_frozen(pid), seconds=5)

@@ -143,6 +143,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="chaos/drill.sh volume-bench", description=__doc__)
     parser.add_argument("--mebibytes", type=int, default=2048, help="the size of the database, and of the large file")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--files", type=int, nargs="+", default=[100_000, 1_000_000], help="for the part `memory`")
     parser.add_argument("--parts", default="backups,moves,pauses,memory")
     options = parser.parse_args()
     parts = options.parts.split(",")
@@ -164,8 +165,8 @@ def main() -> None:
     if "pauses" in parts:
         measure_pauses(options.mebibytes, options.rounds)
     if "memory" in parts:
-        measure_memory(100_000)
-        measure_memory(1_000_000)
+        for files in options.files:
+            measure_memory(files)
         before = memory("RssAnon")
         time.sleep(IDLE_SECONDS)
         print(f"idle agents' own memory: {before} MiB, and {memory('RssAnon')} MiB after {IDLE_SECONDS} s")

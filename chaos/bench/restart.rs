@@ -13,18 +13,18 @@ use crate::harness::system::usage::Usage;
 use crate::harness::target::pair::Pair;
 use crate::harness::target::{Freshness, Member as _, TRY, Target};
 use crate::harness::term::{Note, Term};
-use crate::harness::wait::{Poll, until};
+use crate::harness::wait::{Poll, retry, until};
 use crate::harness::workload::probe::Writes as _;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(600);
-/// Replicas of each job that fills our managers.
-const REPLICAS: u32 = 100_000;
+/// Replicas of each job that fills our managers. A larger job gets tasks only as nodes have room, and there are no nodes.
+const REPLICAS: u32 = 1000;
 /// Clients that fill etcd.
 const CLIENTS: usize = 256;
 /// The key that is read from both.
 const KEY: &str = "restart/read";
-/// Poll interval while a snapshot is built.
+/// Poll interval while the tasks are created.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Measures and prints.
@@ -40,6 +40,11 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
         Ok(((), format!("tasks in {}, keys in {}", millis(ours), millis(etcd))))
     })
     .await?;
+    // A member replays the entries after its snapshot, and takes the next one only when the log has grown enough.
+    for member in pair.ours.cluster.apis() {
+        let seen = member.status().await?;
+        term.say(&format!("A manager's snapshot covers {} of {} log entries", seen.snapshot, seen.applied));
+    }
     let mut ours = Vec::new();
     let mut etcd = Vec::new();
     let title = format!("SIGKILL of a follower, and a new start, {} rounds of each", plan.rounds);
@@ -94,26 +99,21 @@ async fn fill_ours(pair: &mut Pair, objects: u32, note: &Note) -> Result<Duratio
     for (number, name) in (0..).zip(&names) {
         let left = objects.saturating_sub(number * REPLICAS).min(REPLICAS);
         let spec = idle_service("restart", name, TaskRuntime::Fake, left);
-        api.create(spec, &pair.ours.ids.generate(), LIMIT).await?;
+        let id = pair.ours.ids.generate();
+        // The leader refuses new jobs while it is far behind with the earlier ones.
+        retry("a job to be admitted", LIMIT, async || Ok(api.create(spec.clone(), &id, LIMIT).await?))
+            .await?;
     }
-    until("all tasks", LIMIT, async || {
-        clock.sleep(POLL_INTERVAL).await;
-        let seen = api.status().await.unwrap_or_default();
-        let there = format!("{} of {objects} tasks", seen.tasks_pending);
-        Ok(if seen.tasks_pending >= objects { Poll::Done(()) } else { Poll::NotYet(there) }.noted(note))
-    })
-    .await?;
-    let took = clock.monotonic().since(start);
-    for api in pair.ours.cluster.apis() {
-        until("a snapshot of most tasks", LIMIT, async || {
+    for member in pair.ours.cluster.apis() {
+        until("all tasks", LIMIT, async || {
             clock.sleep(POLL_INTERVAL).await;
-            let seen = api.status().await.unwrap_or_default();
-            let most = seen.snapshot * 10 > seen.applied * 9;
-            Ok(if most { Poll::Done(()) } else { Poll::NotYet(format!("{seen:?}")) }.noted(note))
+            let seen = member.status().await.unwrap_or_default();
+            let there = format!("{} of {objects} tasks", seen.tasks_pending);
+            Ok(if seen.tasks_pending >= objects { Poll::Done(()) } else { Poll::NotYet(there) }.noted(note))
         })
         .await?;
     }
-    Ok(took)
+    Ok(clock.monotonic().since(start))
 }
 
 async fn fill_etcd(pair: &mut Pair, objects: u32) -> Result<Duration> {

@@ -43,7 +43,8 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         vec![["", "Quorate", "Docker Compose", "ratio", "log entries"].map(ToOwned::to_owned).to_vec()];
     write_site(&scratch.path().join("site"))?;
     let mut with_files = project(1, 0);
-    with_files["services"]["s0"]["volumes"] = json!(["./site:/site:ro"]);
+    // The config is mounted at /site.
+    with_files["services"]["s0"]["volumes"] = json!(["./site:/files:ro"]);
     for (what, project) in [
         ("1 service", project(1, 0)),
         ("5 services, 3 checked in a chain", project(5, 3)),

@@ -13,7 +13,7 @@ use crate::harness::system::usage::Usage;
 use crate::harness::target::pair::Pair;
 use crate::harness::target::{Freshness, Member as _, TRY, Target};
 use crate::harness::term::{Note, Term};
-use crate::harness::wait::{Poll, retry, until};
+use crate::harness::wait::{Poll, retry, until, until_every};
 use crate::harness::workload::probe::Writes as _;
 
 /// Timeout of each wait.
@@ -105,8 +105,7 @@ async fn fill_ours(pair: &mut Pair, objects: u32, note: &Note) -> Result<Duratio
             .await?;
     }
     for member in pair.ours.cluster.apis() {
-        until("all tasks", LIMIT, async || {
-            clock.sleep(POLL_INTERVAL).await;
+        until_every(POLL_INTERVAL, "all tasks", LIMIT, async || {
             let seen = member.status().await.unwrap_or_default();
             let there = format!("{} of {objects} tasks", seen.tasks_pending);
             Ok(if seen.tasks_pending >= objects { Poll::Done(()) } else { Poll::NotYet(there) }.noted(note))

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_chaos::drills::{all, control, engine};
+use quorate_chaos::drills::{control, engine};
 use quorate_chaos::harness::cluster::{Cluster, Plan as ClusterPlan};
 use quorate_chaos::harness::faults::queue;
 use quorate_chaos::harness::runtime::choose;
@@ -52,13 +52,6 @@ async fn run(cli: Cli) -> Result<Verdict> {
         | Command::Disk(args)
         | Command::Clock(args) => {
             Box::pin(drills::run_faults(&quorate, faults.context("not a fault drill")?, args, &term)).await
-        }
-        Command::All(args) => {
-            let seed = drills::seed(args.seed);
-            term.say(&format!("seed {seed}"));
-            let plan = all::Plan { quorate, root, time: Duration::from_secs(60 * args.minutes), seed };
-            let passed = all::run(&plan, &term, interrupted()).await?;
-            Ok(if passed { Verdict::Passed } else { Verdict::Failed })
         }
         Command::Control(args) => {
             guarded(Box::pin(async {

@@ -1,7 +1,6 @@
 //! Drills: inject faults into a real cluster under load, then check the recorded history.
 
 pub mod agent_faults;
-pub mod all;
 pub mod balance;
 pub mod bed;
 pub mod compose;

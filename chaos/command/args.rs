@@ -71,8 +71,6 @@ pub(crate) enum Command {
     Clock(FaultArgs),
     /// Run the same faults against Quorate and etcd, to validate the harness.
     Control(ControlArgs),
-    /// Run the fault drills in rotation until a time limit, then print a summary.
-    All(AllArgs),
     /// Delay and drop packets in one network namespace (internal).
     #[command(hide = true)]
     Queue(Impairment),
@@ -299,16 +297,6 @@ pub(crate) struct ControlArgs {
     /// Number of faults per cluster; the kinds rotate.
     #[arg(long, default_value_t = 10)]
     pub(crate) rounds: usize,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct AllArgs {
-    /// Start no further drill after this time.
-    #[arg(long, default_value_t = 30)]
-    pub(crate) minutes: u64,
-    /// Selects the first drill and the seed of each (default: random; always printed).
-    #[arg(long)]
-    pub(crate) seed: Option<u64>,
 }
 
 #[derive(Debug, Args)]

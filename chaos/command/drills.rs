@@ -219,7 +219,7 @@ pub(super) async fn run_balance(
 }
 
 /// The given seed, or a random one.
-pub(super) fn seed(given: Option<u64>) -> u64 {
+fn seed(given: Option<u64>) -> u64 {
     given.unwrap_or_else(|| Rng::from_entropy().below(1_000_000))
 }
 

@@ -27,6 +27,8 @@ while ((status == REBOOT)); do
     ip netns add "$namespace"
     # The namespace inherits this from the host, where Docker has enabled it.
     nsenter "--net=/run/netns/$namespace" sysctl --quiet --write net.ipv4.ip_forward=0
+    # After a power cut, the last boot's namespace and its link remain until its sockets have timed out.
+    in_lab ip link delete "$name" 2>/dev/null || true
     in_lab ip link add "$name" type veth peer name eth0 netns "$namespace"
     in_lab ip link set "$name" master br0 up
     in_lab ip neighbour flush dev br0

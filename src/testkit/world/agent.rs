@@ -76,7 +76,7 @@ pub struct Container {
     pub crashes: bool,
     /// When it last passed its checks after a start, in milliseconds.
     pub(super) passed_checks: Option<u64>,
-    /// Identifies the pending step. Steps with other tokens are cancelled.
+    /// Identifies the pending step. Steps with other tokens are cancelled, and 0 stands for none.
     pub(super) token: u64,
 }
 

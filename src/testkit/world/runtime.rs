@@ -138,7 +138,7 @@ impl World {
             if phase == TaskState::Running && !self.healed() {
                 self.set_phase(index, task, TaskState::Failed);
             }
-            return;
+            return self.forget_step(index, task);
         };
         if assigned.desired >= TaskState::Shutdown {
             self.see(index, task, TaskState::Shutdown);
@@ -162,6 +162,12 @@ impl World {
             TaskState::Running if probing => self.pass_checks(index, task),
             TaskState::Running => self.end(index, task),
             _ => {}
+        }
+    }
+
+    fn forget_step(&mut self, index: usize, task: TaskId) {
+        if let Some(container) = self.agents[index].containers.get_mut(&task) {
+            container.token = 0;
         }
     }
 
@@ -240,16 +246,18 @@ impl World {
             .iter()
             .filter(|(_, assigned)| !assigned.status.state.is_terminal())
             .filter_map(|(task, assigned)| {
-                let phase = agent.containers.get(task)?.phase;
-                Some((*task, phase, assigned.desired >= TaskState::Shutdown))
+                let container = agent.containers.get(task)?;
+                let has_missed_checks = container.token == 0 && !assigned.status.is_ready();
+                let needs_step = assigned.desired >= TaskState::Shutdown || has_missed_checks;
+                Some((*task, container.phase, needs_step))
             })
             .collect();
         let mut adopted = false;
-        for (task, phase, stop) in known {
+        for (task, phase, needs_step) in known {
             if phase.is_terminal() {
                 self.counters.record(Sometimes::EndedUnseen);
                 self.see(index, task, phase);
-            } else if stop || phase < TaskState::Running {
+            } else if needs_step || phase < TaskState::Running {
                 self.schedule(index, task, 5, 300);
             } else {
                 adopted = true;

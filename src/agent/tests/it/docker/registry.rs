@@ -81,7 +81,9 @@ async fn a_password_works_from_a_file_a_secret_and_a_helper() {
         platforms: true,
     };
     let found = runtime.look_up(&order).await.unwrap();
-    assert_eq!((&found.digest, found.platforms.len()), (&digest, 1));
+    // The containerd store has pushed an OCI manifest without an index, and the engine tells no platform for that.
+    let has_containerd_store = docker(&["info", "--format", "{{.DriverStatus}}"]).contains("containerd");
+    assert_eq!((&found.digest, found.platforms.len()), (&digest, usize::from(!has_containerd_store)));
     docker(&["rmi", &image]);
 
     // An agent process finds its user's configuration, and the helper on its PATH.

@@ -26,6 +26,7 @@ LOGS = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").absolute() / 
 # How long a stage has to clean up after a signal.
 GRACE_SECONDS = 30
 SHOWN_LOG_LINES = 100
+RESUME_HINT = "to go on without the stages that passed, repeat the command with RESUME=1"
 
 
 def say(text: str) -> None:
@@ -186,13 +187,17 @@ def test(names: Sequence[str]) -> int:
     stages = remaining(table, wanted, earlier)
     not_repeated = [f"      -  {name}: {result}" for name, result in earlier.items() if table[name] not in stages]
     run = Run(stages, passes)
-    run.complete()
+    try:
+        run.complete()
+    except KeyboardInterrupt:
+        say("\n" + "\n".join([*not_repeated, *run.report, f"interrupted; {RESUME_HINT}"]))
+        raise
     say("\n" + "\n".join([*not_repeated, *run.report]))
     for stage in left_out:
         say(f"note: the stage {stage.name} needs root and was left out; as root, run: make test STAGES={stage.name}")
     if run.failed:
         say(f"error: not every stage passed: {' '.join(run.failed)}")
-        say("to go on without those that passed, repeat the command with RESUME=1")
+        say(RESUME_HINT)
         return 1
     resumed = f", {len(not_repeated)} of them in earlier runs" if not_repeated else ""
     say(f"all stages passed{resumed} ({round(time.monotonic() - started)} s)")

@@ -88,7 +88,7 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     Ok(())
 }
 
-/// Creates pending tasks and waits for a snapshot of them, as a long-running manager would have.
+/// Creates pending tasks, and waits until every manager has them.
 async fn fill_ours(pair: &mut Pair, objects: u32, note: &Note) -> Result<Duration> {
     let clock = Clock::system();
     let index = pair.ours.leader(note).await?;

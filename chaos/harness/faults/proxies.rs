@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use quorate_base::tasks::compute;
 use quorate_base::{TaskGroup, TaskKind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, tcp};
@@ -79,8 +80,11 @@ impl Proxies {
                     if !matches!(near.peek(&mut [0]).await, Ok(1)) {
                         return Ok(());
                     }
+                    let (Ok(own), Ok(peer)) = (near.local_addr(), near.peer_addr()) else { return Ok(()) };
+                    // Reading `/proc` can block on a busy machine, and all clients and proxies share this thread.
+                    let found = compute(move || owner(own.port(), peer.port(), &agents)).await?;
                     // The agent has already exited.
-                    let Some(agent) = owner(&near, &agents) else { return Ok(()) };
+                    let Some(agent) = found else { return Ok(()) };
                     let wire = Connection { agent, cuts };
                     // Both sides see the connection close, whatever the cause.
                     drop(wire.join(near, &to).await);
@@ -155,10 +159,8 @@ impl Connection {
     }
 }
 
-/// Finds the agent that owns the peer socket, through `/proc`.
-fn owner(near: &TcpStream, agents: &[End]) -> Option<String> {
-    let own = near.local_addr().ok()?.port();
-    let peer = near.peer_addr().ok()?.port();
+/// Finds the agent that has connected from port `peer` to port `own`, through `/proc`.
+fn owner(own: u16, peer: u16, agents: &[End]) -> Option<String> {
     let socket = format!("socket:[{}]", inode(&fs::read_to_string("/proc/net/tcp").ok()?, peer, own)?);
     procfs::pids().find_map(|pid| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Job, JobKind, JobStatus, Slot, Task, TaskState};
+use quorate_model::{Job, JobKind, JobStatus, JobVersion, Slot, Task, TaskState};
 use quorate_state::{State, pb::DeploymentStatus, rollout::SlotHeads};
 
 use super::{Invariant, Scene, Verdict, ensure};
@@ -74,13 +74,19 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
         .is_some_and(|p| p.unplaceable || p.waiting.contains("cannot move"));
     let halted = halted || stated;
     ensure(open.is_none() || halted, || format!("nothing holds up {open:?}"))?;
+    let stable = open.and_then(|deployment| job.specs.get(&JobVersion(deployment.from_version)));
+    let suits_stable_version = |task: &Task| {
+        state.node_of(task).zip(stable).is_some_and(|(node, spec)| spec.placement.violated_by(node).is_none())
+    };
     for task in heads.iter().map(|heads| heads.primary) {
         ensure(!unsuitable(task) || halted, || format!("{} did not move: {task:?}", job.key()))?;
         let ended = task.status.state.is_terminal() && gives_up(job, task);
         let runs = task.is_live() && task.status.state == TaskState::Running;
-        // A global job does not refill a slot that its running update is about to close. It does once the update halts.
+        // A global job does not refill a slot that its running update is about to close. It does once the update halts,
+        // unless only a version that never became stable ran there.
         let is_excluded = state.node_of(task).is_some_and(|node| !state.hosts(job, node));
-        let awaits_removal = leaving > 0 && !is_held && is_excluded && task.status.state.is_terminal();
+        let is_refilled = is_held && suits_stable_version(task);
+        let awaits_removal = leaving > 0 && !is_refilled && is_excluded && task.status.state.is_terminal();
         ensure(ended || runs || waits(task) || awaits_removal, || {
             format!("{} neither runs nor waits: {task:?}", job.key())
         })?;

@@ -39,7 +39,15 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
             task.tracking.role == SlotRole::Primary
                 && step.journal.promoted.get(&task.id).is_none_or(|at| due(*at))
         };
-        let left = step.after.tasks_on(*node).find(|t| t.is_live() && is_primary(t) && !waits(t));
+        // A new job starts nothing before its dependencies are met, not even a replacement.
+        let awaits_dependency = |task: &Task| {
+            step.after.job(task.job).is_some_and(|job| {
+                let is_new = step.after.deployment(job).is_some_and(|one| one.is_open() && one.initial);
+                is_new && !step.after.unmet_dependencies(job).is_empty()
+            })
+        };
+        let mut tasks = step.after.tasks_on(*node);
+        let left = tasks.find(|t| t.is_live() && is_primary(t) && !waits(t) && !awaits_dependency(t));
         ensure(left.is_none(), || format!("node {node} is lost and still has {left:?}"))?;
     }
     Ok(())

@@ -98,6 +98,8 @@ fn rare_histories_keep_every_invariant() {
         ),
         (2_000_000_007_001_271, "an unpromoted update is scaled up after one stable replica crashed"),
         (2_000_000_007_001_324, "a drain meets two versions, of which one fits nowhere else"),
+        (2_000_000_000_000_292, "a global job's task of a failed version ends while the rollback is paused"),
+        (2_000_000_000_000_623, "a replacement is lost while its new job waits for a dependency"),
         (5_021_368_184_025_345, "an agent is down when a task's first health check is due"),
         (2_000_000_007_001_382, "a node flaps while a scale-down closes the slot of its displaced task"),
         (2_000_000_007_001_659, "a failed update is scaled up while a superseded version serves"),

@@ -7,8 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 declare -A first_seed=([combined]=2000000000000000 [drains]=3000000000000000 [stacks]=4000000000000000
     [fencing]=5000000000000000)
 count=256
-# The rarest mutant shows in about one seed of 120, so a single batch can miss it.
-max_batches=4
+# The rarest mutant shows in about one seed of 800, so a single batch can miss it.
+max_batches=8
 base=${CARGO_TARGET_DIR:-$PWD/target}/world-mutants
 
 # In a shared target directory Cargo could mistake mutated crates for the real ones.

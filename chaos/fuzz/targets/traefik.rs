@@ -2,7 +2,11 @@
 
 #![no_main]
 
+#[path = "../../../src/compose/convert/traefik/pattern.rs"]
+#[expect(dead_code, reason = "rules use only a part of it")]
+mod pattern;
 #[path = "../../../src/compose/convert/traefik/rule.rs"]
+#[expect(dead_code, reason = "the converter uses more of it")]
 mod rule;
 
 use std::collections::BTreeSet;
@@ -28,9 +32,12 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// The matches are bounded, and can be written as a rule that means the same.
+/// The matches are bounded. Those of literal hosts and prefixes can be written as a rule that means the same.
 fn check_matches(matches: &[Match]) {
     assert!((1..=MAX_MATCHES).contains(&matches.len()), "{} matches", matches.len());
+    if matches.iter().any(|one| one.is_extended) {
+        return;
+    }
     let write = |Match { host, path, .. }: &Match| match host.as_str() {
         "" => format!("PathPrefix(`{path}/`)"),
         _ => format!("Host(`{host}`) && PathPrefix(`{path}/`)"),

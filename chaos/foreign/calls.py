@@ -85,7 +85,7 @@ def check_without_quorum(managers, probe):
 
 
 def check_service_config(managers, path, leader):
-    """The published configuration: one channel for all managers, with retries, over the loss of the leader."""
+    """The published configuration: one channel for all managers, with retries of reads, over the loss of the leader."""
     with open(path, encoding="utf-8") as file:
         config = json.dumps(json.load(file))
     target = "ipv4:" + ",".join(m.address for m in managers)
@@ -106,7 +106,8 @@ def check_service_config(managers, path, leader):
             unknown = 0
             for number in range(5, 25):
                 unknown += _written(lambda n=number: apply(stub, n))
-            assert unknown <= 2, f"{unknown} writes needed a second try with their request id"
+            # One is lost with the leader's connection, and one for each follower that was forwarding.
+            assert unknown <= 3, f"{unknown} writes needed a second try with their request id"
             for number in range(25):
                 read = job_pb2.GetJobRequest(name=f"config-{number}")
                 same(stub.GetJob(read, timeout=30).job.version, 1, f"the version of config-{number}")
@@ -115,7 +116,7 @@ def check_service_config(managers, path, leader):
 
 
 def _written(write):
-    """1 if the outcome was unknown at first: gRPC's own retries leave that to the caller, who has the request id."""
+    """1 if the outcome was unknown at first: the published policy leaves writes to the caller, who has the request id."""
     try:
         write()
         return 0

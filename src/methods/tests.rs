@@ -109,7 +109,8 @@ fn bad_json_says_what_and_where() {
     assert_eq!(garbage.reason, Reason::Internal);
 }
 
-/// The published service config retries unary calls and sets no deadline on streams.
+/// The published service config sets no deadline on streams. It retries only reads, because a gRPC library cannot tell
+/// whether a write has a request ID.
 #[test]
 fn the_published_service_config_covers_every_call() {
     let text = include_str!("../../config/clients/service_config.json");
@@ -127,7 +128,9 @@ fn the_published_service_config_covers_every_call() {
             .unwrap_or_else(|| panic!("{}", call.path));
         let retried = part["retryPolicy"]["retryableStatusCodes"] == serde_json::json!(["UNAVAILABLE"]);
         let stream = call.client_streams || call.server_streams;
-        assert_eq!((retried, part["timeout"].is_string()), (!stream, !stream), "{}", call.path);
+        let verbs = ["Get", "List", "Plan", "Check", "Diff", "Explain", "Export", "Parse", "WhoAmI"];
+        let is_read = verbs.iter().any(|verb| name.starts_with(verb));
+        assert_eq!((retried, part["timeout"].is_string()), (is_read && !stream, !stream), "{}", call.path);
     }
     assert!(services().count() >= 4 && services().is_sorted());
 }

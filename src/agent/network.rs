@@ -226,14 +226,17 @@ fn resume(saved: Option<Desired>) -> Desired {
 /// The entry point of the network daemon.
 pub(crate) fn daemon_main(dir: &Path) -> ExitCode {
     let filter = std::env::var("QUORATE_AGENT_LOG__LEVEL").unwrap_or_else(|_| "info".to_owned());
-    let _log = logging::init(LogConfig { filter, format: Format::Text, identity: Identity::Anonymous });
-    match daemon::main(dir) {
+    let _log =
+        logging::init_daemon(LogConfig { filter, format: Format::Text, identity: Identity::Anonymous });
+    let exit = match daemon::main(dir) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(%error, "the network daemon failed");
             ExitCode::FAILURE
         }
-    }
+    };
+    logging::drain();
+    exit
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::error::Error;
 
 /// Initializes logging and warns about an insecure transport mode.
 pub(crate) fn init_logging(log: LogConfig, security: &Security) -> Result<LogHandle, Error> {
-    let handle = logging::init(log).map_err(|error| Error::invalid(error.to_string()))?;
+    let handle = logging::init_daemon(log).map_err(|error| Error::invalid(error.to_string()))?;
     if let Some(warning) = security.warning() {
         tracing::warn!("{warning}");
     }

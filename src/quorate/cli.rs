@@ -37,6 +37,7 @@ use self::output::Output;
 
 /// Prints the error, if any, and returns the exit code (see `quorate help exit-codes`).
 pub(crate) fn exit_code(global: &Global, result: Result<(), Failure>) -> ExitCode {
+    let is_stderr_read = quorate_telemetry::logging::drain();
     let output = global.output.clone();
     let style = global.style();
     let stale = global.consistency == Consistency::Stale;
@@ -45,6 +46,8 @@ pub(crate) fn exit_code(global: &Global, result: Result<(), Failure>) -> ExitCod
         // A closed pipe, as in `quorate ps | head`, is not an error.
         Err(Failure { broken_pipe: true, .. }) => ExitCode::SUCCESS,
         Err(Failure { quiet: true, exit, .. }) => ExitCode::from(exit),
+        // A daemon that has failed must exit, so that it is restarted.
+        Err(Failure { exit, .. }) if !is_stderr_read => ExitCode::from(exit),
         Err(failure) => {
             let failure = if stale { failure.without_hint("--consistency stale") } else { failure };
             let text = match &output {

@@ -1,16 +1,17 @@
 //! Log output and formatting.
 //!
 //! Each event is one line on standard error: text on a terminal or in the journal, JSON otherwise. Libraries only emit
-//! `tracing` events; the executable calls [`init`] once.
+//! `tracing` events; the executable calls [`init`] or [`init_daemon`] once.
 
 mod journal;
 mod json;
+mod output;
 mod ring;
 
 use std::fmt;
 use std::io::{self, IsTerminal as _};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use quorate_base::sync::lock;
@@ -21,12 +22,18 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::filter::{LevelFilter, filter_fn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
-use tracing_subscriber::fmt::writer::MakeWriterExt as _;
+use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 pub use journal::as_error;
+
+/// How long an exit waits for the reader of the log.
+const DRAIN_LIMIT: Duration = Duration::from_secs(1);
+
+/// The queue in front of a daemon's standard error.
+static OUTPUT: OnceLock<output::Output> = OnceLock::new();
 
 /// The log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -113,6 +120,9 @@ pub enum LogError {
         /// The subscriber's error.
         reason: String,
     },
+    /// The thread that writes the log did not start.
+    #[error("cannot start the log's thread: {0}")]
+    Thread(io::Error),
     /// The subscriber is gone.
     #[error("the log filter cannot be changed: {reason}")]
     Reload {
@@ -207,6 +217,31 @@ impl LogHandle {
 /// # Errors
 /// [`LogError::Filter`] for an invalid filter, [`LogError::AlreadySet`] on a second call.
 pub fn init(config: LogConfig) -> Result<LogHandle, LogError> {
+    init_with(config, BoxMakeWriter::new(io::stderr))
+}
+
+/// Like [`init`], but drops lines rather than wait for the reader of standard error. Call [`drain`] before the exit.
+///
+/// # Errors
+/// As [`init`], and [`LogError::Thread`].
+pub fn init_daemon(config: LogConfig) -> Result<LogHandle, LogError> {
+    let report = |lines: u64| tracing::warn!(lines, "dropped log lines, because standard error was not read");
+    let output = output::Output::start(io::stderr(), report).map_err(LogError::Thread)?;
+    init_with(config, BoxMakeWriter::new(OUTPUT.get_or_init(|| output).clone()))
+}
+
+/// Gives the reader of a daemon's log a moment to take the remaining lines. Returns false if it has not.
+pub fn drain() -> bool {
+    OUTPUT.get().is_none_or(|output| output.drain(DRAIN_LIMIT))
+}
+
+/// For how long the reader of a daemon's log has taken nothing, although a line is waiting.
+#[must_use]
+pub fn blocked_for() -> Duration {
+    OUTPUT.get().map_or(Duration::ZERO, output::Output::blocked_for)
+}
+
+fn init_with(config: LogConfig, stderr: BoxMakeWriter) -> Result<LogHandle, LogError> {
     let (filter, handle) = reload::Layer::new(parse_filter(&config.filter)?);
     let clock = Clock::system();
     let ring = ring::Ring::new(clock.clone());
@@ -218,7 +253,7 @@ pub fn init(config: LogConfig) -> Result<LogHandle, LogError> {
         Format::Auto => !terminal && !is_journal,
     };
     let lines: Box<dyn Layer<_> + Send + Sync> = if json {
-        let both = io::stderr.and(ring.clone());
+        let both = stderr.and(ring.clone());
         Box::new(json::JsonLayer::new(clock.clone(), &config.identity, both))
     } else {
         let kept = json::JsonLayer::new(clock.clone(), &config.identity, ring.clone());
@@ -229,7 +264,7 @@ pub fn init(config: LogConfig) -> Result<LogHandle, LogError> {
             on: is_journal,
         };
         let shown =
-            tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(colour).event_format(format);
+            tracing_subscriber::fmt::layer().with_writer(stderr).with_ansi(colour).event_format(format);
         Box::new(shown.and_then(kept))
     };
     tracing_subscriber::registry()

@@ -143,9 +143,10 @@ fn span(name: &str, text: &str) -> Result<Duration, String> {
 fn failed(error: &LogError) -> Response {
     let status = match error {
         LogError::Filter { .. } => StatusCode::BAD_REQUEST,
-        LogError::Format { .. } | LogError::AlreadySet { .. } | LogError::Reload { .. } => {
-            StatusCode::INTERNAL_SERVER_ERROR
-        }
+        LogError::Format { .. }
+        | LogError::AlreadySet { .. }
+        | LogError::Thread(_)
+        | LogError::Reload { .. } => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (status, format!("{error}\n")).into_response()
 }

@@ -17,7 +17,7 @@ pub struct NodeOptions {
     /// IP address or host name at which other nodes reach this one [default: detected from the routing table]
     #[arg(long, value_name = "HOST", value_parser = addresses::host)]
     pub advertise: Option<String>,
-    /// IP address to listen on [default: the advertised IP address, or 0.0.0.0 for a host name]
+    /// IP address to listen on [default: the advertised IP address, or all addresses for a host name]
     #[arg(long, value_name = "IP")]
     pub listen: Option<IpAddr>,
     /// Network interface for traffic between tasks [default: the one with the advertised address]

@@ -1,6 +1,6 @@
 //! The configuration files that the flags of `cluster init` and `cluster join` produce.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use quorate_daemon_shared::{NodeOptions, addresses};
@@ -26,7 +26,10 @@ pub fn render(options: &NodeOptions, seeds: &[String]) -> Result<[String; 2], Er
         (None, Some(ip)) => ip.to_string(),
         (None, None) => detect::address(seeds.first().map(String::as_str))?.to_string(),
     };
-    let listen = listen_address(&host, options.listen);
+    // The preflight reports a name that does not resolve.
+    let resolved = detect::resolve(&addresses::with_port(&host, 0)).unwrap_or_default();
+    let advertised: Vec<IpAddr> = resolved.iter().map(SocketAddr::ip).collect();
+    let listen = listen_address(&host, &advertised, options.listen);
     let admin = options.admin_listen.unwrap_or(Ipv4Addr::LOCALHOST.into());
     let port = options.port.unwrap_or(DEFAULT_PORT);
     let at = |ip, offset: u16| SocketAddr::new(ip, port + offset).to_string();
@@ -79,9 +82,11 @@ pub fn render(options: &NodeOptions, seeds: &[String]) -> Result<[String; 2], Er
     }))
 }
 
-/// The value of `--listen`, or its default for the advertised `host`.
-pub(super) fn listen_address(host: &str, given: Option<IpAddr>) -> IpAddr {
-    given.or(host.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+/// The value of `--listen`, or its default for the `host` that has the addresses `advertised`.
+pub(super) fn listen_address(host: &str, advertised: &[IpAddr], given: Option<IpAddr>) -> IpAddr {
+    let has_only_ipv6 = !advertised.is_empty() && advertised.iter().all(IpAddr::is_ipv6);
+    let wildcard = if has_only_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    given.or(host.parse().ok()).unwrap_or(wildcard)
 }
 
 fn render_network(options: &NodeOptions, agent: &mut Table) -> Result<(), Error> {

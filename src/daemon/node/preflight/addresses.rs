@@ -75,7 +75,7 @@ fn check_pair(
     listen: Option<IpAddr>,
     own: &OwnAddresses,
 ) -> Result<(), Error> {
-    let listen = crate::node::options::listen_address(host, listen);
+    let listen = crate::node::options::listen_address(host, advertised, listen);
     let is_name = host.parse::<IpAddr>().is_err();
     let arrives = |ip: &IpAddr| {
         // Debian maps the host's name to 127.0.1.1, which says nothing about the address that others get.
@@ -119,7 +119,8 @@ mod tests {
             ("192.0.2.1", "192.0.2.1", Some("127.0.0.1"), false),
             ("127.0.0.1", "127.0.0.1", Some("10.0.0.1"), false),
             ("10.0.0.1", "10.0.0.1", Some("10.1.0.1"), false),
-            ("m1", "fd00::1", None, false),
+            ("m1", "fd00::1", None, true),
+            ("m1", "fd00::1", Some("0.0.0.0"), false),
         ] {
             let checked = check_pair(host, &[ip(resolved)], listen.map(ip), &own());
             assert_eq!(checked.is_ok(), works, "{host} {listen:?}");

@@ -22,7 +22,7 @@ pub mod volumes;
 pub use agent::{Agent, AgentStatus, StartError};
 pub use config::{AgentConfig, ConfigError};
 pub use leader::SessionState;
-pub use node::data_dir::{DataDirError, Identity, stored_cluster};
+pub use node::data_dir::{DataDirError, Identity, is_refused_copy, stored_cluster};
 pub use quorate_runtime as runtime;
 pub use task::step;
 

@@ -24,6 +24,7 @@ mod networks;
 mod nodes;
 mod notifications;
 mod preemption;
+mod process_notices;
 mod quotas;
 mod raft_status;
 mod scheduling;

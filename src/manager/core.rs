@@ -165,7 +165,9 @@ impl Core {
             error @ WriteError::Overloaded => {
                 ApiError::new(Reason::Overloaded, error.to_string()).after(proposer::RETRY_AFTER)
             }
-            error @ WriteError::TooLarge { .. } => ApiError::new(Reason::SpecTooLarge, error.to_string()),
+            error @ (WriteError::TooLarge { .. } | WriteError::TooLargeForLinks { .. }) => {
+                ApiError::new(Reason::SpecTooLarge, error.to_string())
+            }
             WriteError::Stopped => ApiError::new(Reason::ShuttingDown, "this manager is stopping"),
         };
         error.with("manager", self.name.as_str())

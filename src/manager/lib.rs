@@ -31,4 +31,4 @@ mod webhook;
 
 pub use config::{Address, COMPARE, DRAIN, ManagerConfig, RESYNC, WatchLimits};
 pub use keys::ca::signer::restore_identity;
-pub use server::{Addresses, Listeners, Manager, StartError};
+pub use server::{Addresses, Listeners, Manager, StartError, report_full_disk};

@@ -2,6 +2,7 @@
 
 mod floating_names;
 mod observer;
+mod placeholder;
 mod ports;
 mod threads;
 
@@ -24,6 +25,7 @@ use quorate_telemetry::{metrics, recorder};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+pub use self::placeholder::report_full_disk;
 use self::threads::Threads;
 use crate::{
     agents::{dispatcher::Dispatcher, leading::Leading},
@@ -183,6 +185,7 @@ impl Manager {
                 api_addr: config.api.advertised(addresses.api),
                 agent_addr: config.agents.advertised(addresses.agents),
                 version: config.version.clone(),
+                zone: config.zone.clone(),
             },
             managers: config.managers.iter().map(|(name, addr)| (name.to_string(), addr.clone())).collect(),
             join: config.join.clone(),

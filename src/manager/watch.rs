@@ -15,12 +15,12 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_model::Revision;
-use quorate_raft::ReadError;
+use quorate_raft::{Impairment, ReadError};
 use quorate_state::access::Grants;
 use quorate_telemetry::metrics;
 use quorate_wire::{
     api as pb,
-    common::timestamp,
+    common::{Consistency, timestamp},
     status::{ApiError, Reason},
 };
 use tokio::sync::{oneshot, watch};
@@ -136,6 +136,11 @@ impl WatchApi {
     /// An invalid filter, an unavailable revision, no leader, or too many watches.
     pub(crate) async fn watch(&self, request: &pb::WatchRequest) -> Result<WatchStream, ApiError> {
         let filter = Filter::read(request)?;
+        let is_stale = request.read.as_ref().is_some_and(|read| read.consistency() == Consistency::Stale);
+        let impairment = *self.core.node.impairment().borrow();
+        if let Some(end) = End::of(impairment, is_stale) {
+            return Err(end.error(&self.core, Revision(request.start_revision)));
+        }
         let permit = self.permit()?;
         let snapshot = if request.start_revision == 0 {
             Some(self.core.view(request.read.as_ref()).await?)
@@ -157,6 +162,7 @@ impl WatchApi {
             filter,
             grants: access::grants(),
             limits: self.limits,
+            is_stale,
         };
         let group = self.group.clone();
         self.group.spawn(TaskKind::best_effort("watch").drains(), async move {
@@ -198,6 +204,8 @@ struct Watch {
     /// What the caller could do when the watch began.
     grants: Grants,
     limits: WatchLimits,
+    /// Whether the caller accepts this manager's state without a leader.
+    is_stale: bool,
 }
 
 /// Why a watch ends.
@@ -206,15 +214,53 @@ enum End {
     TooSlow,
     Compacted(Revision),
     Stopping,
+    Lagging,
+    Leaderless,
 }
 
 impl End {
+    /// Why an impaired manager cannot serve a watch. An open watch would say that nothing happens.
+    fn of(impairment: Option<Impairment>, is_stale: bool) -> Option<Self> {
+        match impairment? {
+            Impairment::Lagging => Some(Self::Lagging),
+            Impairment::Leaderless if !is_stale => Some(Self::Leaderless),
+            Impairment::Leaderless | Impairment::WritesStalled => None,
+        }
+    }
+
+    /// The error for a watch that has reached `cursor`.
+    fn error(self, core: &Core, cursor: Revision) -> ApiError {
+        let error = match self {
+            Self::TooSlow => {
+                let text = match cursor {
+                    Revision(0) => {
+                        "the snapshot was read too slowly; narrow the filter or read faster".to_owned()
+                    }
+                    cursor => format!("the watch was read too slowly; resume after revision {cursor}"),
+                };
+                ApiError::new(Reason::WatchTooSlow, text)
+            }
+            Self::Compacted(oldest) => compacted(cursor, oldest),
+            Self::Stopping => {
+                ApiError::new(Reason::ShuttingDown, "this manager is stopping").after(RETRY_AFTER)
+            }
+            Self::Lagging => {
+                let text = "this manager does not apply what the leader commits; resume the watch on another";
+                ApiError::new(Reason::StaleRead, text).after(RETRY_AFTER)
+            }
+            Self::Leaderless => core.no_leader(),
+        };
+        error.with("revision", cursor).with("manager", &core.name)
+    }
+
     /// The metric label.
     const fn label(self) -> &'static str {
         match self {
             Self::TooSlow => "slow",
             Self::Compacted(_) => "compacted",
             Self::Stopping => "stopping",
+            Self::Lagging => "lagging",
+            Self::Leaderless => "leaderless",
         }
     }
 }
@@ -240,22 +286,6 @@ impl Watch {
 
     /// The error that ends the stream.
     fn error(&self, end: End) -> ApiError {
-        let error = match end {
-            End::TooSlow => {
-                let text = match self.cursor {
-                    Revision(0) => {
-                        "the snapshot was read too slowly; narrow the filter or read faster".to_owned()
-                    }
-                    cursor => format!("the watch was read too slowly; resume after revision {cursor}"),
-                };
-                ApiError::new(Reason::WatchTooSlow, text).with("revision", self.cursor)
-            }
-            End::Compacted(oldest) => compacted(self.cursor, oldest),
-            End::Stopping => {
-                let error = ApiError::new(Reason::ShuttingDown, "this manager is stopping");
-                error.with("revision", self.cursor).after(RETRY_AFTER)
-            }
-        };
-        error.with("manager", &self.core.name)
+        end.error(&self.core, self.cursor)
     }
 }

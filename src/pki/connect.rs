@@ -1,12 +1,12 @@
 //! Outgoing connections.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{Dialer, Profile, Security};
+use crate::{Dialer, Profile, Security, resolver};
 
 /// Why an address cannot be dialled.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -97,7 +97,8 @@ impl Security {
             return Err(EndpointError::Unprotected { profile, address: address.to_owned() });
         }
         let endpoint = Box::new(tune(endpoint, profile));
-        Ok(Dialer { endpoint, tls: self.tls().cloned(), paths: None, uses_local_route: true })
+        let silence_limit = profile.tuning().silence_limit;
+        Ok(Dialer { endpoint, tls: self.tls().cloned(), paths: None, uses_local_route: true, silence_limit })
     }
 
     /// Whether the mode allows traffic with `host`. A name other than `localhost` may resolve to anywhere.
@@ -134,11 +135,22 @@ pub async fn connect(endpoint: &Endpoint) -> Result<Channel, tonic::transport::E
 /// # Errors
 /// The OS error. `ConnectionRefused` means that nothing is listening.
 pub async fn knock(address: &str) -> io::Result<()> {
-    #[cfg(not(quorate_sim))]
-    use tokio::net::TcpStream;
     #[cfg(quorate_sim)]
-    use turmoil::net::TcpStream;
-    TcpStream::connect(address).await.map(drop)
+    return turmoil::net::TcpStream::connect(address).await.map(drop);
+    #[cfg(not(quorate_sim))]
+    tokio::net::TcpStream::connect(resolve(address).await?.as_slice()).await.map(drop)
+}
+
+/// The socket addresses of `HOST:PORT`, or its last known ones if the name server is slow or fails.
+///
+/// # Errors
+/// The address is invalid, or its name has never resolved.
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not HOST:PORT"));
+    let (host, port) = address.rsplit_once(':').ok_or_else(invalid)?;
+    let port = port.parse().map_err(|_| invalid())?;
+    let found = resolver::resolve(host.trim_matches(['[', ']'])).await?;
+    Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
 fn tune(endpoint: Endpoint, profile: Profile) -> Endpoint {

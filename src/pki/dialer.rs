@@ -1,6 +1,12 @@
 //! Opens connections in any security mode.
 
-use std::{error::Error, io, sync::Arc, time::Duration};
+use std::{
+    error::Error,
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use hyper_util::rt::TokioIo;
 use rustls::CertificateError;
@@ -15,6 +21,8 @@ use tower::Service;
 use crate::{
     Tls,
     proxy::{Proxy, first_success},
+    resolve, resolver,
+    silence::{SilenceLimited, limit_unsent_bytes},
 };
 
 /// A byte stream, with or without TLS.
@@ -31,6 +39,7 @@ pub struct Dialer {
     pub(crate) paths: Option<Arc<[Option<Proxy>]>>,
     /// Whether an address of this machine's manager leads straight to its listener.
     pub(crate) uses_local_route: bool,
+    pub(crate) silence_limit: Option<Duration>,
 }
 
 impl Dialer {
@@ -108,8 +117,20 @@ impl Dialer {
     async fn transport(&self, proxy: Option<&Proxy>) -> io::Result<Box<dyn Io>> {
         match proxy {
             Some(proxy) => Ok(Box::new(Box::pin(proxy.connect()).await?)),
-            None => Ok(Box::new(self.tcp().await?)),
+            #[cfg(quorate_sim)]
+            None => {
+                let tcp = turmoil::net::TcpStream::connect(self.address().as_str()).await?;
+                Ok(Box::new(SilenceLimited::new(tcp, self.silence_limit)))
+            }
+            #[cfg(not(quorate_sim))]
+            None => Ok(Box::new(SilenceLimited::new(self.tcp().await?, self.silence_limit))),
         }
+    }
+
+    /// `HOST:PORT`.
+    fn address(&self) -> String {
+        let uri = self.endpoint.uri();
+        format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or_default())
     }
 
     /// Opens a bare TCP connection, for bytes that their sender has secured. The caller sets the deadline.
@@ -119,24 +140,39 @@ impl Dialer {
     pub async fn tcp(&self) -> io::Result<TcpStream> {
         let tcp = match self.local_tcp().await {
             Some(tcp) => tcp,
-            None => {
-                TcpStream::connect((self.host(), self.endpoint.uri().port_u16().unwrap_or_default())).await?
-            }
+            None => TcpStream::connect(resolve(&self.address()).await?.as_slice()).await?,
         };
         tcp.set_nodelay(true)?;
+        if self.silence_limit.is_some() {
+            limit_unsent_bytes(&tcp);
+        }
         Ok(tcp)
     }
 
     /// Connects to this machine's manager, if the address is its own. Once it has stopped, another may have the address.
     async fn local_tcp(&self) -> Option<TcpStream> {
+        TcpStream::connect(self.local_address()?).await.ok()
+    }
+
+    fn local_address(&self) -> Option<SocketAddr> {
         let tls = self.tls.as_ref().filter(|_| self.uses_local_route)?;
-        let local = tls.local_address(self.endpoint.uri().authority()?.as_str())?;
-        TcpStream::connect(local).await.ok()
+        tls.local_address(self.endpoint.uri().authority()?.as_str())
+    }
+
+    /// Waits until the host's name has addresses, if a connection needs them. A first lookup can take longer than a
+    /// connection may.
+    async fn look_up_host(&self) -> io::Result<()> {
+        let has_other_way = self.paths.is_some() || self.local_address().is_some();
+        if has_other_way || cfg!(quorate_sim) {
+            return Ok(());
+        }
+        resolver::await_first_lookup(self.host()).await
     }
 
     /// `None` if tonic's own connector will do.
     fn connector(&self) -> Option<(Box<Endpoint>, Connector)> {
-        if self.tls.is_none() && self.paths.is_none() {
+        let is_plain = self.tls.is_none() && self.paths.is_none() && self.silence_limit.is_none();
+        if is_plain && self.host().parse::<IpAddr>().is_ok() {
             return None;
         }
         // The connector applies the timeout. tonic's would not be a `ConnectError`, which shows that nothing was sent.
@@ -160,6 +196,7 @@ impl Service<Uri> for Connector {
         let dialer = self.0.clone();
         let limit = dialer.endpoint.get_connect_timeout().unwrap_or(Duration::MAX);
         Box::pin(async move {
+            dialer.look_up_host().await?;
             let late = |_| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
             tokio::time::timeout(limit, dialer.stream()).await.map_err(late)?.map(TokioIo::new)
         })

@@ -123,11 +123,11 @@ impl Tls {
     ///
     /// # Errors
     /// The node is a manager, or no manager is available.
-    pub async fn leave(&self, seeds: &[String]) -> Result<(), PkiError> {
+    pub async fn leave(&self, seeds: &[String]) -> Result<Departure, PkiError> {
         at_any(&self.addresses(seeds), |address| self.leave_at(address)).await
     }
 
-    async fn leave_at(&self, address: String) -> Result<(), PkiError> {
+    async fn leave_at(&self, address: String) -> Result<Departure, PkiError> {
         let mut manager = client(self, &address)?;
         for _hop in 0..2 {
             match manager.leave(pb::LeaveRequest {}).await.map(tonic::Response::into_inner) {
@@ -135,11 +135,21 @@ impl Tls {
                     manager = leader_client(self, &response.redirect, &address)?
                 }
                 Err(status) if status.code() != Code::Unauthenticated => return Err(status.into()),
-                _ => return Ok(()),
+                Ok(response) if response.runs_elsewhere => return Ok(Departure::OfCopy),
+                _ => return Ok(Departure::Revoked),
             }
         }
         Err(PkiError::Unavailable("the leader changed".to_owned()))
     }
+}
+
+/// What became of the key of a node that has left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    /// The cluster no longer accepts it.
+    Revoked,
+    /// It stays valid, because the data directory is a copy of that of another machine.
+    OfCopy,
 }
 
 /// Tries the addresses in turn until one gives a definite response.

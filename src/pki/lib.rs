@@ -30,6 +30,8 @@ mod preface;
 mod profile;
 mod proxy;
 mod renew;
+mod resolver;
+mod silence;
 #[cfg(quorate_sim)]
 mod sim;
 pub mod site;
@@ -46,12 +48,12 @@ use thiserror::Error;
 pub use authority::{Authority, DEFAULT_LIFETIME, LIFETIMES, PrivateKey, PublicKey, Subject};
 pub use certificate::{Certificate, Identity, MANAGER_NAME, Role, check_name};
 pub use checksum::Checksum;
-pub use connect::{EndpointError, connect, knock, open};
+pub use connect::{EndpointError, connect, knock, open, resolve};
 pub use connection::{Connection, Connections};
 pub use credentials::{CredentialFiles, Credentials};
 pub use dialer::{Dialer, Io, tls_failure};
 pub use directory::{Bootstrap, enroll_offline, init, is_enrolled, write_managers};
-pub use enroll::{Contact, join, rejoin};
+pub use enroll::{Contact, Departure, join, rejoin};
 pub use error::PkiError;
 pub use join_token::JoinToken;
 pub use listen::{ListenError, Listener};
@@ -61,6 +63,7 @@ pub use profile::Profile;
 pub use proxy::{LeaderPath, PROXY_CHUNK_BYTES};
 pub use quorate_proto::ca::ManagerAddresses;
 pub use renew::{Membership, RENEWAL_POLL};
+pub use resolver::{LookupProblem, lookup_problems};
 pub use tls::Tls;
 
 /// A process's transport security mode.

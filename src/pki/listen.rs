@@ -13,6 +13,7 @@ use tonic::transport::server::{Connected, TcpIncoming};
 
 use crate::coalesce::Coalesced;
 use crate::handover::Lent;
+use crate::silence::{SilenceLimited, limit_unsent_bytes};
 use crate::{Connections, Profile, Security, Tls, handshake};
 
 /// Maximum size of a request's headers.
@@ -136,14 +137,19 @@ impl Listener {
             let connections = connections.clone();
             async move {
                 let client = tcp.peer_addr().ok()?;
+                let silence_limit = profile.tuning().silence_limit;
+                if silence_limit.is_some() {
+                    limit_unsent_bytes(&tcp);
+                }
                 let accepted = match connections.admit(client, profile.max_connections()) {
                     Some(slot) => handshake::accept(tcp, slot, tls, profile).await,
                     None => Err(io::Error::other("too many connections")),
                 };
                 let accepted = accepted
                     .inspect_err(|error| tracing::debug!(%error, %client, %profile, "refused a connection"));
+                let accepted = SilenceLimited::new(accepted.ok()?, silence_limit);
                 // An agent has one session on its connection.
-                Some(Ok(Lent::new(Coalesced::new(accepted.ok()?, profile == Profile::Agent))))
+                Some(Ok(Lent::new(Coalesced::new(accepted, profile == Profile::Agent))))
             }
         });
         handshakes.buffer_unordered(profile.max_connections() + 1).filter_map(std::future::ready).boxed()

@@ -26,6 +26,8 @@ pub(crate) struct Tuning {
     pub(crate) ping_interval: Duration,
     /// How long a ping may go unanswered before the connection is given up.
     pub(crate) ping_timeout: Duration,
+    /// How long no bytes may move before the connection is given up, if that decides instead of the ping.
+    pub(crate) silence_limit: Option<Duration>,
     /// Maximum concurrent streams per connection.
     pub(crate) max_streams: u32,
     /// The HTTP/2 stream window in bytes.
@@ -54,6 +56,7 @@ impl Profile {
             connect_timeout: Duration::from_secs(2),
             ping_interval: Duration::from_secs(20),
             ping_timeout: Duration::from_secs(5),
+            silence_limit: None,
             max_streams: 200,
             stream_window: 256 * KIB,
             connection_window: 1024 * KIB,
@@ -73,7 +76,9 @@ impl Profile {
                 // TCP and TLS take a round trip each.
                 connect_timeout: Duration::from_secs(2),
                 ping_interval: Duration::from_secs(1),
-                ping_timeout: Duration::from_secs(2),
+                // A ping waits behind the entries or the snapshot that a narrow link is carrying.
+                ping_timeout: Duration::from_secs(120),
+                silence_limit: Some(Duration::from_secs(3)),
                 max_streams: 1_024,
                 stream_window: 2 * 1024 * KIB,
                 connection_window: 16 * 1024 * KIB,

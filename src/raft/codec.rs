@@ -196,6 +196,7 @@ pub(crate) fn put_append(request: AppendEntriesRequest<TypeConfig>) -> pb::Appen
         previous: request.prev_log_id.as_ref().map(put_log_id),
         entries: request.entries.iter().map(put_entry).collect(),
         commit: request.leader_commit.as_ref().map(put_log_id),
+        fragment: None,
     }
 }
 
@@ -230,7 +231,7 @@ pub(crate) fn put_append_result(result: &AppendResult<TypeConfig>) -> pb::Append
         Err(AppendError::Conflict { log_id, hint: _ }) => Result::Conflict(put_log_id(log_id)),
         Err(AppendError::HigherVote(vote)) => Result::Higher(put_vote(vote)),
     };
-    pb::AppendResponse { result: Some(result), end: None }
+    pb::AppendResponse { result: Some(result), ..pb::AppendResponse::default() }
 }
 
 pub(crate) fn get_append_result(response: pb::AppendResponse) -> Result<AppendResult<TypeConfig>, Malformed> {
@@ -401,6 +402,7 @@ mod tests {
         let vote = Some(put_vote(&Vote::new_committed(2, 7)));
         let entry = |index| pb::LogEntry { term: 2, index, payload: None, needs: 0 };
         let request = |previous, indexes: &[u64]| pb::AppendRequest {
+            fragment: None,
             vote,
             previous: Some(pb::LogId { term: 1, index: previous }),
             entries: indexes.iter().map(|i| entry(*i)).collect(),
@@ -480,6 +482,6 @@ mod tests {
         let hint = Some(ConflictHint::new(vec![log_id(1, 1)]));
         let sent = put_append_result(&Err(AppendError::Conflict { log_id: log_id(2, 7), hint }));
         let conflict = pb::append_response::Result::Conflict(pb::LogId { term: 2, index: 7 });
-        assert_eq!(sent, pb::AppendResponse { result: Some(conflict), end: None });
+        assert_eq!(sent, pb::AppendResponse { result: Some(conflict), ..Default::default() });
     }
 }

@@ -132,13 +132,13 @@ pub struct RaftConfig {
     pub batch_bytes: usize,
     /// Maximum bytes of one proposal.
     pub proposal_bytes: usize,
-    /// How long a proposal may take before its outcome counts as unknown.
+    /// How long a proposal may take before its outcome counts as unknown, unless a large entry is on its way.
     pub propose_timeout: Duration,
     /// How long a linearizable read may wait for its confirmation.
     pub read_timeout: Duration,
     /// Timeout for a replication or snapshot stream that makes no progress.
     pub stall_timeout: Duration,
-    /// A leader that cannot flush or apply for this long transfers leadership. Its heartbeats continue, so
+    /// A leader that cannot flush, commit or apply for this long transfers leadership. Its heartbeats continue, so
     /// followers cannot detect the fault. Like the timeouts above, it is extended on a slow disk.
     pub stuck_after: Duration,
     /// The same limit for stalled API threads. It is much longer because on an overloaded machine a leader

@@ -24,10 +24,12 @@ use crate::membership::bootstrap::FORMING;
 use crate::membership::claims::Claims;
 use crate::monitor::clocks::PeerClocks;
 use crate::monitor::digests::Digests;
+use crate::monitor::outcomes::{Impairment, Outcomes};
 use crate::monitor::peer_status::PeerStatuses;
 use crate::monitor::port_probes::PortProbes;
 use crate::monitor::progress::Progress;
 use crate::read::confirm::{Confirmed, Probes, Unconfirmed};
+use crate::rollback::callers::Callers;
 use crate::rollback::history::NodesAhead;
 use crate::status::{self, LeaderInfo, Leadership, Metrics};
 use crate::store::state_machine::Published;
@@ -54,6 +56,9 @@ pub(crate) struct Core {
     pub(crate) join: Vec<String>,
     /// Distinguishes this process from one that runs on a copy of its data directory.
     pub(crate) run: u64,
+    /// See [`Advertised::zone`](crate::Advertised::zone).
+    pub(crate) zone: Option<String>,
+    pub(crate) callers: Mutex<Callers>,
     pub(crate) claims: Mutex<Claims>,
     /// Why the store before this one was found to be rolled back, and when this one started.
     pub(crate) set_aside: Mutex<Option<(String, Mono)>>,
@@ -70,6 +75,8 @@ pub(crate) struct Core {
     pub(crate) port_probes: Mutex<PortProbes>,
     /// By member; empty unless this node leads.
     pub(crate) progress: Mutex<BTreeMap<u64, Progress>>,
+    pub(crate) outcomes: Mutex<Outcomes>,
+    pub(crate) impairment: watch::Sender<Option<Impairment>>,
     pub(crate) peer_clocks: Arc<Mutex<PeerClocks>>,
     /// Managers whose interrupted removal this leader completed, so that a retry reports success.
     pub(crate) completed_removals: Mutex<BTreeSet<String>>,
@@ -114,6 +121,7 @@ pub(crate) struct Parts {
     pub(crate) listed: BTreeMap<String, String>,
     pub(crate) join: Vec<String>,
     pub(crate) run: u64,
+    pub(crate) zone: Option<String>,
 }
 
 impl Core {
@@ -132,6 +140,7 @@ impl Core {
             listed,
             join,
             run,
+            zone,
         } = parts;
         let id = header.get().raft_id;
         let leadership = watch::Sender::new(Leadership::default());
@@ -150,6 +159,8 @@ impl Core {
             listed,
             join,
             run,
+            zone,
+            callers: Mutex::default(),
             claims: Mutex::default(),
             set_aside: Mutex::default(),
             nodes_ahead: Mutex::default(),
@@ -161,6 +172,8 @@ impl Core {
             peer_statuses: Mutex::default(),
             port_probes: Mutex::default(),
             progress: Mutex::default(),
+            outcomes: Mutex::default(),
+            impairment: watch::Sender::new(None),
             peer_clocks,
             completed_removals: Mutex::default(),
             changing: tokio::sync::Mutex::new(()),

@@ -5,6 +5,7 @@ pub(crate) mod clocks;
 pub(crate) mod conditions;
 pub(crate) mod digests;
 pub(crate) mod latency;
+pub(crate) mod outcomes;
 pub(crate) mod peer_status;
 pub(crate) mod port_probes;
 pub(crate) mod progress;

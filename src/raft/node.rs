@@ -18,7 +18,7 @@ use quorate_state::{Envelope, Receipt, Rejection, State};
 use quorate_storage::{LogStats, Opened, Storage, blocking};
 use quorate_wire::raft::raft_service_server::RaftServiceServer;
 use quorate_wire::store::encode_batch;
-use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::config::{RaftConfig, Timers};
 use crate::core::{Core, Parts};
@@ -27,6 +27,7 @@ use crate::election::campaign;
 use crate::election::fast_failover;
 use crate::election::leadership;
 use crate::election::timer::ElectionTimer;
+use crate::election::unanimous;
 use crate::election::watchdog::{self, StepDown};
 use crate::error::{FatalError, MembershipError, ProposeError, ReadError, StartError};
 use crate::membership::bootstrap;
@@ -48,7 +49,7 @@ use crate::store::state_machine::{Baseline, StateMachine, Update};
 use crate::timing::Timing;
 use crate::transport::network::Network;
 use crate::transport::peers::{MESSAGE_BYTES, Peers};
-use crate::transport::service::Service;
+use crate::transport::service::{Incoming, Service};
 use crate::types::{Commands, DesiredRole, Peer, Raft, seeded};
 
 /// Capacity of the queue of broken replication streams.
@@ -69,6 +70,8 @@ pub struct Advertised {
     pub agent_addr: String,
     /// Version of its binary.
     pub version: String,
+    /// Its configured zone, which counts unless a node of its name has one. It is exchanged, but not stored.
+    pub zone: Option<String>,
 }
 
 /// Arguments of [`Node::start`].
@@ -114,7 +117,7 @@ pub struct Node {
     pub(crate) core: Arc<Core>,
     pub(crate) storage: Storage,
     reads: mpsc::Sender<oneshot::Sender<Result<u64, ReadError>>>,
-    receiving: Arc<Semaphore>,
+    incoming: Arc<Incoming>,
     broken: mpsc::Sender<u64>,
 }
 
@@ -157,7 +160,7 @@ impl Node {
         let Setup { opened, addr, advertised, managers, join, config, security, mut rng } = setup;
         let Opened { storage, recovered, rolled_back, .. } = opened;
         let header = storage.header.get();
-        let Advertised { api_addr, agent_addr, version } = advertised;
+        let Advertised { api_addr, agent_addr, version, zone } = advertised;
         let supports = ClusterVersion::NEWEST.0;
         let peer = Peer {
             name: header.node.clone(),
@@ -216,11 +219,12 @@ impl Node {
             listed,
             join,
             run,
+            zone,
         };
         let core = Arc::new(Core::new(parts));
         let (reads, queue) = mpsc::channel(batch::MAX_BATCH);
         let (broken, streams) = mpsc::channel(BROKEN_QUEUE);
-        let node = Node { core, storage, reads, receiving: Arc::new(Semaphore::new(1)), broken };
+        let node = Node { core, storage, reads, incoming: Arc::default(), broken };
         node.spawn_tasks(group, queue, rng);
         group.spawn(TaskKind::critical("raft-failover"), fast_failover::watch(node.core.clone(), streams));
         group.spawn(TaskKind::critical("raft-watchdog"), watchdog::watch(node.clone()));
@@ -233,6 +237,7 @@ impl Node {
         group.spawn(TaskKind::critical("raft-sampler"), sampler::run(self.clone()));
         group.spawn(TaskKind::critical("raft-port-probes"), port_probes::run(self.core.clone()));
         group.spawn(TaskKind::critical("raft-blocked-ports"), blocked_ports::watch(self.clone()));
+        group.spawn(TaskKind::critical("raft-unanimous"), unanimous::run(self.core.clone()));
         group.spawn(TaskKind::critical("raft-progress"), progress::run(self.core.clone()));
         group.spawn(
             TaskKind::critical("raft-campaign"),
@@ -287,7 +292,7 @@ impl Node {
             snapshots: self.storage.snapshots.clone(),
             log: self.storage.log.clone(),
             stall: self.core.config.stall_timeout,
-            receiving: self.receiving.clone(),
+            incoming: self.incoming.clone(),
             broken: self.broken.clone(),
         };
         RaftServiceServer::new(service)
@@ -323,8 +328,15 @@ impl Node {
         if !self.core.leadership.borrow().me || !self.may_serve() {
             return Err(ProposeError::NotLeader { leader: self.core.other_leader() });
         }
-        let write = self.core.raft.client_write(Commands(bytes));
-        match tokio::time::timeout(self.core.propose_timeout(), write).await {
+        let mut write = std::pin::pin!(self.core.raft.client_write(Commands(bytes)));
+        let written = loop {
+            let written = tokio::time::timeout(self.core.propose_timeout(), &mut write).await;
+            // Giving up would only make room for more entries, and for retries of this one, behind the transfer.
+            if written.is_ok() || !self.core.is_transferring() {
+                break written;
+            }
+        };
+        match written {
             Ok(Ok(response)) => Ok(response.data.0),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 let metrics = self.core.metrics();

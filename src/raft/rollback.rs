@@ -1,13 +1,18 @@
 //! Recognises a manager whose disk went back in time, or that runs on a copy of another's.
 //!
 //! Raft is safe only while members remember their votes and acknowledgements. Members therefore keep each other's
-//! [`promises`], and compare them with the disks before every call ([`calls`]). A store that has broken one is set aside,
-//! and its manager rejoins under a new Raft id. Agents show what the managers have lost together ([`history`]).
+//! [`promises`], and compare them with the disks before every call ([`calls`]). A manager that seems to have broken one
+//! weighs the accuser's word ([`findings`]). Once a leader has proven it, the store is set aside, and its manager rejoins
+//! under a new Raft id. Agents show what the managers have lost together ([`history`]).
 
+pub(crate) mod callers;
 pub(crate) mod calls;
+pub(crate) mod findings;
 pub(crate) mod history;
+pub(crate) mod logs;
 mod outreach;
 pub(crate) mod promises;
+mod review;
 pub(crate) mod witness;
 
 use std::sync::Arc;
@@ -17,7 +22,8 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use quorate_base::sync::lock;
 use quorate_storage::{Rollback, blocking};
 
-use self::witness::Finding;
+use self::calls::Source;
+use self::findings::{Effect, Finding};
 use crate::core::Core;
 use crate::error::FatalError;
 use crate::monitor::peer_status::{Notice, REMEMBERED, Topic};
@@ -46,18 +52,21 @@ pub(crate) fn index_of(membership: &StoredMembership) -> u64 {
 /// Runs until this manager turns out to be rolled back or a copy. `previous` is the rollback that it is rejoining after.
 pub(crate) async fn run(core: Arc<Core>, previous: Option<Rollback>) -> Result<(), FatalError> {
     let upkeep = async {
-        let outreach = Box::pin(outreach::run(&core));
         tokio::join!(
             listen(&core),
             follow_membership(&core),
             rejoin(&core, previous),
             keep_saving(&core),
-            outreach
+            Box::pin(hear_rejections(&core)),
+            Box::pin(callers::run(&core)),
+            Box::pin(review::run(&core)),
+            Box::pin(outreach::run(&core)),
         );
     };
     let error = tokio::select! {
         biased;
-        reason = core.peers.witness.rolled_back() => set_aside(&core, reason).await,
+        reason = core.peers.witness.until(|findings| findings.rolled_back().cloned()) => set_aside(&core, reason).await,
+        copy = Box::pin(end_suspended_copy(&core)) => copy,
         Err(copied) = core.refuse_copy_at(&core.peer.addr) => copied,
         () = upkeep => return Ok(()),
     };
@@ -92,6 +101,15 @@ async fn follow_membership(core: &Core) {
     }
 }
 
+async fn hear_rejections(core: &Core) {
+    let mut rejection = core.peers.witness.rejection.subscribe();
+    rejection.mark_changed();
+    while rejection.changed().await.is_ok() {
+        let metadata = rejection.borrow_and_update().clone();
+        let _has_no_call = core.hear_sender(Source::Rejection, &metadata).await;
+    }
+}
+
 async fn keep_saving(core: &Core) {
     loop {
         tokio::time::sleep(SAVE_INTERVAL).await;
@@ -112,15 +130,30 @@ async fn rejoin(core: &Core, previous: Option<Rollback>) {
     }
 }
 
-/// Has the store quarantined at the next start, unless this is a copy, which must not take its original's place.
-async fn set_aside(core: &Core, reason: String) -> FatalError {
+/// Resolves once this manager is suspended and turns out to be a copy, to which no leader would ever speak.
+async fn end_suspended_copy(core: &Core) -> FatalError {
+    let witness = &core.peers.witness;
+    loop {
+        witness.until(|findings| findings.is_suspended().then_some(())).await;
+        if let Err(copy) = refuse_outdated_copy(core).await {
+            return copy;
+        }
+        witness.until(|findings| (!findings.is_suspended()).then_some(())).await;
+    }
+}
+
+/// Fails if this outdated store is a copy, which must not take its original's place.
+async fn refuse_outdated_copy(core: &Core) -> Result<(), FatalError> {
     let listed = core.metrics().membership_config.get_node(&core.id).map(|peer| peer.addr.clone());
     let addr = listed.unwrap_or_else(|| core.peer.addr.clone());
-    if let Err(copied) = core.refuse_copy_at(&addr).await {
-        return copied;
-    }
-    if addr != core.peer.addr {
-        return FatalError::OutdatedCopy { addr };
+    core.refuse_copy_at(&addr).await?;
+    if addr == core.peer.addr { Ok(()) } else { Err(FatalError::OutdatedCopy { addr }) }
+}
+
+/// Has the store quarantined at the next start, unless this is a copy.
+async fn set_aside(core: &Core, reason: String) -> FatalError {
+    if let Err(copy) = refuse_outdated_copy(core).await {
+        return copy;
     }
     let store = core.peers.witness.store.clone();
     let rollback = Rollback { raft_id: core.id, reason: reason.clone() };
@@ -137,13 +170,25 @@ impl Core {
         is_pending.then(|| format!("its disk was rolled back; {REJOIN_REMEDY}"))
     }
 
+    /// Names a manager whose history has forked from this one's.
+    fn fork_warning(&self) -> Option<String> {
+        let findings = self.peers.witness.findings.borrow();
+        let forked = findings.accusations().find(|accusation| accusation.effect == Effect::Discredited)?;
+        Some(format!(
+            "{} has another history than this one. If it runs on a copy of a machine, stop it. Otherwise managers were \
+             rolled back: stop them all, and run quorate cluster recover on the one whose writes you want to keep",
+            forked.word.who
+        ))
+    }
+
     /// What operators should know about rollbacks of this manager.
     pub(crate) fn rollback_notices(&self) -> Vec<Notice> {
         let now = self.clock.monotonic();
         let notice =
             |message, ago| Notice { manager: self.peer.name.clone(), topic: Topic::Rollback, message, ago };
         let finding = self.peers.witness.finding().as_ref().map(Finding::to_string);
-        let ongoing = finding.or_else(|| lock(&self.nodes_ahead).warning(now));
+        let ongoing =
+            finding.or_else(|| lock(&self.nodes_ahead).warning(now)).or_else(|| self.fork_warning());
         let past = lock(&self.set_aside).clone().and_then(|(reason, at)| {
             let what = format!(
                 "its disk was rolled back ({reason}), and its old data is in the directory quarantine"

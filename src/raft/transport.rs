@@ -1,6 +1,8 @@
 //! gRPC transport between managers.
 
+pub(crate) mod fragments;
 pub(crate) mod heartbeats;
+pub(crate) mod link_test;
 pub(crate) mod network;
 pub(crate) mod peers;
 pub(crate) mod service;

@@ -330,7 +330,7 @@ metrics! {
     API_WATCH_STREAMS = "quorate_api_watch_streams" gauge in Count: api_watch_streams(; count: usize);
     /// Revisions that the slowest open watch of this manager is behind the newest change; 0 without watches.
     API_WATCH_LAG = "quorate_api_watch_lag_revisions" gauge in Count: api_watch_lag_revisions(; revisions: u64);
-    /// Watches closed by the manager, by reason (slow, compacted, stopping).
+    /// Watches closed by the manager, by reason (slow, compacted, stopping, lagging, leaderless).
     API_WATCHES_CUT = "quorate_api_watches_cut_total" counter in Count: api_watches_cut(reason,; count: u64);
     /// Complete assignment sets resent within a session, by reason (mismatch, periodic).
     AGENT_RESYNCS = "quorate_agent_resyncs_total" counter in Count: agent_resyncs(reason,; count: u64);

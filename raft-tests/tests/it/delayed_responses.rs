@@ -38,7 +38,10 @@ struct Follower {
 }
 
 fn accepted(last: Option<LogId>) -> AppendResponse {
-    AppendResponse { result: Some(append_response::Result::Accepted(Accepted { last })), end: None }
+    AppendResponse {
+        result: Some(append_response::Result::Accepted(Accepted { last })),
+        ..AppendResponse::default()
+    }
 }
 
 /// The place of the last entry that a request has or follows.
@@ -130,6 +133,24 @@ impl RaftService for Follower {
         &self,
         _: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<SnapshotResponse>, Status> {
+        Err(Status::unimplemented("not played"))
+    }
+
+    async fn snapshot_offset(
+        &self,
+        _: Request<SnapshotOffsetRequest>,
+    ) -> Result<Response<SnapshotOffsetResponse>, Status> {
+        Err(Status::unimplemented("not played"))
+    }
+
+    async fn describe_log(
+        &self,
+        _: Request<DescribeLogRequest>,
+    ) -> Result<Response<DescribeLogResponse>, Status> {
+        Err(Status::unimplemented("not played"))
+    }
+
+    async fn test_links(&self, _: Request<TestLinksRequest>) -> Result<Response<TestLinksResponse>, Status> {
         Err(Status::unimplemented("not played"))
     }
 

@@ -183,6 +183,25 @@ async fn a_leader_whose_disk_hangs_hands_over_and_returns_when_it_recovers() {
 }
 
 #[tokio::test]
+async fn a_leader_stays_while_all_disks_hang() {
+    let cluster = Cluster::three(14).await;
+    let leader = cluster.node(cluster.leader().await);
+    let term = leader.status().term;
+    (0..3).for_each(|n| cluster.memory(n).hold_flushes());
+    // The followers fall silent at about the time of the leader's first decision, so this is long enough for several.
+    let hang = async {
+        eventually("the flush is overdue", || {
+            (leader.log_stats().flushing_for > Duration::from_secs(5)).then_some(())
+        })
+        .await;
+        (0..3).for_each(|n| cluster.memory(n).release_flushes());
+    };
+    let (_unknown, ()) = tokio::join!(leader.propose(vec![put(1)]), hang);
+    assert_eq!(written(&cluster.converged(cluster.write(2).await).await), [1, 2].into());
+    assert_eq!((leader.status().term, *leader.step_down().borrow()), (term, None));
+}
+
+#[tokio::test]
 async fn a_leader_that_cannot_apply_transfers_leadership() {
     let cluster = Cluster::three(12).await;
     let old = cluster.leader().await;

@@ -21,6 +21,8 @@ mod join;
 #[cfg(test)]
 mod members;
 #[cfg(test)]
+mod narrow;
+#[cfg(test)]
 mod proxy;
 #[cfg(test)]
 mod read;

@@ -143,6 +143,7 @@ async fn every_member_applies_other_commands_alike() {
 /// What a leader of term 1 has from the first manager as its first answer, when it opens a stream with the entry at `index`.
 async fn first_answer(cluster: &Cluster, index: u64) -> AppendResponse {
     let part = AppendRequest {
+        fragment: None,
         vote: Some(Vote { term: 1, node: 2, committed: true }),
         previous: index.checked_sub(1).map(|index| LogId { term: 1, index }),
         entries: vec![LogEntry { term: 1, index, ..LogEntry::default() }],

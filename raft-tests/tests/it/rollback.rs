@@ -1,7 +1,7 @@
 //! Disks that go back in time, and copies of them.
 
 use quorate_model::RaftId;
-use quorate_raft::{FatalError, Node, ProposeError, Topic};
+use quorate_raft::{FatalError, Impairment, Node, ProposeError, Topic};
 use quorate_storage::DiskCopy;
 use quorate_wire::agent::StatePosition;
 
@@ -38,6 +38,55 @@ impl Cluster {
             are_current && status.members.len() == ids.len() && !status.changing
         };
         eventually("all managers vote", || self.running().into_iter().all(is_settled).then_some(())).await;
+    }
+
+    /// Copies the three managers, and runs the copies through several elections while the originals are stopped.
+    /// Returns the copies, with the originals running again.
+    async fn rehearse_restore(&mut self) -> Vec<DiskCopy> {
+        self.converged(self.write(1).await).await;
+        let originals = self.stop_and_copy().await;
+        let mut copies = Vec::new();
+        for id in 100..104 {
+            self.start_three().await;
+            self.converged(self.write(id).await).await;
+            copies = self.stop_and_copy().await;
+        }
+        originals.iter().enumerate().for_each(|(n, original)| self.memory(n).restore(original));
+        self.start_three().await;
+        self.converged(self.write(2).await).await;
+        copies
+    }
+
+    async fn start_three(&mut self) {
+        for n in 0..3 {
+            self.start(n).await;
+        }
+    }
+
+    async fn stop_and_copy(&mut self) -> Vec<DiskCopy> {
+        for n in 0..3 {
+            self.stop(n).await;
+        }
+        (0..3).map(|n| self.memory(n).copy()).collect()
+    }
+
+    /// Restarts each manager in turn, with a write in between. Returns a copy of each from when it was stopped.
+    async fn back_up_in_turn(&mut self) -> Vec<DiskCopy> {
+        let mut copies = Vec::new();
+        for n in 0..3 {
+            // The others learn of the promises in this leader's term, which a later one then surpasses.
+            self.converged(self.write(n as u64).await).await;
+            if self.leader().await != n {
+                let name = self.members[n].name.clone();
+                let _retried =
+                    self.node(self.leader().await).transfer_leadership(Some(&name), Default::default()).await;
+            }
+            self.converged(self.write(10 + n as u64).await).await;
+            self.stop(n).await;
+            copies.push(self.memory(n).copy());
+            self.start(n).await;
+        }
+        copies
     }
 
     /// A write that only the leader and `follower` have, and that the latter has therefore acknowledged.
@@ -83,10 +132,20 @@ async fn a_follower_that_lost_one_acknowledgement_votes_again_only_under_a_new_i
     cluster.stop(leader).await;
     cluster.start(leader).await;
     cluster.roll_back(follower, &copy).await;
-    cluster.set_aside(follower).await;
+    eventually("it is suspended", || warns(cluster.node(follower), "keeps its data").then_some(())).await;
     assert!(cluster.node(leader).read_index().await.is_err(), "the two are no quorum");
-
+    // The suspension outlasts its accuser, which has the only copy of a write.
+    cluster.stop(leader).await;
     cluster.start(absent).await;
+    let impairment = cluster.node(absent).impairment();
+    eventually("no leader is elected", || {
+        (*impairment.borrow() == Some(Impairment::Leaderless)).then_some(())
+    })
+    .await;
+    assert!(!cluster.node(follower).must_rejoin());
+
+    cluster.start(leader).await;
+    cluster.set_aside(follower).await;
     cluster.all_vote().await;
     assert!(warns(cluster.node(follower), "its disk was rolled back"));
     // The same snapshot again, whose Raft id is no member any more.
@@ -201,4 +260,77 @@ async fn an_outdated_copy_does_not_displace_its_stopped_original() {
     cluster.converged(cluster.write(4).await).await;
     cluster.all_vote().await;
     assert_eq!(cluster.node(original).identity().id, id);
+}
+
+#[tokio::test]
+async fn a_copy_with_a_later_history_is_refused_and_nobody_else_changes() {
+    let mut cluster = Cluster::new(4, true, 7, config());
+    cluster.listed.remove("m4");
+    cluster.start_three().await;
+    let copies = cluster.rehearse_restore().await;
+    let term = cluster.node(cluster.leader().await).status().term;
+    let original = cluster.follower().await;
+
+    // Like a machine that listens on its own address, and still advertises its original's.
+    cluster.members[3].name = cluster.members[original].name.clone();
+    cluster.members[3].listen = Some(cluster.members[3].addr);
+    cluster.members[3].addr = cluster.members[original].addr;
+    cluster.roll_back(3, &copies[original]).await;
+    let error = cluster.node(3).fatal().await;
+    assert!(matches!(error, FatalError::Copied { .. }), "{error}");
+    // A real one would exit now. This one goes on calling.
+    let impairment = cluster.node(3).impairment();
+    eventually("it has found no leader", || {
+        (*impairment.borrow() == Some(Impairment::Leaderless)).then_some(())
+    })
+    .await;
+    cluster.kill(3);
+
+    assert_eq!(written(&cluster.converged(cluster.write(3).await).await), [1, 2, 3].into());
+    assert_eq!(cluster.node(cluster.leader().await).status().term, term);
+    assert!((0..3).all(|n| !warns(cluster.node(n), "")));
+}
+
+#[tokio::test]
+async fn a_copy_with_a_later_history_in_its_originals_place_stops_no_election() {
+    let mut cluster = Cluster::three(8).await;
+    let copies = cluster.rehearse_restore().await;
+    let originals = cluster.stop_and_copy().await;
+    cluster.roll_back(0, &copies[0]).await;
+    for n in [1, 2] {
+        cluster.start(n).await;
+    }
+    let revision = cluster.write(3).await;
+    let leader = cluster.leader().await;
+    assert_ne!(leader, 0);
+    eventually("the fork is reported", || {
+        warns(cluster.node(leader), "manager m1 has another history").then_some(())
+    })
+    .await;
+
+    cluster.roll_back(0, &originals[0]).await;
+    assert_eq!(written(&cluster.converged(revision).await), [1, 2, 3].into());
+    assert!((0..3).all(|n| !cluster.node(n).must_rejoin()));
+}
+
+#[tokio::test]
+async fn managers_from_snapshots_of_different_moments_wait_for_all_and_return_with_the_newest_log() {
+    let mut cluster = Cluster::three(9).await;
+    let copies = cluster.back_up_in_turn().await;
+    let ids = [0, 1, 2].map(|n| cluster.node(n).identity().id);
+    (0..3).for_each(|n| cluster.kill(n));
+    for n in [0, 2] {
+        cluster.roll_back(n, &copies[n]).await;
+    }
+    let command = "run quorate cluster recover on manager m3";
+    eventually("the command is named", || warns(cluster.node(0), command).then_some(())).await;
+
+    cluster.roll_back(1, &copies[1]).await;
+    let state = cluster.converged(cluster.write(3).await).await;
+    assert_eq!(written(&state), [0, 1, 2, 3, 10, 11, 12].into());
+    assert_eq!([0, 1, 2].map(|n| cluster.node(n).identity().id), ids);
+    // Those that were suspended are a quorum again.
+    eventually("all serve", || (0..3).all(|n| cluster.node(n).may_serve()).then_some(())).await;
+    cluster.kill(2);
+    cluster.write(4).await;
 }

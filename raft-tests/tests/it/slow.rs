@@ -23,10 +23,7 @@ fn slowness(node: &Node) -> String {
 /// Three managers behind proxies, not started yet.
 async fn proxied(seed: u64, group: &TaskGroup) -> (Cluster, Vec<Arc<watch::Sender<Link>>>) {
     let mut cluster = Cluster::new(3, true, seed, config());
-    let mut links = Vec::new();
-    for member in &mut cluster.members {
-        links.push(proxy::before(member, group).await);
-    }
+    let links = proxy::before_all(&mut cluster, group).await;
     (cluster, links)
 }
 

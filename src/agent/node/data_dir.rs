@@ -240,7 +240,7 @@ impl DataDir {
 
     /// The path of the file that marks the directory as a clone.
     pub(crate) fn clone_marker(&self) -> PathBuf {
-        self.path.join("clone")
+        self.path.join(CLONE_MARKER)
     }
 
     /// The path of the list of pulled images.
@@ -267,6 +267,14 @@ impl DataDir {
     pub(crate) fn tasks(&self) -> PathBuf {
         self.path.join("tasks")
     }
+}
+
+const CLONE_MARKER: &str = "clone";
+
+/// Whether the agent in `data_dir` was refused as a copy of another.
+#[must_use]
+pub fn is_refused_copy(data_dir: &Path) -> bool {
+    data_dir.join(CLONE_MARKER).exists()
 }
 
 /// The cluster that the agent in `data_dir` has joined, if any.

@@ -8,7 +8,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::Pid;
 use quorate_daemon_shared::{NodeOptions, quoted, user_files};
-use quorate_pki::{LocalRoute, Membership, Mode, PkiError, Role};
+use quorate_pki::{Departure, LocalRoute, Membership, Mode, PkiError, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::config::flags::{AgentRunArgs, LogArgs, ManagerRunArgs};
@@ -212,10 +212,14 @@ impl NodeDir {
     }
 
     /// Asks the cluster to forget this agent's key.
-    pub async fn revoke_key(&self) -> Result<(), PkiError> {
+    pub async fn revoke_key(&self) -> Result<Departure, PkiError> {
+        // The key is its original's, which may be down right now.
+        if quorate_agent::is_refused_copy(&self.agent()) {
+            return Ok(Departure::OfCopy);
+        }
         match Mode::Mtls.load(&self.tls())?.tls() {
             Some(tls) => Box::pin(tls.leave(&[])).await,
-            None => Ok(()),
+            None => Ok(Departure::Revoked),
         }
     }
 

@@ -26,6 +26,8 @@ use crate::services::notify::{Health, Notifier};
 const RETRY: Duration = Duration::from_secs(5);
 /// Delay before a waiting manager tries again to start.
 const WAITING_RETRY: Duration = Duration::from_secs(1);
+/// The same while its disk is full. Each attempt interrupts the report of that on its API port.
+const FULL_DISK_RETRY: Duration = Duration::from_secs(3);
 /// How long a node whose manager failed waits to learn that it is no longer one, as after a recovery without it.
 const DEMOTION_GRACE: Duration = Duration::from_secs(2);
 
@@ -70,8 +72,15 @@ pub fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Result<()
             tracing::warn!("the agent's admin port is closed: {}", address::advice(dir, late.ip()));
             (late, log.clone())
         });
-        let mut node =
-            Node { dir, services, membership, manager: manager.config, suspended: false, late_admin };
+        let mut node = Node {
+            dir,
+            services,
+            membership,
+            manager: manager.config,
+            suspended: false,
+            late_admin,
+            is_disk_full: false,
+        };
         if initial.role == Role::Manager {
             node.start_manager().await?;
         }
@@ -95,6 +104,8 @@ struct Node<'a> {
     suspended: bool,
     /// The agent's admin port, while the machine lacks its address.
     late_admin: Option<(SocketAddr, LogHandle)>,
+    /// Whether the last attempt to start the manager found its disk full.
+    is_disk_full: bool,
 }
 
 /// A change that a running node reacts to.
@@ -167,11 +178,21 @@ impl Node<'_> {
                 None => pending().await,
             }
         };
+        let retry_due = async {
+            let report = async {
+                if self.is_disk_full {
+                    Box::pin(quorate_manager::report_full_disk(&self.manager)).await;
+                }
+                pending::<()>().await;
+            };
+            let delay = if self.is_disk_full { FULL_DISK_RETRY } else { WAITING_RETRY };
+            let _due = tokio::time::timeout(delay, report).await;
+        };
         tokio::select! {
             () = self.role_changed(role_delay) => Event::RoleChanged,
             () = self.manager_removed() => Event::ManagerRemoved,
             () = address_lost => Event::AddressLost,
-            () = tokio::time::sleep(WAITING_RETRY), if self.services.manager_waits.is_some() => Event::RetryDue,
+            () = retry_due, if self.services.manager_waits.is_some() => Event::RetryDue,
             () = admin_address => Event::AdminAddressAppeared,
         }
     }
@@ -277,6 +298,7 @@ impl Node<'_> {
 
     /// Starts the manager, or lets it wait for what the machine lacks.
     async fn start_manager(&mut self) -> Result<(), Error> {
+        self.is_disk_full = false;
         if let Some(obstacle) = self.obstacle() {
             self.wait(obstacle);
             return Ok(());
@@ -294,6 +316,7 @@ impl Node<'_> {
         }
         match self.services.try_start_manager(config).await {
             Err(error) if error.is_disk_full() => {
+                self.is_disk_full = true;
                 self.wait(format!(
                     "the file system of {} is full: free some space",
                     self.manager.data_dir.display()

@@ -23,6 +23,7 @@ use tonic::{Request, Response, Status, server::NamedService as _, service::Route
 
 use crate::{
     access::certificate::{node_role, not_ready, refused},
+    agents::dispatcher::Dispatcher,
     core::Core,
     keys::ca::{OPERATION_BYTES, bad_request, signer::signer, update_node, views},
     request::name,
@@ -36,12 +37,13 @@ use crate::{
 struct EnrollmentApi {
     core: Core,
     gate: Gate,
+    dispatcher: Dispatcher,
 }
 
 /// Adds the service to the `guarded` routes of the agent port. It checks its own callers, because a joining node has no
 /// certificate yet.
-pub(crate) fn add_to(guarded: Routes, core: &Core, gate: &Gate) -> Routes {
-    let api = EnrollmentApi { core: core.clone(), gate: gate.clone() };
+pub(crate) fn add_to(guarded: Routes, core: &Core, gate: &Gate, dispatcher: &Dispatcher) -> Routes {
+    let api = EnrollmentApi { core: core.clone(), gate: gate.clone(), dispatcher: dispatcher.clone() };
     let enrollment = Routes::new(EnrollmentServiceServer::new(api));
     let enrollment = intake::bound(enrollment, intake::ANONYMOUS_BUDGET_BYTES);
     let path = format!("/{}/{{*rest}}", EnrollmentServiceServer::<EnrollmentApi>::NAME);
@@ -96,11 +98,13 @@ impl EnrollmentService for EnrollmentApi {
         let view = self.core.view(None).await?;
         let who = self.gate.admit(Profile::Agent, &view, certificate)?;
         let redirect = self.leader_address(&view)?;
-        if redirect.is_none() {
+        // A node stops its agent before it leaves, so a running one is on another machine with the same key.
+        let runs_elsewhere = redirect.is_none() && self.dispatcher.has_running_agent(&who.name).await;
+        if redirect.is_none() && !runs_elsewhere {
             self.write_audited(audit(&request, "Leave", &who.name, &who.id), Op::Revoke(who.id)).await?;
             departure::record(&self.core, &who.name, Some(PublicKey::of(certificate).id())).await;
         }
-        Ok(Response::new(pb::LeaveResponse { redirect: redirect.unwrap_or_default() }))
+        Ok(Response::new(pb::LeaveResponse { redirect: redirect.unwrap_or_default(), runs_elsewhere }))
     }
 }
 

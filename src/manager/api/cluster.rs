@@ -168,6 +168,8 @@ impl ClusterService for ClusterApi {
             jobs: view.jobs().count() as u32,
             admin_address: self.admin.clone(),
             failure_tolerance: self.core.node.failure_tolerance().map(|count| count as u32),
+            writes_stalled: *self.core.node.impairment().borrow()
+                == Some(quorate_raft::Impairment::WritesStalled),
             divergences: super::raft_status::divergences(&self.core),
             notices: super::raft_status::notices(&self.core)
                 .into_iter()

@@ -91,7 +91,9 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
         words: notice.message,
         ago: notice.ago.map(duration),
     });
-    reported.chain(super::clock_notice::notice(core)).chain(core.backups.notice(core.name.as_str())).collect()
+    let reported =
+        reported.chain(super::clock_notice::notice(core)).chain(core.backups.notice(core.name.as_str()));
+    reported.chain(super::process_notices::notices(core)).collect()
 }
 
 impl RaftApi {

@@ -10,6 +10,7 @@ mod cost;
 mod entry;
 mod fair_queue;
 mod lane;
+mod large;
 mod queue;
 
 use std::{
@@ -23,10 +24,10 @@ use std::{
 use prost::Message as _;
 use quorate_base::{
     tasks::{TaskGroup, TaskKind},
-    time::Clock,
+    time::{Clock, format_duration},
 };
-use quorate_model::{ClusterVersion, Revision, Term};
-use quorate_raft::Node;
+use quorate_model::{ClusterVersion, Revision, Term, quantity};
+use quorate_raft::{MAX_TRANSFER, Node};
 use quorate_state::{
     Actor, Command, Envelope, ErrorKind, Receipt, Rejection, Request, State, pb::AuditContext,
 };
@@ -34,6 +35,7 @@ use quorate_telemetry::{
     metrics,
     trace::{self, Span},
 };
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{Instrument as _, debug};
 
 use self::{
@@ -81,6 +83,17 @@ pub enum WriteError {
         /// The limit.
         limit: usize,
     },
+    /// The links between the managers are too narrow for it; nothing was done.
+    #[error(
+        "the write is {}, which would not reach the other managers within {}, and would hold up all other writes; make \
+         it smaller, or check the network between the managers",
+        quantity::memory(*.bytes as u64),
+        format_duration(MAX_TRANSFER)
+    )]
+    TooLargeForLinks {
+        /// Its size.
+        bytes: usize,
+    },
     /// The caller has submitted more than the cluster can take; nothing was done.
     #[error("the cluster is overloaded, and refused this write; it takes no more of this caller's for now")]
     Overloaded,
@@ -97,7 +110,7 @@ impl WriteError {
             Self::Rejected(_) => "rejected",
             Self::NotLeader => "not_leader",
             Self::Unknown => "unknown",
-            Self::TooLarge { .. } => "too_large",
+            Self::TooLarge { .. } | Self::TooLargeForLinks { .. } => "too_large",
             Self::Overloaded => "overloaded",
             Self::Stopped => "stopped",
         }
@@ -117,6 +130,8 @@ struct Shared {
     queues: [Arc<Queue>; Lane::ALL.len()],
     admission: Admission,
     pending: Arc<AtomicUsize>,
+    /// Held by a client's large write from its test until its result.
+    large_write: Arc<Semaphore>,
 }
 
 impl Proposer {
@@ -142,7 +157,8 @@ impl Proposer {
             group.spawn(TaskKind::critical("proposer"), run);
             queue
         });
-        let shared = Shared { queues, admission: Admission::new(), pending: Arc::default() };
+        let large_write = Arc::new(Semaphore::new(1));
+        let shared = Shared { queues, admission: Admission::new(), pending: Arc::default(), large_write };
         Self { node, clock, shared: Arc::new(shared) }
     }
 
@@ -288,19 +304,21 @@ impl Proposer {
     ) -> Result<Committed, WriteError> {
         let bytes = cost::rough_size(&command);
         let envelope = Envelope { fence: Some(term), ..self.envelope(actor, command) };
-        let response = self.enqueue(lane, envelope, bytes)?;
+        let response = self.enqueue(lane, envelope, bytes, None)?;
         // Needs no deadline: every entry in flight has one, so the queue always moves.
-        response.await.unwrap_or(Err(WriteError::Unknown))
+        result_of(response).await
     }
 
     async fn send(&self, envelope: Envelope, bytes: usize) -> Result<Committed, WriteError> {
-        let response = self.enqueue(None, envelope, bytes)?;
         let wait = deadline::at_most(&self.clock, self.node.extend_deadline(DEADLINE));
-        match tokio::time::timeout(wait, response).await {
-            Ok(Ok(result)) => result,
-            // The proposer stopped or the wait timed out. The command may still commit.
-            Ok(Err(_)) | Err(_) => Err(WriteError::Unknown),
-        }
+        // If the wait times out, the command may still commit.
+        let written = if bytes >= large::MIN_BYTES {
+            let wait = deadline::at_most(&self.clock, wait + MAX_TRANSFER);
+            tokio::time::timeout(wait, Box::pin(self.send_large(envelope, bytes))).await
+        } else {
+            tokio::time::timeout(wait, result_of(self.enqueue(None, envelope, bytes, None)?)).await
+        };
+        written.unwrap_or(Err(WriteError::Unknown))
     }
 
     fn enqueue(
@@ -308,6 +326,7 @@ impl Proposer {
         lane: Option<Lane>,
         mut envelope: Envelope,
         mut bytes: usize,
+        turn: Option<OwnedSemaphorePermit>,
     ) -> Result<Response, WriteError> {
         let view = self.node.view();
         check(&view, &mut envelope)?;
@@ -323,6 +342,7 @@ impl Proposer {
         let cost = cost::of(&view, &envelope.command, edited.as_ref(), bytes);
         let lane = lane.unwrap_or_else(|| Lane::of(&envelope.actor, &envelope.command, cost));
         let (responder, response) = Responder::new(&self.shared.pending);
+        let responder = responder.holding(turn);
         self.queue(lane).push(cost, Proposal { envelope, class, edited, queued_at: now, responder })?;
         // Only now: a refused write has no log entry that would record it.
         if is_audited {
@@ -330,6 +350,11 @@ impl Proposer {
         }
         Ok(response)
     }
+}
+
+/// If the proposer stops first, the command may still commit.
+async fn result_of(response: Response) -> Result<Committed, WriteError> {
+    response.await.unwrap_or(Err(WriteError::Unknown))
 }
 
 /// Checks a command against the cluster version and the caller's permissions.

@@ -294,7 +294,8 @@ impl Driver {
                     error @ (WriteError::Unknown
                     | WriteError::Overloaded
                     | WriteError::NotLeader
-                    | WriteError::TooLarge { .. }),
+                    | WriteError::TooLarge { .. }
+                    | WriteError::TooLargeForLinks { .. }),
                 ) => {
                     warn!(%error, "part of a plan was not written; planning again");
                     clean = false;

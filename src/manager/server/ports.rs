@@ -128,7 +128,7 @@ fn node_routes(context: &Context<'_>, listeners: &Listeners, group: &TaskGroup) 
         (Profile::Peer, &listeners.raft),
     ];
     match Gate::start(core, ports.map(|(port, listener)| (port, listener.connections())), group) {
-        Some(gate) => (enrollment::add_to(gate.agents(agents), core, &gate), gate.peers(peers)),
+        Some(gate) => (enrollment::add_to(gate.agents(agents), core, &gate, dispatcher), gate.peers(peers)),
         None => (agents, peers),
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_methods::services;
-use quorate_raft::{Leadership, Node};
+use quorate_raft::{Impairment, Leadership, Node};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::core::Core;
@@ -23,6 +23,8 @@ pub(crate) struct Readiness {
     pub(crate) has_leader: bool,
     /// It is the leader.
     pub(crate) is_leader: bool,
+    /// What keeps it from doing its work, although it runs.
+    pub(crate) impairment: Option<Impairment>,
     /// It is about to stop.
     pub(crate) stopping: bool,
 }
@@ -35,6 +37,8 @@ impl Readiness {
             joined: node.view().cluster().is_some(),
             has_leader: now.me || now.leader.is_some(),
             is_leader: now.me,
+            // The leadership is more recent than the sample.
+            impairment: node.impairment().borrow().filter(|impairment| *impairment != Impairment::Leaderless),
             stopping,
         }
     }
@@ -42,7 +46,7 @@ impl Readiness {
     /// Whether it can serve every call.
     #[must_use]
     pub(crate) fn ready(self) -> bool {
-        self.joined && self.has_leader && !self.stopping
+        self.joined && self.has_leader && self.impairment.is_none() && !self.stopping
     }
 
     /// A short reason for probe responses.
@@ -52,6 +56,8 @@ impl Readiness {
             Self { stopping: true, .. } => "stopping",
             Self { joined: false, .. } => "not joined to a cluster yet",
             Self { has_leader: false, .. } => "no leader is known",
+            Self { impairment: Some(Impairment::Lagging), .. } => "not applying what the leader commits",
+            Self { impairment: Some(Impairment::WritesStalled), .. } => "writes do not commit",
             Self { .. } => "ready",
         }
     }
@@ -72,10 +78,12 @@ pub(crate) fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
     group.spawn(TaskKind::critical("health").drains(), async move {
         let mut leadership = node.leadership();
         let mut applied = node.applied();
+        let mut impairment = node.impairment();
         loop {
             let stopping = leaving.is_cancelled() || stop.is_cancelled();
             let now = leadership.borrow_and_update().clone();
             applied.mark_unchanged();
+            impairment.mark_unchanged();
             let readiness = Readiness::of(&node, &now, stopping);
             report(&reporter, readiness).await;
             if stopping {
@@ -93,6 +101,7 @@ pub(crate) fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
                 () = leaving.cancelled() => {}
                 () = stop.cancelled() => {}
                 changed = leadership.changed() => if changed.is_err() { return Ok(()) },
+                changed = impairment.changed() => if changed.is_err() { return Ok(()) },
                 () = joining => {}
             }
         }

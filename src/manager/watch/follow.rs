@@ -13,8 +13,9 @@ use std::{
 
 use bytes::Bytes;
 use quorate_base::{tasks::TaskGroup, time::Clock};
+use quorate_raft::Impairment;
 use quorate_telemetry::metrics;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::{End, Watch, message};
 use crate::watch::hub::{
@@ -42,7 +43,7 @@ pub(crate) struct ChangeStream {
     _here: oneshot::Sender<Infallible>,
 }
 
-/// Schedules bookmarks, and ends the watch if its client stalls or the manager stops.
+/// Schedules bookmarks, and ends the watch if its client stalls, or the manager stops or is impaired.
 pub(super) struct Guard {
     handle: Arc<WatchHandle>,
     /// `None` once the watch has been ended.
@@ -52,6 +53,8 @@ pub(super) struct Guard {
     stall_timeout: Duration,
     /// The bookmark interval.
     interval: Duration,
+    impairment: watch::Receiver<Option<Impairment>>,
+    is_stale: bool,
 }
 
 impl ChangeStream {
@@ -66,6 +69,8 @@ impl ChangeStream {
             clock: watch.core.clock.clone(),
             stall_timeout: watch.limits.stall_timeout,
             interval: watch.limits.bookmark,
+            impairment: watch.core.node.impairment(),
+            is_stale: watch.is_stale,
         };
         let behind = watch.cursor < *watch.head.borrow();
         let entries = VecDeque::new();
@@ -176,7 +181,10 @@ impl Guard {
         let moved = |handle: &WatchHandle| (handle.reached(), handle.sent());
         let mut before = moved(&self.handle);
         let clock = self.clock.clone();
-        let due = || clock.sleep_until(clock.monotonic().saturating_add(self.interval));
+        let interval = self.interval;
+        let due = || clock.sleep_until(clock.monotonic().saturating_add(interval));
+        // It may have changed since the watch was admitted.
+        self.impairment.mark_changed();
         let bookmark = due();
         let stall_timeout = tokio::time::sleep(self.stall_timeout);
         tokio::pin!(bookmark, stall_timeout);
@@ -184,6 +192,11 @@ impl Guard {
             tokio::select! {
                 _ = &mut self.left => return,
                 () = group.cancelled() => break End::Stopping,
+                Ok(()) = self.impairment.changed() => {
+                    if let Some(end) = End::of(*self.impairment.borrow(), self.is_stale) {
+                        break end;
+                    }
+                }
                 () = &mut bookmark => {
                     self.handle.signal(Signal::Bookmark);
                     bookmark.set(due());
@@ -234,6 +247,8 @@ mod tests {
         let handle = open.handle();
         let clock = Clock::manual(Timestamp::EPOCH);
         let guard = Guard {
+            impairment: watch::Sender::new(None).subscribe(),
+            is_stale: false,
             cut: Some(cut),
             handle: handle.clone(),
             left,

@@ -122,6 +122,7 @@ async fn ready_messages_share_one_frame() {
 /// A watch that has sent nothing yet.
 fn unopened(api: &WatchApi, request: &pb::WatchRequest) -> Watch {
     Watch {
+        is_stale: false,
         core: api.core.clone(),
         head: api.hub.head(),
         hub: api.hub.clone(),

@@ -77,6 +77,8 @@ pub(crate) enum Health {
     Fragile,
     /// There is a leader, but too few managers were asked or reached to tell whether a failure can be tolerated.
     PartlyKnown,
+    /// There is a leader, but its writes do not commit.
+    Stalled,
     /// Manager states differ.
     Diverged,
     /// No manager is reachable.
@@ -173,6 +175,7 @@ impl<'a> View<'a> {
         match () {
             () if self.best.is_none() => Health::Silent,
             () if self.forming() => Health::NotFormed,
+            () if self.best.is_some_and(|best| best.writes_stalled) => Health::Stalled,
             () if self.follows_unheard_leader() && self.divergences().is_empty() => Health::PartlyKnown,
             () if self.follows_unheard_leader() => Health::Diverged,
             () if self.answering_voters + self.unasked_voters < self.quorum() => Health::NoQuorum,
@@ -337,6 +340,7 @@ impl<'a> View<'a> {
         let top = self.best.map(meta).unwrap_or_default();
         match self.health() {
             Health::NoQuorum => notes.push(format!("no quorum: {}; writes are blocked", self.quorum_words())),
+            Health::Stalled => notes.push("the leader's writes do not commit; writes are blocked".to_owned()),
             Health::NoLeader if self.best.is_some() => notes.push(format!(
                 "no leader: {} of {} managers are reachable, but none has been elected since term {}; writes are blocked",
                 self.answering_voters, self.voters, top.term

@@ -126,7 +126,7 @@ async fn agrees(core: &Core, metrics: &Metrics, id: u64) -> Option<Candidate> {
 }
 
 /// Asks the successor to start an election now.
-async fn promote(core: &Core, metrics: &Metrics, successor: u64) {
+pub(super) async fn promote(core: &Core, metrics: &Metrics, successor: u64) {
     let request = TransferLeaderRequest::<TypeConfig>::new(metrics.vote, successor, None);
     if successor == core.id {
         // An error means that the core has stopped, which others report.

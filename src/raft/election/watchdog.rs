@@ -1,14 +1,16 @@
 //! Transfers leadership away from a leader that cannot make progress.
 //!
-//! Heartbeats need no disk, state machine or API threads. If one of those hangs, followers stay quiet while
-//! writes wait, so the leader must detect it itself.
+//! Heartbeats need no disk, state machine, API threads or large packets. If one of those fails, followers stay
+//! quiet while writes wait, so the leader must detect it itself.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use quorate_base::time::Mono;
 use quorate_model::Term;
 
+use crate::election::fast_failover::promote;
 use crate::error::FatalError;
 use crate::node::Node;
 
@@ -26,6 +28,8 @@ pub enum StepDownReason {
     Stall,
     /// The other managers cannot connect to one of its ports.
     Unreachable,
+    /// Its entries do not reach a quorum.
+    Commit,
 }
 
 impl StepDownReason {
@@ -37,6 +41,7 @@ impl StepDownReason {
             Self::Apply => "apply",
             Self::Stall => "stall",
             Self::Unreachable => "unreachable",
+            Self::Commit => "commit",
         }
     }
 }
@@ -48,6 +53,7 @@ impl fmt::Display for StepDownReason {
             Self::Apply => "committed entries are not being applied",
             Self::Stall => "its API threads are stalled",
             Self::Unreachable => "other managers cannot connect to it",
+            Self::Commit => "its entries do not reach a quorum",
         })
     }
 }
@@ -73,6 +79,8 @@ struct Vitals {
     leads: bool,
     /// How long the flush that runs now has been running.
     flushing_for: Duration,
+    /// How long its entries have made no progress towards a quorum.
+    commit_stalled_for: Duration,
     committed: u64,
     applied: u64,
     /// The API threads' last liveness signal; `None` if they never sent one.
@@ -82,7 +90,7 @@ struct Vitals {
 /// Stall timeouts.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
-    /// For flush and apply.
+    /// For flush, commit and apply.
     work: Duration,
     /// For the API threads.
     pulse: Duration,
@@ -114,10 +122,11 @@ impl Watchdog {
         if late || vitals.applied >= vitals.committed || vitals.applied != self.progress.0 {
             self.progress = (vitals.applied, now);
         }
-        if late || !vitals.leads || self.rests_until.is_some_and(|until| now < until) {
+        if late || !vitals.leads {
             return None;
         }
-        if vitals.flushing_for >= self.limits.work {
+        let is_resting = self.rests_until.is_some_and(|until| now < until);
+        let local = if vitals.flushing_for >= self.limits.work {
             Some(StepDownReason::Flush)
         } else if now.since(self.progress.1) >= self.limits.work {
             Some(StepDownReason::Apply)
@@ -125,7 +134,10 @@ impl Watchdog {
             Some(StepDownReason::Stall)
         } else {
             None
-        }
+        };
+        // This needs no cooldown, because the successor must first show that it would do better.
+        let commit = (vitals.commit_stalled_for >= self.limits.work).then_some(StepDownReason::Commit);
+        local.filter(|_| !is_resting).or(commit)
     }
 
     fn handed_over(&mut self, now: Mono) {
@@ -145,13 +157,39 @@ pub(crate) async fn watch(node: Node) -> Result<(), FatalError> {
         let now = clock.monotonic();
         let term = node.leadership().borrow().term;
         watchdog.limits.work = node.core.timing.stuck_after();
-        let Some(reason) = watchdog.evaluate(now, Vitals { late: now.since(due), ..vitals(&node) }) else {
+        let vitals = Vitals { late: now.since(due), ..vitals(&node) };
+        let Some(reason) = watchdog.evaluate(now, vitals) else { continue };
+        if reason == StepDownReason::Commit {
+            yield_to_better_links(&node, term, vitals.commit_stalled_for).await;
             continue;
-        };
-        tracing::warn!(term = term.0, reason = %reason, "the leader cannot make progress; transferring leadership");
-        step_down(&node, term, reason, |_| true).await;
+        }
+        let better = (reason == StepDownReason::Flush)
+            .then(|| node.core.voters_with_better_disks(vitals.flushing_for));
+        if better.as_ref().is_some_and(BTreeSet::is_empty) {
+            continue;
+        }
+        report_attempt(term, reason);
+        step_down(&node, term, reason, |id| better.as_ref().is_none_or(|better| better.contains(&id))).await;
         watchdog.handed_over(clock.monotonic());
     }
+}
+
+fn report_attempt(term: Term, reason: StepDownReason) {
+    tracing::warn!(term = term.0, reason = %reason, "the leader cannot make progress; transferring leadership");
+}
+
+/// Has the other voters elect one of them, if that one could commit. An ordinary transfer would wait for the very entries
+/// that do not arrive. They were never acknowledged, and the successor overwrites them.
+async fn yield_to_better_links(node: &Node, term: Term, stuck_for: Duration) {
+    let core = &node.core;
+    let Some(successor) = core.voter_with_better_links(stuck_for).await else { return };
+    let metrics = core.metrics();
+    if metrics.current_term != term.0 || core.commit_stalled_for() < stuck_for {
+        return;
+    }
+    report_attempt(term, StepDownReason::Commit);
+    promote(core, &metrics, successor).await;
+    record_step_down(node, term, StepDownReason::Commit).await;
 }
 
 /// Transfers leadership of `term` to a `wanted` voter, and records why.
@@ -160,10 +198,17 @@ pub(crate) async fn watch(node: Node) -> Result<(), FatalError> {
 /// the quorum acknowledgement expires.
 pub(super) async fn step_down(node: &Node, term: Term, reason: StepDownReason, wanted: impl Fn(u64) -> bool) {
     let core = &node.core;
+    core.hand_over(|| core.best_voter(&wanted)).await;
+    record_step_down(node, term, reason).await;
+}
+
+/// Records why this node no longer leads, once that is so.
+async fn record_step_down(node: &Node, term: Term, reason: StepDownReason) {
+    let core = &node.core;
     let mut leadership = node.leadership();
     let limit = core.silence() + node.timers().election_max;
-    let has_ended = core.hand_over(|| core.best_voter(&wanted)).await
-        || tokio::time::timeout(limit, leadership.wait_for(|now| !now.me)).await.is_ok_and(|now| now.is_ok());
+    let ended = leadership.wait_for(|now| !now.me || now.term != term);
+    let has_ended = tokio::time::timeout(limit, ended).await.is_ok_and(|now| now.is_ok());
     if !has_ended {
         tracing::warn!(reason = %reason, "no other voter can take over; this manager remains the leader");
         return;
@@ -181,6 +226,7 @@ fn vitals(node: &Node) -> Vitals {
         late: Duration::ZERO,
         leads: node.leadership().borrow().me,
         flushing_for: node.log_stats().flushing_for,
+        commit_stalled_for: node.core.commit_stalled_for(),
         committed: index(&metrics.local_committed),
         // openraft reports only whole batches. A long one that advances is slow, and would be on any other manager too.
         applied: index(&metrics.last_applied).max(node.view().applied().index.0),
@@ -200,7 +246,16 @@ mod tests {
     fn well(now: Mono) -> Vitals {
         let late = Duration::ZERO;
         let flushing_for = Duration::ZERO;
-        Vitals { late, leads: true, flushing_for, committed: 7, applied: 7, pulse: Some(now) }
+        let commit_stalled_for = Duration::ZERO;
+        Vitals {
+            late,
+            leads: true,
+            flushing_for,
+            commit_stalled_for,
+            committed: 7,
+            applied: 7,
+            pulse: Some(now),
+        }
     }
 
     #[test]
@@ -218,6 +273,7 @@ mod tests {
             (well(now), None),
             (Vitals { flushing_for: LIMIT, ..well(now) }, Some(StepDownReason::Flush)),
             (Vitals { committed: 9, ..well(now) }, Some(StepDownReason::Apply)),
+            (Vitals { commit_stalled_for: LIMIT, ..well(now) }, Some(StepDownReason::Commit)),
             (Vitals { committed: 9, applied: 8, ..well(now) }, None),
             (Vitals { pulse: Some(start), ..well(now) }, None),
             (Vitals { pulse: None, ..well(now) }, None),

@@ -343,7 +343,8 @@ async fn join(core: &Core) -> Result<JoinOutcome, FatalError> {
 async fn ask(core: &Core, addr: &str, request: pb::JoinRequest) -> Result<pb::JoinResponse, Status> {
     let mut client = core.peers.non_member(addr).map_err(|e| Status::unavailable(e.to_string()))?;
     let mut request = Request::new(request);
-    witness::put(request.metadata_mut(), EVIDENCE, &core.peers.witness.evidence(None));
+    let callee = core.membership().nodes().find(|(_, peer)| peer.addr == addr).map(|(id, _)| *id);
+    witness::put(request.metadata_mut(), EVIDENCE, &core.peers.witness.evidence(callee));
     let call = client.join(request);
     let deadline = core.propose_timeout() * 2;
     let response = tokio::time::timeout(deadline, call).await;

@@ -23,7 +23,6 @@ use crate::core::Core;
 use crate::error::MembershipError;
 use crate::membership::roster::{Liveness, Member, MemberChange, Plan, Roster, Step};
 use crate::monitor::clocks::ClockOffset;
-use crate::rollback::witness::broken;
 use crate::status::{Metrics, leader_info};
 use crate::transport::peers::{epoch_of, outdated};
 use crate::transport::service::{get_cluster, put_cluster};
@@ -122,13 +121,23 @@ impl Core {
         Ok(pb::JoinResponse { cluster: put_cluster(cluster), epoch: header.epoch.max(1), voter, waits_for })
     }
 
-    /// The plan by which the waiting learner `id` takes the place of a lost voter, if there is one.
+    /// The plan by which the waiting learner `id` takes the place of a voter that is lost or in a crowded zone.
     fn swap_in(&self, roster: &Roster, id: u64) -> Option<Plan> {
         // An older leader that completed the swap would remove the voter from the cluster.
-        let is_supported = self.published.view().settings().version >= ClusterVersion::V4;
-        let plan = roster.swap_in(id).filter(|_| is_supported)?;
+        if self.published.view().settings().version < ClusterVersion::V4 {
+            return None;
+        }
         let spare = &roster.members.get(&id)?.peer.name;
-        tracing::warn!(spare, "a voter is lost; a spare manager takes its place");
+        if let Some(plan) = roster.swap_in(id) {
+            tracing::warn!(spare, "a voter is lost; a spare manager takes its place");
+            return Some(plan);
+        }
+        let zone = |(id, member): (&u64, &Member)| Some((*id, self.zone_of(*id, &member.peer.name)?));
+        let plan = roster.spread_over_zones(id, &roster.members.iter().filter_map(zone).collect())?;
+        tracing::info!(
+            spare,
+            "a spare manager takes the place of a voter, to spread the voters over more zones"
+        );
         Some(plan)
     }
 
@@ -269,7 +278,8 @@ impl Core {
         // A former leader may have the order of the disks wrong.
         let led = self.confirm_leadership().await.map_err(|_| not_leader(&self.metrics()))?;
         let promise = pb::Promise { run: 0, term: led.term, log_end: led.index + 1 };
-        Err(broken(format!("manager {} knows a later store at its address", self.peer.name), &promise))
+        let reason = format!("manager {} knows a later store at its address", self.peer.name);
+        Err(self.accuse(id, reason, promise, promise.log_end))
     }
 
     async fn are_gone(&self, roster: &Roster, members: &BTreeSet<u64>) -> bool {
@@ -302,7 +312,10 @@ impl Core {
         &self,
         mut client: RaftServiceClient<Channel>,
     ) -> Result<(pb::IdentifyResponse, Option<ClockOffset>), String> {
-        let call = client.identify(Request::new(pb::IdentifyRequest { name: self.peer.name.clone() }));
+        let call = client.identify(Request::new(pb::IdentifyRequest {
+            name: self.peer.name.clone(),
+            ..Default::default()
+        }));
         let asked = self.clock.now();
         let begun = self.clock.monotonic();
         let response = tokio::time::timeout(self.read_timeout(), call).await;
@@ -541,9 +554,19 @@ fn same_epoch(ours: u64, theirs: u64) -> Result<(), Status> {
 pub(crate) const LEADER: &str = "quorate-leader";
 
 fn not_leader(metrics: &Metrics) -> Status {
+    with_leader(metrics, Status::unavailable("this manager is not the leader"))
+}
+
+impl Core {
+    /// Adds the leader's address to the rejection of a request to join.
+    pub(crate) fn naming_leader(&self, status: Status) -> Status {
+        with_leader(&self.metrics(), status)
+    }
+}
+
+fn with_leader(metrics: &Metrics, mut status: Status) -> Status {
     let leader =
         metrics.current_leader.filter(|id| *id != metrics.id).and_then(|id| leader_info(metrics, id));
-    let mut status = Status::unavailable("this manager is not the leader");
     if let Some(addr) = leader.and_then(|l| l.addr.parse().ok()) {
         status.metadata_mut().insert(LEADER, addr);
     }

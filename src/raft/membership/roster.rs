@@ -38,6 +38,8 @@ pub(crate) struct Member {
     pub(crate) stalled: bool,
     /// Whether it has been unhealthy for long enough to be replaced.
     pub(crate) lost: bool,
+    /// Whether it has been healthy for as long.
+    pub(crate) is_steady: bool,
 }
 
 impl Member {

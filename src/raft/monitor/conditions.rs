@@ -14,6 +14,8 @@ const REPEATS: usize = 3;
 const FLUSH_WINDOW: Duration = Duration::from_secs(60);
 /// A flush this long counts even if the previous one was fast.
 const VERY_SLOW_FLUSH: Duration = Duration::from_secs(1);
+/// A longer stall in the past keeps a stuck leader in office no longer, so that one is replaced within ten seconds.
+const MAX_REMEMBERED_STALL: Duration = Duration::from_secs(4);
 /// Flushes and delays are reported from this duration on.
 pub(crate) const SLOW: Duration = Duration::from_millis(100);
 
@@ -49,17 +51,33 @@ impl Delays {
     }
 }
 
-/// The last two completed flushes.
+/// The last two completed flushes, and the longest recent one.
 #[derive(Debug, Default)]
 pub(crate) struct Flushes {
     previous: Duration,
     last: Option<(Mono, Duration)>,
+    longest: Option<(Mono, Duration)>,
 }
 
 impl Flushes {
     pub(crate) fn add(&mut self, now: Mono, took: Duration) {
         self.previous = self.last.map_or(Duration::ZERO, |(_, took)| took);
         self.last = Some((now, took));
+        self.add_lower_bound(now, took);
+    }
+
+    /// Records that a flush takes at least this long.
+    pub(crate) fn add_lower_bound(&mut self, now: Mono, took: Duration) {
+        // A stall that recurs is renewed by one that is nearly as long.
+        if took >= self.longest(now) / 2 {
+            self.longest = Some((now, took.max(self.longest(now))));
+        }
+    }
+
+    /// About how long the longest flush of the last minute took.
+    pub(crate) fn longest(&self, now: Mono) -> Duration {
+        let recent = self.longest.filter(|(at, _)| now.since(*at) < FLUSH_WINDOW);
+        recent.map_or(Duration::ZERO, |(_, took)| took)
     }
 
     /// How long the next flush will probably take.
@@ -79,11 +97,19 @@ pub(crate) struct Conditions {
     pub(crate) flush: Duration,
     /// How long the flush in progress has taken so far.
     pub(crate) flushing_for: Duration,
+    /// How long its longest recent flush took.
+    pub(crate) longest_flush: Duration,
     /// How late its timers fire.
     pub(crate) scheduling_delay: Duration,
 }
 
 impl Conditions {
+    /// Whether this disk is known to do better than that of a leader which has been stuck for `stuck_for`. Disks on shared
+    /// storage stall together, so it must not be stalled now, nor have had stalls of a similar length.
+    pub(crate) fn has_better_disk(&self, stuck_for: Duration) -> bool {
+        stuck_for >= self.longest_flush.min(MAX_REMEMBERED_STALL).max(self.flushing_for) * 2
+    }
+
     /// Describes what is slow on the machine.
     pub(crate) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
@@ -162,6 +188,28 @@ mod tests {
             assert_eq!(flushes.expected(now), ms(expected), "after {sample}");
         }
         assert_eq!(flushes.expected(now.saturating_add(FLUSH_WINDOW)), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_disk_that_stalls_like_the_leaders_is_no_better() {
+        let now = Clock::manual(Timestamp::EPOCH).monotonic();
+        let mut flushes = Flushes::default();
+        flushes.add(now, ms(4000));
+        flushes.add(now, ms(1));
+        let stalled_before = Conditions { longest_flush: flushes.longest(now), ..Conditions::default() };
+        let stalled_now = Conditions { flushing_for: ms(8000), ..Conditions::default() };
+        for (disk, expected) in [
+            (Conditions::default(), [true, true]),
+            (stalled_before, [false, true]),
+            (stalled_now, [false, false]),
+        ] {
+            assert_eq!(
+                [3000, 9000].map(|stuck_for| disk.has_better_disk(ms(stuck_for))),
+                expected,
+                "{disk:?}"
+            );
+        }
+        assert_eq!(flushes.longest(now.saturating_add(FLUSH_WINDOW)), Duration::ZERO);
     }
 
     #[test]

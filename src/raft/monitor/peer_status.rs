@@ -12,7 +12,7 @@ use futures::future::join_all;
 use quorate_base::sync::lock;
 use quorate_base::time::Mono;
 use quorate_base::{Clock, Timestamp};
-use quorate_model::{RaftId, Term};
+use quorate_model::{Name, RaftId, Term};
 use quorate_storage::LogStats;
 use quorate_wire::raft as pb;
 use tonic::Request;
@@ -22,6 +22,7 @@ use crate::election::watchdog::{StepDown, StepDownReason};
 use crate::monitor::clocks::ClockOffset;
 use crate::monitor::conditions::{Conditions, Delays, network_problem, relevant_delay};
 use crate::monitor::latency::{Latency, Samples, TimerUsage};
+use crate::monitor::outcomes::Impairment;
 use crate::node::Node;
 use crate::read::confirm::is_quorum;
 use crate::status::Metrics;
@@ -59,6 +60,9 @@ struct PeerStatus {
     /// What the peer reported about its machine, and when.
     conditions: Option<(Conditions, Mono)>,
     step_down: Option<StepDown>,
+    commits_stalled: bool,
+    /// Its configured zone; empty if it has none.
+    zone: String,
 }
 
 impl PeerStatus {
@@ -144,6 +148,7 @@ fn put_step_down(last: StepDown, now: Mono) -> pb::StepDown {
         StepDownReason::Apply => pb::Trouble::Apply,
         StepDownReason::Stall => pb::Trouble::Stall,
         StepDownReason::Unreachable => pb::Trouble::Unreachable,
+        StepDownReason::Commit => pb::Trouble::Commit,
     };
     pb::StepDown {
         term: last.term.0,
@@ -161,6 +166,7 @@ fn get_conditions(reported: &pb::Greeting) -> Conditions {
     Conditions {
         flush: Duration::from_millis(reported.flush_ms.into()),
         flushing_for: Duration::from_millis(reported.flushing_ms.into()),
+        longest_flush: Duration::from_millis(reported.longest_flush_ms.into()),
         scheduling_delay: Duration::from_millis(reported.scheduling_delay_ms.into()),
     }
 }
@@ -173,6 +179,7 @@ fn get_step_down(reported: pb::StepDown, now: Mono) -> Option<StepDown> {
         pb::Trouble::Apply => StepDownReason::Apply,
         pb::Trouble::Stall => StepDownReason::Stall,
         pb::Trouble::Unreachable => StepDownReason::Unreachable,
+        pb::Trouble::Commit => StepDownReason::Commit,
     };
     let at = now.checked_sub(Duration::from_millis(reported.ago_ms))?;
     Some(StepDown { term: Term(reported.term), reason, count: reported.count, at })
@@ -184,7 +191,11 @@ impl Core {
         let now = self.clock.monotonic();
         let step_down = *self.step_down.borrow();
         let own = lock(&self.peer_statuses).own;
+        let leads = self.leadership.borrow().me;
         pb::Greeting {
+            commits_stalled: leads && *self.impairment.borrow() == Some(Impairment::WritesStalled),
+            zone: self.zone.clone().unwrap_or_default(),
+            longest_flush_ms: put_millis(own.longest_flush),
             flush_ms: put_millis(own.flush),
             flushing_ms: put_millis(own.flushing_for),
             scheduling_delay_ms: put_millis(own.scheduling_delay),
@@ -245,14 +256,37 @@ impl Core {
         if let Some(last) = reported.step_down.and_then(|last| get_step_down(last, now)) {
             known.step_down = Some(last);
         }
+        known.commits_stalled = reported.commits_stalled;
+        known.zone = reported.zone;
         Some(())
+    }
+
+    /// What another member has recently reported about its machine.
+    pub(crate) fn conditions_of(&self, id: u64) -> Conditions {
+        let statuses = lock(&self.peer_statuses);
+        statuses.others.get(&id).map(|other| other.conditions(self.clock.monotonic())).unwrap_or_default()
+    }
+
+    /// Whether the leader `id` has reported that its entries do not commit.
+    pub(super) fn reports_stalled_commits(&self, id: u64) -> bool {
+        lock(&self.peer_statuses).others.get(&id).is_some_and(|other| other.commits_stalled)
+    }
+
+    /// The zone of a member: the label of the node with its name, or else what it is configured with.
+    pub(crate) fn zone_of(&self, id: u64, name: &str) -> Option<String> {
+        let view = self.published.view();
+        let node = Name::parse("name", name).ok().and_then(|name| view.node_named(&name));
+        let configured = || match id == self.id {
+            true => self.zone.clone(),
+            false => lock(&self.peer_statuses).others.get(&id).map(|other| other.zone.clone()),
+        };
+        let label = node.and_then(|node| node.zone()).map(str::to_owned);
+        label.or_else(configured).filter(|zone| !zone.is_empty())
     }
 
     /// How long a flush of another member takes, as far as timers allow for it.
     pub(crate) fn flush_time(&self, id: u64) -> Duration {
-        let statuses = lock(&self.peer_statuses);
-        let reported = statuses.others.get(&id).map(|other| other.conditions(self.clock.monotonic()).flush);
-        reported.unwrap_or_default().min(MAX_FLUSH)
+        self.conditions_of(id).flush.min(MAX_FLUSH)
     }
 
     /// The members with excessive skew, and their offsets from the median clock.
@@ -367,6 +401,7 @@ impl Node {
         let mut notices = self.slowness();
         notices.extend(core.blocked_port_notices());
         notices.extend(core.lag_notices());
+        notices.extend(core.impairment_notice());
         notices.extend(core.claim_warning().map(|message| Notice {
             manager: core.peer.name.clone(),
             topic: Topic::Claimed,

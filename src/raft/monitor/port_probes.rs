@@ -269,11 +269,11 @@ async fn success(probes: &mut FuturesUnordered<impl Future<Output = bool>>) {
     std::future::pending().await
 }
 
-/// Runs outside a probe's timeout: a lookup cannot be cancelled, so slow ones would pile up.
+/// Runs outside a probe's timeout, because a slow name server says nothing about the port.
 async fn resolve(address: &str) -> Vec<String> {
     if cfg!(quorate_sim) {
         return vec![address.to_owned()];
     }
-    let found = tokio::net::lookup_host(address).await;
+    let found = quorate_pki::resolve(address).await;
     found.into_iter().flatten().map(|address| address.to_string()).collect()
 }

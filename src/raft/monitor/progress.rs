@@ -26,16 +26,24 @@ pub(crate) struct Progress {
     awaited: u64,
     awaited_for: Duration,
     unhealthy_for: Duration,
+    healthy_for: Duration,
 }
 
 impl Progress {
     /// Adds a sample, taken while the leader's log ends at `last`.
     fn sampled(self, member: &Member, last: u64) -> Progress {
-        let unhealthy_for = if member.is_healthy() { Duration::ZERO } else { self.unhealthy_for + INTERVAL };
+        let health = match member.is_healthy() {
+            true => {
+                Progress { unhealthy_for: Duration::ZERO, healthy_for: self.healthy_for + INTERVAL, ..self }
+            }
+            false => {
+                Progress { unhealthy_for: self.unhealthy_for + INTERVAL, healthy_for: Duration::ZERO, ..self }
+            }
+        };
         if self.has_arrived(member, last) {
-            return Progress { awaited: last, awaited_for: Duration::ZERO, unhealthy_for };
+            return Progress { awaited: last, awaited_for: Duration::ZERO, ..health };
         }
-        Progress { awaited_for: self.awaited_for + INTERVAL, unhealthy_for, ..self }
+        Progress { awaited_for: self.awaited_for + INTERVAL, ..health }
     }
 
     fn has_arrived(self, member: &Member, last: u64) -> bool {
@@ -62,6 +70,7 @@ impl Core {
             member.blocked = reachability.blocked(*id);
             member.stalled = progress.is_stalled(member, last, self.timing.extend(STALLED_AFTER));
             member.lost = progress.unhealthy_for >= self.config.replace_after && !member.is_healthy();
+            member.is_steady = progress.healthy_for >= self.config.replace_after && member.is_healthy();
         }
         roster
     }
@@ -102,6 +111,7 @@ impl Node {
 pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
     loop {
         tokio::time::sleep(INTERVAL).await;
+        core.sample_outcomes(INTERVAL);
         // Empty on a follower, which thereby forgets what it saw as the leader.
         let members = core.health_roster().unwrap_or_default().members;
         let last = core.metrics().last_log_index.unwrap_or(0);

@@ -27,7 +27,9 @@ pub(crate) async fn run(node: Node) -> Result<(), FatalError> {
             flush_count = log.groups;
             flushes.add(now, log.last_flush);
         }
+        flushes.add_lower_bound(now, log.flushing_for);
         let conditions = Conditions {
+            longest_flush: flushes.longest(now),
             flush: flushes.expected(now),
             flushing_for: log.flushing_for,
             scheduling_delay: delays.recurring(now),

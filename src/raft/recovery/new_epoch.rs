@@ -132,7 +132,7 @@ pub async fn restore(
     let RestoreTarget {
         path,
         name,
-        advertised: Advertised { api_addr, agent_addr, version },
+        advertised: Advertised { api_addr, agent_addr, version, zone: _ },
         addr,
         managers,
     } = target;

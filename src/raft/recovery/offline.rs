@@ -213,7 +213,8 @@ pub(crate) async fn member_at(
 ) -> Result<Option<pb::IdentifyResponse>, EndpointError> {
     let dialer = security.dialer(Profile::Peer, addr)?;
     let mut client = RaftServiceClient::new(dialer.connect_lazy());
-    let call = client.identify(Request::new(pb::IdentifyRequest { name: "recovery".to_owned() }));
+    let call = client
+        .identify(Request::new(pb::IdentifyRequest { name: "recovery".to_owned(), ..Default::default() }));
     let response = match tokio::time::timeout(RESPONSE_TIMEOUT, call).await {
         Ok(Ok(response)) => response.into_inner(),
         Ok(Err(_)) if security.requires_authentication() => {

@@ -7,51 +7,139 @@ use quorate_wire::raft::{Evidence, Promise};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::callers::Standing;
+use super::findings::{CallerRole, Situation, Sponsor, Word};
 use super::promises::is_kept;
-use super::witness::{EVIDENCE, Finding, broken, get, stored_term};
+use super::witness::{BROKEN, EVIDENCE, get, put, stored_term};
 use super::{index_of, is_sole_voter, outreach};
 use crate::core::Core;
 use crate::node::Node;
 use crate::transport::peers::{CallMetadata, caller, epoch_of};
 use crate::types::{LogId, StoredMembership, TypeConfig, term_of};
 
-/// The caller's part in a call.
+/// What a manager seems to have forgotten.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Forgotten {
+    Promise(Promise),
+    Membership,
+}
+
+/// Where a manager's evidence came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CallerRole {
-    /// It asks for a vote or sends entries.
-    LeaderOrCandidate,
-    /// Any other call. It may be overtaken by the caller's own acknowledgements.
-    Member,
+pub(super) enum Source {
+    Call,
+    /// The rejection of a call, so the sender does respond at its address.
+    Rejection,
 }
 
 impl Core {
-    /// Stops this manager if the caller knows more than its disk can explain.
-    pub(crate) async fn check_own_disk(&self, call: &CallMetadata, metadata: &MetadataMap) {
-        let Some(evidence) = get::<Evidence>(metadata, EVIDENCE) else { return };
+    /// Hears what the sender of `metadata` knows about this manager's disk.
+    ///
+    /// # Errors
+    /// The sender is a copy of a member, or accuses this manager. Raft must not see its call.
+    pub(super) async fn hear_sender(&self, source: Source, metadata: &MetadataMap) -> Result<(), Status> {
+        let (Ok(call), Some(evidence)) = (CallMetadata::read(metadata), get::<Evidence>(metadata, EVIDENCE))
+        else {
+            return Ok(());
+        };
         let is_same_epoch = |cluster| cluster == call.cluster && epoch_of(self.header.epoch()) == call.epoch;
         if !self.header.cluster().is_none_or(is_same_epoch) {
-            return;
+            return Ok(());
         }
-        let witness = &self.peers.witness;
         let membership = self.membership();
         let known = membership.get_node(&call.from);
-        // The cluster has gone on without such a caller, whatever it knows.
+        // The cluster has gone on without such a sender, whatever it knows.
         let was_removed = known.is_none() && evidence.membership_index < index_of(&membership);
         if was_removed {
-            return;
+            return Ok(());
         }
         if let Some(address) = outreach::agent_port(metadata).filter(|_| known.is_none()) {
             self.peers.learn_leader(address);
         }
-        let who = || match known {
-            Some(peer) => format!("manager {}", peer.name),
-            None => format!("the manager at {}", caller(metadata).unwrap_or("another address")),
+        let forgotten = self.accusation(&evidence, call.to).await;
+        let (addr, who) = match known {
+            Some(peer) => (self.peers.locate(call.from, &peer.addr), format!("manager {}", peer.name)),
+            None => {
+                let addr = caller(metadata).unwrap_or("another address");
+                (addr.to_owned(), format!("the manager at {addr}"))
+            }
         };
-        if let Some(promise) = evidence.callee.filter(|promise| call.to == self.id && !witness.keeps(promise))
-        {
-            witness.find(Finding::RolledBack(describe(&who(), &promise)));
-        } else if self.missed_own_membership(evidence.membership_index).await {
-            witness.find(Finding::RolledBack(format!("{} knows members that it has forgotten", who())));
+        let run = evidence.caller_at_start.unwrap_or_default().run;
+        let standing = match source {
+            Source::Rejection => Standing::Verified,
+            Source::Call if known.is_some() || forgotten.is_some() => {
+                self.standing(call.from, run, &addr).await
+            }
+            Source::Call => Standing::Unknown,
+        };
+        if standing == Standing::Copy {
+            return Err(Status::unavailable(format!("another process runs as {who}, at {addr}")));
+        }
+        let term = evidence.caller_now.unwrap_or_default().term;
+        let sponsor = Sponsor { member: call.from, term, log_end: evidence.confirmed_log_end };
+        let is_confirmed = evidence.confirmed_log_end > 0;
+        let witness = &self.peers.witness;
+        let is_unanimous = evidence.unanimous_term == term && term > 0;
+        let Some(forgotten) = forgotten else {
+            let was_unanimous_since = is_unanimous && term > stored_term(&witness.log);
+            if (is_confirmed || was_unanimous_since) && witness.is_suspended() {
+                witness.update(|findings| findings.accept_sponsor(sponsor));
+            }
+            return Ok(());
+        };
+        let (reason, promise) = match forgotten {
+            Forgotten::Promise(promise) => (describe(&who, &promise), Some(promise)),
+            Forgotten::Membership => (format!("{who} knows members that it has forgotten"), None),
+        };
+        let refusal = Status::unavailable(format!("manager {} may be rolled back: {reason}", self.peer.name));
+        let is_verified = standing == Standing::Verified;
+        // The loss predates an election in which the sender had every voter's log.
+        let is_waived = is_unanimous && is_verified && promise.is_some_and(|promise| promise.term < term);
+        let word = Word {
+            member: call.from,
+            run,
+            addr,
+            who,
+            reason,
+            promise,
+            is_member: known.is_some(),
+            is_verified,
+            is_confirmed: is_confirmed && !is_waived,
+        };
+        let situation = self.situation();
+        witness.update(|findings| {
+            findings.hear(word, situation, self.clock.monotonic());
+            if is_waived {
+                findings.accept_sponsor(sponsor);
+            }
+        });
+        if is_waived { Ok(()) } else { Err(refusal) }
+    }
+
+    /// Like [`Self::hear_sender`], for a call.
+    pub(crate) async fn hear_caller(&self, metadata: &MetadataMap) -> Result<(), Status> {
+        self.hear_sender(Source::Call, metadata).await
+    }
+
+    fn situation(&self) -> Situation {
+        if is_sole_voter(&self.membership(), self.id) {
+            Situation::SoleVoter
+        } else if self.leadership.borrow().leader.is_some() {
+            Situation::InQuorum
+        } else {
+            Situation::Leaderless
+        }
+    }
+
+    /// What this manager has forgotten according to `evidence` about the member `callee`, if anything.
+    pub(super) async fn accusation(&self, evidence: &Evidence, callee: u64) -> Option<Forgotten> {
+        let broken =
+            evidence.callee.filter(|promise| callee == self.id && !self.peers.witness.keeps(promise));
+        match broken {
+            Some(promise) => Some(Forgotten::Promise(promise)),
+            None => {
+                self.missed_own_membership(evidence.membership_index).await.then_some(Forgotten::Membership)
+            }
         }
     }
 
@@ -73,24 +161,65 @@ impl Core {
         metadata: &MetadataMap,
     ) -> Result<(), Status> {
         let evidence = get::<Evidence>(metadata, EVIDENCE).unwrap_or_default();
-        let promise = self.peers.witness.promise_of(id);
-        if let (Some(promise), Some(at_start), Some(now)) =
-            (promise, evidence.caller_at_start, evidence.caller_now)
-        {
-            let may_be_overtaken = role == CallerRole::Member && promise.run == at_start.run;
-            if !may_be_overtaken && !is_kept(&promise, &at_start, &now) {
-                return Err(broken(describe(&format!("manager {}", self.peer.name), &promise), &promise));
-            }
+        if let Some(promise) = self.broken_promise(id, role, &evidence) {
+            return Err(self.accuse(id, self.describe_own(&promise), promise, 0));
         }
-        self.check_participation(role)
+        self.check_participation(id, evidence.caller_now.unwrap_or_default().term, role)
     }
 
-    fn check_participation(&self, role: CallerRole) -> Result<(), Status> {
-        match self.peers.witness.finding() {
-            None | Some(Finding::BehindNodes(_)) => Ok(()),
-            Some(Finding::LeaderLacks(_)) if role == CallerRole::Member => Ok(()),
-            Some(finding) => Err(Status::unavailable(format!("manager {}: {finding}", self.peer.name))),
+    /// Like [`Self::check_caller`] for a request to join. A former member gets no calls, so only here can a leader
+    /// prove its rollback.
+    pub(crate) async fn check_joiner(&self, id: u64, metadata: &MetadataMap) -> Result<(), Status> {
+        let evidence = get::<Evidence>(metadata, EVIDENCE).unwrap_or_default();
+        let is_accused =
+            |promise: Promise| evidence.callee_id == self.id && !self.peers.witness.keeps(&promise);
+        if evidence.callee.is_some_and(is_accused) {
+            // A copy with a later history must not move its original's place to its own address.
+            return Err(Status::unavailable(format!(
+                "manager {} lacks what the caller has seen",
+                self.peer.name
+            )));
         }
+        if let Some(promise) = self.broken_promise(id, CallerRole::Member, &evidence) {
+            let confirmed_log_end = self.confirm_leadership().await.map_or(0, |led| led.index + 1);
+            let rejection = self.accuse(id, self.describe_own(&promise), promise, confirmed_log_end);
+            return Err(self.naming_leader(rejection));
+        }
+        self.check_participation(id, 0, CallerRole::Member)
+    }
+
+    fn broken_promise(&self, id: u64, role: CallerRole, evidence: &Evidence) -> Option<Promise> {
+        let promise = self.peers.witness.promise_of(id)?;
+        let at_start = evidence.caller_at_start?;
+        let may_be_overtaken = role == CallerRole::Member && promise.run == at_start.run;
+        (!may_be_overtaken && !is_kept(&promise, &at_start, &evidence.caller_now?)).then_some(promise)
+    }
+
+    fn describe_own(&self, promise: &Promise) -> String {
+        describe(&format!("manager {}", self.peer.name), promise)
+    }
+
+    /// The rejection of the caller `id`, which seems to have broken `promise`. The caller checks that itself. See
+    /// [`Evidence::confirmed_log_end`].
+    pub(crate) fn accuse(&self, id: u64, reason: String, promise: Promise, confirmed_log_end: u64) -> Status {
+        let mut status = Status::unavailable(reason);
+        let evidence =
+            Evidence { callee: Some(promise), confirmed_log_end, ..self.peers.witness.evidence(Some(id)) };
+        self.peers.route(id, evidence).write(status.metadata_mut());
+        put(status.metadata_mut(), BROKEN, &promise);
+        status
+    }
+
+    fn check_participation(&self, id: u64, term: u64, role: CallerRole) -> Result<(), Status> {
+        let witness = &self.peers.witness;
+        if witness.findings.borrow().admits(id, term, role) {
+            return Ok(());
+        }
+        if role == CallerRole::LeaderOrCandidate {
+            witness.update(|findings| findings.hear_leader(id, self.clock.monotonic()));
+        }
+        let finding = witness.finding().map(|finding| finding.to_string()).unwrap_or_default();
+        Err(Status::unavailable(format!("manager {}: {finding}", self.peer.name)))
     }
 
     /// Rejects a leader that would overwrite committed entries. Only members that were rolled back unnoticed can have
@@ -100,15 +229,18 @@ impl Core {
         request: &AppendEntriesRequest<TypeConfig>,
         log: &LogStore,
     ) -> Result<(), Status> {
-        if let Some(applied) = self.published.last_applied().max(self.peers.witness.saved_applied()) {
+        let witness = &self.peers.witness;
+        let leader = request.vote.leader_id;
+        if let Some(applied) = self.published.last_applied().max(witness.saved_applied()) {
             let mut ids =
                 request.prev_log_id.into_iter().chain(request.entries.iter().map(RaftEntry::log_id));
             // A deposed leader may lack what its successors committed.
-            if ids.any(|id| overwrites(&id, &applied)) && request.vote.leader_id.term >= stored_term(log) {
-                self.peers.witness.find(Finding::LeaderLacks(applied.index));
+            if ids.any(|id| overwrites(&id, &applied)) && leader.term >= stored_term(log) {
+                let now = self.clock.monotonic();
+                witness.update(|findings| findings.find_lacking_leader(leader.voted_for, applied.index, now));
             }
         }
-        self.check_participation(CallerRole::LeaderOrCandidate)
+        self.check_participation(leader.voted_for, leader.term, CallerRole::LeaderOrCandidate)
     }
 }
 
@@ -116,9 +248,7 @@ impl Node {
     /// Takes the evidence from the call of a manager that the state does not know, but the cluster's CA vouches for. A
     /// rolled-back state lacks the keys of the very managers that can show it.
     pub async fn hear_unregistered_manager(&self, metadata: &MetadataMap) {
-        if let Ok(call) = CallMetadata::read(metadata) {
-            self.core.check_own_disk(&call, metadata).await;
-        }
+        let _refused_anyway = self.core.hear_caller(metadata).await;
     }
 }
 

@@ -12,7 +12,7 @@ use quorate_state::State;
 use quorate_storage::blocking;
 use quorate_wire::agent::{StatePosition, has_outgrown};
 
-use super::witness::Finding;
+use super::findings::Finding;
 use super::{index_of, is_sole_voter};
 use crate::node::Node;
 use crate::transport::peers::epoch_of;
@@ -81,7 +81,7 @@ impl Node {
     }
 
     /// Whether this manager leads although its log lacks the state that `node` has `seen`, in which a term of 0 stands for
-    /// any. It stops serving if enough nodes show that.
+    /// any. It stops serving for as long as enough nodes show that.
     pub async fn lacks(&self, node: &str, seen: StatePosition) -> bool {
         let core = &self.core;
         let Some(term) = self.term_without(node, seen).await else { return false };
@@ -91,13 +91,13 @@ impl Node {
             // Before the manager stops serving, which is the operator's cue to recover.
             self.record_later_epoch(seen.epoch).await;
         }
-        if is_confirmed && core.peers.witness.finding().is_none() {
+        if is_confirmed {
             let now = core.clock.monotonic();
             let mut ahead = lock(&core.nodes_ahead);
             ahead.reports.insert(node.to_owned(), now);
             let nodes = ahead.current(now);
             if nodes.len() >= NODES_AGAINST_A_QUORUM || is_sole_voter(&core.membership(), core.id) {
-                core.peers.witness.find(Finding::BehindNodes(nodes.join(" and ")));
+                core.peers.witness.update(|findings| findings.find_nodes_ahead(nodes.join(" and "), now));
             }
         }
         true

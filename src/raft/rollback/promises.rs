@@ -10,7 +10,8 @@ use quorate_wire::raft::{self as pb, Promise};
 /// Former members are remembered too, since an old snapshot can bring one back.
 const MAX_MEMBERS: usize = 256;
 
-fn rank(promise: &Promise) -> (u64, u64) {
+/// Orders promises by what they imply.
+pub(crate) fn rank(promise: &Promise) -> (u64, u64) {
     (promise.term, promise.log_end)
 }
 
@@ -32,6 +33,11 @@ impl Promises {
 
     pub(crate) fn of(&self, member: u64) -> Option<Promise> {
         self.0.get(&member).copied()
+    }
+
+    /// The end of the longest log that one of `members` has promised.
+    pub(crate) fn longest_log(&self, members: impl Iterator<Item = u64>) -> u64 {
+        members.filter_map(|member| self.of(member)).map(|promise| promise.log_end).max().unwrap_or(0)
     }
 
     pub(crate) fn record(&mut self, member: u64, promise: Promise) {

@@ -1,6 +1,5 @@
 //! What a manager knows about its own disk and about those of the others, and how calls carry it.
 
-use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -12,54 +11,25 @@ use tokio::sync::{Notify, watch};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
-use super::promises::{Promises, is_kept};
+use super::findings::{Finding, Findings};
+use super::promises::{Promises, is_kept, rank};
 use crate::types::{LogId, log_id, term_of};
 
 /// Metadata of a call, a response and a rejection; see `promise.proto`.
 pub(crate) const EVIDENCE: &str = "quorate-evidence-bin";
 const PROMISE: &str = "quorate-promise-bin";
-const BROKEN: &str = "quorate-broken-bin";
-
-/// Why a manager has stopped serving. A later variant overrides an earlier one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Finding {
-    /// These nodes have seen a newer state. That is no proof against this disk alone, so it stays a member.
-    BehindNodes(String),
-    /// The leader lacks this revision, which this manager has applied.
-    LeaderLacks(u64),
-    /// It has broken a promise, for this reason.
-    RolledBack(String),
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BehindNodes(nodes) => write!(
-                f,
-                "it has stopped serving, because its state was rolled back: a newer one was seen by {nodes}. Start \
-                 the other managers, if there are any. If they run and this machine is no longer one of them, join it \
-                 again with an empty data directory. To continue from this older state instead, stop all managers \
-                 and run quorate cluster recover"
-            ),
-            Self::LeaderLacks(revision) => write!(
-                f,
-                "it has stopped following the leader, which lacks the acknowledged revision {revision} because other \
-                 managers were rolled back. Stop the managers, and run quorate cluster recover on the one whose \
-                 writes you want to keep"
-            ),
-            Self::RolledBack(reason) => write!(f, "its disk was rolled back: {reason}"),
-        }
-    }
-}
+pub(super) const BROKEN: &str = "quorate-broken-bin";
 
 /// Shared by the log, the connections and the service of one node.
 #[derive(Debug)]
 pub(crate) struct Witness {
     pub(super) store: RollbackStore,
     me: u64,
-    log: LogStore,
+    pub(crate) log: LogStore,
     snapshots: SnapshotStore,
-    at_start: Promise,
+    pub(crate) run: u64,
+    /// What the disk held when this process started, or the greatest promise that it has made good since.
+    at_start: Mutex<Promise>,
     /// The term and end of the greatest entry that this process has flushed.
     flushed: Arc<Mutex<(u64, u64)>>,
     /// Appends that are not yet durable.
@@ -67,8 +37,12 @@ pub(crate) struct Witness {
     received: Mutex<Promises>,
     saved: tokio::sync::Mutex<Promises>,
     membership_index: AtomicU64,
+    /// See [`Evidence::unanimous_term`].
+    unanimous_term: AtomicU64,
     listening: AtomicBool,
-    finding: watch::Sender<Option<Finding>>,
+    pub(super) findings: watch::Sender<Findings>,
+    /// The metadata of the last rejection that named a broken promise.
+    pub(super) rejection: watch::Sender<MetadataMap>,
     /// Notified when [`Witness::may_serve`] changes.
     pub(crate) changed: Arc<Notify>,
 }
@@ -85,14 +59,17 @@ impl Witness {
             me: storage.header.get().raft_id,
             log: storage.log.clone(),
             snapshots: storage.snapshots.clone(),
-            at_start,
+            run,
+            at_start: Mutex::new(at_start),
             flushed: Arc::default(),
             unflushed: Arc::default(),
             saved: tokio::sync::Mutex::new(received.clone()),
             received: Mutex::new(received),
             membership_index: AtomicU64::new(0),
             listening: AtomicBool::new(at_start.log_end > 0),
-            finding: watch::Sender::new(None),
+            unanimous_term: AtomicU64::new(0),
+            findings: watch::Sender::default(),
+            rejection: watch::Sender::default(),
             changed: Arc::default(),
         }
     }
@@ -116,7 +93,7 @@ impl Witness {
     }
 
     fn now(&self) -> Promise {
-        held(&self.log, &self.snapshots, self.at_start.run)
+        held(&self.log, &self.snapshots, self.run)
     }
 
     /// A response that carries this member's promise.
@@ -124,7 +101,7 @@ impl Witness {
         let flushed = *lock(&self.flushed);
         let (term, log_end) = flushed.max((stored_term(&self.log), 0));
         let mut response = Response::new(message);
-        put(response.metadata_mut(), PROMISE, &Promise { term, log_end, ..self.at_start });
+        put(response.metadata_mut(), PROMISE, &Promise { run: self.run, term, log_end });
         response
     }
 
@@ -157,7 +134,7 @@ impl Witness {
     pub(crate) async fn save(&self, applied: Option<LogId>) {
         let has_had_peers = !lock(&self.received).is_empty();
         if let Some(applied) = applied.filter(|_| has_had_peers) {
-            self.record_acknowledgement(self.me, self.at_start.run, term_of(&applied), applied);
+            self.record_acknowledgement(self.me, self.run, term_of(&applied), applied);
         }
         let mut saved = self.saved.lock().await;
         let received = lock(&self.received).clone();
@@ -177,61 +154,93 @@ impl Witness {
         self.membership_index.store(index, Relaxed);
     }
 
+    pub(crate) fn set_unanimous_term(&self, term: u64) {
+        self.unanimous_term.store(term, Relaxed);
+    }
+
+    /// Whether this log is as long as any that one of `members` is known to have had.
+    pub(crate) fn has_longest_log(&self, members: impl Iterator<Item = u64>) -> bool {
+        self.now().log_end >= lock(&self.received).longest_log(members)
+    }
+
     /// The evidence for a call to `member`, if its Raft id is known.
     pub(crate) fn evidence(&self, member: Option<u64>) -> Evidence {
         Evidence {
-            caller_at_start: Some(self.at_start),
+            caller_at_start: Some(self.at_start()),
             caller_now: Some(self.now()),
             callee: member.and_then(|member| self.promise_of(member)),
+            callee_id: member.unwrap_or(0),
             membership_index: self.membership_index.load(Relaxed),
+            confirmed_log_end: 0,
+            unanimous_term: self.unanimous_term.load(Relaxed),
         }
+    }
+
+    fn at_start(&self) -> Promise {
+        *lock(&self.at_start)
     }
 
     /// Whether this manager keeps a promise that another has from it.
-    pub(super) fn keeps(&self, promise: &Promise) -> bool {
-        is_kept(promise, &self.at_start, &self.now())
+    pub(crate) fn keeps(&self, promise: &Promise) -> bool {
+        is_kept(promise, &self.at_start(), &self.now())
     }
 
-    /// Stops this manager if a rejection shows a promise that it has broken.
+    /// Counts a broken promise as kept, because a leader has replaced what was lost.
+    pub(super) fn make_good(&self, promise: &Promise) {
+        let mut at_start = lock(&self.at_start);
+        if rank(promise) > rank(&at_start) {
+            *at_start = Promise { run: self.run, ..*promise };
+        }
+    }
+
+    /// Passes on a rejection that shows a promise which this manager has broken.
     pub(crate) fn check_rejection(&self, status: &Status) {
         if get(status.metadata(), BROKEN).is_some_and(|promise| !self.keeps(&promise)) {
-            self.find(Finding::RolledBack(status.message().to_owned()));
+            self.rejection.send_replace(status.metadata().clone());
         }
     }
 
-    pub(crate) fn find(&self, finding: Finding) {
-        let is_new = self.finding.send_if_modified(|known| {
-            let is_graver = known.as_ref().is_none_or(|known| {
-                std::mem::discriminant(known) != std::mem::discriminant(&finding) && *known < finding
-            });
-            if is_graver {
-                tracing::error!("this manager takes no requests: {finding}");
-                *known = Some(finding);
-            }
-            is_graver
+    /// Changes the findings, and reports what that means for serving.
+    pub(super) fn update(&self, change: impl FnOnce(&mut Findings)) {
+        let mut transition = None;
+        self.findings.send_modify(|findings| {
+            let kind = |finding: &Option<Finding>| finding.as_ref().map(std::mem::discriminant);
+            let before = findings.gravest();
+            change(findings);
+            let after = findings.gravest();
+            transition = (kind(&before) != kind(&after)).then_some(after);
         });
-        if is_new {
-            self.changed.notify_one();
+        match transition {
+            None => return,
+            Some(Some(finding)) => tracing::error!("this manager takes no requests: {finding}"),
+            Some(None) => tracing::info!("this manager takes requests again"),
         }
+        self.changed.notify_one();
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {
-        self.finding.borrow().clone()
+        self.findings.borrow().gravest()
     }
 
-    pub(crate) fn is_rolled_back(&self) -> bool {
-        matches!(*self.finding.borrow(), Some(Finding::RolledBack(_)))
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.findings.borrow().is_suspended()
     }
 
-    /// Resolves with the reason once this manager is found to be rolled back.
-    pub(super) async fn rolled_back(&self) -> String {
-        let mut finding = self.finding.subscribe();
+    /// Whether this manager may call others as a member. The callee may not know of a rollback, and would count its vote.
+    pub(crate) fn may_call(&self) -> bool {
+        let findings = self.findings.borrow();
+        findings.rolled_back().is_none() && !findings.is_suspended()
+    }
+
+    /// Resolves with what `find` returns for the findings, once that is something.
+    pub(super) async fn until<T>(&self, find: impl Fn(&Findings) -> Option<T>) -> T {
+        let mut findings = self.findings.subscribe();
         loop {
-            if let Some(Finding::RolledBack(reason)) = finding.borrow_and_update().clone() {
-                return reason;
+            if let Some(found) = find(&findings.borrow_and_update()) {
+                return found;
             }
             // The sender lives in `self`: this can't end early.
-            let _ = finding.changed().await;
+            let _ = findings.changed().await;
         }
     }
 
@@ -246,7 +255,7 @@ impl Witness {
 
     /// Whether this manager may act as a leader, and give its state out as current.
     pub(crate) fn may_serve(&self) -> bool {
-        !self.is_listening() && self.finding.borrow().is_none()
+        !self.is_listening() && self.finding().is_none()
     }
 }
 
@@ -261,18 +270,11 @@ pub(crate) fn stored_term(log: &LogStore) -> u64 {
     log.vote().and_then(|bytes| pb::Vote::decode(bytes).ok()).map_or(0, |vote| vote.term)
 }
 
-/// The rejection of a caller that seems to have broken `promise`. The caller checks that itself.
-pub(crate) fn broken(reason: String, promise: &Promise) -> Status {
-    let mut status = Status::unavailable(reason);
-    put(status.metadata_mut(), BROKEN, promise);
-    status
-}
-
 pub(crate) fn put(metadata: &mut MetadataMap, key: &'static str, message: &impl Message) {
     metadata.insert_bin(key, MetadataValue::from_bytes(&message.encode_to_vec()));
 }
 
 /// `None` from managers before 0.4.0.
-pub(super) fn get<M: Message + Default>(metadata: &MetadataMap, key: &'static str) -> Option<M> {
+pub(crate) fn get<M: Message + Default>(metadata: &MetadataMap, key: &'static str) -> Option<M> {
     M::decode(metadata.get_bin(key)?.to_bytes().ok()?).ok()
 }

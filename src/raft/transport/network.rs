@@ -19,6 +19,7 @@ use quorate_base::sync::lock;
 use quorate_base::{Clock, Timestamp};
 use quorate_storage::{LogStore, SnapshotFile};
 use quorate_wire::raft as pb;
+use tokio::sync::watch;
 use tonic::{Code, Request, Status};
 
 use crate::codec::{
@@ -26,7 +27,9 @@ use crate::codec::{
     get_vote_response, put_append, put_transfer, put_vote, put_vote_request,
 };
 use crate::monitor::clocks::PeerClocks;
+use crate::rollback::witness;
 use crate::timing::Timing;
+use crate::transport::fragments::{self, PARTIAL};
 use crate::transport::heartbeats::{Heartbeats, MAX_INTERVALS};
 use crate::transport::peers::{Client, Lane, Peers};
 use crate::transport::snapshot;
@@ -299,9 +302,22 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut client = self.client(Lane::Bulk)?;
         let _sending = self.network.peers.sends_snapshot(self.target, snapshot.meta.last_log_id);
-        let head =
-            pb::snapshot_chunk::Head { vote: Some(put_vote(&vote)), bytes: snapshot.snapshot.file_len() };
-        let (chunks, stalled) = snapshot::send(head, snapshot.snapshot, self.network.stall());
+        let file = snapshot::file_id(&snapshot.snapshot, self.network.peers.witness.run);
+        let asked = client.snapshot_offset(pb::SnapshotOffsetRequest { file });
+        let start = match tokio::time::timeout(self.network.stall(), asked).await {
+            Ok(Ok(response)) => response.into_inner().offset,
+            // Managers before 0.5.0 keep nothing.
+            Ok(Err(status)) if status.code() == Code::Unimplemented => 0,
+            Ok(Err(status)) => return Err(self.rpc_error(&status).into()),
+            Err(_) => {
+                return Err(StreamingError::Timeout(
+                    self.timeout(RPCTypes::InstallSnapshot, self.network.stall()),
+                ));
+            }
+        };
+        let bytes = snapshot.snapshot.file_len();
+        let head = pb::snapshot_chunk::Head { vote: Some(put_vote(&vote)), bytes, file };
+        let (chunks, stalled) = snapshot::send(head, snapshot.snapshot, start, self.network.stall());
         let call = client.install_snapshot(Request::new(chunks));
         let response = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
@@ -337,6 +353,22 @@ impl RaftNetworkV2<TypeConfig> for Link {
 fn is_behind(log: &LogStore, request: &AppendEntriesRequest<TypeConfig>) -> bool {
     let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.is_empty() && next < log.bounds().start
+}
+
+/// The messages that carry `request`. For a large one, that depends on what the member has `kept`. It says so when the
+/// stream opens; if the channel closes without that, it takes no fragments.
+async fn in_messages(
+    request: pb::AppendRequest,
+    mut kept: watch::Receiver<Option<pb::PartialAppend>>,
+) -> Vec<pb::AppendRequest> {
+    if !fragments::is_large(&request) {
+        return vec![request];
+    }
+    let kept = kept.wait_for(Option::is_some).await.ok().and_then(|kept| *kept);
+    match kept {
+        Some(kept) => fragments::split(request, kept),
+        None => vec![request],
+    }
 }
 
 type Pipelined<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>;
@@ -385,7 +417,7 @@ impl Link {
         }
     }
 
-    /// Pipelines replication over a bidirectional stream. Fails if a response takes too long.
+    /// Pipelines replication over a bidirectional stream. Fails if the member reports no progress for too long.
     async fn stream<'s, S>(
         &'s mut self,
         first: AppendEntriesRequest<TypeConfig>,
@@ -410,6 +442,9 @@ impl Link {
             sent.fetch_add(1, Ordering::Relaxed);
             put_append(request)
         });
+        let (opened, kept) = watch::channel(None);
+        let requests =
+            requests.then(move |request| in_messages(request, kept.clone())).flat_map(stream::iter);
         let stall = self.network.stall();
         let timeout = move |link: &Link| RPCError::Timeout(link.timeout(RPCTypes::AppendEntries, stall));
         let responses = match tokio::time::timeout(stall, client.stream_append(requests)).await {
@@ -418,6 +453,10 @@ impl Link {
             Err(_) => return Err(self.failed(timeout(self))),
         };
         let promise = self.network.peers.witness.record_response(self.target, &responses);
+        if let Some(kept) = witness::get(responses.metadata(), PARTIAL) {
+            opened.send_replace(Some(kept));
+        }
+        drop(opened);
         let responses = responses.into_inner();
         let link: &Link = self;
         let results = stream::unfold(Some(responses), move |responses| {
@@ -432,6 +471,10 @@ impl Link {
                         }
                         continue;
                     };
+                    if matches!(message, Ok(Some(pb::AppendResponse { receiving: true, .. }))) {
+                        link.network.peers.record_receiving(link.target, link.network.clock.monotonic());
+                        continue;
+                    }
                     open.fetch_sub(1, Ordering::Relaxed);
                     return match message {
                         Ok(None) => None,

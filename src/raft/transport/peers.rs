@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_base::ClusterId;
 use quorate_base::sync::lock;
+use quorate_base::{ClusterId, Mono};
 use quorate_pki::{EndpointError, Profile, Security};
 use quorate_storage::HeaderStore;
 use quorate_wire::raft::Evidence;
@@ -72,6 +72,8 @@ pub(crate) struct Peers {
     calls: Mutex<BTreeMap<u64, PeerCalls>>,
     /// The last index of each snapshot in flight, by recipient.
     snapshots: Mutex<BTreeMap<u64, u64>>,
+    /// When each member last reported that fragments of entries are arriving.
+    receiving: Mutex<BTreeMap<u64, Mono>>,
     /// A later epoch reported by a peer.
     later: watch::Sender<Option<u64>>,
     pub(crate) witness: Arc<Witness>,
@@ -93,7 +95,8 @@ impl Peers {
         let calls = Mutex::default();
         let snapshots = Mutex::default();
         let later = watch::Sender::new(None);
-        Peers { security, header, me, addr, pool, addresses, calls, snapshots, later, witness }
+        let receiving = Mutex::default();
+        Peers { security, header, me, addr, pool, addresses, calls, snapshots, receiving, later, witness }
     }
 
     /// Overrides the `listed` address of member `id` with `addr`.
@@ -115,6 +118,26 @@ impl Peers {
     /// The current address of `id`; `None` means to use the membership's.
     pub(crate) fn address(&self, id: u64) -> Option<String> {
         lock(&self.addresses).get(&id).map(|place| place.now.clone())
+    }
+
+    /// The current address of `id`, which the membership has at `listed`.
+    pub(crate) fn locate(&self, id: u64, listed: &str) -> String {
+        self.is_listed_at(id, listed);
+        self.address(id).unwrap_or_else(|| listed.to_owned())
+    }
+
+    /// Records that fragments of entries are arriving at `member`.
+    pub(crate) fn record_receiving(&self, member: u64, now: Mono) {
+        let mut receiving = lock(&self.receiving);
+        if receiving.len() >= POOLED {
+            receiving.clear();
+        }
+        receiving.insert(member, now);
+    }
+
+    /// When fragments of entries last arrived at `member`.
+    pub(crate) fn receiving_at(&self, member: u64) -> Option<Mono> {
+        lock(&self.receiving).get(&member).copied()
     }
 
     /// Checks a rejection for a later epoch or a broken promise.
@@ -179,25 +202,32 @@ impl Peers {
 
     /// A client for calls to member `to`, which the membership has at `listed`.
     pub(crate) fn member(&self, to: u64, listed: &str) -> Result<Client, EndpointError> {
-        self.is_listed_at(to, listed);
-        self.client(to, self.address(to).as_deref().unwrap_or(listed), Lane::Control)
+        self.client(to, &self.locate(to, listed), Lane::Control)
     }
 
     /// A client for calls to member `to` at `addr`.
     pub(crate) fn client(&self, to: u64, addr: &str, lane: Lane) -> Result<Client, EndpointError> {
-        Ok(self.routed(to, self.channel(addr, lane)?))
+        Ok(self.routed(to, self.channel(addr, lane)?, self.witness.evidence(Some(to))))
     }
 
-    /// Like [`Self::client`], but whoever is at `addr` gets the call.
-    pub(crate) fn unverified(&self, to: u64, addr: &str) -> Result<Client, EndpointError> {
-        Ok(self.routed(to, self.security.dialer(Profile::Peer, addr)?.unverified().connect_lazy()))
+    /// Like [`Self::client`], but whoever is at `addr` gets the call, with the given `evidence`.
+    pub(crate) fn unverified(
+        &self,
+        to: u64,
+        addr: &str,
+        evidence: Evidence,
+    ) -> Result<Client, EndpointError> {
+        Ok(self.routed(to, self.security.dialer(Profile::Peer, addr)?.unverified().connect_lazy(), evidence))
     }
 
-    fn routed(&self, to: u64, channel: Channel) -> Client {
-        let mut route = Route::new(self.header.cluster(), self.header.epoch(), self.me, to);
-        route.at = self.addr.parse().ok();
-        route.evidence = self.witness.evidence(Some(to));
-        route.is_rolled_back = self.witness.is_rolled_back();
+    /// The metadata of a message to member `to`.
+    pub(crate) fn route(&self, to: u64, evidence: Evidence) -> Route {
+        let route = Route::new(self.header.cluster(), self.header.epoch(), self.me, to);
+        Route { at: self.addr.parse().ok(), evidence, may_call: self.witness.may_call(), ..route }
+    }
+
+    fn routed(&self, to: u64, channel: Channel, evidence: Evidence) -> Client {
+        let route = self.route(to, evidence);
         let client = RaftServiceClient::with_interceptor(channel, route);
         client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
     }
@@ -288,8 +318,8 @@ pub(crate) struct Route {
     at: Option<MetadataValue<Ascii>>,
     epoch: MetadataValue<Ascii>,
     evidence: Evidence,
-    /// A rolled-back manager makes no calls: the callee may not know, and would count its vote.
-    is_rolled_back: bool,
+    /// See [`Witness::may_call`].
+    may_call: bool,
 }
 
 impl Route {
@@ -304,8 +334,18 @@ impl Route {
             at: None,
             epoch: epoch_of(epoch).into(),
             evidence: Evidence::default(),
-            is_rolled_back: false,
+            may_call: true,
         }
+    }
+
+    pub(crate) fn write(&self, metadata: &mut MetadataMap) {
+        witness::put(metadata, EVIDENCE, &self.evidence);
+        for (name, value) in [(CLUSTER, &self.cluster), (FROM, &self.from), (TO, &self.to), (AT, &self.at)] {
+            if let Some(value) = value {
+                metadata.insert(name, value.clone());
+            }
+        }
+        metadata.insert(EPOCH, self.epoch.clone());
     }
 }
 
@@ -325,17 +365,10 @@ pub(crate) fn outdated(theirs: u64, ours: u64) -> Status {
 
 impl Interceptor for Route {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if self.is_rolled_back {
-            return Err(Status::unavailable("this manager was rolled back"));
+        if !self.may_call {
+            return Err(Status::unavailable("this manager may have been rolled back"));
         }
-        let metadata = request.metadata_mut();
-        witness::put(metadata, EVIDENCE, &self.evidence);
-        for (name, value) in [(CLUSTER, &self.cluster), (FROM, &self.from), (TO, &self.to), (AT, &self.at)] {
-            if let Some(value) = value {
-                metadata.insert(name, value.clone());
-            }
-        }
-        metadata.insert(EPOCH, self.epoch.clone());
+        self.write(request.metadata_mut());
         Ok(request)
     }
 }

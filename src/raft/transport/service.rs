@@ -1,17 +1,18 @@
 //! The gRPC service for peers.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream};
 use openraft::errors::Fatal;
 use prost::Message as _;
 use quorate_base::ClusterId;
+use quorate_base::sync::lock;
 use quorate_storage::{HeaderStore, LogStore, SnapshotStore};
 use quorate_wire::raft as pb;
 use quorate_wire::raft::raft_service_server::RaftService;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{mpsc, watch};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -20,10 +21,23 @@ use crate::codec::{
     put_member, put_transfer_response, put_vote, put_vote_response,
 };
 use crate::core::Core;
-use crate::rollback::calls::CallerRole;
+use crate::rollback::findings::CallerRole;
+use crate::rollback::witness;
+use crate::transport::fragments::{Assembly, PARTIAL};
 use crate::transport::peers::{CallMetadata, caller, epoch_of, outdated};
-use crate::transport::snapshot;
+use crate::transport::snapshot::Download;
 use crate::types::{Snapshot, TypeConfig, seeded};
+
+/// The least time between two reports that fragments are arriving.
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Transfers to this node, which outlive their calls so that they can resume.
+#[derive(Debug, Default)]
+pub(crate) struct Incoming {
+    entries: Mutex<Assembly>,
+    /// Locked by a call, so one snapshot at a time is received.
+    snapshot: tokio::sync::Mutex<Download>,
+}
 
 /// The service of one node.
 #[derive(Debug, Clone)]
@@ -33,8 +47,7 @@ pub struct Service {
     pub(crate) snapshots: SnapshotStore,
     pub(crate) log: LogStore,
     pub(crate) stall: Duration,
-    /// One snapshot at a time is received.
-    pub(crate) receiving: Arc<Semaphore>,
+    pub(crate) incoming: Arc<Incoming>,
     /// Receives the sender's id when a replication stream ends.
     pub(crate) broken: mpsc::Sender<u64>,
 }
@@ -94,10 +107,17 @@ impl Service {
     async fn admit_as(&self, role: CallerRole, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
         let arrival = CallMetadata::read(metadata)?;
         // First, because the call may be for a Raft id that this manager had after its disk was copied.
-        self.core.check_own_disk(&arrival, metadata).await;
+        self.core.hear_caller(metadata).await?;
         let arrival = self.check_route(arrival, metadata).await?;
         self.core.check_caller(arrival.from, role, metadata)?;
         Ok(arrival)
+    }
+
+    fn download(&self) -> Result<tokio::sync::MutexGuard<'_, Download>, Status> {
+        self.incoming
+            .snapshot
+            .try_lock()
+            .map_err(|_| Status::unavailable("another snapshot is being received"))
     }
 
     /// A response that carries this member's promise.
@@ -155,6 +175,20 @@ impl Service {
 
 type AppendStream = std::pin::Pin<Box<dyn Stream<Item = Result<pb::AppendResponse, Status>> + Send>>;
 
+/// Adds reports that fragments are arriving to `responses`, until those end.
+fn with_arrivals(
+    responses: impl Stream<Item = Result<pb::AppendResponse, Status>> + Send + 'static,
+    arrivals: watch::Receiver<()>,
+) -> AppendStream {
+    let reports = stream::unfold(arrivals, |mut arrivals| async move {
+        arrivals.changed().await.ok()?;
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        Some((Some(Ok(pb::AppendResponse { receiving: true, ..pb::AppendResponse::default() })), arrivals))
+    });
+    let responses = responses.map(Some).chain(stream::iter([None]));
+    Box::pin(stream::select(responses, reports).scan((), |(), response| std::future::ready(response)))
+}
+
 #[quorate_service_macro::service]
 impl RaftService for Service {
     type StreamAppendStream = AppendStream;
@@ -185,9 +219,15 @@ impl RaftService for Service {
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<AppendStream>, Status> {
         let from = self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?.from;
-        let requests = request.into_inner().map(|request| match request {
-            Ok(request) => get_append(request).map_err(malformed),
-            Err(status) => Err(status),
+        let kept = lock(&self.incoming.entries).kept();
+        let (fragment_arrived, arrivals) = watch::channel(());
+        let incoming = self.incoming.clone();
+        let requests = request.into_inner().filter_map(move |message| {
+            let assembled = message.and_then(|message| lock(&incoming.entries).add(message)).transpose();
+            if assembled.is_none() {
+                fragment_arrived.send_replace(());
+            }
+            std::future::ready(assembled.map(|request| get_append(request?).map_err(malformed)))
         });
         // The stream ends at the first request that can't be read or followed.
         let log = self.log.clone();
@@ -206,12 +246,17 @@ impl RaftService for Service {
         let before = self.core.last_log().await.flatten();
         let results = seeded(from, async { raft.stream_append(requests) }).await;
         let witness = self.core.peers.witness.clone();
+        let incoming = self.incoming.clone();
         let mut has_accepted = false;
         let responses = results.then(move |result| {
             let _held = &end;
             // After a success, only this leader or a later one changes the log.
             let is_first_success = !has_accepted && matches!(result, Ok(Ok(_)));
             has_accepted |= is_first_success;
+            if is_first_success && let Ok(mut download) = incoming.snapshot.try_lock() {
+                // This leader has the entries, so no snapshot will resume.
+                *download = Download::default();
+            }
             // The leader takes the log as durable up to `end`, but a success covers only its own request.
             let report = is_first_success && witness.is_log_flushed();
             async move {
@@ -222,7 +267,9 @@ impl RaftService for Service {
                 Ok(response)
             }
         });
-        Ok(self.promising(Box::pin(responses) as AppendStream))
+        let mut response = self.promising(with_arrivals(responses, arrivals));
+        witness::put(response.metadata_mut(), PARTIAL, &kept);
+        Ok(response)
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
@@ -248,16 +295,39 @@ impl RaftService for Service {
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
         self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
-        let Ok(_turn) = self.receiving.try_acquire() else {
-            return Err(Status::unavailable("another snapshot is being received"));
-        };
+        let mut download = self.download()?;
         let stall = self.core.timing.extend(self.stall);
-        let (head, snapshot) = snapshot::receive(self.snapshots.clone(), request.into_inner(), stall).await?;
+        let (head, snapshot) = download.receive(&self.snapshots, request.into_inner(), stall).await?;
         let vote = get_vote(head.vote).map_err(malformed)?;
         let meta = get_meta(snapshot.meta()).map_err(malformed)?;
         let installed = self.core.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
         let response = installed.map_err(|e: Fatal<TypeConfig>| stopped(e))?;
         Ok(self.promising(pb::SnapshotResponse { vote: Some(put_vote(&response.vote)) }))
+    }
+
+    async fn snapshot_offset(
+        &self,
+        request: Request<pb::SnapshotOffsetRequest>,
+    ) -> Result<Response<pb::SnapshotOffsetResponse>, Status> {
+        self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
+        let offset = self.download()?.offset(request.get_ref().file);
+        Ok(Response::new(pb::SnapshotOffsetResponse { offset }))
+    }
+
+    async fn describe_log(
+        &self,
+        request: Request<pb::DescribeLogRequest>,
+    ) -> Result<Response<pb::DescribeLogResponse>, Status> {
+        Ok(Response::new(self.core.describe_log(request.into_inner()).await))
+    }
+
+    async fn test_links(
+        &self,
+        request: Request<pb::TestLinksRequest>,
+    ) -> Result<Response<pb::TestLinksResponse>, Status> {
+        let from = self.admit(request.metadata()).await?.from;
+        let reached = self.core.test_links_without(from).await.into_iter().collect();
+        Ok(Response::new(pb::TestLinksResponse { reached }))
     }
 
     async fn transfer_leader(
@@ -361,7 +431,7 @@ impl RaftService for Service {
             }
         }
         if let Some(member) = &request.get_ref().member {
-            self.core.check_caller(member.id, CallerRole::Member, request.metadata())?;
+            self.core.check_joiner(member.id, request.metadata()).await?;
         }
         self.core.join(request.into_inner()).await.map(Response::new)
     }

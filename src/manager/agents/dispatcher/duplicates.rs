@@ -18,6 +18,9 @@ use quorate_model::task::cut;
 use quorate_wire::{agent as pb, status::Reason};
 use tokio::sync::watch;
 
+use super::Dispatcher;
+use crate::agents::liveness;
+
 /// Heartbeats within this time may have been sent before the earlier agent died.
 const IN_FLIGHT: Duration = Duration::from_millis(500);
 /// How long a refusal is reported.
@@ -87,6 +90,22 @@ impl Claims {
                 _ = beat.changed() => {}
                 () = clock.sleep_until(wake_at) => {}
             }
+        }
+    }
+}
+
+impl Dispatcher {
+    /// Whether an agent of `node` goes on sending heartbeats. One that has just stopped does not count.
+    pub(crate) async fn has_running_agent(&self, node: &str) -> bool {
+        let clock = &self.core.clock;
+        let settled = clock.monotonic().saturating_add(IN_FLIGHT);
+        let beat =
+            lock(&self.claims.0).iter().find(|((name, _), _)| name == node).map(|(_, one)| one.beat.clone());
+        let Some(mut beat) = beat else { return false };
+        let lease = liveness::stretched_lease(&self.core.node.view());
+        tokio::select! {
+            heard = beat.wait_for(|at| *at >= settled) => heard.is_ok(),
+            () = clock.sleep(lease * 3 / 5) => false,
         }
     }
 }

@@ -10,7 +10,7 @@ use std::{
 
 use quorate_base::{sync::lock, time::Mono};
 use quorate_state::{Actor, Envelope};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 use super::{
     Committed, WriteError,
@@ -48,13 +48,19 @@ pub(super) type Response = oneshot::Receiver<Result<Committed, WriteError>>;
 pub(super) struct Responder {
     to: oneshot::Sender<Result<Committed, WriteError>>,
     _pending: Pending,
+    _turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Responder {
     pub(super) fn new(pending: &Arc<AtomicUsize>) -> (Self, Response) {
         let (to, response) = oneshot::channel();
         pending.fetch_add(1, Ordering::Relaxed);
-        (Self { to, _pending: Pending(pending.clone()) }, response)
+        (Self { to, _pending: Pending(pending.clone()), _turn: None }, response)
+    }
+
+    /// Keeps `turn` until the command has its result, even if its submitter leaves.
+    pub(super) fn holding(self, turn: Option<OwnedSemaphorePermit>) -> Self {
+        Self { _turn: turn, ..self }
     }
 
     pub(super) fn respond(self, result: Result<Committed, WriteError>) {

@@ -84,7 +84,7 @@ impl Stalled {
         lane: Option<Lane>,
         envelope: Envelope,
     ) -> impl Future<Output = Result<Committed, WriteError>> + use<> {
-        let response = self.core.proposer.enqueue(lane, envelope, 0);
+        let response = self.core.proposer.enqueue(lane, envelope, 0, None);
         async move { response?.await.unwrap() }
     }
 

@@ -9,7 +9,7 @@ use quorate_daemon::node::dir::NodeDir;
 use quorate_daemon::node::kept_volumes;
 use quorate_daemon::node::leftovers::Leftovers;
 use quorate_daemon::node::systemd::Unit;
-use quorate_pki::Role;
+use quorate_pki::{Departure, Role};
 
 use crate::cli::contexts_file::Contexts;
 use crate::cli::exit;
@@ -82,11 +82,12 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
     }
     kept_volumes::keep(&dir, &config, !is_last, |text| say(&format!("note: {text}"))).await?;
     remove_network(&dir).await?;
-    if !is_manager
-        && dir.is_enrolled()
-        && let Err(error) = dir.revoke_key().await
-    {
-        warn(&format!("the cluster was not notified: {error}"));
+    let mut is_copy = false;
+    if !is_manager && dir.is_enrolled() {
+        match dir.revoke_key().await {
+            Ok(departure) => is_copy = departure == Departure::OfCopy,
+            Err(error) => warn(&format!("the cluster was not notified: {error}")),
+        }
     }
     if linked {
         unlink_contexts(&dir)?;
@@ -98,6 +99,9 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         Output::Table | Output::Wide if is_last => {
             print(&format!("node {name} and its cluster were deleted"))
         }
+        Output::Table | Output::Wide if is_copy => print(&format!(
+            "this machine had a copy of node {name}, which was deleted; {name} stays in the cluster"
+        )),
         Output::Table | Output::Wide if is_manager => print(&format!(
             "node {name} has left\nIf the cluster still lists it: quorate node demote {name} && quorate node rm --force {name}"
         )),

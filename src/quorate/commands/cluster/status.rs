@@ -11,9 +11,10 @@ use crate::render::cluster::{Health, View};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  # Check health; exits with 9 without a leader, or 12 if one more failure would lose quorum
+  # Check health; exits with 9 if writes are blocked, or 12 if one more failure would lose quorum
   quorate cluster status";
 
+const START_MANAGERS: &str = "start the unreachable managers, or fix the cause that they report";
 const TASKS_WITHOUT_LEADER: &str = "only singleInstance tasks stop without a leader";
 
 pub(super) async fn run(context: &Context) -> Result<(), Failure> {
@@ -37,6 +38,10 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
                 .hint(TASKS_WITHOUT_LEADER))
         }
         Health::Good => Ok(()),
+        Health::Stalled => {
+            Err(Failure::new(exit::UNAVAILABLE, "the cluster has a leader, but writes do not commit")
+                .hint("check the managers' disks, and whether large packets pass between them"))
+        }
         Health::Fragile => Err(fragile(&view, responses.iter().all(|one| one.answer.is_ok()))),
         Health::PartlyKnown if responses.iter().any(|one| one.answer.is_err()) => Err(Failure::new(
             exit::QUORUM_AT_RISK,
@@ -55,7 +60,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
             .hint("start the remaining managers; each manager logs the peers it is waiting for")),
         Health::NoQuorum => {
             Err(Failure::new(exit::UNAVAILABLE, format!("no quorum: {}", view.quorum_words()))
-                .hint("start the unreachable managers")
+                .hint(START_MANAGERS)
                 .hint(TASKS_WITHOUT_LEADER))
         }
         Health::Silent => Err(no_manager()),
@@ -65,7 +70,7 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
                 .hint(TASKS_WITHOUT_LEADER))
         }
         Health::NoLeader => Err(Failure::new(exit::UNAVAILABLE, "the cluster has no leader")
-            .hint("start the unreachable managers")
+            .hint(START_MANAGERS)
             .hint(TASKS_WITHOUT_LEADER)),
     }
 }
@@ -74,7 +79,7 @@ fn fragile(view: &View<'_>, all_respond: bool) -> Failure {
     let remedy = if all_respond {
         "quorate cluster members    check that three or more voters have caught up"
     } else {
-        "start the unreachable managers"
+        START_MANAGERS
     };
     let failure =
         Failure::new(exit::QUORUM_AT_RISK, "one more manager failure will stop all writes").hint(remedy);

@@ -73,6 +73,7 @@ pub(super) async fn run(global: &Global, args: &RestoreArgs) -> Result<(), Failu
             api_addr: config.api.advertised(config.api.listen),
             agent_addr: config.agents.advertised(config.agents.listen),
             version: config.version,
+            zone: config.zone,
         },
         addr: config.raft.advertised(config.raft.listen),
         managers: config.managers.into_iter().map(|(name, addr)| (name.to_string(), addr)).collect(),

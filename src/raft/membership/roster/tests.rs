@@ -7,7 +7,7 @@ use crate::monitor::reachability::tests::network;
 
 /// Parses members: a one-letter name, then `v` (voter), `w` (awaits promotion), `s` (spare), `l` (learner) or `r` and an
 /// id (replaces it). Flags: `-` unreachable, `~` lagging, `!` clock skew, `x` lost, `=` stalled, `#` Raft port
-/// blocked. Ids start at 1; the first member leads.
+/// blocked, `^` just returned. Ids start at 1; the first member leads.
 fn roster(text: &str) -> Roster {
     let member = |word: &str| {
         let (name, rest) = word.split_at(1);
@@ -26,6 +26,7 @@ fn roster(text: &str) -> Roster {
             blocked: rest.contains('#').then_some(Port::Raft).into_iter().collect(),
             stalled: rest.contains('='),
             lost: rest.contains('x'),
+            is_steady: !rest.contains('^'),
         }
     };
     Roster { me: 1, members: (1..).zip(text.split(' ').map(member)).collect() }
@@ -299,6 +300,27 @@ fn a_spare_takes_the_place_of_a_lost_voter_only_when_that_is_safe() {
         let roster = roster(members);
         let swapped = roster.swap_in(4).map(|plan| outcome(&roster, Ok(plan)));
         assert_eq!(swapped.as_deref(), expected, "{members}");
+    }
+}
+
+#[test]
+fn a_spare_gets_a_vote_if_that_spreads_the_voters_over_more_zones() {
+    for (members, zones, expected) in [
+        ("av bv cv ds", "1213", Some("av bv cs dv")),
+        ("av bv cv dw", "1112", Some("av bv cs dv")),
+        ("av bv cv ds ev fv", "112312", Some("av bv cv dv es fv")),
+        ("av bv cv ds", "1231", None),
+        ("av bv cv ds", "1212", None),
+        ("av bv cv ds", "121 ", None),
+        ("av bv cv ds^", "1213", None),
+        ("av bv cv dl", "1213", None),
+        ("av bv- cv ds", "1213", None),
+    ] {
+        let roster = roster(members);
+        let known = (1..).zip(zones.chars()).filter(|(_, zone)| *zone != ' ');
+        let zones = known.map(|(id, zone)| (id, zone.to_string())).collect();
+        let swapped = roster.spread_over_zones(4, &zones).map(|plan| outcome(&roster, Ok(plan)));
+        assert_eq!(swapped.as_deref(), expected, "{members} in {zones:?}");
     }
 }
 

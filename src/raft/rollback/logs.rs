@@ -1,0 +1,98 @@
+//! Compares the logs of two managers that do not trust each other's position.
+
+use openraft::entry::RaftEntry as _;
+use quorate_storage::LogStore;
+use quorate_wire::raft::{DescribeLogRequest, DescribeLogResponse, EntryDigest};
+
+use crate::codec::{decode_entry, put_log_id};
+use crate::core::Core;
+
+/// How another log relates to an entry that is committed here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Relation {
+    Contains,
+    /// It went on without the entry, which no log of the same history does.
+    Forked,
+    /// It lags, or has compacted that part.
+    Unknown,
+}
+
+impl Relation {
+    /// `theirs` describes the index of `committed`.
+    pub(super) fn of(theirs: &DescribeLogResponse, committed: EntryDigest) -> Relation {
+        let own = committed.id.unwrap_or_default();
+        let last = theirs.last.and_then(|last| last.id).unwrap_or_default();
+        match theirs.entry {
+            Some(entry) if entry == committed => Relation::Contains,
+            // A log that ends in an earlier term may have entries that were never committed.
+            Some(_) if last.term >= own.term => Relation::Forked,
+            None if last.term > own.term && last.index < own.index => Relation::Forked,
+            _ => Relation::Unknown,
+        }
+    }
+}
+
+/// `None` unless the entry is in the log.
+pub(crate) async fn digest(log: &LogStore, index: u64) -> Option<EntryDigest> {
+    let (_, entries) = log.read(index..index.saturating_add(1), 1).await.ok()?;
+    let stored = entries.into_iter().next()?;
+    let crc = crc32fast::hash(&stored);
+    let id = decode_entry(stored).ok()?.log_id();
+    (id.index == index).then(|| EntryDigest { id: Some(put_log_id(&id)), crc })
+}
+
+impl Core {
+    pub(crate) async fn describe_log(&self, request: DescribeLogRequest) -> DescribeLogResponse {
+        let witness = &self.peers.witness;
+        let log = &witness.log;
+        let has_leader = self.leadership.borrow().leader.is_some();
+        DescribeLogResponse {
+            raft_id: self.id,
+            evidence: Some(witness.evidence(Some(request.caller))),
+            entry: digest(log, request.index).await,
+            last: digest(log, log.bounds().end.saturating_sub(1)).await,
+            suspended: witness.is_suspended() && !has_leader,
+        }
+    }
+
+    /// Asks the `member` at `addr` about its log and the entry at `index`.
+    pub(crate) async fn ask_for_log(
+        &self,
+        member: u64,
+        addr: &str,
+        index: u64,
+    ) -> Option<DescribeLogResponse> {
+        let mut client = self.peers.non_member(addr).ok()?;
+        let call = client.describe_log(DescribeLogRequest { caller: self.id, index });
+        let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?.ok()?.into_inner();
+        (response.raft_id == member).then_some(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::raft::LogId;
+
+    use super::*;
+
+    fn entry(term: u64, index: u64, crc: u32) -> EntryDigest {
+        EntryDigest { id: Some(LogId { term, index }), crc }
+    }
+
+    #[test]
+    fn only_a_log_that_went_on_without_a_committed_entry_has_forked() {
+        let committed = entry(3, 50, 1);
+        for (at_index, last, expected, what) in [
+            (Some(committed), entry(5, 70, 0), Relation::Contains, "a later state"),
+            (Some(entry(4, 50, 1)), entry(5, 70, 0), Relation::Forked, "another leader's entry"),
+            (Some(entry(3, 50, 2)), entry(3, 70, 0), Relation::Forked, "a term that was led twice"),
+            (None, entry(4, 45, 0), Relation::Forked, "a shorter log of a later term"),
+            (Some(entry(2, 50, 0)), entry(2, 51, 0), Relation::Unknown, "a deposed leader's entry"),
+            (None, entry(3, 45, 0), Relation::Unknown, "a lagging log"),
+            (None, entry(5, 9000, 0), Relation::Unknown, "a compacted log"),
+        ] {
+            let theirs = DescribeLogResponse { entry: at_index, last: Some(last), ..Default::default() };
+            assert_eq!(Relation::of(&theirs, committed), expected, "{what}");
+        }
+    }
+}

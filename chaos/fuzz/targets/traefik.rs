@@ -2,11 +2,11 @@
 
 #![no_main]
 
-#[path = "../../../src/compose/convert/traefik/pattern.rs"]
 #[expect(dead_code, reason = "rules use only a part of it")]
+#[path = "../../../src/compose/convert/traefik/pattern.rs"]
 mod pattern;
-#[path = "../../../src/compose/convert/traefik/rule.rs"]
 #[expect(dead_code, reason = "the converter uses more of it")]
+#[path = "../../../src/compose/convert/traefik/rule.rs"]
 mod rule;
 
 use std::collections::BTreeSet;

@@ -188,10 +188,10 @@ async fn a_leader_stays_while_all_disks_hang() {
     let leader = cluster.node(cluster.leader().await);
     let term = leader.status().term;
     (0..3).for_each(|n| cluster.memory(n).hold_flushes());
-    // The followers fall silent at about the time of the leader's first decision, so this is long enough for several.
+    // Long enough for several decisions of the leader, and for an election if the followers fell silent.
     let hang = async {
         eventually("the flush is overdue", || {
-            (leader.log_stats().flushing_for > Duration::from_secs(5)).then_some(())
+            (leader.log_stats().flushing_for > Duration::from_secs(9)).then_some(())
         })
         .await;
         (0..3).for_each(|n| cluster.memory(n).release_flushes());

@@ -17,14 +17,18 @@ use crate::rollback::logs::digest;
 
 /// The interval between attempts while there is no leader.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest interval after attempts that have failed.
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// Runs until the node stops.
 pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
     let is_leaderless = || core.leadership.borrow().leader.is_none() && core.peers.witness.may_serve();
+    let mut pause = INTERVAL;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(core.timing.extend(pause)).await;
         let term = core.metrics().current_term;
         if !is_leaderless() || has_every_log(&core).await.is_none() {
+            pause = INTERVAL;
             continue;
         }
         if is_leaderless() && core.metrics().current_term == term {
@@ -34,6 +38,8 @@ pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
             core.peers.witness.set_unanimous_term(term + 1);
             // An error means that the core has stopped, which others report.
             let _ = core.raft.trigger().elect(false).await;
+            // Another attempt would cancel this one, which may be waiting for slow disks.
+            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 }

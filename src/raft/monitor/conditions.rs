@@ -104,7 +104,7 @@ pub(crate) struct Conditions {
 }
 
 impl Conditions {
-    /// Whether this disk is known to do better than that of a leader which has been stuck for `stuck_for`. Disks on shared
+    /// Whether this disk is known to do better than one that has been stuck for `stuck_for`. Disks on shared
     /// storage stall together, so it must not be stalled now, nor have had stalls of a similar length.
     pub(crate) fn has_better_disk(&self, stuck_for: Duration) -> bool {
         stuck_for >= self.longest_flush.min(MAX_REMEMBERED_STALL).max(self.flushing_for) * 2

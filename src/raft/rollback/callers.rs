@@ -102,8 +102,10 @@ pub(super) async fn run(core: &Core) {
             .filter_map(|(member, checked)| Some((*member, checked.doubted.take()?)))
             .collect();
         let recheck = async |(member, addr): (u64, String)| {
-            let found = core.process_at(member, &addr).await;
-            lock(&core.callers).record(member, found);
+            // A copy stays one while its original is down.
+            if let Some(found) = core.process_at(member, &addr).await {
+                lock(&core.callers).record(member, Some(found));
+            }
         };
         join_all(doubted.into_iter().map(recheck)).await;
     }

@@ -75,15 +75,19 @@ impl Core {
         if standing == Standing::Copy {
             return Err(Status::unavailable(format!("another process runs as {who}, at {addr}")));
         }
-        let term = evidence.caller_now.unwrap_or_default().term;
+        let Promise { term, log_end, .. } = evidence.caller_now.unwrap_or_default();
         let sponsor = Sponsor { member: call.from, term, log_end: evidence.confirmed_log_end };
         let is_confirmed = evidence.confirmed_log_end > 0;
         let witness = &self.peers.witness;
         let is_unanimous = evidence.unanimous_term == term && term > 0;
         let Some(forgotten) = forgotten else {
-            let was_unanimous_since = is_unanimous && term > stored_term(&witness.log);
-            if (is_confirmed || was_unanimous_since) && witness.is_suspended() {
-                witness.update(|findings| findings.accept_sponsor(sponsor));
+            if is_confirmed {
+                witness.update(|findings| {
+                    findings.accept_sponsor(sponsor);
+                    findings.hear_confirmed_leader(call.from);
+                });
+            } else if is_unanimous && witness.is_suspended() && term > stored_term(&witness.log) {
+                witness.update(|findings| findings.accept_candidate(sponsor, log_end));
             }
             return Ok(());
         };
@@ -110,7 +114,7 @@ impl Core {
         witness.update(|findings| {
             findings.hear(word, situation, self.clock.monotonic());
             if is_waived {
-                findings.accept_sponsor(sponsor);
+                findings.accept_candidate(sponsor, log_end);
             }
         });
         if is_waived { Ok(()) } else { Err(refusal) }
@@ -215,9 +219,6 @@ impl Core {
         if witness.findings.borrow().admits(id, term, role) {
             return Ok(());
         }
-        if role == CallerRole::LeaderOrCandidate {
-            witness.update(|findings| findings.hear_leader(id, self.clock.monotonic()));
-        }
         let finding = witness.finding().map(|finding| finding.to_string()).unwrap_or_default();
         Err(Status::unavailable(format!("manager {}: {finding}", self.peer.name)))
     }
@@ -236,8 +237,7 @@ impl Core {
                 request.prev_log_id.into_iter().chain(request.entries.iter().map(RaftEntry::log_id));
             // A deposed leader may lack what its successors committed.
             if ids.any(|id| overwrites(&id, &applied)) && leader.term >= stored_term(log) {
-                let now = self.clock.monotonic();
-                witness.update(|findings| findings.find_lacking_leader(leader.voted_for, applied.index, now));
+                witness.update(|findings| findings.find_lacking_leader(applied.index));
             }
         }
         self.check_participation(leader.voted_for, leader.term, CallerRole::LeaderOrCandidate)

@@ -52,7 +52,8 @@ impl fmt::Display for Finding {
             Self::Suspended { reason, accuser } => write!(
                 f,
                 "it is suspended and keeps its data, because its disk seems to be rolled back: {reason}. Start all \
-                 other managers. If there is still no leader, stop them and run quorate cluster recover on {accuser}"
+                 other managers. If there is still no leader, stop them and run quorate cluster recover on {accuser}. If \
+                 that one runs on a copy of a machine, stop it and restart this one instead"
             ),
             Self::RolledBack(reason) => write!(f, "its disk was rolled back: {reason}"),
         }
@@ -125,9 +126,9 @@ pub(crate) enum CallerRole {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct LackingLeader {
-    member: u64,
     revision: u64,
-    heard_at: Mono,
+    /// The last leader that a quorum has confirmed since. It may have the revision.
+    confirmed: Option<u64>,
 }
 
 /// Everything that speaks against this manager's disk.
@@ -188,16 +189,17 @@ impl Findings {
 
     /// Weighs an accusation.
     pub(crate) fn hear(&mut self, word: Word, situation: Situation, now: Mono) {
-        // An unverified leader may be that of a rehearsal, whose original is down.
-        if word.is_confirmed && (word.is_verified || situation != Situation::InQuorum) {
+        // The members that a sole voter has forgotten no longer accept its certificate, so it cannot verify them.
+        let is_outsider = situation == Situation::SoleVoter && !word.is_member;
+        if !word.is_verified && !is_outsider {
+            return;
+        }
+        if word.is_confirmed {
             self.rolled_back.get_or_insert(word.reason);
             return;
         }
-        // The members that a sole voter has forgotten no longer accept its certificate, so it cannot verify them.
-        let is_outsider = situation == Situation::SoleVoter && !word.is_member;
         let earlier = self.accusations.get(&word.member);
-        let has_room = earlier.is_some() || self.accusations.len() < MAX_ACCUSERS;
-        if !(word.is_verified || is_outsider) || !has_room {
+        if earlier.is_none() && self.accusations.len() >= MAX_ACCUSERS {
             return;
         }
         let effect = match earlier.map(|earlier| (earlier.effect, earlier.word.run == word.run)) {
@@ -235,26 +237,45 @@ impl Findings {
         }
     }
 
+    /// The same for a candidate of a unanimous election, whose log ends at `log_end`. It has asked only the voters, and a
+    /// learner may have seen more.
+    pub(crate) fn accept_candidate(&mut self, sponsor: Sponsor, log_end: u64) {
+        let covers =
+            |accusation: &Accusation| accusation.word.promise.is_some_and(|one| one.log_end <= log_end);
+        if self.suspending().all(covers) {
+            self.accept_sponsor(sponsor);
+        }
+    }
+
     pub(crate) fn find_nodes_ahead(&mut self, nodes: String, now: Mono) {
         self.behind_nodes = Some((nodes, now));
     }
 
-    /// Records that the leader `member` lacks the applied `revision`.
-    pub(crate) fn find_lacking_leader(&mut self, member: u64, revision: u64, now: Mono) {
-        self.lacking_leader = Some(LackingLeader { member, revision, heard_at: now });
+    /// Records that a leader lacks the applied `revision`.
+    pub(crate) fn find_lacking_leader(&mut self, revision: u64) {
+        self.lacking_leader = Some(LackingLeader { revision, confirmed: None });
     }
 
-    /// Records that `member` still acts as a leader or a candidate.
-    pub(crate) fn hear_leader(&mut self, member: u64, now: Mono) {
-        if let Some(leader) = self.lacking_leader.as_mut().filter(|leader| leader.member == member) {
-            leader.heard_at = now;
+    /// Records that a quorum has confirmed the leader `member`.
+    pub(crate) fn hear_confirmed_leader(&mut self, member: u64) {
+        if let Some(lacking) = &mut self.lacking_leader {
+            lacking.confirmed = Some(member);
         }
+    }
+
+    /// The leader to ask for the revision that an earlier one lacked, once.
+    pub(crate) fn take_leader_to_check(&mut self) -> Option<u64> {
+        self.lacking_leader.as_mut()?.confirmed.take()
+    }
+
+    /// Records that the leader has all that this manager has applied.
+    pub(crate) fn trust_leader(&mut self) {
+        self.lacking_leader = None;
     }
 
     /// Drops what nobody repeats, and ends a suspension once the sponsor's log is `applied`.
     pub(crate) fn expire(&mut self, applied: Option<LogId>, now: Mono) {
         self.behind_nodes.take_if(|(_, heard_at)| now.since(*heard_at) >= LAPSES_AFTER);
-        self.lacking_leader.take_if(|leader| now.since(leader.heard_at) >= LAPSES_AFTER);
         let has_caught_up = self.sponsor.zip(applied).is_some_and(|(sponsor, applied)| {
             term_of(&applied) >= sponsor.term && applied.index + 1 >= sponsor.log_end
         });
@@ -296,12 +317,14 @@ mod tests {
         let outsider = Word { is_member: false, ..unverified.clone() };
         let leader = Word { is_confirmed: true, ..verified() };
         let unverified_leader = Word { is_confirmed: true, ..unverified.clone() };
+        let outside_leader = Word { is_confirmed: true, ..outsider.clone() };
         for (word, expected) in [
             (verified(), ["serves", "suspended", "suspended"]),
             (unverified, ["serves", "serves", "serves"]),
             (outsider, ["serves", "serves", "suspended"]),
             (leader, ["set aside", "set aside", "set aside"]),
-            (unverified_leader, ["serves", "set aside", "set aside"]),
+            (unverified_leader, ["serves", "serves", "serves"]),
+            (outside_leader, ["serves", "serves", "set aside"]),
         ] {
             let outcome = |situation| match after(word.clone(), situation, start()).gravest() {
                 None => "serves",
@@ -344,15 +367,24 @@ mod tests {
     }
 
     #[test]
-    fn the_word_of_nodes_and_of_a_lacking_leader_lasts_while_it_is_repeated() {
+    fn a_candidate_must_have_what_any_accuser_has_seen() {
+        let promise = Some(Promise { run: 1, term: 3, log_end: 51 });
+        for (log_end, is_followed) in [(50, false), (51, true)] {
+            let mut findings = after(Word { promise, ..verified() }, Leaderless, start());
+            findings.accept_candidate(Sponsor { member: 3, term: 5, log_end: 0 }, log_end);
+            assert_eq!(findings.admits(3, 5, CallerRole::LeaderOrCandidate), is_followed);
+        }
+    }
+
+    #[test]
+    fn the_word_of_nodes_lapses_but_a_lacking_leader_is_not_forgotten() {
         let now = start();
         let mut findings = Findings::default();
         findings.find_nodes_ahead("n1 and n2".to_owned(), now);
-        findings.find_lacking_leader(2, 50, now);
-        findings.hear_leader(2, now.saturating_add(LAPSES_AFTER / 2));
+        findings.find_lacking_leader(50);
         findings.expire(None, now.saturating_add(LAPSES_AFTER));
-        assert_eq!((findings.gravest(), &findings.behind_nodes), (Some(Finding::LeaderLacks(50)), &None));
-        findings.expire(None, now.saturating_add(LAPSES_AFTER * 2));
+        assert_eq!(findings.gravest(), Some(Finding::LeaderLacks(50)));
+        findings.trust_leader();
         assert!(findings.is_empty());
     }
 }

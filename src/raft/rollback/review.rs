@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::findings::{Effect, Word};
+use super::findings::{Effect, Findings, Word};
 use super::is_sole_voter;
 use super::logs::{Relation, digest};
 use super::promises::rank;
@@ -25,9 +25,25 @@ pub(super) async fn run(core: &Core) {
             open.map(|accusation| accusation.word.clone()).collect()
         };
         join_all(open.iter().map(|word| review(core, word))).await;
+        review_leader(core).await;
         witness.update(|findings| findings.expire(core.published.last_applied(), core.clock.monotonic()));
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// Lets a manager that has refused a leader follow again, once a confirmed leader has all that it has applied.
+async fn review_leader(core: &Core) -> Option<()> {
+    let witness = &core.peers.witness;
+    let mut leader = None;
+    witness.update(|findings| leader = findings.take_leader_to_check());
+    let leader = leader?;
+    let addr = core.peers.locate(leader, &core.membership().get_node(&leader)?.addr);
+    let index = core.published.last_applied().max(witness.saved_applied())?.index;
+    let theirs = core.ask_for_log(leader, &addr, index).await?;
+    if Relation::of(&theirs, digest(&witness.log, index).await?) == Relation::Contains {
+        witness.update(Findings::trust_leader);
+    }
+    Some(())
 }
 
 /// Asks whoever is at the accuser's address now. Without a response, the accusation stands.

@@ -360,13 +360,15 @@ fn is_behind(log: &LogStore, request: &AppendEntriesRequest<TypeConfig>) -> bool
 async fn in_messages(
     request: pb::AppendRequest,
     mut kept: watch::Receiver<Option<pb::PartialAppend>>,
+    may_resume: bool,
 ) -> Vec<pb::AppendRequest> {
     if !fragments::is_large(&request) {
         return vec![request];
     }
     let kept = kept.wait_for(Option::is_some).await.ok().and_then(|kept| *kept);
     match kept {
-        Some(kept) => fragments::split(request, kept),
+        Some(kept) if may_resume => fragments::split(request, kept),
+        Some(_) => fragments::split(request, pb::PartialAppend::default()),
         None => vec![request],
     }
 }
@@ -443,8 +445,14 @@ impl Link {
             put_append(request)
         });
         let (opened, kept) = watch::channel(None);
-        let requests =
-            requests.then(move |request| in_messages(request, kept.clone())).flat_map(stream::iter);
+        let mut has_sent_entries = false;
+        let requests = requests.then(move |request| {
+            // Any earlier entries replace what the member has kept.
+            let may_resume = !has_sent_entries;
+            has_sent_entries |= !request.entries.is_empty();
+            in_messages(request, kept.clone(), may_resume)
+        });
+        let requests = requests.flat_map(stream::iter);
         let stall = self.network.stall();
         let timeout = move |link: &Link| RPCError::Timeout(link.timeout(RPCTypes::AppendEntries, stall));
         let responses = match tokio::time::timeout(stall, client.stream_append(requests)).await {

@@ -91,9 +91,14 @@ impl Service {
         tokio::time::sleep(self.core.config.timers.heartbeat / 4).await;
     }
 
-    /// Silences a member whose disk is stuck, so that the leader does not count on it.
-    async fn wait_while_disk_is_stuck(&self) {
-        while self.log.stats().flushing_for >= self.core.timing.stuck_after() {
+    /// Silences a member whose disk is stuck, so that the leader does not count on it. If the leader's disk stalls alike,
+    /// that would only cause an election among equals.
+    async fn wait_while_disk_is_stuck(&self, leader: u64) {
+        let is_stuck = |flushing_for| {
+            flushing_for >= self.core.timing.stuck_after()
+                && self.core.conditions_of(leader).has_better_disk(flushing_for)
+        };
+        while is_stuck(self.log.stats().flushing_for) {
             tokio::time::sleep(self.core.config.timers.heartbeat).await;
         }
     }
@@ -201,6 +206,7 @@ impl RaftService for Service {
         let request = get_append(request.into_inner()).map_err(malformed)?;
         self.core.check_leader(&request, &self.log)?;
         let previous = request.prev_log_id;
+        let leader = request.vote.leader_id.voted_for;
         let is_current = self.core.heard(request.vote);
         let is_heartbeat = request.entries.is_empty();
         let response = tokio::select! {
@@ -209,7 +215,7 @@ impl RaftService for Service {
             () = self.disk_is_slow(), if is_current && is_heartbeat => Ok(previous),
         };
         if response.is_ok() {
-            self.wait_while_disk_is_stuck().await;
+            self.wait_while_disk_is_stuck(leader).await;
         }
         Ok(self.promising(put_append_result(&response)))
     }

@@ -303,10 +303,10 @@ async fn a_copy_with_a_later_history_in_its_originals_place_stops_no_election() 
     let revision = cluster.write(3).await;
     let leader = cluster.leader().await;
     assert_ne!(leader, 0);
-    eventually("the fork is reported", || {
-        warns(cluster.node(leader), "manager m1 has another history").then_some(())
-    })
-    .await;
+    // Which side notices depends on the promises that the copy happens to have.
+    let is_reported =
+        |n| warns(cluster.node(n), "has another history") || warns(cluster.node(n), "stopped following");
+    eventually("the fork is reported", || (0..3).any(is_reported).then_some(())).await;
 
     cluster.roll_back(0, &originals[0]).await;
     assert_eq!(written(&cluster.converged(revision).await), [1, 2, 3].into());

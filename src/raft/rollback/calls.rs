@@ -232,7 +232,7 @@ impl Core {
     ) -> Result<(), Status> {
         let witness = &self.peers.witness;
         let leader = request.vote.leader_id;
-        if let Some(applied) = self.published.last_applied().max(witness.saved_applied()) {
+        if let Some(applied) = self.known_applied() {
             let mut ids =
                 request.prev_log_id.into_iter().chain(request.entries.iter().map(RaftEntry::log_id));
             // A deposed leader may lack what its successors committed.

@@ -1,11 +1,18 @@
 //! Compares the logs of two managers that do not trust each other's position.
 
+use std::time::Duration;
+
 use openraft::entry::RaftEntry as _;
 use quorate_storage::LogStore;
 use quorate_wire::raft::{DescribeLogRequest, DescribeLogResponse, EntryDigest};
+use tonic::Status;
 
-use crate::codec::{decode_entry, put_log_id};
+use crate::codec::{Candidacy, decode_entry, put_log_id};
 use crate::core::Core;
+use crate::types::{LogId, term_of};
+
+/// How long a vote waits for the candidate's log, on a fast network. A candidate with a blocked port must still be able to win.
+const CANDIDATE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How another log relates to an entry that is committed here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +59,33 @@ impl Core {
             entry: digest(log, request.index).await,
             last: digest(log, log.bounds().end.saturating_sub(1)).await,
             suspended: witness.is_suspended() && !has_leader,
+        }
+    }
+
+    /// The last entry that this store is known to have applied, also before a restart.
+    pub(super) fn known_applied(&self) -> Option<LogId> {
+        self.published.last_applied().max(self.peers.witness.saved_applied())
+    }
+
+    /// How the log of a `member` relates to the last applied entry; `None` if it does not respond.
+    pub(super) async fn relation_of(&self, member: u64) -> Option<Relation> {
+        let addr = self.peers.locate(member, &self.membership().get_node(&member)?.addr);
+        let index = self.known_applied()?.index;
+        let theirs = self.ask_for_log(member, &addr, index).await?;
+        Some(Relation::of(&theirs, digest(&self.peers.witness.log, index).await?))
+    }
+
+    /// Refuses a candidate whose log only looks newer, like that of a rehearsed copy in its original's place. Only one
+    /// with entries of a later term can be such, so an ordinary failover asks nobody.
+    pub(crate) async fn refuse_forked_candidate(&self, candidacy: &Candidacy) -> Result<(), Status> {
+        let terms = candidacy.last_log_id.zip(self.known_applied());
+        if terms.is_none_or(|(theirs, own)| term_of(&theirs) <= term_of(&own)) {
+            return Ok(());
+        }
+        let relation = self.relation_of(candidacy.vote.leader_id.voted_for);
+        match tokio::time::timeout(self.timing.extend(CANDIDATE_TIMEOUT), relation).await {
+            Ok(Some(Relation::Forked)) => Err(Status::unavailable("the candidate lacks committed entries")),
+            _ => Ok(()),
         }
     }
 

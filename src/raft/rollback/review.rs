@@ -36,11 +36,7 @@ async fn review_leader(core: &Core) -> Option<()> {
     let witness = &core.peers.witness;
     let mut leader = None;
     witness.update(|findings| leader = findings.take_leader_to_check());
-    let leader = leader?;
-    let addr = core.peers.locate(leader, &core.membership().get_node(&leader)?.addr);
-    let index = core.published.last_applied().max(witness.saved_applied())?.index;
-    let theirs = core.ask_for_log(leader, &addr, index).await?;
-    if Relation::of(&theirs, digest(&witness.log, index).await?) == Relation::Contains {
+    if core.relation_of(leader?).await? == Relation::Contains {
         witness.update(Findings::trust_leader);
     }
     Some(())
@@ -49,7 +45,7 @@ async fn review_leader(core: &Core) -> Option<()> {
 /// Asks whoever is at the accuser's address now. Without a response, the accusation stands.
 async fn review(core: &Core, word: &Word) -> Option<()> {
     let witness = &core.peers.witness;
-    let applied = core.published.last_applied().max(witness.saved_applied());
+    let applied = core.known_applied();
     let index = applied.map_or(0, |applied| applied.index);
     let theirs = core.ask_for_log(word.member, &word.addr, index).await?;
     let evidence = theirs.evidence?;

@@ -281,6 +281,7 @@ impl RaftService for Service {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
         let request = get_vote_request(request.into_inner()).map_err(malformed)?;
+        self.core.refuse_forked_candidate(&request).await?;
         let response = self.core.on_vote(request).await?;
         let clock_ms = self.core.clock.now().as_millis();
         Ok(self.promising(pb::VoteResponse { clock_ms, ..put_vote_response(&response) }))
@@ -292,6 +293,7 @@ impl RaftService for Service {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
         let request = get_vote_request(request.into_inner()).map_err(malformed)?;
+        self.core.refuse_forked_candidate(&request).await?;
         let response = self.core.on_pre_vote(request).await?;
         Ok(Response::new(put_vote_response(&response)))
     }

@@ -309,8 +309,15 @@ async fn a_copy_with_a_later_history_in_its_originals_place_stops_no_election() 
     eventually("the fork is reported", || (0..3).any(is_reported).then_some(())).await;
 
     cluster.roll_back(0, &originals[0]).await;
+    // If the copy has responded at its address, the original has broken the copy's promises.
+    let has_caught_up = || cluster.node(0).view().applied().index >= revision;
+    eventually("the original is back", || (has_caught_up() || cluster.node(0).must_rejoin()).then_some(()))
+        .await;
+    if cluster.node(0).must_rejoin() {
+        cluster.set_aside(0).await;
+    }
     assert_eq!(written(&cluster.converged(revision).await), [1, 2, 3].into());
-    assert!((0..3).all(|n| !cluster.node(n).must_rejoin()));
+    assert!([1, 2].iter().all(|n| cluster.node(*n).may_serve()));
 }
 
 #[tokio::test]

@@ -18,6 +18,8 @@ async fn with_silent_nodes(suspect_for: Duration) -> Cluster {
     .await;
     let register = async |name| Agent::dial(&cluster, 0, hello(name, name)).await.opened().await;
     tokio::join!(register("n1"), register("n2"));
+    // A registration waits for a write, so those two can be far apart. A known node needs none.
+    tokio::join!(register("n1"), register("n2"));
     cluster
 }
 

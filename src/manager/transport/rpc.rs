@@ -30,7 +30,7 @@ use self::failures::Failures;
 use crate::request::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
-const OTHERS: [&str; 30] = [
+const OTHERS: [&str; 33] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -49,6 +49,7 @@ const OTHERS: [&str; 30] = [
     "/quorate.raft.v1.KeyExchangeService/FetchKey",
     "/quorate.raft.v1.RaftService/Append",
     "/quorate.raft.v1.RaftService/CompareState",
+    "/quorate.raft.v1.RaftService/DescribeLog",
     "/quorate.raft.v1.RaftService/ExchangeProbes",
     "/quorate.raft.v1.RaftService/Greet",
     "/quorate.raft.v1.RaftService/Identify",
@@ -58,7 +59,9 @@ const OTHERS: [&str; 30] = [
     "/quorate.raft.v1.RaftService/LeaderGone",
     "/quorate.raft.v1.RaftService/PreVote",
     "/quorate.raft.v1.RaftService/ReadIndex",
+    "/quorate.raft.v1.RaftService/SnapshotOffset",
     "/quorate.raft.v1.RaftService/StreamAppend",
+    "/quorate.raft.v1.RaftService/TestLinks",
     "/quorate.raft.v1.RaftService/TransferLeader",
     "/quorate.raft.v1.RaftService/Vote",
 ];

@@ -19,10 +19,11 @@ use quorate_wire::{agent as pb, status::Reason};
 use tokio::sync::watch;
 
 use super::Dispatcher;
-use crate::agents::liveness;
 
 /// Heartbeats within this time may have been sent before the earlier agent died.
 const IN_FLIGHT: Duration = Duration::from_millis(500);
+/// How long a node that leaves waits for a session that is open but silent. Its call ends after ten seconds.
+const MAX_LEAVE_WAIT: Duration = Duration::from_secs(5);
 /// How long a refusal is reported.
 const REPORTED_FOR: Duration = Duration::from_mins(10);
 
@@ -102,10 +103,9 @@ impl Dispatcher {
         let beat =
             lock(&self.claims.0).iter().find(|((name, _), _)| name == node).map(|(_, one)| one.beat.clone());
         let Some(mut beat) = beat else { return false };
-        let lease = liveness::stretched_lease(&self.core.node.view());
         tokio::select! {
             heard = beat.wait_for(|at| *at >= settled) => heard.is_ok(),
-            () = clock.sleep(lease * 3 / 5) => false,
+            () = clock.sleep(MAX_LEAVE_WAIT) => false,
         }
     }
 }

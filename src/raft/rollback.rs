@@ -23,7 +23,7 @@ use quorate_base::sync::lock;
 use quorate_storage::{Rollback, blocking};
 
 use self::calls::Source;
-use self::findings::{Effect, Finding};
+use self::findings::Finding;
 use crate::core::Core;
 use crate::error::FatalError;
 use crate::monitor::peer_status::{Notice, REMEMBERED, Topic};
@@ -173,11 +173,10 @@ impl Core {
     /// Names a manager whose history has forked from this one's.
     fn fork_warning(&self) -> Option<String> {
         let findings = self.peers.witness.findings.borrow();
-        let forked = findings.accusations().find(|accusation| accusation.effect == Effect::Discredited)?;
+        let forked = findings.forked()?;
         Some(format!(
-            "{} has another history than this one. If it runs on a copy of a machine, stop it. Otherwise managers were \
-             rolled back: stop them all, and run quorate cluster recover on the one whose writes you want to keep",
-            forked.word.who
+            "{forked} has another history than this one. If it runs on a copy of a machine, stop it. Otherwise managers were \
+             rolled back: stop them all, and run quorate cluster recover on the one whose writes you want to keep"
         ))
     }
 

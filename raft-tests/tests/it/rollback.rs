@@ -229,8 +229,10 @@ async fn a_leader_that_an_unnoticed_rollback_elected_overwrites_no_committed_ent
     cluster.kill(follower);
 
     cluster.start(leader).await;
-    eventually("it refuses the leader", || warns(cluster.node(leader), "stopped following").then_some(()))
-        .await;
+    // The other one leads still, or is a candidate.
+    let refuses =
+        || ["stopped following", "has another history"].iter().any(|text| warns(cluster.node(leader), text));
+    eventually("it refuses the other history", || refuses().then_some(())).await;
     assert_eq!(cluster.node(leader).status().last_log, Some(last), "its log is unchanged");
 }
 

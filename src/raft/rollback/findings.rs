@@ -136,6 +136,8 @@ struct LackingLeader {
 pub(crate) struct Findings {
     behind_nodes: Option<(String, Mono)>,
     lacking_leader: Option<LackingLeader>,
+    /// The last candidate that was refused for its history, and when.
+    forked_candidate: Option<(String, Mono)>,
     accusations: BTreeMap<u64, Accusation>,
     sponsor: Option<Sponsor>,
     rolled_back: Option<String>,
@@ -251,6 +253,16 @@ impl Findings {
         self.behind_nodes = Some((nodes, now));
     }
 
+    pub(crate) fn find_forked_candidate(&mut self, who: String, now: Mono) {
+        self.forked_candidate = Some((who, now));
+    }
+
+    /// A manager whose history has forked from this one's.
+    pub(crate) fn forked(&self) -> Option<&String> {
+        let accuser = self.accusations().find(|accusation| accusation.effect == Effect::Discredited);
+        accuser.map(|accusation| &accusation.word.who).or(self.forked_candidate.as_ref().map(|(who, _)| who))
+    }
+
     /// Records that a leader lacks the applied `revision`.
     pub(crate) fn find_lacking_leader(&mut self, revision: u64) {
         self.lacking_leader = Some(LackingLeader { revision, confirmed: None });
@@ -276,6 +288,7 @@ impl Findings {
     /// Drops what nobody repeats, and ends a suspension once the sponsor's log is `applied`.
     pub(crate) fn expire(&mut self, applied: Option<LogId>, now: Mono) {
         self.behind_nodes.take_if(|(_, heard_at)| now.since(*heard_at) >= LAPSES_AFTER);
+        self.forked_candidate.take_if(|(_, heard_at)| now.since(*heard_at) >= LAPSES_AFTER);
         let has_caught_up = self.sponsor.zip(applied).is_some_and(|(sponsor, applied)| {
             term_of(&applied) >= sponsor.term && applied.index + 1 >= sponsor.log_end
         });

@@ -82,11 +82,16 @@ impl Core {
         if terms.is_none_or(|(theirs, own)| term_of(&theirs) <= term_of(&own)) {
             return Ok(());
         }
-        let relation = self.relation_of(candidacy.vote.leader_id.voted_for);
-        match tokio::time::timeout(self.timing.extend(CANDIDATE_TIMEOUT), relation).await {
-            Ok(Some(Relation::Forked)) => Err(Status::unavailable("the candidate lacks committed entries")),
-            _ => Ok(()),
+        let candidate = candidacy.vote.leader_id.voted_for;
+        let relation =
+            tokio::time::timeout(self.timing.extend(CANDIDATE_TIMEOUT), self.relation_of(candidate));
+        if relation.await != Ok(Some(Relation::Forked)) {
+            return Ok(());
         }
+        let name = self.membership().get_node(&candidate).map(|peer| peer.name.clone()).unwrap_or_default();
+        let now = self.clock.monotonic();
+        self.peers.witness.update(|findings| findings.find_forked_candidate(format!("manager {name}"), now));
+        Err(Status::unavailable("the candidate lacks committed entries"))
     }
 
     /// Asks the `member` at `addr` about its log and the entry at `index`.

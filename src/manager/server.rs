@@ -1,8 +1,8 @@
 //! Manager startup and shutdown. Startup binds the ports, builds the services, then spawns tasks.
 
 mod floating_names;
+mod full_disk;
 mod observer;
-mod placeholder;
 mod ports;
 mod threads;
 
@@ -25,7 +25,7 @@ use quorate_telemetry::{metrics, recorder};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-pub use self::placeholder::report_full_disk;
+pub use self::full_disk::report_full_disk;
 use self::threads::Threads;
 use crate::{
     agents::{dispatcher::Dispatcher, leading::Leading},

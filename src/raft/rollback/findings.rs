@@ -1,4 +1,4 @@
-//! What a manager has been told about its own disk, and how far it believes that. Pure.
+//! What others have reported about a manager's own disk, and how far it believes that. Pure.
 //!
 //! An accuser may itself run on a copy whose history went on elsewhere. Only a leader with a confirmed quorum therefore
 //! proves a rollback. Any other word at most suspends the manager, which keeps its store.

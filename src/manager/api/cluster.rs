@@ -154,6 +154,9 @@ impl ClusterService for ClusterApi {
         let managers = self.managers(&view, &status);
         let voters = managers.iter().filter(|m| m.role() == pb::ManagerRole::Voter).count();
         let ready = view.nodes().filter(|n| n.status == NodeStatus::Ready).count();
+        // Not inside the literal: the guard would live on while the notices borrow the same value, and a writer between
+        // the two would block both.
+        let impairment = *self.core.node.impairment().borrow();
         Ok(Response::new(pb::GetClusterStatusResponse {
             meta: Some(self.core.meta(&view)),
             raft: Some(raft_status(&self.core, &status)),
@@ -168,8 +171,7 @@ impl ClusterService for ClusterApi {
             jobs: view.jobs().count() as u32,
             admin_address: self.admin.clone(),
             failure_tolerance: self.core.node.failure_tolerance().map(|count| count as u32),
-            writes_stalled: *self.core.node.impairment().borrow()
-                == Some(quorate_raft::Impairment::WritesStalled),
+            writes_stalled: impairment == Some(quorate_raft::Impairment::WritesStalled),
             divergences: super::raft_status::divergences(&self.core),
             notices: super::raft_status::notices(&self.core)
                 .into_iter()

@@ -222,9 +222,10 @@ async fn record_step_down(node: &Node, term: Term, reason: StepDownReason) {
 fn vitals(node: &Node) -> Vitals {
     let metrics = node.core.metrics();
     let index = |id: &Option<crate::types::LogId>| id.as_ref().map_or(0, |id| id.index);
+    let leads = node.leadership().borrow().me;
     Vitals {
         late: Duration::ZERO,
-        leads: node.leadership().borrow().me,
+        leads,
         flushing_for: node.log_stats().flushing_for,
         commit_stalled_for: node.core.commit_stalled_for(),
         committed: index(&metrics.local_committed),

@@ -26,7 +26,8 @@ pub(super) async fn run(core: &Core) {
         };
         join_all(open.iter().map(|word| review(core, word))).await;
         review_leader(core).await;
-        witness.update(|findings| findings.expire(core.published.last_applied(), core.clock.monotonic()));
+        let applied = core.published.last_applied();
+        witness.update(|findings| findings.expire(applied, core.clock.monotonic()));
         tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -8,6 +8,7 @@ pub mod elections;
 pub mod failover;
 pub mod fleet;
 pub mod https_load;
+pub mod idle;
 pub mod load;
 pub mod placement;
 pub mod reads;
@@ -69,11 +70,11 @@ pub struct Plan {
     pub fleet_map: fleet::FleetMap,
     /// Tasks that run on it.
     pub tasks: u32,
-    /// An earlier release, for the scale and recovery benchmarks.
+    /// An earlier release, for the benchmarks that compare with it.
     pub baseline: Option<PathBuf>,
     /// The size of the large scale round, as a multiple of `tasks`.
     pub growth: u32,
-    /// How long idle heartbeats are measured.
+    /// How long an idle fleet or idle managers are measured.
     pub window: Duration,
     /// Duration of full CPU load in the elections benchmark.
     pub busy: Duration,
@@ -112,6 +113,8 @@ pub enum Part {
     Scale,
     /// Failover and the replacement of a dead node's task, beside the last release.
     Recovery,
+    /// CPU, traffic and failover of three idle managers, beside the last release.
+    Idle,
     /// The repair of a service of high priority beside a huge job, against the idle cluster.
     Repair,
     /// Failover with slow flushes, against its bound.
@@ -160,6 +163,9 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     }
     if asked(Part::Recovery) {
         Box::pin(recovery::print(plan, term)).await?;
+    }
+    if asked(Part::Idle) {
+        Box::pin(idle::print(plan, term)).await?;
     }
     if asked(Part::Repair) {
         Box::pin(repair::print(plan, term)).await?;

@@ -140,7 +140,7 @@ pub fn print(term: &Term, heading: &str, what: &str, each: &str, comparisons: &[
 /// A median and the range around it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Median {
-    median: f64,
+    pub(super) median: f64,
     least: f64,
     most: f64,
 }

@@ -55,7 +55,7 @@ pub async fn print_authorized(plan: &Plan, term: &Term) -> Result<()> {
     Ok(())
 }
 
-async fn secure_side(plan: &Plan, quorate: &Path, term: &Term) -> Result<Ours> {
+pub(super) async fn secure_side(plan: &Plan, quorate: &Path, term: &Term) -> Result<Ours> {
     let cluster = Cluster::empty(ClusterPlan { quorate: quorate.to_owned(), ..plan.cluster(3, 0, &[]) })?;
     let mut side = Ours::new(cluster)?;
     let title = format!("Starting 3 managers of {} with mTLS", side.version);

@@ -338,7 +338,7 @@ pub(crate) struct BenchArgs {
     /// Number of tasks (keys, for etcd) in the restart benchmark, and of replicas in the repair benchmark.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) objects: u32,
-    /// An optimized executable of an earlier release, which the scale, recovery and authorized benchmarks measure in alternating rounds.
+    /// An optimized executable of an earlier release, which the scale, recovery, idle and authorized benchmarks measure in alternating rounds.
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// Tasks in the scale benchmark's last round, as a multiple of --tasks; 1 omits that round.
@@ -353,7 +353,7 @@ pub(crate) struct BenchArgs {
     /// Tasks that run on the fleet and are listed.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) tasks: u32,
-    /// Seconds for which idle heartbeats are measured.
+    /// Seconds for which an idle fleet or idle managers are measured.
     #[arg(long, default_value_t = 10)]
     pub(crate) window: u64,
     /// Seconds of full CPU load in the elections benchmark.

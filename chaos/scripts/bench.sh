@@ -5,7 +5,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 BESIDE_ETCD=(writes syncs reads watches failover elections restart)
-HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale recovery repair slow-disk rollout tls authorized agent compose)
+HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale recovery idle repair slow-disk rollout tls authorized agent compose)
 IN_PROCESS=(state scheduler orchestrator)
 SCRIPTS=(peers network network-map gateway ui)
 
@@ -37,11 +37,11 @@ run_harness() {
         if selected syncs; then need_commands strace; fi
         if selected agent compose; then need_docker; fi
         if selected compose; then need_compose; fi
-        if selected scale recovery authorized && [[ $* != *--baseline* ]]; then
+        if selected scale recovery idle authorized && [[ $* != *--baseline* ]]; then
             if baseline=$("$ROOT/chaos/scripts/released.sh" --optimized); then
                 extra=(--baseline "$baseline")
-            elif selected recovery authorized; then
-                fail "the recovery and authorized benchmarks need the last release"
+            elif selected recovery idle authorized; then
+                fail "the recovery, idle and authorized benchmarks need the last release"
             else
                 say "the last release is not available, so the scale benchmark has no baseline"
             fi

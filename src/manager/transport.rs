@@ -15,4 +15,5 @@ pub(crate) mod guard;
 pub(crate) mod health;
 pub(crate) mod http;
 pub(crate) mod intake;
+pub(crate) mod port_use;
 pub(crate) mod rpc;

@@ -14,7 +14,7 @@ use crate::StartError;
 /// [`Node::timers`](crate::Node::timers).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
-    /// The heartbeat interval.
+    /// The heartbeat interval, unless the cluster is idle.
     pub heartbeat: Duration,
     /// A follower waits at least this long, beyond the leader's lease.
     pub election_min: Duration,
@@ -38,6 +38,12 @@ impl Timers {
         election_min: Duration::from_secs(1),
         election_max: Duration::from_secs(2),
     };
+
+    /// The heartbeat interval of an idle cluster. A follower's lease outlasts one heartbeat that is lost.
+    #[must_use]
+    pub fn idle_heartbeat(&self) -> Duration {
+        (self.heartbeat * 5 / 2).min(self.election_max / 2)
+    }
 
     /// Checks that the timers are consistent.
     ///

@@ -24,6 +24,7 @@ use crate::membership::bootstrap::FORMING;
 use crate::membership::claims::Claims;
 use crate::monitor::clocks::PeerClocks;
 use crate::monitor::digests::Digests;
+use crate::monitor::idle::Idleness;
 use crate::monitor::outcomes::{Impairment, Outcomes};
 use crate::monitor::peer_status::PeerStatuses;
 use crate::monitor::port_probes::PortProbes;
@@ -73,6 +74,9 @@ pub(crate) struct Core {
     pub(crate) digests: Digests,
     pub(crate) peer_statuses: Mutex<PeerStatuses>,
     pub(crate) port_probes: Mutex<PortProbes>,
+    /// Changes when the ports are to be probed. It counts this node's own reasons; see [`Core::doubt_ports`].
+    pub(crate) doubts: watch::Sender<u64>,
+    pub(crate) idleness: Idleness,
     /// By member; empty unless this node leads.
     pub(crate) progress: Mutex<BTreeMap<u64, Progress>>,
     pub(crate) outcomes: Mutex<Outcomes>,
@@ -144,6 +148,7 @@ impl Core {
         } = parts;
         let id = header.get().raft_id;
         let leadership = watch::Sender::new(Leadership::default());
+        let idleness = Idleness::new(clock.monotonic());
         let heard_again = peers.witness.changed.clone();
         Core {
             raft,
@@ -171,6 +176,8 @@ impl Core {
             digests: Digests::default(),
             peer_statuses: Mutex::default(),
             port_probes: Mutex::default(),
+            doubts: watch::Sender::new(0),
+            idleness,
             progress: Mutex::default(),
             outcomes: Mutex::default(),
             impairment: watch::Sender::new(None),

@@ -4,6 +4,7 @@ pub(crate) mod accept_queues;
 pub(crate) mod clocks;
 pub(crate) mod conditions;
 pub(crate) mod digests;
+pub(crate) mod idle;
 pub(crate) mod latency;
 pub(crate) mod outcomes;
 pub(crate) mod peer_status;

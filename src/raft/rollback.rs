@@ -112,7 +112,7 @@ async fn hear_rejections(core: &Core) {
 
 async fn keep_saving(core: &Core) {
     loop {
-        tokio::time::sleep(SAVE_INTERVAL).await;
+        core.tick(SAVE_INTERVAL).await;
         core.peers.witness.save(core.published.last_applied()).await;
     }
 }

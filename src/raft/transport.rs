@@ -5,5 +5,6 @@ pub(crate) mod heartbeats;
 pub(crate) mod link_test;
 pub(crate) mod network;
 pub(crate) mod peers;
+pub(crate) mod repeat;
 pub(crate) mod service;
 pub(crate) mod snapshot;

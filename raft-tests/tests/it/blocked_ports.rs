@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use crate::cluster::{Cluster, config, eventually, reserved_addr};
 use crate::members::{USUAL, ask};
 
-async fn accept_all(listener: TcpListener) -> io::Result<()> {
+pub(crate) async fn accept_all(listener: TcpListener) -> io::Result<()> {
     loop {
         listener.accept().await?;
     }

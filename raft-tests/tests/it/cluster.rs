@@ -20,6 +20,9 @@ use tempfile::TempDir;
 use tokio::sync::{oneshot, watch};
 use tonic::Request;
 use tonic::transport::Channel;
+use tower::util::MapRequestLayer;
+
+use crate::calls::Calls;
 
 /// Nothing here takes longer unless it is stuck.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -85,6 +88,7 @@ pub(crate) struct Member {
     pub(crate) disk: Disk,
     /// Whose cluster it joins instead of forming one.
     pub(crate) join: Vec<String>,
+    pub(crate) calls: Calls,
     running: Option<Running>,
 }
 
@@ -113,6 +117,7 @@ impl Cluster {
                 Disk::Sled(tempfile::tempdir().unwrap())
             },
             join: Vec::new(),
+            calls: Calls::default(),
             running: None,
         };
         let members: Vec<_> = (0..size).map(member).collect();
@@ -207,8 +212,9 @@ impl Cluster {
         let (stop, stopped) = oneshot::channel();
         let (started, ready) = oneshot::channel();
         let addr = member.listen.unwrap_or(member.addr);
+        let calls = member.calls.clone();
         let thread = std::thread::Builder::new().name(member.name.clone());
-        let thread = thread.spawn(move || serve(setup, addr, started, stopped)).unwrap();
+        let thread = thread.spawn(move || serve(setup, addr, calls, started, stopped)).unwrap();
         match ready.await.unwrap() {
             Ok(node) => {
                 self.members[n].running = Some(Running { node, stop, thread });
@@ -316,6 +322,7 @@ impl Drop for Cluster {
 fn serve(
     setup: Setup,
     addr: SocketAddr,
+    calls: Calls,
     started: oneshot::Sender<Result<Node, StartError>>,
     stopped: oneshot::Receiver<()>,
 ) {
@@ -327,7 +334,10 @@ fn serve(
         match Node::start(setup, &group).await {
             Err(e) => drop(started.send(Err(e))),
             Ok(node) => {
-                let router = security.server(Profile::Peer).add_service(node.service());
+                let router = security
+                    .server(Profile::Peer)
+                    .layer(MapRequestLayer::new(move |call| calls.record(call)))
+                    .add_service(node.service());
                 group.spawn(TaskKind::critical("server"), router.serve_with_incoming(listener.incoming()));
                 drop(started.send(Ok(node)));
                 // The sender is dropped to stop us.

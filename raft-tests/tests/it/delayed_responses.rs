@@ -77,6 +77,7 @@ impl Follower {
 
 #[tonic::async_trait]
 impl RaftService for Follower {
+    type RepeatStream = Pin<Box<dyn Stream<Item = Result<RepeatResponse, Status>> + Send>>;
     type StreamAppendStream = Pin<Box<dyn Stream<Item = Result<AppendResponse, Status>> + Send>>;
 
     async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyResponse>, Status> {
@@ -147,6 +148,13 @@ impl RaftService for Follower {
         &self,
         _: Request<DescribeLogRequest>,
     ) -> Result<Response<DescribeLogResponse>, Status> {
+        Err(Status::unimplemented("not played"))
+    }
+
+    async fn repeat(
+        &self,
+        _: Request<Streaming<RepeatRequest>>,
+    ) -> Result<Response<Self::RepeatStream>, Status> {
         Err(Status::unimplemented("not played"))
     }
 

@@ -5,6 +5,8 @@ mod addresses;
 #[cfg(test)]
 mod blocked_ports;
 #[cfg(test)]
+mod calls;
+#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 mod delayed_responses;
@@ -16,6 +18,8 @@ mod election;
 mod faults;
 #[cfg(test)]
 mod golden;
+#[cfg(test)]
+mod idle;
 #[cfg(test)]
 mod join;
 #[cfg(test)]

@@ -28,7 +28,7 @@ use quorate_base::{
     sync::lock,
     time::{Clock, Mono, format_duration},
 };
-use quorate_model::{NodeId, NodeStatus};
+use quorate_model::{Node, NodeId, NodeStatus};
 pub(crate) use quorate_orchestrator::{BEATS_PER_LEASE, stretch, stretched_lease};
 use quorate_state::State;
 use tokio::sync::Notify;
@@ -176,13 +176,19 @@ impl Liveness {
     /// Ticks the clock for as long as it is polled.
     pub(crate) async fn keep_time(&self, node: &quorate_raft::Node) -> Result<(), Infallible> {
         let leadership = node.leadership();
+        let own = node.identity().name;
         let mut last_reachable = self.clock.monotonic();
         loop {
             self.clock.sleep(TICK).await;
             let has_quorum = leadership.borrow().me;
             let view = node.view();
-            let is_cut_off =
-                node.is_agent_port_failing() && !self.hears_other_machines(&view, &node.identity().name);
+            let hears_others = self.hears_other_machines(&view, &own);
+            let is_expected =
+                |other: &Arc<Node>| other.status == NodeStatus::Ready && other.name.as_str() != own;
+            if !hears_others && view.nodes().any(is_expected) {
+                node.doubt_ports();
+            }
+            let is_cut_off = !hears_others && node.is_agent_port_failing();
             let now = self.clock.monotonic();
             if !is_cut_off {
                 last_reachable = now;

@@ -24,7 +24,7 @@ use crate::{
         gate::Gate,
         guard, health, http,
         intake::{self, MAX_AGENT_MESSAGE},
-        rpc,
+        port_use, rpc,
     },
 };
 
@@ -67,7 +67,8 @@ pub(super) async fn serve(
         admin_address: config.admin.advertised(listeners.admin.local_addr()),
         calls,
     };
-    let api = api::routes(&context)
+    // Inside the health service, whose checks never stop.
+    let api = port_use::reported(api::routes(&context), core.node.clone())
         .add_service(health_service.accept_compressed(Gzip))
         .add_service(reflection.accept_compressed(Gzip))
         .add_service(alpha_reflection.accept_compressed(Gzip));
@@ -118,7 +119,7 @@ fn node_routes(context: &Context<'_>, listeners: &Listeners, group: &TaskGroup) 
         .add_service(proxy::server(core, dispatcher, group))
         .add_service(volumes::server(core, blobs, dispatcher));
     // Inside the gate, which refuses a caller before any of its messages is read.
-    let agents = intake::bound(agents, intake::BUDGET_BYTES);
+    let agents = intake::bound(port_use::reported(agents, core.node.clone()), intake::BUDGET_BYTES);
     let peers = Routes::new(core.node.service())
         .add_service(keys::exchange::server(core))
         .add_service(replicator.server());

@@ -52,6 +52,8 @@ pub(crate) fn routes(core: Core, sources: Sources, group: TaskGroup) -> Router {
     let measured = core.clone();
     let stored = snapshots.clone();
     let measure = move || {
+        // So that the next scrape shows a port that was blocked while the cluster was idle.
+        measured.node.doubt_ports();
         metrics::api_watch_lag_revisions(hub.lag());
         if gauges::set(&measured, &snapshots) { &[] } else { metrics::LEADER_ONLY }
     };

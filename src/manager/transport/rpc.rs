@@ -30,7 +30,7 @@ use self::failures::Failures;
 use crate::request::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
-const OTHERS: [&str; 33] = [
+const OTHERS: [&str; 34] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -59,6 +59,7 @@ const OTHERS: [&str; 33] = [
     "/quorate.raft.v1.RaftService/LeaderGone",
     "/quorate.raft.v1.RaftService/PreVote",
     "/quorate.raft.v1.RaftService/ReadIndex",
+    "/quorate.raft.v1.RaftService/Repeat",
     "/quorate.raft.v1.RaftService/SnapshotOffset",
     "/quorate.raft.v1.RaftService/StreamAppend",
     "/quorate.raft.v1.RaftService/TestLinks",

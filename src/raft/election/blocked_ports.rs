@@ -11,6 +11,7 @@ use crate::core::Core;
 use crate::election::watchdog::{StepDownReason, step_down};
 use crate::error::FatalError;
 use crate::monitor::accept_queues;
+use crate::monitor::port_probes::next_doubt;
 use crate::monitor::reachability::{Reachability, describe};
 use crate::node::Node;
 
@@ -83,12 +84,14 @@ impl Core {
 pub(crate) async fn watch(node: Node) -> Result<(), FatalError> {
     let core = &node.core;
     let mut episode = Episode::default();
+    let mut doubts = core.doubts.subscribe();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let as_of = core.oldest_report();
         let reachability = core.reachability();
         if reachability.failing(core.id).is_empty() {
             episode = Episode::default();
+            next_doubt(&mut doubts).await;
             continue;
         }
         let leadership = core.leadership.borrow().clone();

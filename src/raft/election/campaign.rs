@@ -17,7 +17,7 @@ use quorate_base::sync::lock;
 
 use crate::codec::{get_vote_response, put_vote_request};
 use crate::core::Core;
-use crate::election::quorum_loss::QuorumLoss;
+use crate::election::pace::Pace;
 use crate::error::FatalError;
 use crate::read::confirm::is_quorum;
 use crate::status::Metrics;
@@ -31,22 +31,16 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
     let mut draw_timeout = move || rng.below(1000) as f64 / 1000.0;
     let mut draw = draw_timeout();
     let mut pre_votes = FuturesUnordered::new();
-    let mut quorum_loss = QuorumLoss::default();
+    let mut pace = Pace::default();
+    let mut leadership = core.leadership.subscribe();
     let mut ran = Duration::ZERO;
     loop {
         let timers = core.timing.timers();
         let metrics = core.metrics();
         let now = core.clock.monotonic();
-
         let leads = metrics.state == ServerState::Leader;
-        let unconfirmed = if leads { core.unconfirmed(&metrics) } else { Duration::ZERO };
-        let sends_heartbeats = quorum_loss.sends_heartbeats(unconfirmed, ran, &timers);
-        // Setting the switch wakes the Raft core, even if its value stays the same.
-        if sends_heartbeats != core.raft.runtime_config().is_heartbeat_enabled() {
-            core.raft.runtime_config().heartbeat(sends_heartbeats);
-        }
+        let mut nap = pace.drive_heartbeats(&core, &metrics, ran).await;
 
-        let mut nap = timers.heartbeat;
         let due = lock(&core.election).due(&timers, draw).filter(|_| !leads && may_campaign(&core, &metrics));
         // A delay and not a ban: a manager with blocked ports may be the only one whose log can win.
         let deferral = if core.defers_election() { timers.election_max * 2 } else { Duration::ZERO };
@@ -57,6 +51,10 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
                 pre_votes.push(pre_vote(&core, metrics, timer.generation()));
                 draw = draw_timeout();
             }
+            // The last stretch passes in short naps, so that a pause of this process is noticed in time.
+            Some(due) if core.idleness.is_idle(now) && due.since(now) > timers.election_min + nap => {
+                nap = due.since(now) - timers.election_min;
+            }
             Some(due) => nap = nap.min(due.since(now)),
             None => {}
         }
@@ -64,13 +62,16 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
         tokio::select! {
             biased;
             Some(()) = pre_votes.next() => {}
+            // The election may be due earlier now. `core` keeps the sender alive.
+            _ = leadership.changed() => {}
             () = tokio::time::sleep(nap) => {}
         }
         let woke = core.clock.monotonic();
         ran = woke.since(now).min(nap);
         let late = woke.since(now).saturating_sub(nap);
         if late > timers.heartbeat {
-            lock(&core.election).postpone(late, woke);
+            // A long nap may have hidden the beginning of the pause.
+            lock(&core.election).postpone(late + nap.saturating_sub(timers.heartbeat), woke);
         }
     }
 }

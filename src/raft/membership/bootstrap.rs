@@ -89,7 +89,7 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
                 let led = core.leadership.borrow().leader.is_some();
                 leaderless = if led { 0 } else { leaderless + 1 };
                 delays.reset();
-                tokio::time::sleep(REST).await;
+                core.tick(REST).await;
                 continue;
             }
             Next::Form(members) => {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,7 +16,6 @@ use quorate_base::{Clock, Timestamp};
 use quorate_model::{Name, RaftId, Term};
 use quorate_storage::LogStats;
 use quorate_wire::raft as pb;
-use tonic::Request;
 
 use crate::core::Core;
 use crate::election::watchdog::{StepDown, StepDownReason};
@@ -27,10 +27,13 @@ use crate::node::Node;
 use crate::read::confirm::is_quorum;
 use crate::status::Metrics;
 use crate::timing::{MAX_FLUSH, Measured};
+use crate::transport::repeat::Repeater;
 use crate::types::Peer;
 
 /// Interval between exchanges.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A peer that has not responded for this long has missed an exchange.
+const OVERDUE: Duration = Duration::from_millis(1500);
 /// How long a peer's conditions remain valid.
 const CONDITIONS_CURRENT: Duration = Duration::from_secs(10);
 /// Minimum interval at which a warning is logged again after its cause went away and returned.
@@ -55,6 +58,7 @@ pub(crate) struct PeerStatuses {
 
 #[derive(Debug, Default)]
 struct PeerStatus {
+    greetings: Arc<Repeater>,
     trips: Samples,
     recent_trips: Delays,
     /// What the peer reported about its machine, and when.
@@ -119,6 +123,11 @@ impl PeerStatuses {
             own_flush: self.own.flush,
             slowest_flush: flushes.fold(self.own.flush, Duration::max),
         }
+    }
+
+    /// How late a message to or from any peer can be.
+    pub(crate) fn longest_delay(&self, now: Mono) -> Duration {
+        self.others.values().map(|other| other.delay(now)).fold(self.own.scheduling_delay, Duration::max)
     }
 
     /// Describes what is slow about member `id`. Slow links are reported for this node, which measured them.
@@ -192,8 +201,10 @@ impl Core {
         let step_down = *self.step_down.borrow();
         let own = lock(&self.peer_statuses).own;
         let leads = self.leadership.borrow().me;
+        let impairment = *self.impairment.borrow();
         pb::Greeting {
-            commits_stalled: leads && *self.impairment.borrow() == Some(Impairment::WritesStalled),
+            commits_stalled: leads && impairment == Some(Impairment::WritesStalled),
+            probes: Some(self.probe_report()),
             zone: self.zone.clone().unwrap_or_default(),
             longest_flush_ms: put_millis(own.longest_flush),
             flush_ms: put_millis(own.flush),
@@ -213,6 +224,7 @@ impl Core {
             if let Some(last) = reported.step_down.and_then(|last| get_step_down(last, now)) {
                 lock(&self.peer_statuses).others.entry(from).or_default().step_down = Some(last);
             }
+            self.record_probe_report(from, reported.probes);
         }
         pb::GreetResponse { greeting: Some(self.own_status()) }
     }
@@ -230,22 +242,40 @@ impl Core {
             let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == **id);
             lock(&self.peer_clocks).record_role(**id, is_voter);
         }
-        let warm = join_all(others.iter().map(|(_, peer)| self.peers.warm(&peer.addr, INTERVAL)));
-        let exchange = join_all(others.iter().map(|(id, peer)| self.exchange_status(**id, peer)));
-        futures::future::join(exchange, warm).await;
+        let greet = async |(id, peer): &(&u64, &Peer)| {
+            let greetings = lock(&self.peer_statuses).others.entry(**id).or_default().greetings.clone();
+            // While the stream lasts, so does the connection that an earlier round has opened.
+            let warm = async {
+                if !greetings.is_streaming() {
+                    self.peers.warm(&peer.addr, INTERVAL).await;
+                }
+            };
+            futures::future::join(warm, self.exchange_status(&greetings, **id, peer)).await;
+        };
+        join_all(others.iter().map(greet)).await;
+    }
+
+    /// Has the ports probed while a member does not respond to its greetings.
+    pub(super) fn doubt_ports_of_silent_members(&self) {
+        let now = self.clock.monotonic();
+        let is_silent = |other: &PeerStatus| other.conditions.is_none_or(|(_, at)| now.since(at) >= OVERDUE);
+        let is_any_silent = lock(&self.peer_statuses).others.values().any(is_silent);
+        if is_any_silent {
+            self.doubt_ports();
+        }
     }
 
     /// Exchanges status with one member. On failure its previous status is kept.
-    async fn exchange_status(&self, id: u64, peer: &Peer) -> Option<()> {
-        let mut client = self.peers.member(id, &peer.addr).ok()?;
+    async fn exchange_status(&self, greetings: &Repeater, id: u64, peer: &Peer) -> Option<()> {
+        let addr = self.peers.locate(id, &peer.addr);
         let begun = self.clock.monotonic();
-        let call = client.greet(Request::new(pb::GreetRequest { greeting: Some(self.own_status()) }));
+        let call =
+            greetings.call(&self.peers, (id, &addr), pb::GreetRequest { greeting: Some(self.own_status()) });
         let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?;
         let response = response.inspect_err(|status| self.peers.witness.check_rejection(status)).ok()?;
-        self.peers.witness.record_response(id, &response);
-        let response = response.into_inner();
         let now = self.clock.monotonic();
-        let reported = response.greeting?;
+        let mut reported = response.greeting?;
+        self.record_probe_report(id, reported.probes.take());
         let took = now.since(begun);
         lock(&self.peer_clocks).record_response(id, Timestamp::from_millis(reported.clock_ms), took, now);
         let mut peer_statuses = lock(&self.peer_statuses);
@@ -454,7 +484,7 @@ pub(crate) async fn run(node: Node) -> Result<(), Infallible> {
             core.exchange_with_all().await;
             lock(&core.peer_statuses).sample_flush(&node.log_stats());
             core.report(node.notices());
-            tokio::time::sleep(INTERVAL).await;
+            core.tick(INTERVAL).await;
         };
         tokio::select! {
             biased;

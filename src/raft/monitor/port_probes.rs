@@ -3,6 +3,9 @@
 //! A probe is a new TCP connection. The kernel accepts it, so a busy manager passes, and a firewall that spares
 //! established connections is still found. Reports travel in requests and in responses, so a manager that nobody
 //! can dial still gets them.
+//!
+//! Probes need a reason: somebody uses a port, or something is missing that would come through one. An idle cluster has
+//! none, so it opens no connections, and its reports travel with the greetings.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,6 +20,7 @@ use quorate_base::sync::lock;
 use quorate_base::time::Mono;
 use quorate_model::ClusterVersion;
 use quorate_wire::raft as pb;
+use tokio::sync::watch;
 
 use crate::core::Core;
 use crate::monitor::peer_status::{Notice, Topic};
@@ -24,7 +28,7 @@ use crate::monitor::reachability::{Port, Reachability, Report, describe};
 use crate::node::Node;
 use crate::types::Peer;
 
-/// Interval between the probes of an open port, and between exchanges.
+/// The least interval between the probes of an open port, and between exchanges.
 const INTERVAL: Duration = Duration::from_millis(400);
 /// On a fast network, a probe counts as failed after this time, and the next one starts.
 const RETRY: Duration = Duration::from_millis(250);
@@ -47,6 +51,8 @@ struct Received {
     report: Report,
     /// Identifies the peer's process.
     run: u64,
+    /// See [`pb::ProbeReport::doubts`].
+    doubts: u64,
     /// When the first report of that process arrived.
     first_at: Mono,
     at: Mono,
@@ -57,7 +63,7 @@ fn max_failures_within(time: Duration) -> u32 {
     u32::try_from(time.as_millis() / RETRY.as_millis() + 1).unwrap_or(u32::MAX)
 }
 
-fn put_report(report: &Report, run: u64) -> pb::ProbeReport {
+fn put_report(report: &Report, run: u64, doubts: u64) -> pb::ProbeReport {
     let failing = report.iter().map(|(&(member, port), &failures)| {
         let port = match port {
             Port::Api => pb::ManagerPort::Api,
@@ -66,7 +72,7 @@ fn put_report(report: &Report, run: u64) -> pb::ProbeReport {
         };
         pb::FailingPort { member, port: port.into(), failures }
     });
-    pb::ProbeReport { run, failing: failing.collect() }
+    pb::ProbeReport { run, failing: failing.collect(), doubts }
 }
 
 /// Skips unknown ports.
@@ -118,23 +124,38 @@ impl Core {
 
     /// This manager's results, for a peer.
     pub(crate) fn probe_report(&self) -> pb::ProbeReport {
-        put_report(&lock(&self.port_probes).own, self.run)
+        let doubts = *self.doubts.borrow();
+        put_report(&lock(&self.port_probes).own, self.run, doubts)
+    }
+
+    /// Has this manager and the others probe each other's ports once more.
+    pub(crate) fn doubt_ports(&self) {
+        self.doubts.send_modify(|count| *count = count.wrapping_add(1));
     }
 
     /// Records the results of member `from`.
     pub(crate) fn record_probe_report(&self, from: u64, reported: Option<pb::ProbeReport>) {
-        let is_member = self.metrics().membership_config.get_node(&from).is_some();
+        let is_member = self.membership().get_node(&from).is_some();
         let Some(reported) = reported.filter(|_| is_member) else { return };
         let now = self.clock.monotonic();
         let mut probes = lock(&self.port_probes);
         let same_process = probes.received.get(&from).filter(|before| before.run == reported.run);
         let has_started = same_process.is_none();
         let first_at = same_process.map_or(now, |before| before.first_at);
-        let received = Received { report: get_report(&reported), run: reported.run, first_at, at: now };
-        probes.received.insert(from, received);
+        let has_new_doubts = same_process.is_none_or(|before| before.doubts < reported.doubts);
+        let report = get_report(&reported);
+        probes
+            .received
+            .insert(from, Received { report, run: reported.run, doubts: reported.doubts, first_at, at: now });
         if has_started {
             // Its ports were closed because it was not running.
             probes.own.retain(|(member, _), _| *member != from);
+        }
+        drop(probes);
+        // Managers before 0.5.0 report no doubts.
+        if has_new_doubts || !reported.failing.is_empty() {
+            // The count stays, or two managers would keep each other probing.
+            self.doubts.send_modify(|_| {});
         }
     }
 
@@ -162,6 +183,11 @@ impl Core {
 }
 
 impl Node {
+    /// Signals that somebody needs the managers' ports, or has failed to reach one, so that they are probed.
+    pub fn doubt_ports(&self) {
+        self.core.doubt_ports();
+    }
+
     /// Whether most of the other voters failed in their last attempt to connect to this manager's agent port.
     pub fn is_agent_port_failing(&self) -> bool {
         self.core.reachability().failing(self.core.id).contains(&Port::Agent)
@@ -180,7 +206,7 @@ pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
         let watching = join_all(members.iter().map(|(id, peer)| watch_member(&core, *id, peer)));
         let changed = async {
             while targets(&core) == members {
-                tokio::time::sleep(INTERVAL).await;
+                core.tick(INTERVAL).await;
             }
         };
         tokio::select! {
@@ -210,13 +236,21 @@ async fn watch_member(core: &Core, id: u64, peer: &Peer) {
 }
 
 async fn exchange_reports(core: &Core, id: u64) {
+    let mut doubts = core.doubts.subscribe();
     loop {
         let reported = request_report(core, id).await;
         let is_about_us =
             reported.iter().flat_map(|report| &report.failing).any(|port| port.member == core.id);
         core.record_probe_report(id, reported);
         tokio::time::sleep(if is_about_us { RETRY } else { INTERVAL }).await;
+        next_doubt(&mut doubts).await;
     }
+}
+
+/// Returns at once if there was one since the last call.
+pub(crate) async fn next_doubt(doubts: &mut watch::Receiver<u64>) {
+    // The sender lives in the core, which the caller holds.
+    let _ = doubts.changed().await;
 }
 
 async fn request_report(core: &Core, id: u64) -> Option<pb::ProbeReport> {
@@ -230,6 +264,7 @@ async fn request_report(core: &Core, id: u64) -> Option<pb::ProbeReport> {
 async fn watch_port(core: &Core, target: (u64, Port), address: &str) {
     let mut probes = FuturesUnordered::new();
     let mut addresses = Vec::new();
+    let mut doubts = core.doubts.subscribe();
     let mut resolve_at = core.clock.monotonic();
     while core.peers.may_dial(address) {
         if core.clock.monotonic() >= resolve_at {
@@ -242,14 +277,20 @@ async fn watch_port(core: &Core, target: (u64, Port), address: &str) {
             || tokio::time::timeout(core.probe_retry(), success(&mut probes)).await.is_ok()
         {
             probes.clear();
-            lock(&core.port_probes).own.remove(&target);
+            let has_opened = lock(&core.port_probes).own.remove(&target).is_some();
+            if has_opened {
+                core.doubt_ports();
+            }
             tokio::time::sleep(INTERVAL).await;
+            next_doubt(&mut doubts).await;
         } else {
             // The host may have another address by now.
             resolve_at = core.clock.monotonic();
             let mut results = lock(&core.port_probes);
             let failures = results.own.entry(target).or_default();
             *failures = failures.saturating_add(1);
+            drop(results);
+            core.doubt_ports();
         }
     }
     lock(&core.port_probes).own.remove(&target);

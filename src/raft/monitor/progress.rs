@@ -13,7 +13,7 @@ use crate::monitor::peer_status::{Notice, Topic};
 use crate::node::Node;
 
 /// Interval between samples. Time is counted in samples, so a pause of the leader counts against nobody.
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(200);
 /// A member that is silent for this long does not count towards the tolerance.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// Neither does one that takes this long to store an entry, in a cluster of normal speed.
@@ -110,8 +110,9 @@ impl Node {
 /// Samples until the node stops.
 pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        core.tick(INTERVAL).await;
         core.sample_outcomes(INTERVAL);
+        core.doubt_ports_of_silent_members();
         // Empty on a follower, which thereby forgets what it saw as the leader.
         let members = core.health_roster().unwrap_or_default().members;
         let last = core.metrics().last_log_index.unwrap_or(0);

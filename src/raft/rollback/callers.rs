@@ -95,7 +95,7 @@ impl Core {
 /// Keeps the standing of unverified callers current, until the node stops.
 pub(super) async fn run(core: &Core) {
     loop {
-        tokio::time::sleep(RECHECK_INTERVAL).await;
+        core.tick(RECHECK_INTERVAL).await;
         let doubted: Vec<(u64, String)> = lock(&core.callers)
             .0
             .iter_mut()

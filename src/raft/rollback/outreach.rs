@@ -20,7 +20,7 @@ const AGENT_PORT: &str = "quorate-agent-port";
 /// Runs until the node stops.
 pub(super) async fn run(core: &Core) {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        core.tick(INTERVAL).await;
         if !core.leadership.borrow().me {
             continue;
         }

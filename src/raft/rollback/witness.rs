@@ -96,21 +96,31 @@ impl Witness {
         held(&self.log, &self.snapshots, self.run)
     }
 
-    /// A response that carries this member's promise.
-    pub(crate) fn respond<T>(&self, message: T) -> Response<T> {
+    /// What this member promises with a response now.
+    pub(crate) fn promise(&self) -> Promise {
         let flushed = *lock(&self.flushed);
         let (term, log_end) = flushed.max((stored_term(&self.log), 0));
+        Promise { run: self.run, term, log_end }
+    }
+
+    /// A response that carries this member's promise.
+    pub(crate) fn respond<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
-        put(response.metadata_mut(), PROMISE, &Promise { run: self.run, term, log_end });
+        put(response.metadata_mut(), PROMISE, &self.promise());
         response
     }
 
-    /// Records the promise in a response from `member`, and returns it. Calls from a member promise nothing, so that a
-    /// clone cannot make promises that its original would then break.
+    /// Records the promise in a response from `member`, and returns it.
     pub(crate) fn record_response<T>(&self, member: u64, response: &Response<T>) -> Option<Promise> {
-        let promise = get(response.metadata(), PROMISE)?;
-        lock(&self.received).record(member, promise);
+        let promise = promise_in(response)?;
+        self.record_promise(member, promise);
         Some(promise)
+    }
+
+    /// Only for responses. Calls from a member promise nothing, so that a clone cannot make promises that its original
+    /// would then break.
+    pub(crate) fn record_promise(&self, member: u64, promise: Promise) {
+        lock(&self.received).record(member, promise);
     }
 
     /// Records that the process `run` of `member` has acknowledged the log up to `last` to the leader of `term`.
@@ -268,6 +278,10 @@ fn held(log: &LogStore, snapshots: &SnapshotStore, run: u64) -> Promise {
 
 pub(crate) fn stored_term(log: &LogStore) -> u64 {
     log.vote().and_then(|bytes| pb::Vote::decode(bytes).ok()).map_or(0, |vote| vote.term)
+}
+
+pub(crate) fn promise_in<T>(response: &Response<T>) -> Option<Promise> {
+    get(response.metadata(), PROMISE)
 }
 
 pub(crate) fn put(metadata: &mut MetadataMap, key: &'static str, message: &impl Message) {

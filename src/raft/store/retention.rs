@@ -137,7 +137,7 @@ pub(crate) async fn watch(
     let mut replay_cost =
         ReplayCost { least: staggered(core.config.snapshot_changes, RaftId(core.id)), unsaved: 0 };
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        core.tick(INTERVAL).await;
         let metrics = core.metrics();
         let index = |id: &Option<crate::types::LogId>| id.as_ref().map_or(0, |id| id.index);
         let now = Extent {

@@ -32,6 +32,7 @@ use crate::timing::Timing;
 use crate::transport::fragments::{self, PARTIAL};
 use crate::transport::heartbeats::{Heartbeats, MAX_INTERVALS};
 use crate::transport::peers::{Client, Lane, Peers};
+use crate::transport::repeat::Repeater;
 use crate::transport::snapshot;
 use crate::types::{LogId, Peer, Snapshot, TypeConfig, Vote};
 
@@ -87,6 +88,7 @@ impl Network {
             lane,
             shared: Mutex::default(),
             heartbeats: tokio::sync::Mutex::default(),
+            repeater: Arc::default(),
         }
     }
 
@@ -122,14 +124,17 @@ pub(crate) struct Link {
     /// The last entry that its log is known to share with this one.
     shared: Mutex<Option<LogId>>,
     heartbeats: tokio::sync::Mutex<Heartbeats>,
+    repeater: Arc<Repeater>,
 }
 
 impl Link {
     fn client(&self, lane: Lane) -> Result<Client, Unreachable<TypeConfig>> {
-        let peers = &self.network.peers;
-        let moved = peers.address(self.target);
-        let addr = moved.as_deref().unwrap_or(&self.addr);
-        peers.client(self.target, addr, lane).map_err(|e| Unreachable::new(&e))
+        self.network.peers.client(self.target, &self.address(), lane).map_err(|e| Unreachable::new(&e))
+    }
+
+    /// Where the member is now.
+    fn address(&self) -> String {
+        self.network.peers.address(self.target).unwrap_or_else(|| self.addr.clone())
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
@@ -143,11 +148,20 @@ impl Link {
         deadline: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RpcError> {
+        let response = self.within(action, deadline, call).await?;
+        self.network.peers.witness.record_response(self.target, &response);
+        Ok(response.into_inner())
+    }
+
+    /// Limits the time of a call, and counts its failure.
+    async fn within<T>(
+        &self,
+        action: RPCTypes,
+        deadline: Duration,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, RpcError> {
         match tokio::time::timeout(deadline, call).await {
-            Ok(Ok(response)) => {
-                self.network.peers.witness.record_response(self.target, &response);
-                Ok(response.into_inner())
-            }
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(status)) => Err(self.failed(self.rpc_error(&status))),
             Err(_) => Err(self.failed(RPCError::Timeout(self.timeout(action, deadline)))),
         }
@@ -176,12 +190,16 @@ impl Link {
             addr: self.addr.clone(),
             shared: Mutex::default(),
             heartbeats: tokio::sync::Mutex::default(),
+            repeater: self.repeater.clone(),
             ..*self
         };
         async move {
             let clock = Clock::system();
             let started = clock.monotonic();
-            let response = link.append(request, deadline).await?;
+            let addr = link.address();
+            let call = link.repeater.call(&link.network.peers, (link.target, &addr), put_append(request));
+            let response = link.within(RPCTypes::AppendEntries, deadline, call).await?;
+            let response = get_append_result(response).map_err(bad_response)?;
             let took = clock.monotonic().since(started);
             // A response that waited out a pause of this process says nothing about the present.
             if took > deadline {

@@ -207,7 +207,12 @@ impl Peers {
 
     /// A client for calls to member `to` at `addr`.
     pub(crate) fn client(&self, to: u64, addr: &str, lane: Lane) -> Result<Client, EndpointError> {
-        Ok(self.routed(to, self.channel(addr, lane)?, self.witness.evidence(Some(to))))
+        self.client_on(self.route(to, self.witness.evidence(Some(to))), addr, lane)
+    }
+
+    /// A client whose calls have the metadata of `route`.
+    pub(crate) fn client_on(&self, route: Route, addr: &str, lane: Lane) -> Result<Client, EndpointError> {
+        Ok(routed(self.channel(addr, lane)?, route))
     }
 
     /// Like [`Self::client`], but whoever is at `addr` gets the call, with the given `evidence`.
@@ -217,19 +222,14 @@ impl Peers {
         addr: &str,
         evidence: Evidence,
     ) -> Result<Client, EndpointError> {
-        Ok(self.routed(to, self.security.dialer(Profile::Peer, addr)?.unverified().connect_lazy(), evidence))
+        let channel = self.security.dialer(Profile::Peer, addr)?.unverified().connect_lazy();
+        Ok(routed(channel, self.route(to, evidence)))
     }
 
     /// The metadata of a message to member `to`.
     pub(crate) fn route(&self, to: u64, evidence: Evidence) -> Route {
         let route = Route::new(self.header.cluster(), self.header.epoch(), self.me, to);
         Route { at: self.addr.parse().ok(), evidence, may_call: self.witness.may_call(), ..route }
-    }
-
-    fn routed(&self, to: u64, channel: Channel, evidence: Evidence) -> Client {
-        let route = self.route(to, evidence);
-        let client = RaftServiceClient::with_interceptor(channel, route);
-        client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
     }
 
     pub(crate) fn uses_tls(&self) -> bool {
@@ -297,6 +297,11 @@ impl Peers {
     }
 }
 
+fn routed(channel: Channel, route: Route) -> Client {
+    let client = RaftServiceClient::with_interceptor(channel, route);
+    client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+}
+
 /// Guard for a snapshot in flight.
 pub(crate) struct SnapshotTransfer<'a> {
     peers: &'a Peers,
@@ -310,7 +315,7 @@ impl Drop for SnapshotTransfer<'_> {
 }
 
 /// Adds cluster, epoch, sender and recipient metadata to each call.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Route {
     cluster: Option<MetadataValue<Ascii>>,
     from: Option<MetadataValue<Ascii>>,

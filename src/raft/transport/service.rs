@@ -12,6 +12,8 @@ use quorate_base::sync::lock;
 use quorate_storage::{HeaderStore, LogStore, SnapshotStore};
 use quorate_wire::raft as pb;
 use quorate_wire::raft::raft_service_server::RaftService;
+use quorate_wire::raft::repeat_request::Call;
+use quorate_wire::raft::repeat_response::Response as Answer;
 use tokio::sync::{mpsc, watch};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -178,6 +180,55 @@ impl Service {
     }
 }
 
+impl Service {
+    async fn on_append(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::AppendRequest,
+    ) -> Result<pb::AppendResponse, Status> {
+        self.admit_as(CallerRole::LeaderOrCandidate, metadata).await?;
+        let request = get_append(request).map_err(malformed)?;
+        self.core.check_leader(&request, &self.log)?;
+        let previous = request.prev_log_id;
+        let leader = request.vote.leader_id.voted_for;
+        let is_current = self.core.heard(request.vote);
+        let is_heartbeat = request.entries.is_empty();
+        let response = tokio::select! {
+            biased;
+            response = self.core.raft.append_entries(request) => response.map_err(stopped)?,
+            () = self.disk_is_slow(), if is_current && is_heartbeat => Ok(previous),
+        };
+        if response.is_ok() {
+            self.wait_while_disk_is_stuck(leader).await;
+        }
+        Ok(put_append_result(&response))
+    }
+
+    async fn on_greet(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::GreetRequest,
+    ) -> Result<pb::GreetResponse, Status> {
+        let from = self.admit(metadata).await?.from;
+        Ok(self.core.on_peer_status(from, request.greeting))
+    }
+
+    /// Each call of a stream is admitted anew, because either end may have been suspended since it opened.
+    async fn on_repeated(
+        &self,
+        metadata: &MetadataMap,
+        request: pb::RepeatRequest,
+    ) -> Result<pb::RepeatResponse, Status> {
+        let response = match request.call {
+            Some(Call::Append(request)) => Answer::Append(self.on_append(metadata, request).await?),
+            Some(Call::Greet(request)) => Answer::Greet(self.on_greet(metadata, request).await?),
+            None => return Err(Status::unimplemented("this manager cannot repeat that call")),
+        };
+        Ok(pb::RepeatResponse { response: Some(response), promise: Some(self.core.peers.witness.promise()) })
+    }
+}
+
+type RepeatStream = std::pin::Pin<Box<dyn Stream<Item = Result<pb::RepeatResponse, Status>> + Send>>;
 type AppendStream = std::pin::Pin<Box<dyn Stream<Item = Result<pb::AppendResponse, Status>> + Send>>;
 
 /// Adds reports that fragments are arriving to `responses`, until those end.
@@ -196,28 +247,31 @@ fn with_arrivals(
 
 #[quorate_service_macro::service]
 impl RaftService for Service {
+    type RepeatStream = RepeatStream;
     type StreamAppendStream = AppendStream;
 
     async fn append(
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendResponse>, Status> {
-        self.admit_as(CallerRole::LeaderOrCandidate, request.metadata()).await?;
-        let request = get_append(request.into_inner()).map_err(malformed)?;
-        self.core.check_leader(&request, &self.log)?;
-        let previous = request.prev_log_id;
-        let leader = request.vote.leader_id.voted_for;
-        let is_current = self.core.heard(request.vote);
-        let is_heartbeat = request.entries.is_empty();
-        let response = tokio::select! {
-            biased;
-            response = self.core.raft.append_entries(request) => response.map_err(stopped)?,
-            () = self.disk_is_slow(), if is_current && is_heartbeat => Ok(previous),
-        };
-        if response.is_ok() {
-            self.wait_while_disk_is_stuck(leader).await;
-        }
-        Ok(self.promising(put_append_result(&response)))
+        let (metadata, _, request) = request.into_parts();
+        Ok(self.promising(self.on_append(&metadata, request).await?))
+    }
+
+    async fn repeat(
+        &self,
+        request: Request<Streaming<pb::RepeatRequest>>,
+    ) -> Result<Response<RepeatStream>, Status> {
+        let (metadata, _, calls) = request.into_parts();
+        let responses = stream::try_unfold(
+            (self.clone(), metadata, calls),
+            |(service, metadata, mut calls)| async move {
+                let Some(call) = calls.message().await? else { return Ok(None) };
+                let response = service.on_repeated(&metadata, call).await?;
+                Ok(Some((response, (service, metadata, calls))))
+            },
+        );
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn stream_append(
@@ -420,8 +474,8 @@ impl RaftService for Service {
     }
 
     async fn greet(&self, request: Request<pb::GreetRequest>) -> Result<Response<pb::GreetResponse>, Status> {
-        let from = self.admit(request.metadata()).await?.from;
-        Ok(self.promising(self.core.on_peer_status(from, request.into_inner().greeting)))
+        let (metadata, _, request) = request.into_parts();
+        Ok(self.promising(self.on_greet(&metadata, request).await?))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {

@@ -1,0 +1,82 @@
+//! Heartbeats and probes of a cluster in which nothing happens.
+
+use std::time::Duration;
+
+use quorate_base::{TaskGroup, TaskKind};
+use quorate_raft::{RaftConfig, Topic};
+use tokio::net::TcpListener;
+
+use crate::blocked_ports::accept_all;
+use crate::cluster::{Cluster, PATIENT_TIMERS, config, eventually, reserved_addr, written};
+
+fn patient(seed: u64) -> Cluster {
+    Cluster::new(3, true, seed, RaftConfig { timers: PATIENT_TIMERS, ..config() })
+}
+
+/// Waits until `follower` has heard its leader `count` more times.
+async fn heartbeats(cluster: &Cluster, follower: usize, count: usize) {
+    let silence = || cluster.node(follower).status().last_leader_contact;
+    for _ in 0..count {
+        let mut before = Some(Duration::ZERO);
+        let is_heard = || {
+            let now = silence();
+            (now < std::mem::replace(&mut before, now)).then_some(())
+        };
+        eventually("the leader makes contact", is_heard).await;
+    }
+}
+
+/// Waits for several heartbeats in a row during which `follower` gets no call of `methods`.
+async fn without_calls(cluster: &Cluster, follower: usize, methods: &[&str]) {
+    let calls = || methods.iter().map(|method| cluster.members[follower].calls.of(method)).sum::<usize>();
+    for _ in 0..20 {
+        let before = calls();
+        heartbeats(cluster, follower, 6).await;
+        if calls() == before {
+            return;
+        }
+    }
+    panic!("the calls of {methods:?} never pause");
+}
+
+#[tokio::test]
+async fn heartbeats_and_reports_need_no_calls_of_their_own_and_survive_a_restart() {
+    let mut cluster = Cluster::started(patient(1)).await;
+    let follower = cluster.follower().await;
+    without_calls(&cluster, follower, &["Append", "Greet", "ExchangeProbes", "Repeat"]).await;
+    cluster.kill(follower);
+    cluster.start(follower).await;
+    assert_eq!(written(&cluster.converged(cluster.write(1).await).await), [1].into());
+    without_calls(&cluster, follower, &["Append", "Greet", "ExchangeProbes", "Repeat"]).await;
+}
+
+#[tokio::test]
+async fn an_older_member_gets_single_calls_and_is_not_offered_a_stream_each_time() {
+    let mut cluster = patient(2);
+    cluster.members.iter_mut().for_each(|member| member.calls.lacks = Some("Repeat"));
+    let cluster = Cluster::started(cluster).await;
+    let follower = cluster.follower().await;
+    let calls = &cluster.members[follower].calls;
+    eventually("a stream is offered", || (calls.of("Repeat") > 0).then_some(())).await;
+    let before = calls.of("Append");
+    without_calls(&cluster, follower, &["Repeat"]).await;
+    assert!(calls.of("Append") > before);
+    assert_eq!(cluster.node(cluster.leader().await).failure_tolerance(), Some(1));
+}
+
+#[tokio::test]
+async fn one_managers_doubt_has_the_others_find_its_blocked_port() {
+    let listeners = TaskGroup::new("test", |failure| eprintln!("{failure}"));
+    let mut cluster = patient(3);
+    let blocked = reserved_addr();
+    cluster.members[0].advertised.api_addr = blocked.to_string();
+    listeners.spawn(TaskKind::critical("api"), accept_all(TcpListener::bind(blocked).await.unwrap()));
+    let cluster = Cluster::started(cluster).await;
+    without_calls(&cluster, cluster.follower().await, &["ExchangeProbes"]).await;
+
+    listeners.shutdown(Duration::ZERO).await;
+    cluster.node(0).doubt_ports();
+    let is_named =
+        |notice: &quorate_raft::Notice| notice.topic == Topic::Availability && notice.manager == "m1";
+    eventually("the port is reported", || cluster.node(1).notices().into_iter().find(is_named)).await;
+}

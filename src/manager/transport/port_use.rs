@@ -1,0 +1,14 @@
+//! Has the managers' ports probed while they are in use. A caller may be here because it could not reach another manager.
+
+use axum::{extract::Request, middleware::map_request};
+use quorate_raft::Node;
+use tonic::service::Routes;
+
+/// Reports each call of `routes` to `node`.
+pub(crate) fn reported(routes: Routes, node: Node) -> Routes {
+    let report = move |request: Request| {
+        node.doubt_ports();
+        std::future::ready(request)
+    };
+    routes.into_axum_router().layer(map_request(report)).into()
+}

@@ -1,0 +1,1 @@
+"""Faults of managers, behind HAProxy and under a stock gRPC client."""

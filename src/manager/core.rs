@@ -202,6 +202,11 @@ impl Core {
         }
     }
 
+    /// Sleeps for up to `interval`. Tasks that poll in an idle manager use this, so that they wake it once and not in turn.
+    pub(crate) async fn tick(&self, interval: Duration) {
+        self.clock.sleep(self.node.until_tick(interval)).await;
+    }
+
     /// Time since the last contact with a leader, if any. Zero on the leader. On a leader that lost its quorum, the
     /// time since it last had one.
     #[must_use]

@@ -152,6 +152,9 @@ pub struct RaftConfig {
     pub stalled_after: Duration,
     /// A voter that is silent, lags or has a blocked Raft port for this long loses its vote to a spare, if there is one.
     pub replace_after: Duration,
+    /// For this long after its start, a node that has known no leader needs every voter's support to stand. If all were
+    /// restored from snapshots, two that are a moment faster must not go on without the one that has the newest log.
+    pub start_grace: Duration,
     /// Updates that a watcher may lag behind before it has to start over. Each keeps the state of its revision alive.
     pub update_queue: usize,
 }
@@ -174,6 +177,7 @@ impl Default for RaftConfig {
             stuck_after: Duration::from_secs(3),
             stalled_after: Duration::from_secs(10),
             replace_after: Duration::from_secs(30),
+            start_grace: Duration::from_secs(3),
             update_queue: 256,
         }
     }

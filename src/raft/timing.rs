@@ -8,7 +8,7 @@ use quorate_base::sync::lock;
 use crate::config::{RaftConfig, Timers};
 
 /// Longer delays stretch nothing further, so that a dead leader is always replaced within 16 s.
-const MAX_DELAY: Duration = Duration::from_secs(2);
+pub(crate) const MAX_DELAY: Duration = Duration::from_secs(2);
 /// Longer flushes extend no deadline further: such a disk is failing, not slow.
 pub(crate) const MAX_FLUSH: Duration = Duration::from_millis(2500);
 /// An operation waits for up to two flushes in a row on each of two managers, and as many messages.

@@ -343,3 +343,24 @@ async fn managers_from_snapshots_of_different_moments_wait_for_all_and_return_wi
     cluster.kill(2);
     cluster.write(4).await;
 }
+
+#[tokio::test]
+async fn two_older_snapshots_that_start_first_do_not_go_on_without_the_newest() {
+    let mut cluster = Cluster::three(10).await;
+    cluster.converged(cluster.write(1).await).await;
+    // These two cannot tell that they are old.
+    let older = cluster.stop_and_copy().await;
+    cluster.start_three().await;
+    cluster.converged(cluster.write(2).await).await;
+    cluster.stop_and_copy().await;
+
+    cluster.config.start_grace = std::time::Duration::from_secs(3600);
+    let pre_votes = |cluster: &Cluster| cluster.members[0].calls.of("PreVote");
+    let before = pre_votes(&cluster);
+    for n in [0, 1] {
+        cluster.roll_back(n, &older[n]).await;
+    }
+    eventually("one keeps asking", || (pre_votes(&cluster) >= before + 3).then_some(())).await;
+    cluster.start(2).await;
+    assert_eq!(written(&cluster.converged(cluster.write(3).await).await), [1, 2, 3].into());
+}

@@ -179,7 +179,7 @@ impl Liveness {
         let own = node.identity().name;
         let mut last_reachable = self.clock.monotonic();
         loop {
-            self.clock.sleep(TICK).await;
+            self.clock.sleep(node.until_tick(TICK)).await;
             let has_quorum = leadership.borrow().me;
             let view = node.view();
             let hears_others = self.hears_other_machines(&view, &own);

@@ -313,7 +313,7 @@ impl Proposer {
         let wait = deadline::at_most(&self.clock, self.node.extend_deadline(DEADLINE));
         // If the wait times out, the command may still commit.
         let written = if bytes >= large::MIN_BYTES {
-            let wait = deadline::at_most(&self.clock, wait + MAX_TRANSFER);
+            let wait = deadline::at_most(&self.clock, wait + large::EXTRA_WAIT);
             tokio::time::timeout(wait, Box::pin(self.send_large(envelope, bytes))).await
         } else {
             tokio::time::timeout(wait, result_of(self.enqueue(None, envelope, bytes, None)?)).await

@@ -85,7 +85,7 @@ impl Duty {
 
     async fn follow_settings(&self) {
         loop {
-            self.core.clock.sleep(INTERVAL).await;
+            self.core.tick(INTERVAL).await;
             let Some(settings) = self.core.node.view().get::<AcmeSettings>("").cloned() else { continue };
             let reconfigured = async {
                 while self.core.node.view().get("") == Some(&settings) {

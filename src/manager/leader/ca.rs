@@ -46,7 +46,7 @@ async fn run(core: Core, tls: Tls, term: Term) -> Result<(), Infallible> {
             core.clock.sleep(INTERVAL).await;
         }
         core.clock.sleep(DEBOUNCE).await;
-        let _either = tokio::time::timeout(INTERVAL, applied.changed()).await;
+        let _either = tokio::time::timeout(core.node.until_tick(INTERVAL), applied.changed()).await;
     }
 }
 

@@ -56,7 +56,7 @@ async fn run(core: Core, term: Term) -> Result<(), WriteError> {
                 (Ok(_), Action::Tick(_)) => {}
             }
         }
-        core.clock.sleep(INTERVAL).await;
+        core.tick(INTERVAL).await;
     }
 }
 

@@ -40,7 +40,7 @@ impl Duty {
         let mut applied = self.core.node.applied();
         let mut checks = Checks::default();
         loop {
-            self.core.clock.sleep(INTERVAL).await;
+            self.core.tick(INTERVAL).await;
             if image_updates::has_work(&self.core.node.view()) {
                 Box::pin(self.advance()).await;
                 Box::pin(self.check(&mut checks)).await;

@@ -26,7 +26,7 @@ pub(super) fn start(core: &Core, term: Term, absences: Absences, group: &TaskGro
 
 async fn run(core: Core, term: Term, absences: Absences) -> Result<(), WriteError> {
     loop {
-        core.clock.sleep(CHECK_INTERVAL).await;
+        core.tick(CHECK_INTERVAL).await;
         let view = core.node.view();
         let attended = view.jobs().filter(|job| needs_client(&view, job)).map(|job| job.id).collect();
         for id in absences.check(attended, MAX_MISSED_CHECKS) {

@@ -51,7 +51,7 @@ async fn follow(core: Core) -> Result<(), Infallible> {
                 Transition::Recovered(peer) => info!(peer, "manager is reachable again"),
             }
         }
-        core.clock.sleep(POLL_INTERVAL).await;
+        core.tick(POLL_INTERVAL).await;
     }
 }
 

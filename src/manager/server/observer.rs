@@ -52,7 +52,7 @@ async fn heartbeat(node: Node) -> Result<(), Infallible> {
     let mut step_down = node.step_down();
     loop {
         node.beat();
-        let news = tokio::time::timeout(HEARTBEAT_INTERVAL, step_down.changed()).await;
+        let news = tokio::time::timeout(node.until_tick(HEARTBEAT_INTERVAL), step_down.changed()).await;
         match news {
             Err(_) => {}
             Ok(Ok(())) => {

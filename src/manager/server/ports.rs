@@ -38,7 +38,8 @@ pub(super) async fn serve(
     threads: &Threads,
     (group, calls): (&TaskGroup, &TaskGroup),
 ) -> Result<(), StartError> {
-    let (reporter, health_service) = tonic_health::server::health_reporter();
+    let reporter = tonic_health::server::HealthReporter::new();
+    let health_service = health::watches::server(reporter.clone(), core.clone());
     health::not_serving(&reporter).await;
     let describe = || {
         tonic_reflection::server::Builder::configure()
@@ -67,7 +68,7 @@ pub(super) async fn serve(
         admin_address: config.admin.advertised(listeners.admin.local_addr()),
         calls,
     };
-    // Inside the health service, whose checks never stop.
+    // Without the health service, whose checks never stop.
     let api = port_use::reported(api::routes(&context), core.node.clone())
         .add_service(health_service.accept_compressed(Gzip))
         .add_service(reflection.accept_compressed(Gzip))

@@ -185,11 +185,13 @@ impl Gate {
         let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
         expiry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let due = tokio::select! {
-                Ok(()) = applied.changed() => false,
-                _ = expiry.tick() => true,
-                () = tokio::time::sleep(ISOLATION / 4) => false,
-            };
+            let mut has_applied = false;
+            let mut due = false;
+            tokio::select! {
+                Ok(()) = applied.changed() => has_applied = true,
+                _ = expiry.tick() => due = true,
+                () = tokio::time::sleep(self.core.node.until_tick(ISOLATION / 4)) => {}
+            }
             let isolated =
                 self.core.node.is_removed() || self.core.last_contact().is_none_or(|ago| ago > ISOLATION);
             self.isolated.send_if_modified(|known| std::mem::replace(known, isolated) != isolated);
@@ -199,7 +201,9 @@ impl Gate {
             if changed || due {
                 listeners.iter().for_each(|(port, connections)| self.close_refused(*port, connections));
             }
-            tokio::time::sleep(DEBOUNCE).await;
+            if has_applied {
+                tokio::time::sleep(DEBOUNCE).await;
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! Readiness, shared by gRPC health checks and HTTP probes.
 
+pub(crate) mod watches;
+
 use std::time::Duration;
 
 use quorate_base::tasks::{TaskGroup, TaskKind};

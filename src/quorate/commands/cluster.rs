@@ -127,6 +127,6 @@ pub(super) async fn check_credentials(context: &Context) -> Result<(), Failure> 
 
 pub(super) fn no_manager() -> Failure {
     Failure::new(exit::UNAVAILABLE, "no manager is reachable")
-        .hint("start the managers, or pass their addresses with --manager HOST:PORT,…")
+        .hint("start the managers or fix the cause that they report, or pass their addresses with --manager HOST:PORT,…")
         .hint(crate::cli::failure::no_cluster_hint())
 }

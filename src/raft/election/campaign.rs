@@ -26,6 +26,14 @@ use crate::types::{TypeConfig, Vote};
 /// How long a pre-vote waits for responses. Later ones start meanwhile, so this delays nothing.
 const PRE_VOTE_DEADLINE: Duration = Duration::from_secs(2);
 
+/// Whose support a pre-vote needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Support {
+    Quorum,
+    /// See [`RaftConfig::start_grace`](crate::RaftConfig::start_grace).
+    AllVoters,
+}
+
 /// Runs until the node stops.
 pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError> {
     let mut draw_timeout = move || rng.below(1000) as f64 / 1000.0;
@@ -34,11 +42,17 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
     let mut pace = Pace::default();
     let mut leadership = core.leadership.subscribe();
     let mut ran = Duration::ZERO;
+    let started = core.clock.monotonic();
+    let mut support = Support::AllVoters;
     loop {
         let timers = core.timing.timers();
         let metrics = core.metrics();
         let now = core.clock.monotonic();
         let leads = metrics.state == ServerState::Leader;
+        let knows_leader = core.leadership.borrow().leader.is_some();
+        if knows_leader || now.since(started) >= core.config.start_grace {
+            support = Support::Quorum;
+        }
         let mut nap = pace.drive_heartbeats(&core, &metrics, ran).await;
 
         let due = lock(&core.election).due(&timers, draw).filter(|_| !leads && may_campaign(&core, &metrics));
@@ -48,7 +62,7 @@ pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError>
             Some(due) if due <= now => {
                 let mut timer = lock(&core.election);
                 timer.polling(now);
-                pre_votes.push(pre_vote(&core, metrics, timer.generation()));
+                pre_votes.push(pre_vote(&core, metrics, support, timer.generation()));
                 draw = draw_timeout();
             }
             // The last stretch passes in short naps, so that a pause of this process is noticed in time.
@@ -89,9 +103,11 @@ fn may_campaign(core: &Core, metrics: &Metrics) -> bool {
 }
 
 /// Runs one pre-vote, and starts an election if it succeeds and the timer is still in `generation`.
-async fn pre_vote(core: &Core, metrics: Metrics, generation: u64) {
+async fn pre_vote(core: &Core, metrics: Metrics, support: Support, generation: u64) {
     let deadline = core.timing.extend(PRE_VOTE_DEADLINE);
-    let Ok(Some(())) = tokio::time::timeout(deadline, win_pre_vote(core, &metrics)).await else { return };
+    let Ok(Some(())) = tokio::time::timeout(deadline, win_pre_vote(core, &metrics, support)).await else {
+        return;
+    };
     let stands = lock(&core.election).may_stand(generation, &core.timing.timers(), core.clock.monotonic());
     if stands {
         // An error means that the core has stopped, which others report.
@@ -99,14 +115,18 @@ async fn pre_vote(core: &Core, metrics: Metrics, generation: u64) {
     }
 }
 
-/// Asks the voters whether they would elect this node; `None` unless a quorum would.
-async fn win_pre_vote(core: &Core, metrics: &Metrics) -> Option<()> {
+/// Asks the voters whether they would elect this node; `None` unless enough would.
+async fn win_pre_vote(core: &Core, metrics: &Metrics, support: Support) -> Option<()> {
     let (own, last_log) = core.vote_and_last_log().await?;
     let request = VoteRequest::new(Vote::new(own.leader_id.term + 1, core.id), last_log);
     let others = metrics.membership_config.voter_ids().filter(|id| *id != core.id);
     let mut responses: FuturesUnordered<_> = others.map(|id| ask(core, metrics, id, &request)).collect();
     let mut granted = BTreeSet::from([core.id]);
-    while !is_quorum(metrics.membership_config.get_joint_config(), &granted) {
+    let is_enough = |granted: &BTreeSet<u64>| match support {
+        Support::Quorum => is_quorum(metrics.membership_config.get_joint_config(), granted),
+        Support::AllVoters => metrics.membership_config.voter_ids().all(|id| granted.contains(&id)),
+    };
+    while !is_enough(&granted) {
         let Some((id, response)) = responses.next().await? else { continue };
         let theirs = response.vote.leader_id;
         if response.vote_granted {

@@ -41,10 +41,17 @@ impl Delays {
         self.longest(now).last().copied().unwrap_or_default()
     }
 
+    pub(crate) fn shortest(&self, now: Mono) -> Duration {
+        self.current(now).min().unwrap_or_default()
+    }
+
+    fn current(&self, now: Mono) -> impl Iterator<Item = Duration> {
+        self.0.iter().filter(move |(at, _)| now.since(*at) < DELAY_WINDOW).map(|(_, delay)| *delay)
+    }
+
     /// Up to [`REPEATS`] of the current samples, longest first.
     fn longest(&self, now: Mono) -> Vec<Duration> {
-        let current = self.0.iter().filter(|(at, _)| now.since(*at) < DELAY_WINDOW);
-        let mut delays: Vec<Duration> = current.map(|(_, delay)| *delay).collect();
+        let mut delays: Vec<Duration> = self.current(now).collect();
         delays.sort_unstable_by(|a, b| b.cmp(a));
         delays.truncate(REPEATS);
         delays

@@ -9,6 +9,7 @@ use quorate_base::sync::lock;
 use quorate_base::time::Mono;
 
 use crate::core::Core;
+use crate::node::Node;
 
 /// How long nothing must be written, late or missing.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
@@ -47,6 +48,13 @@ impl Core {
         let nap = self.idleness.until_tick(interval, began);
         tokio::time::sleep(nap).await;
         self.clock.monotonic().since(began).saturating_sub(nap)
+    }
+}
+
+impl Node {
+    /// How long a task that polls every `interval` should sleep now, so that it wakes together with the others.
+    pub fn until_tick(&self, interval: Duration) -> Duration {
+        self.core.idleness.until_tick(interval, self.core.clock.monotonic())
     }
 }
 

@@ -135,6 +135,8 @@ impl Core {
     pub(super) fn impairment_notice(&self) -> Option<Notice> {
         let impairment = (*self.impairment.borrow())?;
         let message = match impairment {
+            // The rollback has a notice of its own, with the right remedy.
+            Impairment::Lagging if self.peers.witness.finding().is_some() => return None,
             Impairment::Lagging => {
                 "it does not apply what the leader commits, so it is not ready; check its disk, and whether large \
                  packets from the leader reach it"

@@ -26,7 +26,7 @@ use crate::monitor::outcomes::Impairment;
 use crate::node::Node;
 use crate::read::confirm::is_quorum;
 use crate::status::Metrics;
-use crate::timing::{MAX_FLUSH, Measured};
+use crate::timing::{MAX_DELAY, MAX_FLUSH, Measured};
 use crate::transport::repeat::Repeater;
 use crate::types::Peer;
 
@@ -289,6 +289,15 @@ impl Core {
         known.commits_stalled = reported.commits_stalled;
         known.zone = reported.zone;
         Some(())
+    }
+
+    /// The round trip to the farthest member without the queues of a full link, but with the wait for a CPU.
+    pub(crate) fn unloaded_round_trip(&self) -> Duration {
+        let now = self.clock.monotonic();
+        let statuses = lock(&self.peer_statuses);
+        let trip =
+            |other: &PeerStatus| other.recent_trips.shortest(now).max(other.conditions(now).scheduling_delay);
+        statuses.others.values().map(trip).fold(statuses.own.scheduling_delay, Duration::max).min(MAX_DELAY)
     }
 
     /// What another member has recently reported about its machine.

@@ -14,9 +14,11 @@ use crate::read::confirm::is_quorum;
 use crate::transport::peers::Lane;
 
 /// How long a write may occupy the log, during which no other write commits.
-pub const MAX_TRANSFER: Duration = Duration::from_secs(30);
+pub const MAX_TRANSFER: Duration = Duration::from_secs(6);
 /// A write is tested with this fraction of its size and of that time.
-const SAMPLE_DIVISOR: u32 = 10;
+const SAMPLE_DIVISOR: u32 = 4;
+/// What a test needs on a link of any width, to open a connection and bring it up to speed.
+const ROUND_TRIPS: u32 = 6;
 /// A successor is tested with a message that is larger than a jumbo frame, within this time.
 const SUCCESSOR_BYTES: usize = 16 << 10;
 pub(crate) const SUCCESSOR_LIMIT: Duration = Duration::from_secs(2);
@@ -43,7 +45,8 @@ impl Core {
                 reached.insert(id);
             }
         };
-        let _too_slow = tokio::time::timeout(self.timing.extend(limit), collect).await;
+        let limit = limit + self.unloaded_round_trip() * ROUND_TRIPS;
+        let _too_slow = tokio::time::timeout(limit, collect).await;
         reached
     }
 

@@ -1,6 +1,8 @@
 //! Admits clients' large writes one at a time. The log is replicated in order, so each holds up all later writes for as
 //! long as it needs to cross the links between the managers.
 
+use std::time::Duration;
+
 use quorate_state::Envelope;
 use quorate_telemetry::metrics;
 
@@ -9,6 +11,8 @@ use crate::access;
 
 /// A smaller write crosses any link that a cluster can work on within seconds.
 pub(super) const MIN_BYTES: usize = 256 << 10;
+/// How much longer such a write may take: it waits for its turn, tests the links, and crosses them.
+pub(super) const EXTRA_WAIT: Duration = Duration::from_secs(30);
 
 impl Proposer {
     pub(super) async fn send_large(&self, envelope: Envelope, bytes: usize) -> Result<Committed, WriteError> {

@@ -160,10 +160,11 @@ impl Keeper<'_> {
         let clock = &self.duty.core().clock;
         loop {
             self.give_orders(clock.monotonic());
+            let until_plan = self.duty.core().node.until_tick(PLAN_INTERVAL);
             tokio::select! {
                 biased;
                 Some((key, outcome)) = self.orders.next() => self.note(key, outcome, clock.monotonic()),
-                () = clock.sleep(PLAN_INTERVAL) => {}
+                () = clock.sleep(until_plan) => {}
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) async fn run(core: Core, term: Term) -> Result<(), Infallible> {
     let mut attempts = FuturesUnordered::new();
     loop {
         if attempts.is_empty() {
-            core.clock.sleep(INTERVAL).await;
+            core.tick(INTERVAL).await;
         } else if let Ok(Some(name)) = tokio::time::timeout(INTERVAL, attempts.next()).await {
             busy.remove(&name);
         }

@@ -99,6 +99,23 @@ async fn a_manager_alone_is_not_ready_and_serves_stale_reads_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_that_stays_unready_ends_a_health_watch_and_then_its_connection() {
+    let mut cluster = Cluster::prepare(3).await;
+    cluster.run(0).await;
+    let mut health = HealthClient::new(channel(&cluster.members[0].addresses.api.to_string()));
+    let request = |service: &str| HealthCheckRequest { service: service.to_owned() };
+    let mut readiness = health.watch(request("")).await.unwrap().into_inner();
+    let mut reads = health.watch(request("quorate.read")).await.unwrap().into_inner();
+    let ended = until("the watch ends", async || readiness.message().await.err()).await;
+    assert_eq!(ended.message(), "this manager is not ready; watch another");
+    // The connection still works, until the client shows that it leads nowhere else.
+    health.check(request("")).await.unwrap();
+    let _cut_short = health.watch(request("")).await;
+    let closed = until("the connection closes", async || reads.message().await.err()).await;
+    assert_ne!(closed.message(), ended.message());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nobody_leads_and_stale_watches_begin() {
     let mut cluster = Cluster::start(3).await;
     let last = cluster.leader().await;

@@ -33,6 +33,8 @@ impl Drop for Sent<'_> {
 pub(crate) async fn run(world: &World, replica: &Replica, mut rng: Rng) {
     while !world.over.get() {
         tokio::time::sleep(rng.duration_between(Duration::from_millis(5), Duration::from_millis(80))).await;
+        // As the API port does for each call.
+        replica.core.node.doubt_ports();
         match rng.below(11) {
             10 => read_old(world, replica, &mut rng).await,
             0..=1 => drop(read(world, replica, rng.below(4)).await),

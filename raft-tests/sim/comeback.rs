@@ -51,7 +51,7 @@ impl Comeback {
         calm_for: Duration,
         same: bool,
     ) -> bool {
-        let leader = world.members().iter().position(|seen| seen.is_some_and(|seen| seen.leads));
+        let leader = world.leader();
         let newest = world.newest_led();
         match *self {
             Self::None => {

@@ -55,8 +55,12 @@ pub(crate) enum Firewall {
 
 impl Firewall {
     /// A third of the seeds have this fault. None of them ends with slow disks.
+    pub(crate) const fn is_in(seed: u64) -> bool {
+        seed % 3 == 2
+    }
+
     pub(crate) const fn new(seed: u64) -> Self {
-        if seed % 3 == 2 { Self::Random { next: Duration::from_secs(1) } } else { Self::Over }
+        if Self::is_in(seed) { Self::Random { next: Duration::from_secs(1) } } else { Self::Over }
     }
 
     /// Changes the rules now and then, until the faults end.
@@ -118,6 +122,8 @@ impl Firewall {
         let rule = Rule::random(&mut rng);
         let size = world.disks.len();
         *self = Self::Stable { term: world.newest_led(), since: now };
+        // A blocked port is found only once somebody uses the cluster.
+        world.called.set(Some(usize::try_from(rng.below(size as u64)).unwrap()));
         match rng.below(4) {
             0 => block(world, (leader + 1) % size, rule),
             // Without the established connections, there would be no quorum.

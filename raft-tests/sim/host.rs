@@ -13,12 +13,12 @@ use quorate_model::Name;
 use quorate_pki::{Profile, Security};
 use quorate_raft::{Advertised, Baseline, RaftConfig, Setup, Update};
 use quorate_state::{Actor, Command};
-use quorate_storage::{LogOptions, OpenError, Storage};
+use quorate_storage::{LogOptions, OpenError, Opened, Storage};
 use quorate_wire::agent::Fence;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::world::{Seen, World};
-use crate::{churn, client, correction, net, planner, rollback, watcher};
+use crate::{churn, client, clone, correction, lasting, net, planner, rollback, watcher};
 
 pub(crate) const PEERS: u16 = 7422;
 pub(crate) const API: u16 = 7420;
@@ -30,6 +30,11 @@ const LOOK: Duration = Duration::from_millis(25);
 /// The name of a member, which is that of its host.
 pub(crate) fn name(member: usize) -> String {
     format!("m{member}")
+}
+
+/// The inverse of [`name`].
+pub(crate) fn member_named(name: &str) -> Option<usize> {
+    name.strip_prefix('m')?.parse().ok()
 }
 
 /// Where a member reaches the others.
@@ -53,12 +58,32 @@ fn config(world: &World, rng: &mut Rng) -> RaftConfig {
         batch_bytes: 4 << 10,
         propose_timeout,
         stall_timeout: Duration::from_secs(2),
+        // Without it, members that have just lost their power elect each other, which finds what they had not flushed.
+        start_grace: if world.has_start_grace { RaftConfig::default().start_grace } else { Duration::ZERO },
         ..RaftConfig::default()
+    }
+}
+
+/// How `member` starts on the `opened` store.
+pub(crate) fn setup(world: &World, member: usize, opened: Opened, config: RaftConfig, rng: Rng) -> Setup {
+    let api_addr = format!("{}:{API}", name(member));
+    Setup {
+        opened,
+        addr: address(member),
+        advertised: Advertised { api_addr, ..Advertised::default() },
+        managers: (0..world.disks.len()).map(|n| (name(n), address(n))).collect::<BTreeMap<_, _>>(),
+        join: Vec::new(),
+        config,
+        security: Security::PlaintextAnywhere,
+        rng,
     }
 }
 
 /// What runs on a host from each start to its crash.
 pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn Error>> {
+    if let Some((original, copy)) = world.clone_to_start.take() {
+        return Box::pin(clone::run(&world, &name(member), original, &copy)).await;
+    }
     let mut rng = world.rng(&name(member));
     world.disks[member].slow_flushes(world.flush);
     let options = LogOptions { cache_bytes: 16 << 10, ..LogOptions::default() };
@@ -80,18 +105,8 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
     world.starts(member, opened.storage.header.get().raft_id);
     let copying = rollback::take_copy(&world, member, opened.storage.clone());
     let log = opened.storage.log.clone();
-    let security = Security::PlaintextAnywhere;
-    let api_addr = format!("{}:{API}", name(member));
-    let setup = Setup {
-        opened,
-        addr: address(member),
-        advertised: Advertised { api_addr, ..Advertised::default() },
-        managers: (0..world.disks.len()).map(|n| (name(n), address(n))).collect::<BTreeMap<_, _>>(),
-        join: Vec::new(),
-        config: config(&world, &mut rng),
-        security: security.clone(),
-        rng: rng.fork("node"),
-    };
+    let setup = setup(&world, member, opened, config(&world, &mut rng), rng.fork("node"));
+    let security = setup.security.clone();
     // Failures come out of `fatal` as well.
     let group = TaskGroup::new("member", |_| {});
     let (replica, beginning) = match Replica::start(name(member).parse::<Name>()?, setup, &group).await {
@@ -105,19 +120,17 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
     };
     drop(log);
     let node = replica.core.node.clone();
-    let firewall = &world.firewalls[member];
     let mut peers = security.server(Profile::Peer);
-    let peers =
-        peers.add_service(node.service()).serve_with_incoming(net::listen(PEERS, firewall.subscribe()));
+    let peers = peers.add_service(node.service()).serve_with_incoming(net::listen(&world, member, PEERS));
     let mut api = security.server(Profile::Api);
-    let api = api.add_routes(replica.service()).serve_with_incoming(net::listen(API, firewall.subscribe()));
+    let api = api.add_routes(replica.service()).serve_with_incoming(net::listen(&world, member, API));
     let clients: Vec<_> = (0..CLIENTS).map(|_| client::run(&world, &replica, rng.fork("client"))).collect();
     let callers = async {
         let rest = (
             watcher::run(&world, &replica, rng.fork("watcher")),
             planner::run(&world, &replica, rng.fork("planner")),
             churn::run(&world, &node, rng.fork("churn")),
-            keep_disks_busy(&world, &replica),
+            serve_last_phases(&world, member, &replica),
         );
         tokio::join!(join_all(clients), rest.0, rest.1, rest.2, rest.3, copying);
         std::future::pending::<()>().await;
@@ -140,10 +153,15 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
     Ok(())
 }
 
-/// Writes entries without an effect while the world asks for that.
-async fn keep_disks_busy(world: &World, replica: &Replica) {
+/// Does what the phases after the clients' end ask for: calls, and entries without an effect.
+async fn serve_last_phases(world: &World, member: usize, replica: &Replica) {
     let core = &replica.core;
     loop {
+        if world.called.get() == Some(member) {
+            world.called.set(None);
+            core.node.doubt_ports();
+        }
+        lasting::write(world, &core.node, &core.name).await;
         if world.asks_for_write.get() && core.node.leadership().borrow().me {
             let written =
                 core.proposer.submit(Actor::Manager(core.name.clone()), None, Command::MarkState, 0).await;
@@ -203,9 +221,17 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
             settled && !status.changing && !status.removed && !world.rollbacks.was_restored(status.id.0);
         let awaits_correction = correction::is_pending(world, member, &view);
         let compared = compared.is_some() && !awaits_correction;
+        let is_impaired = node.impairment().borrow().is_some();
         world.sees(
             member,
-            Some(Seen { applied, applied_term: view.applied().term.0, leads, settled, compared }),
+            Some(Seen {
+                applied,
+                applied_term: view.applied().term.0,
+                leads,
+                is_impaired,
+                settled,
+                compared,
+            }),
         );
         tokio::select! {
             biased;

@@ -23,6 +23,8 @@ mod client;
 #[cfg(quorate_sim)]
 mod clock;
 #[cfg(quorate_sim)]
+mod clone;
+#[cfg(quorate_sim)]
 mod comeback;
 #[cfg(quorate_sim)]
 mod correction;
@@ -30,6 +32,10 @@ mod correction;
 mod firewall;
 #[cfg(quorate_sim)]
 mod host;
+#[cfg(quorate_sim)]
+mod lasting;
+#[cfg(quorate_sim)]
+mod links;
 #[cfg(quorate_sim)]
 mod nemesis;
 #[cfg(quorate_sim)]

@@ -11,6 +11,7 @@ use turmoil::Sim;
 use crate::clock::{self, Leap};
 use crate::correction;
 use crate::host::name;
+use crate::links::Defect;
 use crate::rollback;
 use crate::world::World;
 
@@ -33,6 +34,8 @@ enum Fault {
     Freeze,
     /// Messages take long.
     Jam,
+    /// The links from a member are narrow, lose packets, or carry only small ones.
+    BadLinks,
     /// Flushes of a disk take long.
     SlowDisk,
     /// A disk hangs.
@@ -55,7 +58,7 @@ enum Fault {
     RollBack,
 }
 
-const FAULTS: [Fault; 18] = [
+const FAULTS: [Fault; 19] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::Blackout,
@@ -64,6 +67,7 @@ const FAULTS: [Fault; 18] = [
     Fault::Hold,
     Fault::Freeze,
     Fault::Jam,
+    Fault::BadLinks,
     Fault::SlowDisk,
     Fault::Hang,
     Fault::FailedFlush,
@@ -161,7 +165,7 @@ impl Nemesis {
 
     fn some_member(&mut self) -> usize {
         // Prefer the leader as the target.
-        let leader = self.world.members().iter().position(|seen| seen.is_some_and(|seen| seen.leads));
+        let leader = self.world.leader();
         match leader.filter(|_| self.rng.chance(0.5)) {
             Some(leader) => leader,
             None => usize::try_from(self.rng.below(self.down.len() as u64)).unwrap_or(0),
@@ -190,6 +194,13 @@ impl Nemesis {
                 }
                 self.after(now, spell, if fault == Fault::Jam { End::Quick } else { End::Mend });
                 self.after(now, spell, End::SoundDisk(member));
+            }
+            Fault::BadLinks => {
+                self.world.count("bad links");
+                let defect = Defect::random(&mut self.rng);
+                self.others(member).for_each(|other| self.world.links.damage(member, other, defect));
+                // Often long enough for a transfer to be given up.
+                self.after(now, spell * 3, End::Mend);
             }
             Fault::SlowDisk => {
                 self.world.count("slow disks");
@@ -281,6 +292,7 @@ impl Nemesis {
                 sim.bounce(name(member));
             }
             End::Mend => {
+                self.world.links.repair_all();
                 for one in 0..self.down.len() {
                     for other in one + 1..self.down.len() {
                         sim.repair(name(one), name(other));

@@ -4,24 +4,39 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{Stream, stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
+use tokio_util::io::StreamReader;
 use tonic::transport::server::Connected;
-use turmoil::net::{TcpListener, TcpStream};
+use turmoil::net::TcpListener;
+use turmoil::net::tcp::OwnedWriteHalf;
 
 use crate::firewall::Rule;
+use crate::host::member_named;
+use crate::links::Links;
+use crate::world::World;
 
-/// The connections to a port of this host that pass its `firewall`.
-pub(crate) fn listen(port: u16, firewall: watch::Receiver<Rule>) -> impl Stream<Item = io::Result<Accepted>> {
-    Box::pin(stream::unfold(Listener { port, firewall, socket: None }, |mut listener| async move {
+/// The connections to a port of this host that pass the firewall of `member`.
+pub(crate) fn listen(
+    world: &World,
+    member: usize,
+    port: u16,
+) -> impl Stream<Item = io::Result<Accepted>> + use<> {
+    let firewall = world.firewalls[member].subscribe();
+    let listener = Listener { member, port, firewall, links: world.links.clone(), socket: None };
+    Box::pin(stream::unfold(listener, |mut listener| async move {
         let accepted = listener.accept().await;
         Some((accepted, listener))
     }))
 }
 
 struct Listener {
+    member: usize,
     port: u16,
+    links: Links,
     firewall: watch::Receiver<Rule>,
     socket: Option<TcpListener>,
 }
@@ -41,19 +56,25 @@ impl Listener {
                 self.firewall.changed().await.map_err(io::Error::other)?;
                 continue;
             };
-            let (tcp, _) = tokio::select! {
+            let (tcp, caller) = tokio::select! {
                 biased;
                 Ok(()) = self.firewall.changed() => continue,
                 accepted = socket.accept() => accepted?,
             };
-            return Ok(Accepted { tcp, port: self.port, firewall: self.firewall.clone() });
+            let from = turmoil::reverse_lookup(caller.ip()).and_then(|host| member_named(&host));
+            let (incoming, outgoing) = tcp.into_split();
+            // A clone's own host has sound links, like those of a member to itself.
+            let incoming =
+                StreamReader::new(self.links.carry((from.unwrap_or(self.member), self.member), incoming));
+            return Ok(Accepted { incoming, outgoing, port: self.port, firewall: self.firewall.clone() });
         }
     }
 }
 
 /// A connection, as the server of gRPC wants it.
 pub(crate) struct Accepted {
-    tcp: TcpStream,
+    incoming: StreamReader<BoxStream<'static, io::Result<Bytes>>, Bytes>,
+    outgoing: OwnedWriteHalf,
     port: u16,
     firewall: watch::Receiver<Rule>,
 }
@@ -74,20 +95,20 @@ impl AsyncRead for Accepted {
         if rule.cuts_established && rule.ports.contains(&self.port) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        Pin::new(&mut self.tcp).poll_read(cx, buf)
+        Pin::new(&mut self.incoming).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Accepted {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.tcp).poll_write(cx, bytes)
+        Pin::new(&mut self.outgoing).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_flush(cx)
+        Pin::new(&mut self.outgoing).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_shutdown(cx)
+        Pin::new(&mut self.outgoing).poll_shutdown(cx)
     }
 }

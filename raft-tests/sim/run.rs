@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use crate::clock;
 use crate::comeback::Comeback;
 use crate::firewall::Firewall;
-use crate::host;
 use crate::nemesis::Nemesis;
 use crate::slow::SlowDisks;
 use crate::world::World;
+use crate::{clock, clone, host, lasting};
 
 /// How long there are faults.
 const FAULTS: Duration = Duration::from_secs(12);
@@ -34,17 +33,21 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
             async move { host::run(world, member).await }
         });
     }
+    let shared = world.clone();
+    sim.host(clone::HOST, move || {
+        let world = shared.clone();
+        async move {
+            let Some((member, copy)) = world.clone_to_start.take() else { return Ok(()) };
+            clone::run(&world, clone::HOST, member, &copy).await
+        }
+    });
     let mut nemesis = Nemesis::new(world.clone());
     let mut comeback = Comeback::default();
     let mut firewall = Firewall::new(seed);
     let mut waits_since = Duration::ZERO;
     let mut slow_disks = SlowDisks::new(&world);
     while world.broken().is_none() {
-        if let Err(error) = sim.step() {
-            world.judge(Err(format!("a member ended: {error}")));
-        }
-        let now = sim.elapsed();
-        clock::show(now);
+        let now = step(&mut sim, &world);
         if now >= FAULTS && !world.peace.replace(true) {
             nemesis.rest(&mut sim, now);
         }
@@ -77,7 +80,21 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
             world.judge(Err(format!("L2: {CONVERGED:?} after the faults the members are {members:?}")));
         }
     }
+    // Each long phase at the end gets a third of the seeds. This one gets some of five members too.
+    let has_other_last_phase = world.ends_with_slow_disks || (Firewall::is_in(seed) && size == 3);
+    if world.broken().is_none() && !has_other_last_phase {
+        lasting::run(&mut sim, &world);
+    }
     world
+}
+
+/// Advances the simulation by one tick, and returns its time.
+pub(crate) fn step(sim: &mut Sim<'_>, world: &World) -> Duration {
+    if let Err(error) = sim.step() {
+        world.judge(Err(format!("a member ended: {error}")));
+    }
+    clock::show(sim.elapsed());
+    sim.elapsed()
 }
 
 fn network(seed: u64) -> Sim<'static> {

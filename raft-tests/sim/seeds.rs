@@ -9,7 +9,7 @@ use quorate_base::Clock;
 use quorate_base::time::Mono;
 use quorate_raft_tests::mutants;
 
-use crate::run;
+use crate::{lasting, run};
 
 const USAGE: &str = "usage: sim one SEED | sim many FIRST COUNT SECONDS JOBS [FLOOR] | sim bugs JOBS";
 
@@ -29,7 +29,7 @@ const HANGS: Duration = Duration::from_secs(1800);
 const TRIES: u64 = 200;
 
 /// The rare states that a set of seeds has to reach; a set that never did has proved little.
-const SOMETIMES: [&str; 33] = [
+const SOMETIMES: [&str; 34] = [
     "reads",
     "session reads",
     "bounded reads",
@@ -43,6 +43,7 @@ const SOMETIMES: [&str; 33] = [
     "partitions",
     "one-way partitions",
     "replaced blocked leaders",
+    "bad links",
     "storms",
     "pauses",
     "sleeps",
@@ -233,7 +234,8 @@ fn many(first: u64, count: u64, seconds: u64, jobs: u64, minimum: u64) -> Result
     if done < minimum {
         return Err(format!("only {done} seeds ran in {seconds} s, and at least {minimum} are wanted"));
     }
-    let missing: Vec<_> = SOMETIMES.iter().filter(|what| !sums.contains_key(**what)).collect();
+    let wanted = SOMETIMES.into_iter().chain(lasting::FAULTS.map(|(_, name)| name));
+    let missing: Vec<_> = wanted.filter(|what| !sums.contains_key(*what)).collect();
     if !missing.is_empty() {
         return Err(format!("no seed reached these, so nothing was proved of them: {missing:?}"));
     }

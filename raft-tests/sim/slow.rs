@@ -95,7 +95,7 @@ impl SlowDisks {
     }
 
     fn slow_down(&mut self, world: &World, now: Duration) {
-        let Some(leader) = world.members().iter().position(|seen| seen.is_some_and(|seen| seen.leads)) else {
+        let Some(leader) = world.leader() else {
             return world.judge(Err("L5: the leader was lost without any fault".to_owned()));
         };
         let flush = *world.rng("slow disks").pick(&FLUSHES).unwrap();

@@ -18,8 +18,10 @@ use quorate_wire::store::digest;
 use tokio::sync::watch;
 
 use crate::calls::{Calls, job_of};
-use crate::firewall;
+use crate::host::member_named;
+use crate::links::Links;
 use crate::rollback::Rollbacks;
+use crate::{clone, firewall};
 
 /// The whole state is compared at each index that this divides; entries are compared one by one.
 const DIGEST_EVERY: u64 = 32;
@@ -31,6 +33,8 @@ pub(crate) struct Seen {
     /// The term of that entry.
     pub(crate) applied_term: u64,
     pub(crate) leads: bool,
+    /// It is not ready, although it runs.
+    pub(crate) is_impaired: bool,
     /// It votes, and so do all others that there are, and nobody else; and it knows that.
     pub(crate) settled: bool,
     /// Its whole state was compared, since clients came to their end.
@@ -57,18 +61,25 @@ pub(crate) struct Rules {
 pub(crate) struct World {
     pub(crate) disks: Vec<MemoryDisk>,
     pub(crate) firewalls: Vec<watch::Sender<firewall::Rule>>,
+    pub(crate) links: Links,
+    pub(crate) clone_to_start: clone::Pending,
     /// How long a sound disk takes to flush. What it loses at a power cut is what came in meanwhile.
     pub(crate) flush: Duration,
     /// The Raft id on each disk.
     pub(crate) ids: RefCell<Vec<u64>>,
     /// Every third seed does, because that phase takes as long as all others together.
     pub(crate) ends_with_slow_disks: bool,
+    pub(crate) has_start_grace: bool,
     /// Which members come and go in this seed.
     pub(crate) churns: bool,
     /// The leader that shall lose what only one other member has.
     pub(crate) abandoned: Cell<Option<usize>>,
     /// The leader shall keep the disks busy, although the clients have ended.
     pub(crate) asks_for_write: Cell<bool>,
+    /// The leader shall commit a write of so many bytes, and then clear this.
+    pub(crate) wanted_write: Cell<Option<u32>>,
+    /// The member that a client calls once, although the clients have ended.
+    pub(crate) called: Cell<Option<usize>>,
     /// Faults are over.
     pub(crate) peace: Cell<bool>,
     /// Clients have to come to their end.
@@ -106,10 +117,14 @@ impl World {
             flush: Duration::from_millis(rng.below(10).saturating_sub(2)),
             disks: (0..size).map(|_| MemoryDisk::new()).collect(),
             firewalls: (0..size).map(|_| watch::Sender::new(firewall::Rule::default())).collect(),
+            links: Links::new(rng.fork("links")),
+            clone_to_start: clone::Pending::default(),
             ids: RefCell::new(vec![0; size]),
             churns,
             abandoned: Cell::default(),
             asks_for_write: Cell::new(false),
+            wanted_write: Cell::default(),
+            called: Cell::default(),
             peace: Cell::new(false),
             over: Cell::new(false),
             served: RefCell::new(vec![[false; 2]; size]),
@@ -126,6 +141,7 @@ impl World {
             counts: RefCell::default(),
             trace: Cell::new(seed),
             ends_with_slow_disks: seed.is_multiple_of(3),
+            has_start_grace: seed.is_multiple_of(5),
             broken: RefCell::new(None),
             loud: std::env::var_os("SIM_TRACE").is_some(),
             skips: std::env::var("SIM_SKIP")
@@ -136,7 +152,7 @@ impl World {
 
     /// A member served a write, or else a linearizable read.
     pub(crate) fn serves(&self, member: &str, write: bool) {
-        let member = member.get(1..).and_then(|number| number.parse::<usize>().ok());
+        let member = member_named(member);
         let mut served = self.served.borrow_mut();
         if let Some([read, wrote]) =
             member.and_then(|member| served.get_mut(member)).filter(|_| self.peace.get())
@@ -311,6 +327,11 @@ impl World {
 
     pub(crate) fn sees(&self, member: usize, seen: Option<Seen>) {
         self.members.borrow_mut()[member] = seen;
+    }
+
+    /// The first member that takes itself for the leader.
+    pub(crate) fn leader(&self) -> Option<usize> {
+        self.members.borrow().iter().position(|seen| seen.is_some_and(|seen| seen.leads))
     }
 
     pub(crate) fn members(&self) -> Vec<Option<Seen>> {

@@ -39,10 +39,10 @@ impl Timers {
         election_max: Duration::from_secs(2),
     };
 
-    /// The heartbeat interval of an idle cluster. A follower's lease outlasts one heartbeat that is lost.
+    /// The heartbeat interval of an idle cluster. One that is lost starts no election.
     #[must_use]
     pub fn idle_heartbeat(&self) -> Duration {
-        (self.heartbeat * 5 / 2).min(self.election_max / 2)
+        (self.heartbeat * 5 / 2).min(self.election_max / 2).min(MAX_STRETCHED_HEARTBEAT).max(self.heartbeat)
     }
 
     /// Checks that the timers are consistent.
@@ -66,6 +66,8 @@ impl Timers {
 
 /// Shorter intervals would saturate the managers.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(5);
+/// Idleness stretches no interval beyond this, because a follower sends its nodes elsewhere after a second's silence.
+const MAX_STRETCHED_HEARTBEAT: Duration = Duration::from_millis(600);
 /// Added to the election timeouts that openraft is given. They are the deadline of a vote, and its own
 /// election timer must not fire before [`ElectionTimer`](crate::election::timer::ElectionTimer) does.
 const OPENRAFT_MARGIN: Duration = Duration::from_secs(30);
@@ -268,6 +270,17 @@ mod tests {
                     assert!(text.starts_with(&format!("invalid Raft configuration: {wrong}")), "{text}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn an_idle_heartbeat_is_stretched_within_the_lease_and_never_shortened() {
+        let ms = Duration::from_millis;
+        for (heartbeat, election_max, idle) in
+            [(40, 200, 100), (50, 150, 75), (500, 5000, 600), (900, 5000, 900)]
+        {
+            let timers = Timers { heartbeat: ms(heartbeat), election_max: ms(election_max), ..Timers::LAN };
+            assert_eq!(timers.idle_heartbeat(), ms(idle));
         }
     }
 

@@ -554,6 +554,10 @@ impl Node {
         to: Option<&str>,
         options: ChangeOptions,
     ) -> Result<(), MembershipError> {
+        let leads = self.core.leadership.borrow().me;
+        if let Some(name) = to.filter(|_| leads) {
+            self.core.probe_ports_of(name).await;
+        }
         self.core.transfer(to, options).await
     }
 

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use quorate_base::{TaskGroup, TaskKind};
-use quorate_raft::{RaftConfig, Topic};
+use quorate_raft::{MembershipError, RaftConfig, StepDownReason};
 use tokio::net::TcpListener;
 
 use crate::blocked_ports::accept_all;
 use crate::cluster::{Cluster, PATIENT_TIMERS, config, eventually, reserved_addr, written};
+use crate::members::USUAL;
 
 fn patient(seed: u64) -> Cluster {
     Cluster::new(3, true, seed, RaftConfig { timers: PATIENT_TIMERS, ..config() })
@@ -64,19 +65,38 @@ async fn an_older_member_gets_single_calls_and_is_not_offered_a_stream_each_time
     assert_eq!(cluster.node(cluster.leader().await).failure_tolerance(), Some(1));
 }
 
-#[tokio::test]
-async fn one_managers_doubt_has_the_others_find_its_blocked_port() {
-    let listeners = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-    let mut cluster = patient(3);
-    let blocked = reserved_addr();
-    cluster.members[0].advertised.api_addr = blocked.to_string();
-    listeners.spawn(TaskKind::critical("api"), accept_all(TcpListener::bind(blocked).await.unwrap()));
+/// An idle cluster whose leader or follower has just had its API port closed. Returns that member too.
+async fn with_newly_blocked_port(seed: u64, of_leader: bool) -> (Cluster, usize, Vec<TaskGroup>) {
+    let mut cluster = patient(seed);
+    let mut listeners = Vec::new();
+    for member in &mut cluster.members {
+        let address = reserved_addr();
+        member.advertised.api_addr = address.to_string();
+        let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
+        group.spawn(TaskKind::critical("api"), accept_all(TcpListener::bind(address).await.unwrap()));
+        listeners.push(group);
+    }
     let cluster = Cluster::started(cluster).await;
-    without_calls(&cluster, cluster.follower().await, &["ExchangeProbes"]).await;
+    let follower = cluster.follower().await;
+    without_calls(&cluster, follower, &["ExchangeProbes"]).await;
+    let blocked = if of_leader { cluster.leader().await } else { follower };
+    listeners[blocked].shutdown(Duration::ZERO).await;
+    (cluster, blocked, listeners)
+}
 
-    listeners.shutdown(Duration::ZERO).await;
-    cluster.node(0).doubt_ports();
-    let is_named =
-        |notice: &quorate_raft::Notice| notice.topic == Topic::Availability && notice.manager == "m1";
-    eventually("the port is reported", || cluster.node(1).notices().into_iter().find(is_named)).await;
+#[tokio::test]
+async fn a_leaders_doubt_has_the_others_find_its_blocked_port() {
+    let (cluster, blocked, _listeners) = with_newly_blocked_port(3, true).await;
+    let leader = cluster.node(blocked);
+    leader.doubt_ports();
+    let step_down = eventually("it steps down", || *leader.step_down().borrow()).await;
+    assert_eq!(step_down.reason, StepDownReason::Unreachable);
+}
+
+#[tokio::test]
+async fn a_transfer_first_probes_its_target() {
+    let (cluster, blocked, _listeners) = with_newly_blocked_port(4, false).await;
+    let leader = cluster.node(cluster.leader().await);
+    let refusal = leader.transfer_leadership(Some(&cluster.members[blocked].name), USUAL).await;
+    assert!(matches!(refusal, Err(MembershipError::Unreachable { why: Some(_), .. })), "{refusal:?}");
 }

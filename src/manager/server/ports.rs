@@ -39,7 +39,7 @@ pub(super) async fn serve(
     (group, calls): (&TaskGroup, &TaskGroup),
 ) -> Result<(), StartError> {
     let reporter = tonic_health::server::HealthReporter::new();
-    let health_service = health::watches::server(reporter.clone(), core.clone());
+    let health_service = health::watches::server(reporter.clone(), core.clone(), calls.clone());
     health::not_serving(&reporter).await;
     let describe = || {
         tonic_reflection::server::Builder::configure()
@@ -80,6 +80,7 @@ pub(super) async fn serve(
         None => intake::bound(api, intake::BUDGET_BYTES),
     };
     let (agents, peers) = node_routes(&context, &listeners, group);
+    let agents = port_use::reported(agents, core.node.clone());
 
     keys::start(core, group);
     backups::start(core, config.backup.as_ref(), group);
@@ -120,7 +121,7 @@ fn node_routes(context: &Context<'_>, listeners: &Listeners, group: &TaskGroup) 
         .add_service(proxy::server(core, dispatcher, group))
         .add_service(volumes::server(core, blobs, dispatcher));
     // Inside the gate, which refuses a caller before any of its messages is read.
-    let agents = intake::bound(port_use::reported(agents, core.node.clone()), intake::BUDGET_BYTES);
+    let agents = intake::bound(agents, intake::BUDGET_BYTES);
     let peers = Routes::new(core.node.service())
         .add_service(keys::exchange::server(core))
         .add_service(replicator.server());

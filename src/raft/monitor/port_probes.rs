@@ -24,7 +24,7 @@ use tokio::sync::watch;
 
 use crate::core::Core;
 use crate::monitor::peer_status::{Notice, Topic};
-use crate::monitor::reachability::{Port, Reachability, Report, describe};
+use crate::monitor::reachability::{BLOCKED_AFTER, Port, Reachability, Report, describe};
 use crate::node::Node;
 use crate::types::Peer;
 
@@ -36,6 +36,8 @@ const RETRY: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a peer's report is used, in retry intervals.
 const REPORT_INTERVALS: u32 = 8;
+/// After this many failures of this manager's probes, the others have reported enough of theirs.
+const SETTLED_AFTER: u32 = BLOCKED_AFTER + 2;
 /// How long the addresses of a host name are used while they work.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -43,6 +45,8 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct PortProbes {
     own: Report,
+    /// When each port was last found open.
+    opened_at: BTreeMap<(u64, Port), Mono>,
     received: BTreeMap<u64, Received>,
 }
 
@@ -133,6 +137,23 @@ impl Core {
         self.doubts.send_modify(|count| *count = count.wrapping_add(1));
     }
 
+    /// Waits until each port of member `name` is found open or blocked. An idle cluster's results are old.
+    pub(crate) async fn probe_ports_of(&self, name: &str) {
+        let Some((id, peer)) = targets(self).into_iter().find(|(_, peer)| peer.name == name) else { return };
+        let began = self.clock.monotonic();
+        self.doubt_ports();
+        let is_known = |port: Port| {
+            let probes = lock(&self.port_probes);
+            let is_open = probes.opened_at.get(&(id, port)).is_some_and(|at| began.since(*at) <= INTERVAL);
+            is_open || probes.own.get(&(id, port)).is_some_and(|failures| *failures >= SETTLED_AFTER)
+        };
+        let ports = Port::ALL.into_iter().filter(|port| self.peers.may_dial(port.address(&peer)));
+        let limit = self.probe_retry() * (SETTLED_AFTER + 1);
+        while !ports.clone().all(is_known) && self.clock.monotonic().since(began) < limit {
+            tokio::time::sleep(self.config.timers.heartbeat / 4).await;
+        }
+    }
+
     /// Records the results of member `from`.
     pub(crate) fn record_probe_report(&self, from: u64, reported: Option<pb::ProbeReport>) {
         let is_member = self.membership().get_node(&from).is_some();
@@ -201,6 +222,7 @@ pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
         {
             let mut probes = lock(&core.port_probes);
             probes.own.retain(|(id, _), _| members.contains_key(id));
+            probes.opened_at.retain(|(id, _), _| members.contains_key(id));
             probes.received.retain(|id, _| members.contains_key(id));
         }
         let watching = join_all(members.iter().map(|(id, peer)| watch_member(&core, *id, peer)));
@@ -277,6 +299,7 @@ async fn watch_port(core: &Core, target: (u64, Port), address: &str) {
             || tokio::time::timeout(core.probe_retry(), success(&mut probes)).await.is_ok()
         {
             probes.clear();
+            lock(&core.port_probes).opened_at.insert(target, core.clock.monotonic());
             let has_opened = lock(&core.port_probes).own.remove(&target).is_some();
             if has_opened {
                 core.doubt_ports();

@@ -116,6 +116,16 @@ async fn a_manager_that_stays_unready_ends_a_health_watch_and_then_its_connectio
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_that_stops_ends_its_health_watches_instead_of_waiting_for_them() {
+    let mut cluster = Cluster::start(1).await;
+    let mut health = HealthClient::new(channel(&cluster.members[0].addresses.api.to_string()));
+    let mut watch = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+    cluster.stop(0).await;
+    // An aborted server would break the stream.
+    while watch.message().await.unwrap().is_some() {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_nobody_leads_and_stale_watches_begin() {
     let mut cluster = Cluster::start(3).await;
     let last = cluster.leader().await;

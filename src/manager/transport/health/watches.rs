@@ -16,7 +16,7 @@ use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use quorate_base::{sync::lock, time::Mono};
+use quorate_base::{TaskGroup, sync::lock, time::Mono};
 use quorate_pki::Connection;
 use tonic::{Request, Response, Status};
 use tonic_health::{
@@ -25,7 +25,7 @@ use tonic_health::{
         health_check_response::ServingStatus,
         health_server::{Health, HealthServer},
     },
-    server::{HealthReporter, HealthService, WatchStream},
+    server::{HealthReporter, HealthService},
 };
 
 use super::{LEADER, READ};
@@ -36,23 +36,26 @@ const GRACE: Duration = Duration::from_secs(2);
 /// The set of connections is cleared at this size, to drop those that have not asked again.
 const MAX_DISMISSED: usize = 4096;
 
+type Statuses = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 /// The connections on which a watch was ended.
 type Dismissed = Arc<Mutex<BTreeSet<SocketAddr>>>;
 
 pub(crate) struct HealthApi {
     statuses: HealthService,
     core: Core,
+    /// Cancelled when the API shuts down, which waits for every open stream.
+    calls: TaskGroup,
     dismissed: Dismissed,
 }
 
-pub(crate) fn server(reporter: HealthReporter, core: Core) -> HealthServer<HealthApi> {
+pub(crate) fn server(reporter: HealthReporter, core: Core, calls: TaskGroup) -> HealthServer<HealthApi> {
     let statuses = HealthService::from_health_reporter(reporter);
-    HealthServer::new(HealthApi { statuses, core, dismissed: Dismissed::default() })
+    HealthServer::new(HealthApi { statuses, core, calls, dismissed: Dismissed::default() })
 }
 
 #[tonic::async_trait]
 impl Health for HealthApi {
-    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+    type WatchStream = Statuses;
 
     async fn check(
         &self,
@@ -68,8 +71,9 @@ impl Health for HealthApi {
         let follows_readiness = ![READ, LEADER].contains(&request.get_ref().service.as_str());
         let connection = request.extensions().get::<Connection>().cloned();
         let statuses = self.statuses.watch(request).await?.into_inner();
+        let statuses = statuses.take_until(self.calls.token().clone().cancelled_owned()).boxed();
         let Some(connection) = connection.filter(|_| follows_readiness) else {
-            return Ok(Response::new(statuses.boxed()));
+            return Ok(Response::new(statuses));
         };
         let has_returned = lock(&self.dismissed).remove(&connection.address());
         let core = self.core.clone();
@@ -80,7 +84,7 @@ impl Health for HealthApi {
 }
 
 struct ReadinessWatch {
-    statuses: WatchStream,
+    statuses: Statuses,
     core: Core,
     connection: Connection,
     dismissed: Dismissed,

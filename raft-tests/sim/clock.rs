@@ -51,7 +51,8 @@ impl Leap {
                 skews.retain(|(machine, _)| *machine != here);
                 skews.push((here, seconds));
             }
-            Self::Still(span) => tokio::time::advance(span).await,
+            // Tokio rounds timers up to whole milliseconds. After a fraction, each tick would last one more on this machine.
+            Self::Still(span) => tokio::time::advance(Duration::from_millis(span.as_millis() as u64)).await,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Disks that go back in time, and copies of them.
 
+use std::time::Duration;
+
 use quorate_model::RaftId;
 use quorate_raft::{FatalError, Impairment, Node, ProposeError, Topic};
 use quorate_storage::DiskCopy;
@@ -354,13 +356,16 @@ async fn two_older_snapshots_that_start_first_do_not_go_on_without_the_newest() 
     cluster.converged(cluster.write(2).await).await;
     cluster.stop_and_copy().await;
 
-    cluster.config.start_grace = std::time::Duration::from_secs(3600);
+    cluster.config.start_grace = Duration::from_secs(3600);
     let pre_votes = |cluster: &Cluster| cluster.members[0].calls.of("PreVote");
     let before = pre_votes(&cluster);
     for n in [0, 1] {
         cluster.roll_back(n, &older[n]).await;
     }
     eventually("one keeps asking", || (pre_votes(&cluster) >= before + 3).then_some(())).await;
+    cluster.config.start_grace = Duration::ZERO;
     cluster.start(2).await;
-    assert_eq!(written(&cluster.converged(cluster.write(3).await).await), [1, 2, 3].into());
+    // Depending on whose promises it had saved, it may have one of the others set its store aside.
+    cluster.write(3).await;
+    assert_eq!(written(&cluster.node(2).view()), [1, 2, 3].into());
 }

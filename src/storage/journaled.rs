@@ -56,6 +56,8 @@ pub(crate) fn open_with(
         checkpoint::write(&mut store, &replayed.freeze(), journal.position())
             .map_err(named("checkpointing the journal"))?;
     }
+    // Otherwise the manager would stop at its first write and restart, again and again, instead of waiting for space.
+    store.require_room().map_err(|e| StorageError::io_at("allocating space for the log store", dir, e))?;
     let path = dir.join("mark");
     let watermark = WatermarkFile::open(&path)
         .map_err(|e| StorageError::io_at("opening the log's watermark", &path, e))?;

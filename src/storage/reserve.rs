@@ -110,9 +110,18 @@ impl Reserve {
 
     /// Allocates the first `bytes` of `file`, from the reserve if need be.
     pub(crate) fn allocate(&self, file: &File, bytes: u64) {
-        if self.0.is_some() {
-            // The write that follows reports a failure.
-            let _ = self.retry(|| allocate(file, bytes));
+        // The write that follows reports a failure.
+        let _ = self.require(file, bytes);
+    }
+
+    /// Like [`Reserve::allocate`], but fails if the disk is still full when the reserve is used up.
+    pub(crate) fn require(&self, file: &File, bytes: u64) -> io::Result<()> {
+        if self.0.is_none() {
+            return Ok(());
+        }
+        match self.retry(|| allocate(file, bytes)) {
+            Err(error) if is_full(&error) => Err(error),
+            _ => Ok(()),
         }
     }
 

@@ -154,6 +154,11 @@ impl SledStore {
         self.reserve = reserve;
     }
 
+    /// Fails unless there is room for the next write.
+    pub(crate) fn require_room(&self) -> io::Result<()> {
+        self.reserve.require(&self.file, self.file.metadata()?.len() + MIN_HEADROOM_BYTES)
+    }
+
     /// Allocates the space for the next write, because sled cannot repeat one that failed. sled also shortens its
     /// file, which frees what was allocated before.
     fn allocate_ahead(&self) -> io::Result<()> {

@@ -21,6 +21,7 @@ PATIENCE = LIMIT + 5
 IDLE_SECONDS = 6
 # More elections than the real cluster holds during the steps with clones.
 TERMS_AHEAD = 5
+FULL_DISK = "its disk is full"
 
 
 @dataclass
@@ -209,12 +210,22 @@ def fill_disk(step: Step) -> None:
         write_large(f"ballast-{step.manager}", values=6)
         return has_exited(hosts.node_pid(step.manager))
 
+    def restart() -> None:
+        hosts.fill_disk(step.manager)
+        hosts.boot(step.manager)
+
+    def has_settled() -> bool:
+        return has_exited(hosts.node_pid(step.manager)) or FULL_DISK in cluster.status()
+
     cluster.cli("quota", "set", "default", "--cap", "config-bytes=unlimited").checked()
     try:
         until(f"{step.manager} to run out of space", has_stopped, interval=0)
-        hosts.fill_disk(step.manager)
-        hosts.boot(step.manager)
-        step.status_says("its disk is full")
+        restart()
+        until(f"{step.manager} to wait or to stop", has_settled)
+        if has_exited(hosts.node_pid(step.manager)):
+            step.remarks.append("catching up took the last of its space")
+            restart()
+        step.status_says(FULL_DISK)
         step.check(not cluster.is_ready(step.manager), f"{step.manager} is ready")
         step.hold()
     finally:

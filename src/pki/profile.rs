@@ -75,7 +75,8 @@ impl Profile {
             Self::Peer => Tuning {
                 // TCP and TLS take a round trip each.
                 connect_timeout: Duration::from_secs(2),
-                ping_interval: Duration::from_secs(1),
+                // Longer than the second between two greetings, so that a connection that carries them needs no pings.
+                ping_interval: Duration::from_millis(1250),
                 // A ping waits behind the entries or the snapshot that a narrow link is carrying.
                 ping_timeout: Duration::from_secs(120),
                 silence_limit: Some(Duration::from_secs(3)),

@@ -12,7 +12,7 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::core::scans;
 
 /// Interval between watchdog heartbeats from the main runtime.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// After an update with this many events, other tasks get a turn.
 const MANY_EVENTS: usize = 256;
 

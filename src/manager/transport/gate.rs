@@ -31,6 +31,8 @@ use crate::{
 
 /// The minimum time between checks for changes.
 const DEBOUNCE: Duration = Duration::from_millis(20);
+/// The minimum time between checks for the leader's silence.
+const MIN_NAP: Duration = Duration::from_millis(250);
 /// How often connections are checked for expired user certificates.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The silence of the leader after which nodes are sent elsewhere. Most elections are over by then, and need not
@@ -184,16 +186,18 @@ impl Gate {
         let mut applied = self.core.node.applied();
         let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
         expiry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut nap = MIN_NAP;
         loop {
             let mut has_applied = false;
             let mut due = false;
             tokio::select! {
                 Ok(()) = applied.changed() => has_applied = true,
                 _ = expiry.tick() => due = true,
-                () = tokio::time::sleep(self.core.node.until_tick(ISOLATION / 4)) => {}
+                () = tokio::time::sleep(nap) => {}
             }
-            let isolated =
-                self.core.node.is_removed() || self.core.last_contact().is_none_or(|ago| ago > ISOLATION);
+            let until_isolated = self.core.last_contact().and_then(|ago| ISOLATION.checked_sub(ago));
+            nap = until_isolated.unwrap_or_default().max(MIN_NAP);
+            let isolated = self.core.node.is_removed() || until_isolated.is_none();
             self.isolated.send_if_modified(|known| std::mem::replace(known, isolated) != isolated);
             let revision = self.core.node.view().stored(CaAuthority::KIND, "").map(|stored| stored.changed);
             let changed =

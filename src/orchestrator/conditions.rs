@@ -1,6 +1,6 @@
 //! Derives a stack's conditions and its health. Every client, metric and notification shows this one result.
 //!
-//! To add a kind of condition, write a module with a `check` function and list it in [`CHECKS`]. A check reads only
+//! To add a kind of condition, write a module with a `check` function and list it in `CHECKS`. A check reads only
 //! the stack's own objects and the nodes, so that its cost does not grow with the number of stacks.
 
 mod backend_tls;

@@ -1,6 +1,6 @@
 //! The rule that no task is stopped before its successor's node has what the successor needs (ADR 0058).
 //!
-//! Reconcilers ask [`check`] before such a stop. The leader has the node carry out each running record, and deletes those that
+//! Reconcilers ask `check` before such a stop. The leader has the node carry out each running record, and deletes those that
 //! are [`is_obsolete`].
 
 use std::time::Duration;

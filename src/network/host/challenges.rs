@@ -1,4 +1,4 @@
-//! Sends [challenges](crate::plan::challenges) on the connections across a tunnel that has died or recovered.
+//! Sends [challenges] on the connections across a tunnel that has died or recovered.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use quorate_base::{TaskGroup, TaskKind};
+use quorate_model::recorded::tasks::event_of_container;
 use quorate_model::{Name, RuntimeKind, TaskEventKind, TaskId};
 use quorate_pki::Security;
 use quorate_runtime::streams::{MAX_PIECE, failed};
@@ -419,7 +420,7 @@ impl Relays {
                 let detail = if is_main {
                     signal.to_string()
                 } else {
-                    format!("container {}: {signal}", work.unit.container)
+                    event_of_container(&work.unit.container, Some(signal.as_str()))
                 };
                 worker.record_event(work.unit.task, TaskEventKind::Signaled, number, &detail);
                 Ok(())

@@ -35,6 +35,7 @@ use std::time::Duration;
 use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_model::{RuntimeKind, Volume};
+use quorate_runtime::FaultCause;
 pub use quorate_runtime::config::StorageClass;
 use quorate_runtime::docker::DockerRuntime;
 use quorate_runtime::{Fault, Unit, Work};
@@ -106,9 +107,10 @@ pub(crate) async fn blocking<T: Send + 'static>(
         let _turn = turn;
         work()
     });
-    done.await
-        .unwrap_or_else(|error| Err(error.into()))
-        .map_err(|error| Fault::transient(quorate_base::durable::error_text(&error)))
+    done.await.unwrap_or_else(|error| Err(error.into())).map_err(|error| Fault {
+        cause: journal::is_stuck(&error).then_some(FaultCause::UpdateStuck),
+        ..Fault::transient(quorate_base::durable::error_text(&error))
+    })
 }
 
 /// Creates or mounts a volume's directory, unless that would put it on the wrong file system. Blocks.

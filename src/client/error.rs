@@ -21,6 +21,17 @@ pub struct Try {
     pub failure: String,
 }
 
+/// How [`Try::failure`] begins if there was no connection. Callers build a `Try` from its fields, so it cannot get another.
+const NOT_CONNECTED: &str = "cannot connect: ";
+
+impl Try {
+    /// Whether the last attempt failed before a connection was open.
+    #[must_use]
+    pub fn could_not_connect(&self) -> bool {
+        self.failure.starts_with(NOT_CONNECTED)
+    }
+}
+
 impl fmt::Display for Try {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.endpoint, self.failure)?;
@@ -188,7 +199,7 @@ impl Failure {
     /// A description for [`Try`].
     pub(crate) fn description(&self) -> String {
         match self {
-            Self::NotConnected(description) => format!("cannot connect: {description}"),
+            Self::NotConnected(description) => format!("{NOT_CONNECTED}{description}"),
             Self::Lost(description) => description.clone(),
             Self::Api(error) => error.to_string(),
             Self::Foreign(status) => format!("{:?}: {}", status.code(), status.message()),

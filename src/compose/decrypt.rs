@@ -13,11 +13,8 @@ use std::sync::{Mutex, PoisonError};
 use std::{env, fmt, thread};
 
 pub(crate) use file::{Encrypted, Syntax};
-use quorate_jobfile::document::Problems;
 
 use crate::Options;
-
-const NOT_INSTALLED: &str = "the sops program is not installed: install it in a directory on the PATH";
 
 /// An age secret key, as in `AGE-SECRET-KEY-1…`.
 #[derive(Clone)]
@@ -35,12 +32,6 @@ impl fmt::Debug for AgeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("AgeIdentity")
     }
-}
-
-/// Whether loading failed because the `sops` program is not installed.
-#[must_use]
-pub fn is_sops_missing(problems: &Problems) -> bool {
-    problems.0.iter().any(|problem| problem.message.contains(NOT_INSTALLED))
 }
 
 /// The error for ciphertext that is not part of a file that can be decrypted.
@@ -65,7 +56,7 @@ pub(crate) enum Failure {
 impl Failure {
     pub(crate) fn message(&self, file: &str) -> String {
         let why = match self {
-            Self::NotInstalled => NOT_INSTALLED,
+            Self::NotInstalled => "the sops program is not installed: install it in a directory on the PATH",
             Self::CannotRun(kind) => &format!("sops could not be run ({kind}): check its installation"),
             Self::NoUserKey => {
                 "none of your keys opens it: set SOPS_AGE_KEY_FILE, or run `sops decrypt` to see which keys it needs"

@@ -197,13 +197,15 @@ impl Files {
         report: &mut Report,
     ) -> Result<Vec<u8>, String> {
         let name = report.redactor.redact(&file.source.name);
-        let outcome = self.decryptor.decrypt(file, output).map_err(|failure| failure.message(&name) + advice);
-        match &outcome {
-            Ok(_) => {}
-            Err(message) if self.needs_keys => report.error_verbatim(at, message.clone()),
-            Err(message) => report.warn(at, message.as_str()),
-        }
-        outcome
+        self.decryptor.decrypt(file, output).map_err(|failure| {
+            let message = failure.message(&name) + advice;
+            if self.needs_keys {
+                report.decryption_error(at, message.clone(), &failure);
+            } else {
+                report.warn(at, message.as_str());
+            }
+            message
+        })
     }
 
     pub(crate) fn inspect(&self, path: &Path) -> Found {

@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use cluster::{Cluster, Edition, Form};
-pub use decrypt::{AgeIdentity, is_sops_missing};
+pub use decrypt::AgeIdentity;
 use files::Files;
 pub use files::{is_placeholder, is_secret_content};
 pub use inspect::variables;

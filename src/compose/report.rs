@@ -103,23 +103,28 @@ impl Report {
     }
 
     pub(crate) fn error(&mut self, at: &Node, message: impl Into<String>) {
-        if self.is_full() {
-            return;
-        }
-        let mut message: String = message.into();
         // That ciphertext is no port or number is not what the user needs to know.
-        if sops::is_encrypted(at.text()) && !message.contains("SOPS") {
-            message = decrypt::refusal("the value");
-        }
-        self.error_verbatim(at, self.redactor.redact(&message));
+        let message =
+            if sops::is_encrypted(at.text()) { decrypt::refusal("the value") } else { message.into() };
+        self.add_error(at, self.redactor.redact(&message), false);
     }
 
-    /// An error that quotes no value, and whose words must stay even if one of them is also a decrypted value.
-    pub(crate) fn error_verbatim(&mut self, at: &Node, message: String) {
+    /// An error that already says what is wrong with the ciphertext at its position.
+    pub(crate) fn ciphertext_error(&mut self, at: &Node, message: &str) {
+        self.add_error(at, self.redactor.redact(message), false);
+    }
+
+    /// It quotes no value, and its words must stay even if one of them is also a decrypted value.
+    pub(crate) fn decryption_error(&mut self, at: &Node, message: String, failure: &decrypt::Failure) {
+        self.add_error(at, message, *failure == decrypt::Failure::NotInstalled);
+    }
+
+    fn add_error(&mut self, at: &Node, message: String, is_local: bool) {
         if self.is_full() {
             return;
         }
-        let problem = at.origin.problem(message.as_str());
+        let mut problem = at.origin.problem(message.as_str());
+        problem.is_local = is_local;
         if remark(&problem, message).is_none_or(|remark| self.seen_errors.insert(remark)) {
             self.errors.push(problem);
         }

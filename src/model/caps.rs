@@ -120,8 +120,9 @@ impl Cap {
         let name = self.name();
         let example = self.display(needed.max(limit.saturating_mul(2)));
         format!(
-            "namespace {namespace} would exceed its cap on {name} ({}): {} of {}. Remove some, or ask an \
-             administrator to run: quorate quota set {namespace} --cap {name}={example}",
+            "{} ({}): {} of {}. Remove some, or ask an administrator to run: quorate quota set {namespace} --cap \
+             {name}={example}",
+            crate::recorded::errors::cap_exceeded(namespace, name),
             self.counts(),
             self.display(needed),
             self.display(limit),

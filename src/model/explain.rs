@@ -33,6 +33,28 @@ pub enum Filter {
     Device,
 }
 
+impl Filter {
+    /// Its name in the API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Runtime => "runtime",
+            Self::Network => "network",
+            Self::Device => "device",
+            Self::Capability => "capability",
+            Self::Volume => "volume",
+            Self::Constraint => "constraint",
+            Self::Cpu => "cpu",
+            Self::Memory => "memory",
+            Self::Port => "port",
+            Self::MaxPerNode => "max-per-node",
+            Self::Pressure => "pressure",
+            Self::Tasks => "tasks",
+        }
+    }
+}
+
 /// The nodes that one filter excluded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reason {

@@ -18,15 +18,6 @@ const MAX_HOOKS: usize = 16;
 /// The longest path or header of an HTTP probe, in bytes.
 const MAX_HTTP_BYTES: usize = 8192;
 
-/// The reason with which an agent ends a single-instance task that has lost its lease. Managers recognise it, so it cannot be
-/// reworded.
-pub const LEASE_LAPSED: &str = "stopped because the agent's lease lapsed (onNodeLoss.singleInstance)";
-
-/// The health output of a container whose postStart hooks are running. Managers recognise it, so it cannot be reworded.
-pub const POST_START_RUNNING: &str = "waiting for postStart";
-/// The same for the start of the output after one of them has failed.
-pub const POST_START_FAILED: &str = "postStart hook ";
-
 /// The schedule of a probe, with defaults applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {

@@ -8,8 +8,6 @@ pub const DEFAULT: &str = "docker.io";
 const LOGIN_PREFIX: &str = "registry-login.";
 /// The user name that marks a password as an identity token, as in Docker's credential helpers.
 pub const TOKEN_USER: &str = "<token>";
-/// How a node says that a registry has refused it for too many requests. The leader reads it, so it cannot be reworded.
-pub const RATE_LIMITED: &str = "its registry's rate limit is reached";
 /// Leaves room for the prefix in the name of a secret.
 const MAX_HOST_BYTES: usize = 230;
 

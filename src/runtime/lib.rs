@@ -27,7 +27,7 @@ mod work;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-pub use fault::{Fault, FaultClass, innermost};
+pub use fault::{Fault, FaultCause, FaultClass, innermost};
 pub use interface::{Chunks, Runtime};
 pub use observed::{Cause, Counters, Details, Exit, ImageCheck, Observed, PullProgress, Resolved};
 pub use sandbox::{Holder, HolderState, Sandbox};

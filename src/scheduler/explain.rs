@@ -5,6 +5,7 @@ use std::{
     ops::Range,
 };
 
+use quorate_model::recorded::placement as recorded;
 use quorate_model::{
     Attribute, Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, explain::abbreviate, quantity,
 };
@@ -77,11 +78,11 @@ pub(crate) fn reasons(
     if let (Scope::Only { node, global }, 1..) = (need.class.scope, tally.elsewhere) {
         let name = ledger.view.node(node).map_or("a removed node", |n| n.name.as_str());
         let detail = if global {
-            format!("the task belongs on {name}")
+            recorded::pinned_to(name)
         } else if !need.volume_obstacles.is_empty() {
-            format!("the task's volume is on {name}")
+            recorded::pinned_by_volume(name)
         } else {
-            format!("the task's volume is on {name} (see placement.allowFreshVolume)")
+            format!("{} (see placement.allowFreshVolume)", recorded::pinned_by_volume(name))
         };
         reasons.push(Reason { filter: Filter::Constraint, nodes: tally.elsewhere, detail });
     }

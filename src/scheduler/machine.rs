@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_model::recorded::placement as recorded;
 use quorate_model::{JobKind, Node, Resources, SlotRole};
 use quorate_state::{device_paths::DeviceNeeds, placement_group::PlacementGroup};
 
@@ -28,7 +29,7 @@ pub(crate) fn obstacles(ledger: &Ledger<'_>, group: &Group<'_>) -> BTreeMap<u32,
     };
     let homes: BTreeSet<_> = homes.iter().map(|home| home.id).collect();
     let obstacle = |node: &Node| match devices.missing_on(node) {
-        Some(path) => Some(format!("device {path} is missing")),
+        Some(path) => Some(recorded::missing_device(path)),
         None => (!homes.is_empty() && !homes.contains(&node.id)).then(|| apart.clone()),
     };
     (0..).zip(&ledger.nodes).filter_map(|(at, node)| Some((at, obstacle(node)?))).collect()

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use quorate_compose::Project;
 use quorate_jobfile::document::Problem;
+use quorate_model::Filter;
 use quorate_model::dependency::start_order;
 use quorate_model::{JobSpec, Volume};
+use quorate_wire::api::PlacementReason;
 use quorate_wire::api::{JobStatus, PlanStackResponse, StackAction, StackChange};
 use quorate_wire::common::NetworkSettings;
 
@@ -72,12 +74,13 @@ pub fn host_port_clashes(project: &Project, plan: &PlanStackResponse) -> Vec<Pro
         StackAction::Update => change.plan.as_ref().is_some_and(|job| job.stops + job.replaces > 0),
         action => action == StackAction::Remove,
     };
+    let is_port = |reason: &PlacementReason| reason.filter == Filter::Port.as_str();
     let mut problems = Vec::new();
     for change in &plan.changes {
         let Some((job, service)) = change.plan.as_ref().zip(service_of(project, &change.name)) else {
             continue;
         };
-        let clash = job.failures.iter().find(|failure| failure.summary.contains(" is taken"));
+        let clash = job.failures.iter().find(|failure| failure.reasons.iter().any(is_port));
         if !plan.changes.iter().any(|other| other.name != change.name && frees(other)) {
             problems.extend(clash.map(|failure| service.problem("ports", &failure.summary)));
         }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{Job, JobKind, JobSpec, Task, TaskState, TaskStatus, health::LEASE_LAPSED};
+use quorate_model::{Job, JobKind, JobSpec, Task, TaskState, TaskStatus, recorded::tasks::has_lost_lease};
 
 use crate::{State, rollout::SlotHeads};
 
@@ -101,7 +101,7 @@ impl State {
 
     /// Whether the agent ended a single-instance task because it had lost the leader, which is no fault of the task.
     pub(crate) fn was_fenced(&self, status: &TaskStatus) -> bool {
-        self.has_safeguards() && status.state == TaskState::Failed && status.reason.starts_with(LEASE_LAPSED)
+        self.has_safeguards() && status.state == TaskState::Failed && has_lost_lease(&status.reason)
     }
 
     fn is_lost_work(&self, task: &Task) -> bool {

@@ -40,7 +40,7 @@ impl Relays {
             Err(fault) if purpose == PullPurpose::Unspecified => {
                 return Err(ApiError::new(Reason::TransferFailed, fault.message).into());
             }
-            Err(Fault { class, message }) => {
+            Err(Fault { class, message, .. }) => {
                 let permanent = class == FaultClass::Permanent;
                 let failure =
                     PullFailure { reason: message, permanent, throttled: class == FaultClass::Throttled };

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quorate_base::{Backoff, Timestamp, format_duration};
 use quorate_model::control::{ContainerControl, Suspension};
-use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, health::LEASE_LAPSED};
+use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, recorded::tasks::LEASE_LAPSED};
 pub use quorate_runtime::{Cause, Exit, Fault, FaultClass, Observed};
 
 pub use halt::Halt;

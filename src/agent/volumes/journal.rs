@@ -16,8 +16,16 @@ use super::mirrored_trees;
 
 const UNCOMMITTED: &str = "uncommitted-";
 const COMMITTED: &str = "committed-";
-/// Begins the error of a volume whose patches cannot be applied.
-pub(super) const STUCK: &str = "cannot complete its last update";
+
+/// The committed patches of a volume cannot be applied.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot complete its last update: {0}")]
+struct Stuck(quorate_archive::Error);
+
+/// Whether [`complete`] has failed at a patch itself, rather than before it.
+pub(super) fn is_stuck(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Stuck>())
+}
 
 /// Patches that are discarded unless they are committed.
 pub(super) struct Journal {
@@ -98,7 +106,7 @@ pub(super) fn complete(journals: &Path, volume: &str, data: &Path) -> io::Result
         let open = || File::open(&patch).map(|file| BufReader::with_capacity(128 << 10, file));
         let [mut first, mut second] = [open()?, open()?];
         let applied = mirror::release(&root, &mut first).and_then(|()| mirror::apply(&root, &mut second));
-        let cannot = |error| io::Error::other(format!("{STUCK}: {error}"));
+        let cannot = |error| io::Error::other(Stuck(error));
         applied.and_then(|()| mirror::sync(&root)).map_err(cannot)?;
         remove(&patch)?;
     }

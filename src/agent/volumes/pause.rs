@@ -13,6 +13,7 @@ use quorate_base::sync::lock;
 use quorate_base::{Clock, Mono, format_duration};
 use quorate_model::TaskId;
 use quorate_model::quantity::memory;
+use quorate_model::recorded::errors::Phrase;
 use quorate_runtime::docker::{Writer, Written};
 use quorate_runtime::streams::failed;
 use quorate_wire::agent::{CopyResult, PauseOrder};
@@ -243,8 +244,9 @@ fn had_to_read(file: &LargeFile) -> String {
 
 fn overdue(limit: Duration, largest_read: Option<&LargeFile>) -> String {
     let problem = format!("the last changes were not copied within a pause of {}", format_duration(limit));
+    let remedy = Phrase::PauseTooShort;
     match largest_read {
-        Some(file) => format!("{problem}, because {}: raise maxPause, or {REFLINKS}", had_to_read(file)),
-        None => format!("{problem}: raise maxPause, or choose a quieter time"),
+        Some(file) => format!("{problem}, because {}: {remedy}, or {REFLINKS}", had_to_read(file)),
+        None => format!("{problem}: {remedy}, or choose a quieter time"),
     }
 }

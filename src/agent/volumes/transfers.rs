@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_runtime::Fault;
+use quorate_runtime::FaultCause;
 use quorate_runtime::docker::EngineVolume;
 use quorate_runtime::streams::failed;
 use quorate_wire::common::CopyRole;
@@ -74,8 +75,17 @@ pub(super) fn refusal(reason: Reason, held: &Held, why: &str) -> ApiError {
     ApiError::new(reason, format!("{}: {why}", held.title()))
 }
 
+/// The key in the metadata of an error.
+const UPDATE_STUCK: &str = "update_stuck";
+
 fn unusable(held: &Held, fault: &Fault) -> ApiError {
-    refusal(Reason::WrongState, held, &fault.message)
+    let error = refusal(Reason::WrongState, held, &fault.message);
+    if fault.cause == Some(FaultCause::UpdateStuck) { error.with(UPDATE_STUCK, true) } else { error }
+}
+
+/// Whether a volume could not be opened because its last update cannot be applied.
+pub(super) fn is_update_stuck(error: &ApiError) -> bool {
+    error.metadata.contains_key(UPDATE_STUCK)
 }
 
 fn busy(what: &str) -> ApiError {

@@ -100,6 +100,6 @@ fn refuse(cx: &mut Context<'_>, at: &Node, message: String) {
     if cx.files.allow_missing {
         cx.report.warn(at, message);
     } else {
-        cx.report.error(at, message);
+        cx.report.ciphertext_error(at, &message);
     }
 }

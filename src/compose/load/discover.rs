@@ -137,7 +137,7 @@ fn written_name(documents: &[Node], variables: &Environment, report: &mut Report
     // An encrypted Compose file is reported as a whole.
     if sops::is_encrypted(name.text()) && !documents.iter().any(|document| refuse_encrypted(document, report))
     {
-        report.error(node, needed_to_select("the name"));
+        report.ciphertext_error(node, &needed_to_select("the name"));
     }
     Some(name.text().to_owned()).filter(|name| !name.is_empty())
 }
@@ -265,7 +265,7 @@ fn read_variables(
     // These select the stack and its files, so no command can do without their values.
     for (name, node) in values.iter().filter(|(name, _)| name.starts_with("COMPOSE_")) {
         if sops::is_encrypted(node.text()) && !outer.contains_key(name) {
-            report.error(node, needed_to_select(name));
+            report.ciphertext_error(node, &needed_to_select(name));
         }
     }
     values

@@ -33,7 +33,7 @@ pub(super) fn parse(
                 Ok(parts) => parts,
                 // JSON or INI that has lost its metadata.
                 Err(_) if sops::is_encrypted(&text) => {
-                    return report.error(&at, decrypt::refusal("the file"));
+                    return report.ciphertext_error(&at, &decrypt::refusal("the file"));
                 }
                 Err(message) => return report.error(&at, message),
             };

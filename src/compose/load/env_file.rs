@@ -66,7 +66,7 @@ impl EnvFile<'_> {
             }
         } else if self.may_name_stack {
             let message = "this SOPS file cannot be decrypted, and may set COMPOSE_PROJECT_NAME: name the stack with -p";
-            report.error(&lines.at(0), message);
+            report.ciphertext_error(&lines.at(0), message);
         }
     }
 }

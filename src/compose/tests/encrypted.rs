@@ -7,7 +7,7 @@ use std::process::Command;
 use quorate_model::secret::env_value;
 
 use super::*;
-use crate::{AgeIdentity, BuildSecret, is_sops_missing};
+use crate::{AgeIdentity, BuildSecret};
 
 /// The recipient of [`test_key`].
 const RECIPIENT: &str = "age19ljhmg68e43yx9fgm2k9lwefquc0la5y4lzvlshdjzv47kxt8d6qr9vf4p";
@@ -192,7 +192,7 @@ fn ciphertext_is_never_deployed_as_a_value() {
         let problems = load(compose, values).unwrap_err();
         let shown = problems.to_string();
         assert!(shown.contains(place) && shown.contains(cause), "{cause}: {shown}");
-        assert!(!is_sops_missing(&problems));
+        assert!(problems.0.iter().all(|problem| !problem.is_local));
     }
 }
 
@@ -207,7 +207,7 @@ fn only_deploying_needs_the_key_and_the_program() {
         assert!(describe(&crate::load(&options)).contains("not encrypted for the source's key"));
         assert_eq!(crate::stack_name(&options).unwrap().as_str(), "shop");
         options.environment.insert("PATH".to_owned(), root.path().display().to_string());
-        assert!(is_sops_missing(&crate::load(&options).unwrap_err()));
+        assert!(crate::load(&options).unwrap_err().0.iter().any(|problem| problem.is_local));
         assert_eq!(crate::resolve(&options).unwrap()["services"]["a"]["image"], "a");
     }
 }

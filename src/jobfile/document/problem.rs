@@ -20,6 +20,9 @@ pub struct Problem {
     pub column: usize,
     /// What is wrong and how to fix it.
     pub message: String,
+    /// Whether this machine lacks something, so that the same file may load on another.
+    #[serde(skip)]
+    pub is_local: bool,
     /// The part of the line that is shown; empty when it concerns the whole file.
     #[serde(skip)]
     text: String,
@@ -36,6 +39,7 @@ impl Problem {
             line: 0,
             column: 0,
             message: shorten(message.into()),
+            is_local: false,
             text: String::new(),
             width: 0,
         }
@@ -55,6 +59,7 @@ impl Problem {
             line: text[..line_start].matches('\n').count() + 1,
             column,
             message: shorten(message.into()),
+            is_local: false,
             // One long line can have thousands of problems.
             text: line.chars().skip(skipped(column)).take(SHOWN).collect(),
             width: within.chars().count().max(1),

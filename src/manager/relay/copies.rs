@@ -156,12 +156,20 @@ pub(crate) fn location(target: &str, machine: &str) -> String {
     if is_directory(target) { format!("{machine}:{target}") } else { target.to_owned() }
 }
 
+/// The key in the metadata of an error.
+const FAILED_NODE: &str = "failed_node";
+
 fn on_node(node: &str, error: ApiError) -> ApiError {
     // These already name it.
     if error.reason == Reason::AgentUnreachable {
         return error;
     }
-    ApiError { message: format!("node {node}: {}", error.message), ..error }
+    ApiError { message: format!("node {node}: {}", error.message), ..error }.with(FAILED_NODE, node)
+}
+
+/// The node on which a transfer has failed. `None` if a node was only out of reach.
+pub(crate) fn failed_node(error: &ApiError) -> Option<&str> {
+    error.metadata.get(FAILED_NODE).map(String::as_str)
 }
 
 fn left(node: &str) -> ApiError {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_base::Mono;
-use quorate_model::port_warning::ClosedPort;
+use quorate_model::recorded::ports::ClosedPort;
 
 use crate::{Desired, Fault, Status};
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use quorate_model::{Name, NodeStatus, explain::abbreviate, port_warning::ClosedPort};
+use quorate_model::{Name, NodeStatus, explain::abbreviate, recorded::ports::ClosedPort};
 use quorate_state::{State, access::Permission};
 use quorate_wire::{api::ServiceVerdict, common::IngressPort};
 

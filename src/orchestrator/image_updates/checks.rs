@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
+use quorate_model::recorded::errors::Phrase;
 use quorate_model::{ImagePull, JobSpec, Placement, image_update::ImageUpdateOptions, registry};
 use quorate_state::{State, image_update::is_under_way, pb::ImageUpdate};
 
@@ -109,7 +110,7 @@ impl Checks {
         result: &Result<Found, String>,
         now: Timestamp,
     ) -> Vec<ImageUpdate> {
-        let is_limited = result.as_ref().is_err_and(|error| error.contains(registry::RATE_LIMITED));
+        let is_limited = result.as_ref().is_err_and(|error| Phrase::RateLimited.is_in(error));
         let pause = self.registries.entry(lookup.registry.clone()).or_default();
         pause.back_off = if is_limited {
             (pause.back_off * 2).clamp(FIRST_BACK_OFF, MAX_BACK_OFF)

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::volumes::{
     destination, first_name,
-    standby::{self, Next, lag, problems, warnings},
+    standby::{self, Blocker, Next, Obstacle, lag, problems, warnings},
 };
 
 /// For this long, a failed copy counts as an accident, such as an agent that was reconnecting.
@@ -267,15 +267,16 @@ impl<'a> Aftermath<'_, 'a> {
             return placement::of_explanation(&why)
                 .after(&format!("it cannot run beside its standby copy on {}", node.name));
         }
-        let why = match standby::next(self.after, namespace, &stranded, self.ended) {
-            Next::Blocked(why) => why,
-            Next::Rest | Next::Propose(_) | Next::Update(_) => "not promoted".to_owned(),
+        let blocker = match standby::next(self.after, namespace, &stranded, self.ended) {
+            Next::Blocked(blocker) => Some(blocker),
+            Next::Rest | Next::Propose(_) | Next::Update(_) => None,
         };
         // The planner's own words have an age that changes by the second.
-        if why.contains("maxAge") {
+        if matches!(blocker, Some(Blocker::NotPromoted(Obstacle::TooOld(_)))) {
             let message = format!("{subject} has a standby copy that can be too old to be promoted");
             Gap::fatal(Kind::Data, message, format!("raise standby.maxAge, or {}", inspect(group)))
         } else if stranded.unfenced_tasks(self.after).is_empty() {
+            let why = blocker.map_or_else(|| "not promoted".to_owned(), |blocker| blocker.to_string());
             Gap::fatal(Kind::Data, format!("its standby copy is {why}"), inspect(group))
         } else {
             let message = format!("{subject} is mounted by a task that is not fenced");

@@ -1,12 +1,13 @@
 //! Turns the scheduler's explanations into gaps.
 
-use quorate_model::{Explanation, Filter, Reason, Task};
+use quorate_model::{Explanation, Filter, Reason, Task, recorded::placement::ConstraintCause};
 use quorate_state::State;
 
 use super::gap::{Gap, Kind};
 
 pub(super) const ADD_DEVICE: &str =
     "attach the device to a second machine, or exempt the service with survive: none";
+const RELAX_RULES: &str = "relax its placement rules, or add a machine that satisfies them";
 
 pub(super) fn of_pending(view: &State, task: &Task) -> Gap {
     match &task.explanation {
@@ -18,21 +19,24 @@ pub(super) fn of_pending(view: &State, task: &Task) -> Gap {
 /// The obstacle of the nodes that came closest to fitting.
 pub(super) fn of_explanation(why: &Explanation) -> Gap {
     // For a task that is bound to a node, a last reason counts all the other nodes.
-    let is_telling =
-        |reason: &&Reason| reason.filter != Filter::Ready && !reason.detail.starts_with("the task");
+    let is_telling = |reason: &&Reason| match reason.filter {
+        Filter::Ready => false,
+        Filter::Constraint => ConstraintCause::of(&reason.detail) != ConstraintCause::Pinned,
+        _ => true,
+    };
     let Some(reason) = why.reasons.iter().filter(is_telling).max_by_key(|reason| reason.filter) else {
         return no_machine();
     };
     let (kind, remedy) = match reason.filter {
         Filter::Device => (Kind::Device, ADD_DEVICE),
-        // Stored explanations have no filters of their own for these two.
-        Filter::Constraint if reason.detail.starts_with("device ") => (Kind::Device, ADD_DEVICE),
-        Filter::Constraint if reason.detail.starts_with("the image ") => {
-            (Kind::Image, "use an image that is built for the other machines too")
-        }
-        Filter::Constraint | Filter::MaxPerNode => {
-            (Kind::Constraint, "relax its placement rules, or add a machine that satisfies them")
-        }
+        Filter::Constraint => match ConstraintCause::of(&reason.detail) {
+            ConstraintCause::Device => (Kind::Device, ADD_DEVICE),
+            ConstraintCause::Platform => {
+                (Kind::Image, "use an image that is built for the other machines too")
+            }
+            ConstraintCause::Pinned | ConstraintCause::Rule => (Kind::Constraint, RELAX_RULES),
+        },
+        Filter::MaxPerNode => (Kind::Constraint, RELAX_RULES),
         Filter::Cpu | Filter::Memory | Filter::Tasks => {
             (Kind::Capacity, "add a machine, or reserve less for this or other services")
         }

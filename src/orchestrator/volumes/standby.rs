@@ -1,5 +1,6 @@
 //! Keeps one standby copy of each group that asks for it, and promotes it when that is safe.
 
+mod blocker;
 pub mod confirmations;
 pub mod lag;
 mod placement;
@@ -15,7 +16,6 @@ use quorate_base::time::Timestamp;
 use quorate_model::{ClusterVersion, options::StandbyOptions, protection::standby_interval};
 use quorate_state::{
     State,
-    notification::with_reason,
     pb::{FenceSync, StandbyKeep, StandbyRelease, volume_operation::Action},
     promise::fences,
     stack::awaited_restore,
@@ -28,6 +28,7 @@ use quorate_state::{
     },
 };
 
+pub use self::blocker::{Blocker, FailedCopy, Obstacle};
 use super::{Moment, first_name, protected};
 
 /// How long the copy of an emptied volume is held, in case its files come back, before it is set aside and a new one is made.
@@ -41,7 +42,7 @@ pub enum Next<'a> {
     /// Nothing is due.
     Rest,
     /// Something is due, but this prevents it.
-    Blocked(String),
+    Blocked(Blocker),
     /// Propose this.
     Propose(Box<Action>),
     /// Bring these copies up to date.
@@ -90,14 +91,14 @@ impl<'a, 'b> Protected<'a, 'b> {
             return Next::Rest;
         }
         if let Some(why) = group.immovable(view) {
-            return Next::Blocked(why);
+            return Next::Blocked(Blocker::Immovable(why));
         }
         if !is_available(view, group) {
             return self.fail_over(at);
         }
         let home = group.node().and_then(|home| volume::node(view, home));
         if home.is_some_and(|node| !node.facts.supports(ClusterVersion::V3)) {
-            return Next::Blocked("the volume's node needs a newer agent".to_owned());
+            return Next::Blocked(Blocker::OldAgent);
         }
         if let Some(promotion) = self.undo_emptying(at) {
             return promotion;
@@ -156,15 +157,12 @@ impl<'a, 'b> Protected<'a, 'b> {
 
     fn update(&self, set: Set<'a>, at: Moment) -> Next<'a> {
         if let Some(why) = set.copies.iter().find_map(|copy| volume::unavailable(self.view, copy)) {
-            return Next::Blocked(why);
+            return Next::Blocked(Blocker::CopyUnavailable(why));
         }
         let is_due = match shutdown::progress(self.view, self.group, &set) {
             Some(last) if !last.is_final && last.attempts >= MAX_LAST_ATTEMPTS => {
                 let error = set.copies.first().map_or("", |copy| &copy.copy_error);
-                return Next::Blocked(with_reason(
-                    "the last changes before the shutdown were not copied",
-                    error,
-                ));
+                return Next::Blocked(Blocker::LastChangesUnsent(error.to_owned()));
             }
             Some(last) => !last.is_final,
             None => set
@@ -178,7 +176,7 @@ impl<'a, 'b> Protected<'a, 'b> {
     fn settle_emptied(&self, set: &Set<'a>, at: Moment) -> Next<'a> {
         let emptied_at = Timestamp::from_millis(set.emptied_ms().unwrap_or(0));
         if at.now.since(emptied_at) < EMPTIED_HOLD && !self.is_shutting_down() {
-            return Next::Blocked("it is not updated, because a volume was emptied".to_owned());
+            return Next::Blocked(Blocker::Emptied);
         }
         let keep = StandbyKeep { namespace: self.namespace.to_owned(), copies: set.names() };
         Next::Propose(Box::new(Action::KeepStandby(keep)))

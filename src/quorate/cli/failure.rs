@@ -3,7 +3,7 @@
 use std::io;
 
 use quorate_base::Clock;
-use quorate_client::ClientError;
+use quorate_client::{ClientError, Try};
 use quorate_jobfile::document::{Problem, Problems};
 use quorate_pki::PkiError;
 use quorate_wire::common::moment;
@@ -43,6 +43,8 @@ pub(crate) struct Failure {
     /// This machine lacks a program or room, so the same command may work on another.
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the source worker reads it"))]
     pub(crate) is_local: bool,
+    /// Quorate itself reported it on another machine, so SSH has worked.
+    pub(crate) is_remote: bool,
     /// The object that a manager reported as not found.
     pub(crate) missing: Option<(Reason, String)>,
     report: Box<Report>,
@@ -256,7 +258,7 @@ impl Failure {
 
 impl From<Problems> for Failure {
     fn from(problems: Problems) -> Self {
-        let is_local = quorate_compose::is_sops_missing(&problems);
+        let is_local = problems.0.iter().any(|problem| problem.is_local);
         Self { is_local, ..Self::new(exit::INVALID, "").with_problems(problems.0) }
     }
 }
@@ -295,7 +297,6 @@ impl From<PkiError> for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let request_id = error.request_id().map(str::to_owned);
-        let tries: Vec<String> = error.tries().iter().map(ToString::to_string).collect();
         let mut failure = match &error {
             ClientError::Api { error, endpoint, .. } => {
                 let mut failure = Self::of_api(error);
@@ -314,12 +315,16 @@ impl From<ClientError> for Failure {
             ClientError::Unreachable { .. } => {
                 let finding = ApiError::new(Reason::Unreachable, error.to_string());
                 let mut failure = Self::of_api(&finding);
-                failure.report.details = tries;
+                failure.report.details = error.tries().iter().map(ToString::to_string).collect();
                 failure
             }
-            ClientError::Deadline { last, outcome_unknown, .. } => {
-                deadline(&error.to_string(), last.as_deref(), *outcome_unknown, request_id.as_deref(), tries)
-            }
+            ClientError::Deadline { last, outcome_unknown, .. } => deadline(
+                &error.to_string(),
+                last.as_deref(),
+                *outcome_unknown,
+                request_id.as_deref(),
+                error.tries(),
+            ),
             ClientError::Address(_) | ClientError::NoManagers | ClientError::RequestId(_) => {
                 Self::new(exit::INVALID, error.to_string())
             }
@@ -362,9 +367,9 @@ fn deadline(
     last: Option<&ApiError>,
     outcome_unknown: bool,
     request_id: Option<&str>,
-    tries: Vec<String>,
+    tries: &[Try],
 ) -> Failure {
-    let refused = !tries.is_empty() && tries.iter().all(|one| one.contains(": cannot connect: "));
+    let refused = !tries.is_empty() && tries.iter().all(Try::could_not_connect);
     let reason = match (outcome_unknown, request_id) {
         (true, _) => Reason::CommitTimeout,
         (false, None) if refused && last.is_none() => Reason::Unreachable,
@@ -385,7 +390,7 @@ fn deadline(
     if outcome_unknown {
         failure.report.details.push("the write may or may not have been committed".to_owned());
     }
-    failure.report.details.extend(tries);
+    failure.report.details.extend(tries.iter().map(ToString::to_string));
     failure
 }
 

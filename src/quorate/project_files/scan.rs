@@ -204,6 +204,12 @@ fn identify_large(path: &Path, listed: &Metadata) -> Result<Known, String> {
     Ok(known)
 }
 
+/// Whether a large file can be read, and still has this digest.
+pub(super) fn has_digest(path: &Path, digest: &str) -> bool {
+    let known = fs::metadata(path).ok().and_then(|metadata| identify_large(path, &metadata).ok());
+    known.is_some_and(|known| known.digest == digest)
+}
+
 /// Moves the confidential files into the secret. If they do not all fit, those that only their mode protects stay out.
 fn seal(tree: &mut Tree, secret: &[bool]) -> Result<(), String> {
     let has_content = |index: &usize| tree.entries[*index].size_bytes > 0;

@@ -13,7 +13,7 @@ use quorate_wire::common::ImageBlob;
 
 use super::Tree;
 use super::pack::{self, Blobs, LARGE_BYTES};
-use super::scan::changed;
+use super::scan::{changed, has_digest};
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::images::{ATTEMPTS, is_stored};
@@ -134,9 +134,9 @@ async fn send_blob(
         };
         let received = client.upload_image_blob(request).await.map_err(|error| {
             let failure = Failure::from(error);
-            // The leader has verified the blob, and a file is not what it was when it was read.
+            // The leader verifies the blob, and a file may not be what it was when it was read.
             match content {
-                Content::File(path) if failure.message().contains("does not match the digest") => {
+                Content::File(path) if failure.exit == exit::INVALID && !has_digest(path, &blob.digest) => {
                     Failure::new(exit::INVALID, changed(path))
                 }
                 _ => failure,

@@ -11,7 +11,7 @@ use quorate_model::registry::TOKEN_USER;
 use super::DockerRuntime;
 use super::fault::needs_login;
 use super::reference::Image;
-use crate::fault::Fault;
+use crate::fault::{Fault, FaultClass};
 use crate::secrets::RegistrySecret;
 
 /// How to log in.
@@ -39,7 +39,9 @@ impl Login {
     /// Adds the helper's failure to a refused pull.
     pub(super) fn explain(&self, fault: Fault) -> Fault {
         match &self.helper_error {
-            Some(error) if needs_login(&fault) => Fault::transient(format!("{error}; {fault}")),
+            Some(error) if needs_login(&fault) => {
+                Fault { class: FaultClass::Transient, message: format!("{error}; {fault}"), ..fault }
+            }
             _ => fault,
         }
     }

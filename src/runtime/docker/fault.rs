@@ -1,8 +1,9 @@
 //! Classifies engine errors as task faults.
 
 use bollard::errors::Error;
+use quorate_model::recorded::errors::Phrase;
 
-use crate::fault::{Fault, FaultClass, innermost};
+use crate::fault::{Fault, FaultCause, FaultClass, innermost};
 
 /// Lower-case fragments of errors about options that this node cannot honour. The engine returns many of them with
 /// status 500, although a retry cannot help.
@@ -21,7 +22,6 @@ const REFUSED_OPTIONS: &[&str] = &[
     "seccomp profile",
 ];
 
-const FORBIDDEN: &str = "its registry forbids access";
 const LOGIN_REMEDY: &str = "run quorate registry login, or compose up --with-registry-auth";
 
 /// The engine operation that failed.
@@ -102,7 +102,7 @@ impl Operation<'_> {
                         "not a directory",
                     ]);
                 let class = if permanent { FaultClass::Permanent } else { FaultClass::Transient };
-                Fault { class, message: format!("cannot start: {}", short(message)) }
+                Fault::new(class, format!("cannot start: {}", short(message)))
             }
             // A client error will recur on every attempt.
             Self::Create(_) if status < 500 => {
@@ -133,9 +133,7 @@ impl Operation<'_> {
 
 /// Whether a pull failed because of missing or wrong credentials.
 pub(super) fn needs_login(fault: &Fault) -> bool {
-    fault.message.contains("its registry requires a login")
-        || fault.message.contains("requires a valid login")
-        || fault.message.contains(FORBIDDEN)
+    fault.cause == Some(FaultCause::LoginRequired)
 }
 
 /// Classifies a pull error by its message, whose wording varies between registries.
@@ -160,24 +158,25 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
     if status == 429 || is_rate_limit {
         return Fault::throttled(format!(
             "image {image}: {}; a login or a mirror may raise it: {text}",
-            quorate_model::registry::RATE_LIMITED
+            Phrase::RateLimited
         ));
     }
     if has(&["no matching manifest", "no match for platform", "the specified platform"]) {
         return Fault::permanent(format!("image {image} is not built for the platform: {text}"));
     }
+    let refused = |message: String| Fault::permanent(message).because(FaultCause::LoginRequired);
     if status == 403 || has(&["403 forbidden", "http 403", "unknown: forbidden"]) {
-        return Fault::permanent(format!(
-            "image {image}: {FORBIDDEN}; check the login's rights and any proxy or address filter: {text}"
+        return refused(format!(
+            "image {image}: its registry forbids access; check the login's rights and any proxy or address filter: {text}"
         ));
     }
     if has(&["unauthorized", "authentication required", "no basic auth", "incorrect username or password"]) {
-        return Fault::permanent(format!(
+        return refused(format!(
             "the registry of image {image} requires a valid login: {text}; {LOGIN_REMEDY}"
         ));
     }
     if has(&["access denied", "access forbidden", "denied:"]) {
-        return Fault::permanent(format!(
+        return refused(format!(
             "image {image} does not exist, or its registry requires a login: {text}; {LOGIN_REMEDY}"
         ));
     }

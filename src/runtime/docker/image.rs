@@ -72,9 +72,11 @@ fn with_fallback(pull: Fault, copy: Result<bool, Fault>) -> Result<(), Fault> {
     match copy {
         Ok(true) => Ok(()),
         Ok(false) => Err(pull),
-        // The copy may work next time, whatever the registry says.
-        Err(copy) if pull.class == FaultClass::Permanent => Err(Fault::transient(format!("{pull}; {copy}"))),
-        Err(copy) => Err(Fault { message: format!("{pull}; {copy}"), ..pull }),
+        Err(copy) => {
+            // The copy may work next time, whatever the registry says.
+            let class = if pull.class == FaultClass::Permanent { FaultClass::Transient } else { pull.class };
+            Err(Fault { class, message: format!("{pull}; {copy}"), ..pull })
+        }
     }
 }
 

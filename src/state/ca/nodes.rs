@@ -2,6 +2,7 @@
 
 use quorate_base::Timestamp;
 use quorate_model::Name;
+use quorate_model::recorded::errors::Phrase;
 use quorate_proto::state::{CaJoin, CaJoinToken, CaNode, CaNodeUpdate, CaUser, ca_node_update::Change};
 
 use super::{authority, delete_where, incomplete, key_in_use, receipt, signal};
@@ -56,8 +57,9 @@ pub(super) fn join(tx: &mut Transaction<'_>, join: &CaJoin) -> Result<Receipt, R
     let is_node = name.parse::<Name>().is_ok_and(|name| tx.state.node_named(&name).is_some());
     if !bound && (has_key || ((is_member || is_node) && !join.migrating)) {
         let text = format!(
-            "the cluster already has a node named {name}; choose another name, or replace that node with a token \
-             from: quorate cluster token create --node {name}"
+            "the cluster {} {name}; choose another name, or replace that node with a token from: quorate cluster token \
+             create --node {name}",
+            Phrase::NodeNameTaken
         );
         return Err(Rejection::new(ErrorKind::AlreadyExists, text));
     }

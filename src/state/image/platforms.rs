@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_model::recorded::placement as recorded;
 use quorate_model::{ContainerSpec, JobSpec, Name, Node, capability, platform::Platform};
 
 use crate::{Resource, State, pb::ImagePlatforms};
@@ -51,7 +52,7 @@ impl PlatformNeed {
 
 impl std::fmt::Display for PlatformNeed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the image runs only on {}", self.platforms.join(", "))
+        f.write_str(&recorded::other_platforms(&self.platforms))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The ports that nodes should listen on, and do not.
 
-use quorate_model::{NodeId, NodeStatus, port_warning::ClosedPort};
+use quorate_model::{NodeId, NodeStatus, recorded::ports::ClosedPort};
 
 use crate::State;
 

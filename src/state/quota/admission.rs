@@ -3,6 +3,7 @@
 //! Only a rise is refused, so a namespace whose limit was lowered can still update and shrink its jobs. A write must fit
 //! beside what the other jobs declare (ADR 0028), and beside what their tasks still hold beyond that.
 
+use quorate_model::recorded::errors::quota_exceeded;
 use quorate_model::{
     Job, JobSpec,
     quota::{Amounts, JOBS, amount, display},
@@ -41,7 +42,7 @@ fn describe_shortage(quota: &QuotaRecord, after: &Amounts, resource: &str, limit
 }
 
 fn rejection(spec: &JobSpec, details: &str) -> Rejection {
-    let message = format!("job {} exceeds the quota of namespace {} ({details})", spec.name, spec.namespace);
+    let message = format!("{} ({details})", quota_exceeded(&spec.name, &spec.namespace));
     Rejection::new(ErrorKind::QuotaExceeded, message)
 }
 

@@ -1,5 +1,6 @@
 //! Starts the backups or restores of a stack together, and keeps tasks off the volumes that await a restore.
 
+use quorate_model::recorded::placement as recorded;
 use quorate_model::{
     InvalidList, Name,
     caps::{Cap, Usage},
@@ -26,12 +27,12 @@ pub fn awaited_restore(state: &State, record: &VolumeRecord) -> Option<String> {
         if volume.location.is_empty() { format!("volume {}", volume.name) } else { volume.location.clone() };
     let transfer = transfers::active(state, &volume.namespace, &volume.name);
     if transfer.is_some_and(|transfer| transfer.kind() == VolumeTransferKind::Restore) {
-        return Some(format!("{subject} is being restored"));
+        return Some(recorded::restoring(&subject));
     }
     (hold == RestoreHold::UntilRestored).then(|| {
         format!(
-            "the restore of {subject} has failed: repeat quorate compose restore, or start without its data after \
-             quorate volume rm --force {}",
+            "{}: repeat quorate compose restore, or start without its data after quorate volume rm --force {}",
+            recorded::restore_failed(&subject),
             volume.name
         )
     })

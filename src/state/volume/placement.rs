@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use quorate_model::recorded::placement as recorded;
 use quorate_model::{
     ClusterVersion, JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
     stack::STACK_LABEL, volume::DEFAULT_CLASS,
@@ -53,15 +54,13 @@ impl Demand {
         let undeclared = || of_image.iter().chain(&paths).copied().chain(locations::of_spec(state, spec));
         let orphaned = undeclared().find_map(|record| {
             let home = record.home().filter(|home| super::node(state, home).is_none())?;
-            let name = &record.spec().name;
-            Some(format!(
-                "volume {name} is on {home}, which was removed: let that machine join again under its name"
-            ))
+            let removed = recorded::home_removed(format_args!("volume {}", record.spec().name), home);
+            Some(format!("{removed}: let that machine join again under its name"))
         });
         let held = undeclared().find_map(|record| crate::stack::awaited_restore(state, record));
         let requested = demand.volumes.values().map(|(record, _)| record);
         let frozen = requested.chain(of_image.iter().chain(&paths).copied()).find(|record| record.frozen);
-        let moving = frozen.map(|record| format!("volume {} is being moved", record.spec().name));
+        let moving = frozen.map(|record| recorded::moving(format_args!("volume {}", record.spec().name)));
         demand.conflict = held.or(demand.conflict).or(orphaned).or(moving);
         demand.add_paths(state, spec, slot);
         if spec.replicates_data() {
@@ -89,7 +88,7 @@ impl Demand {
             let name = locations::name_of(&mounted.location);
             let has_no_data = state.volume(namespace, &name).is_none_or(|record| record.nodes.is_empty());
             if has_no_data && transfers::active(state, namespace, &name).is_some() {
-                self.conflict.get_or_insert_with(|| format!("{} is being restored", mounted.location));
+                self.conflict.get_or_insert_with(|| recorded::restoring(&mounted.location));
             }
         }
         let placed =
@@ -114,7 +113,7 @@ impl Demand {
         self.conflict = self.conflict.take().or_else(|| conflict(id.1, old.map(VolumeRecord::spec), options));
         // A task would start on an empty volume in its place.
         if old.is_none_or(|old| old.nodes.is_empty()) && transfers::active(state, id.0, id.1).is_some() {
-            self.conflict = Some(format!("volume {} is being restored", id.1));
+            self.conflict = Some(recorded::restoring(format_args!("volume {}", id.1)));
         }
         self.conflict =
             old.and_then(|old| crate::stack::awaited_restore(state, old)).or(self.conflict.take());
@@ -153,19 +152,19 @@ impl Demand {
         }
         let elsewhere = self.paths.iter().find(|(_, home)| home != node.name.as_str());
         if let Some((location, home)) = elsewhere.filter(|_| self.own_node != Some(node.id)) {
-            return Err(format!("{location} is on {home}"));
+            return Err(recorded::elsewhere(location, home));
         }
         let storage = state.get::<NodeStorage>(node.name.as_str());
         let mut needed = BTreeMap::<&str, u64>::new();
         let mut room = u64::MAX;
         for (name, (record, missing)) in &self.volumes {
             if let Some(home) = record.home().filter(|home| *home != node.name.as_str()) {
-                let removed = match super::node(state, home) {
-                    Some(_) => "",
-                    None if self.is_replicated => ", which was removed, and cannot be rebuilt yet",
-                    None => ", which was removed",
-                };
-                return Err(format!("volume {name} is on {home}{removed}"));
+                let data = format!("volume {name}");
+                return Err(match super::node(state, home) {
+                    Some(_) => recorded::elsewhere(data, home),
+                    None if self.is_replicated => recorded::not_rebuildable(data, home),
+                    None => recorded::home_removed(data, home),
+                });
             }
             let NodeVolume { class, shared, .. } = record.spec();
             let settled = record.home().is_some() || (class == DEFAULT_CLASS && !shared);

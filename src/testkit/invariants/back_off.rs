@@ -1,6 +1,6 @@
 //! The replacement of a failed task continues the slot's attempt count.
 
-use quorate_model::{TaskState, health::LEASE_LAPSED};
+use quorate_model::{TaskState, recorded::tasks::has_lost_lease};
 use quorate_state::{Change, Object};
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -29,7 +29,7 @@ fn check(step: &Step<'_>) -> Verdict {
         let same = newest.is_none_or(|old| {
             let failed = matches!(old.status.state, TaskState::Failed | TaskState::Rejected);
             // A lapsed lease is not the task's fault.
-            let was_fenced = old.status.reason.starts_with(LEASE_LAPSED);
+            let was_fenced = has_lost_lease(&old.status.reason);
             failed && !was_fenced && old.desired <= TaskState::Running && old.version == *version
         });
         let job = step.after.job(task.job);

@@ -9,7 +9,7 @@ use quorate_base::time::Timestamp;
 use quorate_model::{
     JobId, NodeId, NodeStatus, Slot, TaskId, TaskState, TaskStatus, Term,
     fencing::{InstanceLease, Witness, fencing_delay, instance_lease, lapse_grace},
-    health::LEASE_LAPSED,
+    recorded::tasks::LEASE_LAPSED,
 };
 use quorate_orchestrator::volumes::standby::confirmations::LastConfirmed;
 use quorate_state::{fencing, volume::groups::Group};

@@ -1,8 +1,8 @@
 //! Objects of the state as clients see them.
 
 use quorate_model::{
-    Explanation, Filter, HealthState, Job, JobStatus, Manager, Name, Node, NodeStatus, RaftId, Resources,
-    Task, TaskEvent, TaskState,
+    Explanation, HealthState, Job, JobStatus, Manager, Name, Node, NodeStatus, RaftId, Resources, Task,
+    TaskEvent, TaskState,
 };
 use quorate_state::{SeenTask, State, network::address_text, pb::NetworkAttachment};
 
@@ -229,7 +229,7 @@ pub fn task_state(state: TaskState) -> pb::TaskState {
 #[must_use]
 pub fn failure(explanation: &Explanation) -> pb::PlacementFailure {
     let reasons = explanation.reasons.iter().map(|reason| pb::PlacementReason {
-        filter: filter(reason.filter).to_owned(),
+        filter: reason.filter.as_str().to_owned(),
         nodes: reason.nodes,
         detail: reason.detail.clone(),
     });
@@ -237,24 +237,6 @@ pub fn failure(explanation: &Explanation) -> pb::PlacementFailure {
         nodes_evaluated: explanation.total,
         reasons: reasons.collect(),
         summary: explanation.to_string(),
-    }
-}
-
-fn filter(filter: Filter) -> &'static str {
-    match filter {
-        Filter::Ready => "ready",
-        Filter::Runtime => "runtime",
-        Filter::Network => "network",
-        Filter::Device => "device",
-        Filter::Capability => "capability",
-        Filter::Volume => "volume",
-        Filter::Constraint => "constraint",
-        Filter::Cpu => "cpu",
-        Filter::Memory => "memory",
-        Filter::Port => "port",
-        Filter::MaxPerNode => "max-per-node",
-        Filter::Pressure => "pressure",
-        Filter::Tasks => "tasks",
     }
 }
 

@@ -1,6 +1,6 @@
 //! The state machine's rejections as API errors.
 
-use quorate_model::{Name, Revision};
+use quorate_model::{Name, Revision, recorded::errors::exceeding_namespace};
 use quorate_state::{ErrorKind, Rejection};
 
 use super::{ApiError, Reason};
@@ -9,9 +9,7 @@ use crate::api::task_etag;
 /// Takes the namespace from the message of a quota or a cap, because a stored rejection has nothing else.
 fn quota_exceeded(message: &str) -> ApiError {
     let error = ApiError::new(Reason::QuotaExceeded, message);
-    let after_quota = message.split_once(" the quota of namespace ").map(|(_, rest)| rest);
-    let rest = after_quota.or_else(|| message.strip_prefix("namespace "));
-    match rest.and_then(|rest| rest.split(' ').next()) {
+    match exceeding_namespace(message) {
         Some(namespace) => error.with("namespace", namespace),
         None => error,
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_base::Timestamp;
 use quorate_model::control::{Control, Suspension, state_name};
 use quorate_model::group::{ContainerStatus, Containers, Role, start_order};
+use quorate_model::recorded::tasks::event_of_container;
 use quorate_model::{
     ContainerSpec, HealthState, Name, RestartCondition, RestartPolicy, TaskEventKind, TaskHealth, TaskState,
     TaskStatus,
@@ -107,8 +108,7 @@ pub(crate) fn copy_events(task: &mut TaskStatus, hook: Option<&Name>, old: &Task
             (None, detail) => detail.unwrap_or_default().to_owned(),
             // The history is short.
             (Some(_), _) if matches!(event.kind, Pulling | Pulled | Created | Adopted) => continue,
-            (Some(name), None) => format!("container {name}"),
-            (Some(name), Some(detail)) => format!("container {name}: {detail}"),
+            (Some(name), detail) => event_of_container(name, detail),
         };
         with_event(task, event.kind, event.at, event.code, &detail);
     }

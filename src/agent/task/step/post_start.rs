@@ -1,6 +1,6 @@
 //! The hooks that run after each start of a container.
 
-use quorate_model::health::{POST_START_FAILED, POST_START_RUNNING};
+use quorate_model::recorded::tasks::{POST_START_RUNNING, PostStart, post_start_failed};
 use quorate_model::{HealthState, TaskState};
 
 use super::{Action, Transition, Verdict, View};
@@ -22,7 +22,7 @@ impl Transition<'_> {
                 self.show_starting("");
             }
             Some(Err(output)) => {
-                self.record.stop_cause = Some(format!("{POST_START_FAILED}{number} failed: {output}"));
+                self.record.stop_cause = Some(post_start_failed(number, output));
             }
             None => {}
         }
@@ -36,8 +36,8 @@ impl Transition<'_> {
         }
         // The failure of the last run stays visible until a hook succeeds.
         let last_output = self.record.status.health.as_ref().map(|health| health.output.to_string());
-        let failure =
-            self.record.stop_cause.clone().or(last_output).filter(|text| text.starts_with(POST_START_FAILED));
+        let is_hook_failure = |text: &String| PostStart::of(text) == Some(PostStart::Failed);
+        let failure = self.record.stop_cause.clone().or(last_output).filter(is_hook_failure);
         self.show_starting(failure.as_deref().unwrap_or(POST_START_RUNNING));
         Some(Action::PostStart(index))
     }

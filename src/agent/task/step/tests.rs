@@ -30,7 +30,7 @@ fn exited(code: i32) -> Observed {
 }
 
 fn fault(class: FaultClass) -> View {
-    View { fault: Some(Fault { class, message: "no such image".to_owned() }), ..View::default() }
+    View { fault: Some(Fault::new(class, "no such image")), ..View::default() }
 }
 
 #[test]
@@ -519,7 +519,7 @@ fn any_seen() -> impl Strategy<Value = Observed> {
 fn any_view() -> impl Strategy<Value = View> {
     let class =
         prop::sample::select(vec![FaultClass::Unavailable, FaultClass::Transient, FaultClass::Permanent]);
-    let fault = (class, "[a-z]{1,600}").prop_map(|(class, message)| Fault { class, message });
+    let fault = (class, "[a-z]{1,600}").prop_map(|(class, message)| Fault::new(class, message));
     (prop::option::of(any_seen()), any::<bool>(), any::<bool>(), prop::option::weighted(0.2, fault))
         .prop_map(|(seen, pulled, started, fault)| View { seen, pulled, started, fault, ..View::default() })
 }

@@ -12,6 +12,7 @@ use quorate_wire::status::{ApiError, Reason};
 use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure, require_room};
 use crate::volumes::headroom::WithHeadroom;
 use crate::volumes::journal::{self, Journal};
+use crate::volumes::transfers::is_update_stuck;
 use crate::volumes::{Opened, Volumes, mirrored_trees, staging};
 
 pub(crate) struct Receiver {
@@ -37,8 +38,7 @@ async fn open_copy(volumes: &Volumes, name: &str, is_complete: bool) -> Result<O
     };
     let journals = volumes.journals();
     let volume = name.to_owned();
-    let is_stuck = error.message.contains(journal::STUCK);
-    match (is_stuck, is_complete) {
+    match (is_update_stuck(&error), is_complete) {
         (false, _) => Err(error),
         (true, true) => Err(damaged(error.message)),
         (true, false) => {

@@ -50,7 +50,7 @@ fn standby_of<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> Vec<(S
         warnings::obstacle(view, namespace, group)
     } else {
         match next(view, namespace, group, Moment { now: view.now(), takeover: Timestamp::EPOCH }) {
-            Next::Blocked(why) => Some(why),
+            Next::Blocked(blocker) => Some(blocker.to_string()),
             _ => None,
         }
     };

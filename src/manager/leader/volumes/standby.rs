@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
+use quorate_model::recorded::errors::Phrase;
 use quorate_model::{
     options::StandbyOptions,
     protection::{max_pause, standby_interval},
@@ -32,7 +33,7 @@ use super::{
     moves::differs,
     {duty::Duty, permits::Lane},
 };
-use crate::relay::copies::{End, Progress};
+use crate::relay::copies::{End, Progress, failed_node};
 
 const RETRY: Duration = Duration::from_secs(2);
 /// An update that fails after its pause would otherwise keep the tasks paused for much of the time.
@@ -167,7 +168,8 @@ impl Update {
             "cannot update a standby copy"
         );
         let interval = standby_interval(&self.options).unwrap_or_default();
-        let has_paused = error.reason == Reason::TransferFailed && error.message.contains("maxPause");
+        let has_paused =
+            error.reason == Reason::TransferFailed && Phrase::PauseTooShort.is_in(&error.message);
         let delay = match error.reason {
             _ if !is_scheduled => RETRY,
             Reason::AgentUnreachable => RETRY,
@@ -254,8 +256,7 @@ impl Update {
                 // The receiver says so if it has changed the copy, and cannot complete that.
                 copied_ms: (error.reason == Reason::ArchiveInvalid).then_some(0),
                 error: clip(&error.message),
-                is_receiver_error: error.reason != Reason::AgentUnreachable
-                    && error.message.starts_with(&format!("node {}: ", self.node)),
+                is_receiver_error: failed_node(error) == Some(self.node.as_str()),
                 ..blank
             },
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_model::{
     JobSpec, Name, batch::Schedule, image_update::ImageUpdateOptions, options::BackupOptions,
-    registry::RATE_LIMITED,
+    recorded::errors::Phrase,
 };
 use quorate_orchestrator::image_updates::{self, Checks, Found};
 use quorate_state::{
@@ -303,7 +303,7 @@ fn a_stopped_or_deploying_service_is_left_alone() {
 fn a_rate_limit_pauses_the_whole_registry_for_longer_each_time() {
     let mut bench = Bench::new("notify");
     bench.up(lab::with_image(worker("notify"), "other:1"));
-    bench.answer = Err(format!("image app:1: {RATE_LIMITED}"));
+    bench.answer = Err(format!("image app:1: {}", Phrase::RateLimited));
     for (seconds, lookups) in [(3 * HOUR, 1), (899, 1), (1, 2), (1799, 2), (1, 3)] {
         bench.after(seconds);
         assert_eq!(bench.lookups, lookups);

@@ -1,6 +1,6 @@
 //! A task on a down node may still be serving.
 
-use quorate_model::{JobKind, NodeId, NodeStatus, TaskState, TaskStatus, health::LEASE_LAPSED};
+use quorate_model::{JobKind, NodeId, NodeStatus, TaskState, TaskStatus, recorded::tasks::LEASE_LAPSED};
 use quorate_state::{
     lab::{self, with_image},
     pb::RolloutVerb,

@@ -13,7 +13,7 @@ use quorate_state::{
     },
 };
 
-use super::{Next, Protected, room::Drawback};
+use super::{Blocker, FailedCopy, Next, Protected, room::Drawback};
 use crate::volumes::{Moment, destination, first_name};
 
 /// How long the node of a copy may be down before another gets one. That is enough for its agent to restart.
@@ -75,18 +75,20 @@ impl<'a> Protected<'a, '_> {
             return Next::Rest;
         }
         let fault = sets.iter().rev().find_map(|set| Some((set.node(), set.fault()?)));
-        let fault = fault.map(|(node, fault)| format!("the copy on {node} has failed: {fault}"));
+        let failed =
+            fault.map(|(node, fault)| FailedCopy { node: node.to_owned(), fault: fault.to_string() });
         let node = match self.choose(sets) {
             Ok(node) => node.name.as_str(),
-            Err(why) => return Next::Blocked(fault.map_or(why.clone(), |fault| format!("{fault}; {why}"))),
+            Err(why) => return Next::Blocked(Blocker::NoNode { failed, why }),
         };
         let is_fresh_failure = sets.last().is_some_and(|set| {
             let created = Timestamp::from_millis(set.copies.first().map_or(0, |copy| copy.created_ms));
             set.copied_ms().is_none() && at.now.since(created) < FAILED_NODE_RETRY
         });
-        if let Some(fault) = fault.filter(|_| is_fresh_failure && standby::failed_nodes(sets).contains(&node))
+        if let Some(failed) =
+            failed.filter(|_| is_fresh_failure && standby::failed_nodes(sets).contains(&node))
         {
-            return Next::Blocked(fault);
+            return Next::Blocked(Blocker::CopyFailed(failed));
         }
         Next::Propose(Box::new(Action::CreateStandby(StandbyCreate {
             namespace: self.namespace.to_owned(),

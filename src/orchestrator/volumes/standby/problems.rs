@@ -16,7 +16,7 @@ use quorate_state::{
     },
 };
 
-use super::{Next, Protected, is_being_created, promotion::Obstacle};
+use super::{Next, Protected, is_being_created};
 use crate::volumes::{Moment, first_name};
 
 /// A copy is stale once it has missed this many updates.
@@ -88,7 +88,7 @@ impl Protected<'_, '_> {
     fn problem(&self, at: Moment) -> Option<(Reason, String)> {
         let (view, group) = (self.view, self.group);
         let obstacle = || match self.next(at) {
-            Next::Blocked(why) => Some(why),
+            Next::Blocked(blocker) => Some(blocker.to_string()),
             _ => {
                 let copies = standby::sets(view, group).into_iter().flat_map(|set| set.copies);
                 copies.map(|copy| copy.copy_error.clone()).find(|text| !text.is_empty())
@@ -107,8 +107,10 @@ impl Protected<'_, '_> {
                 None => (Reason::Copying, "its standby copy is being made".to_owned()),
             });
         };
-        if let Some(Err(Obstacle::Refusal(why))) = self.judge_failover(at) {
-            return Some((Reason::NotPromoted, with_reason("its standby copy is not promoted", &why)));
+        if let Some(Err(obstacle)) = self.judge_failover(at)
+            && !obstacle.is_temporary()
+        {
+            return Some((Reason::NotPromoted, format!("its standby copy is not promoted: {obstacle}")));
         }
         if let Some(why) = group.immovable(view).or_else(|| self.unknown_node()) {
             return Some((Reason::Limited, with_reason("its standby settings cannot be followed", &why)));

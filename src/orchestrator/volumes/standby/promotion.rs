@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_base::time::{Timestamp, format_duration};
+use quorate_base::time::Timestamp;
 use quorate_model::{Node, Task, TaskEventKind, protection::promotion_limit};
 use quorate_state::{
     fencing,
@@ -13,7 +13,7 @@ use quorate_state::{
     },
 };
 
-use super::{Next, Protected};
+use super::{Blocker, Next, Obstacle, Protected};
 use crate::volumes::{Moment, destination, first_name};
 
 /// How long a node may take to return from a shutdown that did not send the last changes. That is enough for a reboot.
@@ -23,26 +23,14 @@ const EMPTIED_WATCH: Duration = Duration::from_secs(600);
 /// A task can fail this much sooner than its node notices that its volume was emptied.
 const DETECTION_LAG: Duration = Duration::from_secs(30);
 
-/// Why a promotion does not happen now.
-pub(super) enum Obstacle {
-    /// It will once this has passed.
-    Wait(String),
-    /// It will not, unless something changes.
-    Refusal(String),
-}
-
 impl<'a> Protected<'a, '_> {
     /// The next step for a group that is unavailable.
     pub(super) fn fail_over(&self, at: Moment) -> Next<'a> {
         match self.judge_failover(at) {
             None => Next::Rest,
-            Some(Ok(())) if self.awaits_turn(at) => Next::Blocked(
-                "not promoted automatically: another copy on its node needs the room".to_owned(),
-            ),
+            Some(Ok(())) if self.awaits_turn(at) => Next::Blocked(Blocker::NotPromoted(Obstacle::AwaitsRoom)),
             Some(Ok(())) => Next::Propose(Box::new(Action::Promote(self.promotion(String::new())))),
-            Some(Err(Obstacle::Wait(why) | Obstacle::Refusal(why))) => {
-                Next::Blocked(format!("not promoted automatically: {why}"))
-            }
+            Some(Err(obstacle)) => Next::Blocked(Blocker::NotPromoted(obstacle)),
         }
     }
 
@@ -55,7 +43,7 @@ impl<'a> Protected<'a, '_> {
             // The node is up and stops the tasks, for which their successors wait.
             Cause::DataLost => {
                 let set = standby::promotable(self.view, self.group, first_name(self.group));
-                Some(set.and_then(|set| self.judge_set(&set, Some(at.now))).map_err(Obstacle::Refusal))
+                Some(set.map_err(Obstacle::NoUsableCopy).and_then(|set| self.judge_set(&set, Some(at.now))))
             }
             Cause::Emptied | Cause::User | Cause::Unspecified => None,
         }
@@ -98,63 +86,49 @@ impl<'a> Protected<'a, '_> {
 
     fn judge_lost_node(&self, home: &Node, at: Moment) -> Result<(), Obstacle> {
         let (view, group) = (self.view, self.group);
-        let set = standby::promotable(view, group, first_name(group)).map_err(Obstacle::Refusal)?;
+        let set = standby::promotable(view, group, first_name(group)).map_err(Obstacle::NoUsableCopy)?;
         let is_lossless = shutdown::is_lossless(view, group, &set);
         let lost_at = fencing::lost_at(home, &set.copies);
-        self.judge_set(&set, Some(lost_at).filter(|_| !is_lossless)).map_err(Obstacle::Refusal)?;
+        self.judge_set(&set, Some(lost_at).filter(|_| !is_lossless))?;
         let down_for = at.now.since(lost_at.max(at.takeover));
         let tasks = group.tasks(view);
         if !tasks.iter().any(|task| task.is_live()) {
-            return Err(Obstacle::Wait("no task is waiting for it".to_owned()));
+            return Err(Obstacle::AwaitsTask);
         }
         for task in tasks {
             let fence = if is_lossless { Some(Duration::ZERO) } else { view.fencing_delay(task) };
-            let Some(fence) = fence else {
-                return Err(Obstacle::Refusal(format!(
-                    "task {} may still run, because its job does not set onNodeLoss.singleInstance",
-                    task.id
-                )));
-            };
-            if down_for < fence {
-                return Err(Obstacle::Wait(format!("waiting until task {} has certainly stopped", task.id)));
+            if down_for < fence.ok_or(Obstacle::Unfenced(task.id))? {
+                return Err(Obstacle::AwaitsFence(task.id));
             }
             if view.spec_of(task).is_some_and(|spec| down_for < spec.replace_after()) {
-                return Err(Obstacle::Wait(format!(
-                    "waiting for onNodeLoss.replaceAfter of task {}",
-                    task.id
-                )));
+                return Err(Obstacle::AwaitsReplaceAfter(task.id));
             }
         }
         if shutdown::is_announced(home) && !is_lossless && down_for < SHUTDOWN_PATIENCE {
-            return Err(Obstacle::Wait(format!(
-                "{} was shut down without sending its last changes, so it gets {} to return",
-                home.name,
-                format_duration(SHUTDOWN_PATIENCE)
-            )));
+            return Err(Obstacle::AwaitsReboot { node: home.name.clone(), patience: SHUTDOWN_PATIENCE });
         }
         Ok(())
     }
 
     /// Whether a set is worth promoting. It lacks the writes up to `failed_at`, unless that is `None`.
-    fn judge_set(&self, set: &Set<'_>, failed_at: Option<Timestamp>) -> Result<(), String> {
+    fn judge_set(&self, set: &Set<'_>, failed_at: Option<Timestamp>) -> Result<(), Obstacle> {
         let (view, group) = (self.view, self.group);
         if let Some(name) = set.lacks(group) {
-            return Err(format!("volume {name} has no copy"));
+            return Err(Obstacle::LacksVolume(name.to_owned()));
         }
         let copied_at = Timestamp::from_millis(set.copied_ms().unwrap_or(0));
         let age = failed_at.map_or(Duration::ZERO, |failed_at| failed_at.since(copied_at));
         if promotion_limit(&self.options).is_none_or(|limit| age > limit) {
-            let age = format_duration(Duration::from_secs(age.as_secs()));
-            return Err(format!("the copy lacks the writes of {age}, which is more than maxAge"));
+            return Err(Obstacle::TooOld(age));
         }
         // Giving up writes is pointless if the tasks cannot start.
         if !group.jobs.iter().any(|job| job.status.wants_tasks()) {
-            return Err("no task is waiting for it".to_owned());
+            return Err(Obstacle::JobsStopped);
         }
         let Some(node) = volume::node(view, set.node()) else { return Ok(()) };
         let stopping = shutdown::is_announced(node).then(|| "is shutting down".to_owned());
         let obstacle = stopping.or_else(|| destination::obstacle(view, group, node));
-        obstacle.map_or(Ok(()), |why| Err(format!("node {} {why}", node.name)))
+        obstacle.map_or(Ok(()), |why| Err(Obstacle::NodeUnfit { node: node.name.clone(), why }))
     }
 }
 

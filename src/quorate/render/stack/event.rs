@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_base::Timestamp;
+use quorate_model::recorded::tasks::container_of_event;
 use quorate_wire::api::{Task, TaskEvent, TaskEventKind, TaskState};
 use quorate_wire::common::{Suspension, moment};
 use serde_json::{Value, json};
@@ -93,7 +94,7 @@ pub(crate) fn between(before: Option<&Task>, container: &Container, now: Timesta
 
 /// The container that an event is about. Empty for the main one; the others are named at the start of the detail.
 fn subject<'a>(task: &'a Task, event: &TaskEvent) -> &'a str {
-    let named = event.detail.strip_prefix("container ").and_then(|rest| rest.split(':').next());
+    let named = container_of_event(&event.detail);
     let other = task.containers.iter().find(|one| !one.hook.is_empty() && Some(one.name.as_str()) == named);
     other.map_or("", |one| &one.name)
 }

@@ -1,17 +1,20 @@
 //! A service has started only when its `pre_start` and `post_start` hooks have succeeded.
 
-use quorate_model::health::{POST_START_FAILED, POST_START_RUNNING};
+use quorate_model::recorded::tasks::PostStart;
 
 use crate::generated::api::Task;
 
 /// Whether the task's postStart hooks have yet to succeed.
 pub(super) fn are_due(task: &Task) -> bool {
-    let are_running = task.running_since.is_some() && task.health_output.ends_with(POST_START_RUNNING);
-    are_running || has_failed_after_start(task)
+    match PostStart::of(&task.health_output) {
+        Some(PostStart::Running) => task.running_since.is_some(),
+        Some(PostStart::Failed) => true,
+        None => false,
+    }
 }
 
 pub(super) fn has_failed_after_start(task: &Task) -> bool {
-    task.health_output.contains(POST_START_FAILED)
+    PostStart::of(&task.health_output) == Some(PostStart::Failed)
 }
 
 /// The failure of a hook that has not succeeded since.
@@ -31,6 +34,8 @@ pub(super) fn failure(task: &Task) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_model::recorded::tasks::POST_START_RUNNING;
+
     use super::*;
     use crate::common::ContainerStatus;
 

@@ -1,5 +1,7 @@
 //! The verdict on one job, apart from the fate of its dependencies.
 
+use quorate_model::{Filter, recorded::placement::VolumeCause};
+
 use super::{
     Finding, hooks, reason,
     replicas::{Replicas, crashes, is_restarting},
@@ -175,21 +177,21 @@ fn settled(replicas: &Replicas<'_>) -> Option<Finding> {
 
 /// Another node does not help a task that waits for its data.
 fn placement_remedy(task: &Task) -> &'static str {
-    // The scheduler's texts are stored in the state, so they do not change.
-    const FOR_VOLUMES: [(&str, &str); 6] = [
-        ("the restore of ", "fix what made the restore fail, and repeat quorate compose restore"),
-        (" is being restored", "wait for the restore to end"),
-        (" is being moved", "wait for the move to end"),
-        ("cannot be rebuilt yet", "join a node for it, and get at least half of the replicas ready"),
-        (", which was removed", "let the node with its data join again, or restore a backup"),
-        (" is on ", "let the node with its data take the task, or move the data"),
-    ];
-    let reasons = || task.placement_failure.iter().flat_map(|failure| &failure.reasons);
-    let applies = |text: &str| reasons().any(|one| one.filter == "volume" && one.detail.contains(text));
-    FOR_VOLUMES
-        .into_iter()
-        .find(|(text, _)| applies(text))
-        .map_or("add a node or ask for less", |(_, remedy)| remedy)
+    let reasons = task.placement_failure.iter().flat_map(|failure| &failure.reasons);
+    let of_volumes = reasons.filter(|one| one.filter == Filter::Volume.as_str());
+    match of_volumes.filter_map(|one| VolumeCause::of(&one.detail)).min() {
+        Some(VolumeCause::RestoreFailed) => {
+            "fix what made the restore fail, and repeat quorate compose restore"
+        }
+        Some(VolumeCause::Restoring) => "wait for the restore to end",
+        Some(VolumeCause::Moving) => "wait for the move to end",
+        Some(VolumeCause::NotRebuildable) => {
+            "join a node for it, and get at least half of the replicas ready"
+        }
+        Some(VolumeCause::HomeRemoved) => "let the node with its data join again, or restore a backup",
+        Some(VolumeCause::Elsewhere) => "let the node with its data take the task, or move the data",
+        None => "add a node or ask for less",
+    }
 }
 
 fn stalled(replicas: &Replicas<'_>) -> Option<Finding> {

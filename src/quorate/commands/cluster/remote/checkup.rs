@@ -161,7 +161,7 @@ pub(super) async fn after(machine: &Machine<'_>, setup: &SetupArgs) -> Result<()
 
 /// Adds `doctor`'s findings to the failure of a node that did not become ready.
 pub(super) async fn explain(machine: &Machine<'_>, setup: &SetupArgs, failure: Failure) -> Failure {
-    let is_timeout_there = failure.exit == exit::UNAVAILABLE && failure.message().starts_with(machine.host());
+    let is_timeout_there = failure.exit == exit::UNAVAILABLE && failure.is_remote;
     if !is_timeout_there {
         return failure;
     }

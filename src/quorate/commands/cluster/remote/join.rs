@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::Client;
+use quorate_model::recorded::errors::Phrase;
 use quorate_pki::Role;
 use quorate_wire::api::{
     CertificateRole, CreateJoinTokenRequest, GetNetworkSettingsRequest, ListManagersRequest, Manager,
@@ -156,7 +157,7 @@ async fn admit(
     let words = ["cluster", "join", "--token-file=-", &addresses];
     match machine.set_up(&words, &args.ssh, &invitation.token).await {
         Ok(report) => checkup::after(machine, &args.setup).await.map(|()| report),
-        Err(failure) if failure.message().contains("already has a node named") => {
+        Err(failure) if Phrase::NodeNameTaken.is_in(failure.message()) => {
             Err(failure.hint("add --name NAME to give this node another name"))
         }
         Err(failure) => Err(checkup::explain(machine, &args.setup, failure).await),

@@ -288,7 +288,8 @@ pub(super) fn remote_failure(host: &str, stderr: &str) -> Failure {
     };
     let message = if error.message.is_empty() { "the node's settings are invalid" } else { &error.message };
     let problems = error.problems.iter().filter_map(|problem| Some(problem["message"].as_str()?.to_owned()));
-    let failure = Failure::new(error.exit_code, format!("{host}: {message}"));
+    let mut failure = Failure::new(error.exit_code, format!("{host}: {message}"));
+    failure.is_remote = true;
     let failure = error.details.into_iter().chain(problems).fold(failure, Failure::detail);
     error.hints.into_iter().fold(failure, |failure, hint| {
         let is_command = hint.starts_with("quorate ") || hint.starts_with("journalctl ");

@@ -1,6 +1,4 @@
-//! Reads the warnings in which a node says that it could not open a port.
-//!
-//! Agents of every release send them as text. The beginnings of those texts are therefore part of the protocol.
+//! The warnings in which a node says that it could not open a port.
 
 /// A port that a node does not listen on, although it should.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

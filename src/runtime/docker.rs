@@ -21,6 +21,7 @@ mod fault;
 mod gate;
 mod holder;
 mod host;
+mod id_set;
 mod image;
 mod incomplete;
 mod inspect;
@@ -29,7 +30,6 @@ mod logs;
 mod lookup;
 mod mount_options;
 mod names;
-mod oom;
 mod options;
 mod pause;
 mod platform;
@@ -43,6 +43,7 @@ mod seed_record;
 mod slice;
 mod source;
 mod stats;
+mod stops;
 mod tty;
 mod tuning;
 mod unused;
@@ -110,7 +111,9 @@ pub struct DockerRuntime {
     configurations: copy::Configurations,
     access: access::Access,
     references: reference::Parser,
-    ooms: oom::Ooms,
+    /// The containers with an OOM event. If the engine records the exit first, its `OOMKilled` flag stays false.
+    ooms: id_set::IdSet,
+    stops: stops::Stops,
     names: names::Names,
     pulled: collect::PulledImages,
     copies: seed_record::Records,
@@ -138,7 +141,8 @@ impl DockerRuntime {
             images: image::Images::default(),
             configurations: copy::Configurations::default(),
             access: access::Access::default(),
-            ooms: oom::Ooms::default(),
+            ooms: id_set::IdSet::default(),
+            stops: stops::Stops::default(),
             names: names::Names::default(),
             pulled: collect::PulledImages::default(),
             copies: seed_record::Records::default(),
@@ -384,7 +388,9 @@ impl DockerRuntime {
         work: &Work,
         container: &ContainerInspectResponse,
     ) -> Result<(), Fault> {
-        self.ooms.forget(container.id.as_deref().unwrap_or_default());
+        let id = container.id.as_deref().unwrap_or_default();
+        self.ooms.forget(id);
+        self.stops.forget(id);
         Box::pin(self.names.claim(engine, work)).await?;
         let name = self.names.of(&work.unit);
         Box::pin(seed_owner::adopt_volumes(engine, &name, work)).await?;
@@ -413,6 +419,7 @@ impl DockerRuntime {
         let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
         let seen = inspect::seen(&container, false)?;
         let Observed::Running { .. } = seen else { return Ok(seen) };
+        self.stops.record_own(&container);
         let created = inspect::stop_policy(&container);
         let StopPolicy { signal, grace } = policy.unwrap_or(&created).clone();
         let signal = if signal.is_empty() { created.signal } else { signal };

@@ -45,13 +45,21 @@ pub enum Cause {
     Signal(i32),
     /// The OOM killer.
     OutOfMemory,
+    /// Somebody other than Quorate stopped it, and it obeyed with exit code 0.
+    OutsideStop,
 }
 
 impl Exit {
-    /// Whether it counts as a failure.
+    /// Whether it counts as a failure. A program that was stopped has not finished its work, whatever its exit code.
     #[must_use]
     pub fn is_failure(&self) -> bool {
-        self.code != Some(0)
+        self.code != Some(0) || self.cause == Cause::OutsideStop
+    }
+
+    /// See [`Cause::OutsideStop`].
+    #[must_use]
+    pub fn after_outside_stop() -> Self {
+        Self { code: Some(0), detail: "stopped outside Quorate".to_owned(), cause: Cause::OutsideStop }
     }
 
     /// An exit with an unknown code.

@@ -16,9 +16,20 @@ use crate::unit::Unit;
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A missed ping leads to a probe, which decides whether the engine is down.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// The events that change a container without ending it, and the end of a holder.
-const EVENTS: [&str; 10] =
-    ["die", "oom", "health_status", "start", "pause", "unpause", "rename", "update", "connect", "disconnect"];
+/// The events that change a container without ending it, those that explain an end, and the end of a holder.
+const EVENTS: [&str; 11] = [
+    "die",
+    "oom",
+    "kill",
+    "health_status",
+    "start",
+    "pause",
+    "unpause",
+    "rename",
+    "update",
+    "connect",
+    "disconnect",
+];
 
 /// The subscriptions to container changes.
 #[derive(Debug, Default)]
@@ -74,6 +85,12 @@ impl DockerRuntime {
             while let Some(Ok(event)) = events.next().await {
                 let actor = event.actor.unwrap_or_default();
                 let id = match event.action.as_deref() {
+                    Some("kill") => {
+                        self.stops.record_event(actor);
+                        continue;
+                    }
+                    // This also follows the stop within `docker restart`.
+                    Some("start") => actor.id.inspect(|id| self.stops.forget(id)),
                     Some("connect" | "disconnect") => {
                         actor.attributes.unwrap_or_default().remove("container")
                     }

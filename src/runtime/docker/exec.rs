@@ -58,6 +58,11 @@ exit $none
 impl DockerRuntime {
     pub(super) async fn signal_main(&self, unit: &Unit, signal: Signal) -> Result<(), ApiError> {
         let engine = self.engine().await.map_err(|fault| failed(&fault))?;
+        let container = self.inspect_container(unit).await.map_err(|fault| failed(&fault))?;
+        if let Some(container) = container.filter(|container| super::stops::is_stop_signal(container, signal))
+        {
+            self.stops.record_own(&container);
+        }
         let options = KillContainerOptionsBuilder::new().signal(signal.as_str()).build();
         match engine.kill_container(&self.names.of(unit), Some(options)).await {
             Ok(()) => Ok(()),

@@ -27,7 +27,7 @@ use self::process::Stage;
 use super::fault::Operation;
 use super::{DockerRuntime, holder, inspect};
 use crate::fault::Fault;
-use crate::observed::Observed;
+use crate::observed::{Exit, Observed};
 use crate::sandbox::HolderState;
 use crate::timeout::within;
 use crate::unit::{Owner, Unit};
@@ -292,7 +292,14 @@ impl DockerRuntime {
         let stopped_at_gate = has_failed
             && request::has_gate(container)
             && self.gates.marker(unit).is_some_and(|path| path.exists());
-        Ok(if stopped_at_gate { Observed::Created } else { seen })
+        if stopped_at_gate {
+            return Ok(Observed::Created);
+        }
+        let has_succeeded = matches!(&seen, Observed::Exited(exit) if !exit.is_failure());
+        if has_succeeded && Box::pin(self.was_stopped_outside(container)).await? {
+            return Ok(Observed::Exited(Exit::after_outside_stop()));
+        }
+        Ok(seen)
     }
 
     /// Starts a container that has a gate, and waits until it has reached it.

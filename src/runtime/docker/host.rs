@@ -27,6 +27,8 @@ pub(super) struct Host {
     /// Whether containerd keeps the images.
     pub(super) has_containerd_store: bool,
     pub(super) has_cgroup_v2: bool,
+    /// Whether containers keep running while the engine is down.
+    pub(super) has_live_restore: bool,
     /// See [`super::gate::request::suits_engine`].
     pub(super) supports_gate: bool,
     /// See [`super::slice::default_parent`].
@@ -61,6 +63,7 @@ impl Host {
             has_containerd_store,
             supports_gate,
             cgroup_parent,
+            has_live_restore: info.live_restore_enabled == Some(true),
             has_cgroup_v2: info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_2),
         }
     }

@@ -41,7 +41,7 @@ pub(super) fn with_event(
 /// The event kind for an exit, with the exit code or signal number.
 pub(super) fn of_exit(exit: &Exit) -> (TaskEventKind, Option<i32>) {
     match exit.cause {
-        Cause::Itself => (TaskEventKind::Exited, exit.code),
+        Cause::Itself | Cause::OutsideStop => (TaskEventKind::Exited, exit.code),
         Cause::Signal(signal) => (TaskEventKind::Killed, Some(signal)),
         Cause::OutOfMemory => (TaskEventKind::OutOfMemory, exit.code),
     }

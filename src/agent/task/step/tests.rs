@@ -197,6 +197,20 @@ fn exits_follow_the_restart_policy() {
 }
 
 #[test]
+fn a_stop_from_outside_is_a_failure_despite_its_exit_code() {
+    let stopped = view(Observed::Exited(Exit::after_outside_stop()));
+    let after = |condition| {
+        let restart = RestartPolicy { condition, ..RestartPolicy::default() };
+        let goal = Goal::new(TaskState::Running, restart, false);
+        step(&goal, &record(TaskState::Running), &stopped, NOW).record.status
+    };
+    let restarting = after(RestartCondition::OnFailure);
+    assert_eq!((restarting.state, restarting.restarts), (TaskState::Running, 1));
+    let ended = after(RestartCondition::Never);
+    assert_eq!((ended.state, &*ended.reason), (TaskState::Failed, "exit 0 (stopped outside Quorate)"));
+}
+
+#[test]
 fn the_run_before_the_last_restart_is_known_whatever_the_history_has_lost() {
     let goal = goal(TaskState::Running);
     let mut record = record(TaskState::Running);

@@ -231,6 +231,36 @@ async fn stop_escalates_to_sigkill() {
 }
 
 #[tokio::test]
+async fn only_a_stop_signal_from_outside_makes_exit_code_0_a_failure() {
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let server = async |task| {
+        let work = cluster.shell(task, "trap 'exit 0' TERM HUP; echo ready; while :; do sleep 0.05; done");
+        run(&runtime, &work).await;
+        ready(&work).await;
+        work
+    };
+    let cause = async |work: &Work| exit(soon("the end", runtime.wait(&work.unit)).await.unwrap()).cause;
+
+    let stopped = server(1).await;
+    docker(&["stop", "--time", "300", &stopped.unit.to_string()]);
+    // Nothing follows the engine's events here, as when the agent is down. The engine keeps only its newest ones.
+    assert_eq!(cause(&stopped).await, Cause::OutsideStop);
+
+    let reloaded = server(2).await;
+    docker(&["kill", "--signal", "HUP", &reloaded.unit.to_string()]);
+    assert_eq!(cause(&reloaded).await, Cause::Itself);
+
+    let signalled = server(3).await;
+    runtime.signal(&signalled.unit, nix::sys::signal::Signal::SIGTERM).await.unwrap();
+    assert_eq!(cause(&signalled).await, Cause::Itself);
+
+    let ordered = server(4).await;
+    runtime.stop(&ordered.unit, None).await.unwrap();
+    assert_eq!(cause(&ordered).await, Cause::Itself);
+}
+
+#[tokio::test]
 async fn another_agent_finds_what_runs_and_learns_its_exit_code() {
     let cluster = Cluster::new();
     let work = cluster.shell(1, "trap 'exit 5' TERM; echo ready; while :; do sleep 0.05; done");

@@ -43,6 +43,43 @@ async fn requests_name_the_api_version_and_a_late_oom_event_is_found() {
 }
 
 #[tokio::test]
+async fn an_engine_that_restarted_has_stopped_its_containers_unless_it_restores_them() {
+    for (engine_started, live_restore, expected) in [
+        ("2026-01-01T02:00:05+01:00", false, Cause::OutsideStop),
+        ("2026-01-01T02:00:05+01:00", true, Cause::Itself),
+        ("2026-01-01T01:59:00+02:00", false, Cause::Itself),
+    ] {
+        let restarted_engine = move |request: Request| async move {
+            let body = match request.uri().path() {
+                "/v1.43/info" => json!({"LiveRestoreEnabled": live_restore}),
+                "/v1.43/networks/bridge" => json!({"Created": engine_started}),
+                "/v1.43/events" => return (StatusCode::OK, String::new()),
+                path if path.starts_with("/v1.43/containers/") => json!({"Id": "c1", "State": {
+                    "Status": "exited", "ExitCode": 0,
+                    "StartedAt": "2026-01-01T00:00:00Z", "FinishedAt": "2026-01-01T01:00:00Z",
+                }}),
+                _ => return respond(request).await,
+            };
+            (StatusCode::OK, body.to_string())
+        };
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("docker.sock");
+        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+        let config = DockerConfig { socket: Some(socket), ..DockerConfig::default() };
+        let runtime = DockerRuntime::new(config, Clock::system());
+        let container = unit(1);
+        let seen = tokio::select! {
+            seen = soon("the exit", runtime.inspect(&container)) => seen,
+            ended = axum::serve(listener, axum::Router::new().fallback(restarted_engine)) => panic!("{ended:?}"),
+        };
+        assert!(
+            matches!(&seen, Ok(Observed::Exited(exit)) if exit.cause == expected),
+            "{expected:?}: {seen:?}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_slow_engine_is_reached_with_one_set_of_calls_although_every_probe_gives_up() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");

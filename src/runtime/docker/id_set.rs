@@ -1,24 +1,20 @@
-//! Tracks OOM kills.
-//!
-//! The engine sometimes records an exit before the OOM notification, and its `OOMKilled` flag then stays false.
-//! The event is sent either way.
+//! Remembers the containers to which something has happened since their last start.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use quorate_base::sync::lock;
 
-/// Maximum number of containers tracked.
+/// The most containers in a set. The oldest makes room.
 const CAPACITY: usize = 256;
 
-/// IDs of containers that ran out of memory since their last start.
+/// A bounded set of container IDs.
 #[derive(Debug, Default)]
-pub(super) struct Ooms {
+pub(super) struct IdSet {
     ids: Mutex<VecDeque<String>>,
 }
 
-impl Ooms {
-    /// Records an OOM event.
+impl IdSet {
     pub(super) fn record(&self, id: String) {
         let mut ids = lock(&self.ids);
         if ids.len() >= CAPACITY {
@@ -27,12 +23,10 @@ impl Ooms {
         ids.push_back(id);
     }
 
-    /// Clears the record when the container restarts.
     pub(super) fn forget(&self, id: &str) {
         lock(&self.ids).retain(|known| known != id);
     }
 
-    /// Whether an OOM event is recorded for the container.
     pub(super) fn has(&self, id: &str) -> bool {
         lock(&self.ids).iter().any(|known| known == id)
     }
@@ -44,19 +38,19 @@ mod tests {
 
     #[test]
     fn a_restart_clears_the_record() {
-        let ooms = Ooms::default();
-        ooms.record("a".to_owned());
-        assert!(ooms.has("a") && !ooms.has("b"));
-        ooms.forget("a");
-        assert!(!ooms.has("a"));
+        let ids = IdSet::default();
+        ids.record("a".to_owned());
+        assert!(ids.has("a") && !ids.has("b"));
+        ids.forget("a");
+        assert!(!ids.has("a"));
     }
 
     #[test]
     fn the_record_is_bounded() {
-        let ooms = Ooms::default();
+        let ids = IdSet::default();
         for number in 0..=CAPACITY {
-            ooms.record(number.to_string());
+            ids.record(number.to_string());
         }
-        assert!(!ooms.has("0") && ooms.has("1"));
+        assert!(!ids.has("0") && ids.has("1"));
     }
 }

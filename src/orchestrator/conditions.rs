@@ -9,6 +9,7 @@ mod certificates;
 mod condition;
 mod deployments;
 mod dns;
+mod exits;
 pub(crate) mod floating;
 pub(crate) mod gateways;
 mod image_updates;
@@ -37,6 +38,7 @@ use quorate_wire::api::{
 pub use self::{
     certificates::{ReadCertificate, SecretCertificate},
     condition::Condition,
+    exits::is_exited_server,
     sites::Sites,
 };
 use crate::volumes::standby::warnings::with_bare_jobs;
@@ -46,6 +48,7 @@ type Check = fn(&Stack<'_>) -> Vec<Condition>;
 /// The kinds of conditions. Among equally severe ones, causes come before their effects.
 const CHECKS: &[(&str, Check)] = &[
     ("data", standby::check_data),
+    ("tasks", exits::check),
     ("tasks", tasks::check),
     ("deployment", deployments::check),
     ("route", routes::check),

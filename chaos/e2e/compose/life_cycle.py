@@ -188,6 +188,18 @@ def restart_policies(p: Project) -> None:
 
 
 @scenario()
+def exited_server(p: Project) -> None:
+    """A server with a published port exits with 0, and up starts it again."""
+    _, published = p.publish()
+    p.define({"web": service("until rm /quit 2>/dev/null; do sleep 0.2; done", ports=[published])})
+    p.up()
+    p.try_sh("web", "touch /quit")
+    until("web to end", lambda: p.has_ended("web"))
+    p.up()
+    p.observe("it runs again", p.holds("web", "true"))
+
+
+@scenario()
 def scaling(p: Project) -> None:
     """A service grows to three replicas, shrinks to one and then to none."""
     p.define({"web": service(HTTPD), "client": service()})

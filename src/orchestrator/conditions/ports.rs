@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use quorate_model::{Name, NodeStatus, explain::abbreviate, recorded::ports::ClosedPort};
+use quorate_model::{JobSpec, Name, NodeStatus, explain::abbreviate, recorded::ports::ClosedPort};
 use quorate_state::{State, access::Permission};
 use quorate_wire::{api::ServiceVerdict, common::IngressPort};
 
@@ -25,14 +25,14 @@ pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
 }
 
 /// The name of the first port that a long-running service publishes.
-pub(super) fn published_port<'a>(service: &Service<'a>) -> Option<&'a Name> {
-    let (name, _) = service.spec.ports.iter().find(|(_, port)| port.is_ingress() || port.host.is_some())?;
-    (!service.spec.kind.is_batch()).then_some(name)
+pub(super) fn published_port(spec: &JobSpec) -> Option<&Name> {
+    let (name, _) = spec.ports.iter().find(|(_, port)| port.is_ingress() || port.host.is_some())?;
+    (!spec.kind.is_batch()).then_some(name)
 }
 
 /// A server that exits with 0 has not failed, but its port is dead all the same.
 fn abandoned(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {
-    let name = published_port(service)?;
+    let name = published_port(service.spec)?;
     let has_exited = service.status.verdict() == ServiceVerdict::Completed;
     has_exited.then(|| unserved(stack, service, &format!("port {name}")))?
 }

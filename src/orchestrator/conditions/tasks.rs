@@ -1,5 +1,6 @@
 //! Services that lack ready replicas.
 
+use quorate_model::JobSpec;
 use quorate_state::{
     access::Permission,
     notification::{AlertKind, alert_key, last_failure, with_reason},
@@ -37,14 +38,14 @@ pub(super) fn is_starting(service: &Service<'_>) -> bool {
         && !has_lost_tasks
 }
 
-fn has_visitors(service: &Service<'_>) -> bool {
-    !service.spec.job_options.routes.is_empty() || published_port(service).is_some()
+pub(super) fn has_visitors(spec: &JobSpec) -> bool {
+    !spec.job_options.routes.is_empty() || published_port(spec).is_some()
 }
 
 fn suspension(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {
     let (severity, state, verb) = match service.status.verdict() {
         ServiceVerdict::Paused => (Severity::Warning, "paused", "unpause"),
-        ServiceVerdict::Stopped if has_visitors(service) => (Severity::Down, "stopped", "start"),
+        ServiceVerdict::Stopped if has_visitors(service.spec) => (Severity::Down, "stopped", "start"),
         ServiceVerdict::Stopped if !service.spec.kind.is_batch() => (Severity::Degraded, "stopped", "start"),
         _ => return None,
     };

@@ -174,6 +174,22 @@ fn a_server_that_exits_with_0_leaves_a_dead_site() {
     s.wait(1);
     assert_eq!(web(&s.cluster, 0).verdict(), ServiceVerdict::Completed);
     assert_eq!(summary(&s.cluster), "Down route/no-ready-task port/no-ready-task");
+    assert!(conditions::is_exited_server(&s.cluster.lab.state, &s.cluster.lab.job_record(s.job).unwrap()));
+}
+
+#[test]
+fn a_service_without_visitors_is_missed_only_after_a_long_run() {
+    for (seconds, expected, is_server) in [(30, "Stopped", false), (1000, "Down tasks/exited", true)] {
+        let mut spec = in_shop(service(1));
+        spec.restart.condition = RestartCondition::OnFailure;
+        let mut s = Scenario::new(1, spec);
+        s.wait(seconds);
+        s.cluster.end(s.ids()[0], TaskState::Complete);
+        s.wait(1);
+        assert_eq!(summary(&s.cluster), expected);
+        let job = s.cluster.lab.job_record(s.job).unwrap();
+        assert_eq!(conditions::is_exited_server(&s.cluster.lab.state, &job), is_server);
+    }
 }
 
 #[test]

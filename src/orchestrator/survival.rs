@@ -7,6 +7,7 @@
 //!    causes, and `entry` adds the way of its visitors.
 //! 3. If that finds gaps, `settle` lets the cluster finish its work in progress. The gaps that are then gone are pending.
 //! 4. `render` writes the report of one scope.
+//! 5. For a user's check, `present` adds what is down already.
 
 mod baseline;
 mod data;
@@ -16,6 +17,7 @@ mod gap;
 mod impact;
 mod losses;
 mod placement;
+mod present;
 mod render;
 mod settle;
 mod startup;
@@ -27,8 +29,8 @@ use quorate_model::{Job, JobId, Name, NodeId, NodeStatus};
 use quorate_state::State;
 use quorate_wire::api::SurvivalReport;
 
-pub use self::startup::unrecorded_images;
 use self::{evaluation::Evaluation, settle::Purpose};
+pub use self::{present::fail_if_down, startup::unrecorded_images};
 
 /// With the default timers, this is enough for a second round of votes.
 const DEFAULT_ELECTION: Duration = Duration::from_secs(1);

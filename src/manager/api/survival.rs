@@ -11,7 +11,7 @@ use quorate_orchestrator::{
         admission::{self, Admission},
         cause, fatal_gaps,
     },
-    survival::{Inputs, Scope, report, unrecorded_images},
+    survival::{Inputs, Scope, fail_if_down, report, unrecorded_images},
 };
 use quorate_state::{Command, ErrorKind, Rejection, State, access::Permission, pb::ImageOperation, promise};
 use quorate_wire::{
@@ -24,7 +24,7 @@ use quorate_wire::{
 use tonic::Request;
 
 use super::{JobApi, common::apply_to};
-use crate::{access, relay::Lookups, request::name};
+use crate::{access, core::Core, relay::Lookups, request::name, stack_reports};
 
 pub(super) async fn check_stack(
     api: &JobApi,
@@ -47,8 +47,9 @@ pub(super) async fn check_stack(
     let images = unrecorded_images(&view, Scope::Stack { namespace: &namespace, name: stack.as_str() });
     let inputs =
         Inputs { found_images: api.relays.find_images(&view, &images).await, ..core.survival_inputs(&view) };
+    let own_core = core.clone();
     let work = move |view: &State| {
-        report(view, &inputs, Scope::Stack { namespace: &namespace, name: stack.as_str() })
+        check(&own_core, view, &inputs, Scope::Stack { namespace: &namespace, name: stack.as_str() })
     };
     let report = Some(core.plans.check(&view, work).await?);
     Ok(pb::CheckStackResponse { meta: Some(core.meta(&view)), report })
@@ -76,9 +77,19 @@ pub(super) async fn check_cluster(
     let images = unrecorded_images(&view, Scope::Jobs { includes: &includes, zones: true });
     let inputs =
         Inputs { found_images: api.relays.find_images(&view, &images).await, ..core.survival_inputs(&view) };
-    let work = move |view: &State| report(view, &inputs, Scope::Jobs { includes: &includes, zones: true });
+    let own_core = core.clone();
+    let work =
+        move |view: &State| check(&own_core, view, &inputs, Scope::Jobs { includes: &includes, zones: true });
     let report = Some(core.plans.check(&view, work).await?);
     Ok(pb::CheckClusterResponse { meta: Some(core.meta(&view)), report })
+}
+
+fn check(core: &Core, view: &State, inputs: &Inputs, scope: Scope<'_>) -> SurvivalReport {
+    let mut report = report(view, inputs, scope);
+    fail_if_down(&mut report, view, scope, |namespace, name| {
+        stack_reports::one(core, view, namespace, name, 0)
+    });
+    report
 }
 
 impl JobApi {

@@ -9,7 +9,7 @@ use quorate_model::{
 };
 use quorate_orchestrator::{
     plan_outage,
-    survival::{Inputs, Member, Scope, forecast, report, reports, unrecorded_images},
+    survival::{Inputs, Member, Scope, fail_if_down, forecast, report, reports, unrecorded_images},
 };
 use quorate_state::{
     pb::{self, network_operation, rollout_operation::Kind, volume_operation::Action},
@@ -643,4 +643,22 @@ fn a_long_report_keeps_the_worst_scenarios() {
     let report = report(view, &Inputs::new(view, cluster.lab.now), EVERYTHING);
     assert_eq!((report.scenarios.len(), report.omitted_scenarios), (100, 20));
     assert_eq!(outage(&report, "n99", "web").0, LossEffect::StaysDown);
+}
+
+#[test]
+fn a_check_does_not_pass_for_a_stack_that_is_down() {
+    let mut s =
+        deployed([promised(named("worker", service(2))), publishing("ingress", named("site", service(2)))]);
+    let checked = |s: &Scenario| {
+        let mut report = check(s);
+        assert_eq!(report.verdict(), SurvivalVerdict::Survives, "{report:?}");
+        fail_if_down(&mut report, state(s), EVERYTHING, |_, _| Some(crate::conditions::report(&s.cluster)));
+        report
+    };
+    assert_eq!(checked(&s).verdict(), SurvivalVerdict::Survives);
+    s.cluster.delete("site", false);
+    s.wait(20);
+    let report = checked(&s);
+    assert_eq!((report.verdict(), report.promise()), (SurvivalVerdict::Fails, SurvivalVerdict::Survives));
+    has(&report.summary, "stack shop is down: service site: it is stopped");
 }

@@ -45,3 +45,19 @@ async fn a_promise_that_cannot_hold_changes_nothing() {
     }
     assert!(!admin.ok("ListJobs", json!({})).await.to_string().contains("web"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_check_fails_while_a_stack_is_down() {
+    let cluster = SecureCluster::start(1).await;
+    let admin = Api::admin(&cluster, 0);
+    admin.ok("UpdateNetworkSettings", json!({"settings": {"mode": "bridge"}})).await;
+    let mut job = spec("default", "web");
+    job["service"] = json!({"replicas": 0});
+    job["containers"]["app"] = json!({"image": "web:1"});
+    job["ports"] = json!({"http": {"container": 80}});
+    job["jobOptions"] = json!({"routes": [{"host": "shop.test"}]});
+    admin.ok("ApplyStack", json!({"spec": {"name": "shop", "jobs": [job]}})).await;
+    let report = admin.ok("CheckCluster", json!({})).await["report"].take();
+    assert_eq!(report["verdict"], "SURVIVAL_VERDICT_FAILS", "{report}");
+    assert!(report["summary"].as_str().unwrap().contains("stack shop is down"), "{report}");
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{
-    GetNetworkSettingsRequest, GetStackRequest, Job, ListNodesRequest, ListSourcesRequest,
+    GetNetworkSettingsRequest, GetStackRequest, Job, ListNodesRequest, ListSourcesRequest, Node, NodeStatus,
 };
 use quorate_wire::status::Reason;
 
@@ -100,11 +100,15 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
         let nodes =
             pages::nodes(context, ListNodesRequest { read: context.read(), ..ListNodesRequest::default() })
                 .await;
-        for node in nodes
-            .iter()
-            .flat_map(|list| &list.nodes)
-            .filter(|node| !node.warnings.is_empty() || !node.conditions.is_empty())
-        {
+        let nodes = || nodes.iter().flat_map(|list| &list.nodes);
+        let is_down = |node: &&Node| node.status() == NodeStatus::Down;
+        for node in nodes().filter(is_down) {
+            let reason = crate::render::node::reason(node);
+            let separator = if reason.is_empty() { "" } else { ": " };
+            print(&format!("warning: node {} is down{separator}{reason}", node.name))?;
+        }
+        let has_problem = |node: &&Node| !node.warnings.is_empty() || !node.conditions.is_empty();
+        for node in nodes().filter(|node| has_problem(node) && !is_down(node)) {
             print(&format!("warning: node {}: {}", node.name, crate::render::node::reason(node)))?;
         }
         // Nor may it be allowed to read the network settings.

@@ -27,13 +27,18 @@ async fn respond(request: Request) -> (StatusCode, String) {
     (StatusCode::OK, format!("{body}\n"))
 }
 
-#[tokio::test]
-async fn requests_name_the_api_version_and_a_late_oom_event_is_found() {
+/// A socket for a mock engine in a directory of its own, and a runtime that calls it.
+fn mock_socket() -> (tempfile::TempDir, tokio::net::UnixListener, DockerRuntime) {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");
     let listener = tokio::net::UnixListener::bind(&socket).unwrap();
     let config = DockerConfig { socket: Some(socket), ..DockerConfig::default() };
-    let runtime = DockerRuntime::new(config, Clock::system());
+    (dir, listener, DockerRuntime::new(config, Clock::system()))
+}
+
+#[tokio::test]
+async fn requests_name_the_api_version_and_a_late_oom_event_is_found() {
+    let (_dir, listener, runtime) = mock_socket();
     let container = unit(1);
     let seen = tokio::select! {
         seen = soon("the exit", runtime.wait(&container)) => seen,
@@ -62,11 +67,7 @@ async fn an_engine_that_restarted_has_stopped_its_containers_unless_it_restores_
             };
             (StatusCode::OK, body.to_string())
         };
-        let dir = tempfile::tempdir().unwrap();
-        let socket = dir.path().join("docker.sock");
-        let listener = tokio::net::UnixListener::bind(&socket).unwrap();
-        let config = DockerConfig { socket: Some(socket), ..DockerConfig::default() };
-        let runtime = DockerRuntime::new(config, Clock::system());
+        let (_dir, listener, runtime) = mock_socket();
         let container = unit(1);
         let seen = tokio::select! {
             seen = soon("the exit", runtime.inspect(&container)) => seen,
@@ -81,11 +82,7 @@ async fn an_engine_that_restarted_has_stopped_its_containers_unless_it_restores_
 
 #[tokio::test]
 async fn a_slow_engine_is_reached_with_one_set_of_calls_although_every_probe_gives_up() {
-    let dir = tempfile::tempdir().unwrap();
-    let socket = dir.path().join("docker.sock");
-    let listener = tokio::net::UnixListener::bind(&socket).unwrap();
-    let config = DockerConfig { socket: Some(socket), ..DockerConfig::default() };
-    let runtime = DockerRuntime::new(config, Clock::system());
+    let (_dir, listener, runtime) = mock_socket();
     let (arrivals, mut arrived) = mpsc::channel(1);
     let respond_when_released = move |request: Request| async move {
         let (release, released) = oneshot::channel::<()>();

@@ -105,7 +105,11 @@ pub async fn watch_over_a_lease(
     let end = clock.monotonic().saturating_add(watch);
     until("the watch to end", watch * 3, async || {
         cluster.must_run()?;
-        let violations = standing.violations(api, namespace).await?;
+        // A starved leader may let a read time out. The verdict needs one that succeeds.
+        let violations = match standing.violations(api, namespace).await {
+            Ok(violations) => violations,
+            Err(error) => return Ok(Poll::NotYet(error.to_string()).noted(note)),
+        };
         let left = end.since(clock.monotonic());
         if !violations.is_empty() || left.is_zero() {
             return Ok(Poll::Done(violations));

@@ -24,6 +24,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The agents give up on their engine sooner than by default.
 const SETTINGS: &str = "\n[docker]\noutage_grace = \"10s\"\n";
+/// Longer than that grace period.
+const PAST_GRACE: Duration = Duration::from_secs(15);
 /// What `node ls` says about a dead and a frozen engine.
 const REASONS: [&str; 2] = ["the Docker engine is", "the docker runtime does not respond"];
 /// The agents' hosts, and whether their engines have live-restore.
@@ -38,22 +40,14 @@ pub async fn drill(cluster: &mut Cluster, term: &Term) -> Result<Vec<Violation>>
     let cli =
         term.step(title, async |note| Ok((Box::pin(start(cluster, &note)).await?, String::new()))).await?;
     let mut violations = Vec::new();
-    // An outage moves all replicas to the other host, whose turn is next.
     for signal in [Signal::SIGTERM, Signal::SIGKILL, Signal::SIGSTOP] {
-        let mut hosts = HOSTS;
-        // A slow restart can have moved them too.
-        if cluster.bed()?.engine(hosts[0].0)?.socket.containers().await?.is_empty() {
-            hosts.reverse();
-        }
-        for (host, live_restore) in hosts {
-            let (own, others): (Vec<_>, Vec<_>) =
-                cluster.engines().into_iter().partition(|engine| engine.host == host);
-            let affected = replicas::containers(&own).await?.len();
-            ensure!(affected > 0, "{host} runs no replica: the round would prove nothing");
+        for (host, live_restore) in HOSTS {
+            let affected = Box::pin(occupy(cluster, &cli, host)).await?;
             let restart = signal == Signal::SIGTERM;
             let api = cluster.managers[0].api.clone();
             let standing = Standing::look_in(cluster.engines(), &api, "").await?;
-            let standing = if restart && live_restore { standing } else { standing.without(host) };
+            let containers_survive = live_restore || signal == Signal::SIGSTOP;
+            let standing = if containers_survive { standing } else { standing.without(host) };
             let title = format!(
                 "{} the engine under {affected} replicas, {} live-restore",
                 if restart { "Restart of".to_owned() } else { format!("{signal} to") },
@@ -61,11 +55,7 @@ pub async fn drill(cluster: &mut Cluster, term: &Term) -> Result<Vec<Violation>>
             );
             term.step(&title, async |note| {
                 cluster.bed()?.engine(host)?.process.signal(signal)?;
-                let outage = if restart {
-                    String::new()
-                } else {
-                    Box::pin(outage(&cli, host, &others, &note)).await?
-                };
+                let outage = if restart { String::new() } else { Box::pin(outage(&cli, host)).await? };
                 let took = Box::pin(resume(cluster, &cli, host, signal, &note)).await?;
                 Ok(((), format!("{outage}ps and the engines agree {} after its return", millis(took))))
             })
@@ -94,15 +84,29 @@ async fn start(cluster: &mut Cluster, note: &Note) -> Result<Cli> {
     Ok(cli)
 }
 
-/// Waits until the outage is reported and all replicas run on the `others`. Returns how long both took.
-async fn outage(cli: &Cli, host: &str, others: &[Socket], note: &Note) -> Result<String> {
+/// Returns how many replicas the host runs. A slow restart of its engine may have moved them all away.
+async fn occupy(cluster: &Cluster, cli: &Cli, host: &str) -> Result<usize> {
+    let own: Vec<Socket> = cluster.engines().into_iter().filter(|engine| engine.host == host).collect();
+    if replicas::containers(&own).await?.is_empty() {
+        cli.run(&["scale", &format!("{JOB}=0")]).await?;
+        cli.run(&["scale", &format!("{JOB}={REPLICAS}")]).await?;
+    }
+    let affected = replicas::containers(&own).await?.len();
+    ensure!(affected > 0, "{host} runs no replica: the round would prove nothing");
+    Ok(affected)
+}
+
+/// Waits until the outage is reported, and then past its grace period. The containers run on, and must be left alone.
+async fn outage(cli: &Cli, host: &str) -> Result<String> {
     let clock = Clock::system();
     let start = clock.monotonic();
+    let tasks = async || cli.run(&["ps", JOB, "--quiet"]).await;
+    let before = tasks().await?;
     reported(cli, host, true).await?;
     let shown = clock.monotonic().since(start);
-    full_strength(cli, others, note).await?;
-    let replaced = clock.monotonic().since(start);
-    Ok(format!("in node ls after {}, full strength after {}; ", millis(shown), millis(replaced)))
+    clock.sleep(PAST_GRACE).await;
+    ensure!(tasks().await? == before, "tasks that still ran were replaced");
+    Ok(format!("in node ls after {}; ", millis(shown)))
 }
 
 /// Brings the engine back. Returns the time from then until the service is as it should be.

@@ -133,6 +133,8 @@ impl Agent {
             build_runtimes(&config, &storage, data_dir.as_ref(), &ledger, &clock, &tasks),
             clock.clone(),
         );
+        let volumes =
+            Volumes::open(&config, runtimes.availability(quorate_model::RuntimeKind::Docker), &clock);
         let core = Arc::new(Core {
             ledger,
             reporter: Reporter::default(),
@@ -141,7 +143,7 @@ impl Agent {
             lease: Lease::open(data_dir.as_ref().map(DataDir::lease), lease_store(&config), clock.clone()),
             orphans: Orphans::new(config.orphan_grace),
             consoles: Consoles::new(clock.clone(), tasks.child("consoles")),
-            volumes: Volumes::open(&config, &clock),
+            volumes,
             files: data_dir.as_ref().map(|dir| Files::new(dir.files(), dir.copies(), Arc::clone(&storage))),
             secrets: Secrets::new(&config, &identity.agent_id),
             network: crate::network::Network::default(),

@@ -190,6 +190,22 @@ impl Network {
         self.desired.borrow().map.endpoints.contains_key(&task.0)
     }
 
+    /// Whether the task takes requests when no other is ready, although it is being stopped.
+    pub(crate) fn lingers(&self, task: TaskId) -> bool {
+        self.desired.borrow().map.endpoints.get(&task.0).is_some_and(|task| task.lingers)
+    }
+
+    pub(crate) fn is_last_resort(&self, task: TaskId) -> bool {
+        self.desired.borrow().map.is_last_resort(task.0)
+    }
+
+    /// Waits until the node's own map agrees. Without a leader it never will, so the wait is bounded.
+    pub(crate) async fn no_longer_last_resort(&self, task: TaskId) {
+        let mut desired = self.desired.subscribe();
+        let changed = async { desired.wait_for(|desired| !desired.map.is_last_resort(task.0)).await.is_ok() };
+        let _either = timeout(LEADERLESS_WAIT, changed).await;
+    }
+
     /// Waits until no live node sends new traffic to the task or has a gateway request to it, for at most `limit`.
     pub(crate) async fn withdrawn(&self, task: TaskId, limit: Duration) {
         if !self.is_endpoint(task) {
@@ -209,7 +225,8 @@ impl Network {
             _ = confirmed => {}
             () = leaderless => {}
         }
-        if self.withdrawing.send_if_modified(|tasks| tasks.remove(&task.0)) {
+        let is_unconfirmed = self.withdrawing.send_if_modified(|tasks| tasks.remove(&task.0));
+        if is_unconfirmed && !self.is_last_resort(task) {
             tracing::warn!(%task, "stopping the task before every node has confirmed its withdrawal");
         }
     }

@@ -332,6 +332,10 @@ impl Relays {
                     let text = "this node has no runtime with images";
                     return Err(ApiError::new(Reason::Unsupported, text).into());
                 };
+                if !order.login_at.is_empty() {
+                    runtime.try_login(&order.login_at, &order.registry_secret).await?;
+                    return Ok(outbound.send(relay_request::Body::Done(RelayDone {})).await?);
+                }
                 let Resolved { digest, platforms } = runtime.look_up(&order).await?;
                 Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest, platforms })).await?)
             }

@@ -17,13 +17,14 @@ use quorate_pki::Security;
 use quorate_runtime::secrets::RegistrySecret;
 use quorate_runtime::{Fault, Unit, Work};
 use quorate_wire::agent::secret_delivery_service_client::SecretDeliveryServiceClient;
-use quorate_wire::agent::{FetchSecretsRequest, FetchSecretsResponse};
+use quorate_wire::agent::{FetchSecretsRequest, FetchSecretsResponse, Workload};
 use tokio::sync::{Semaphore, watch};
 
 use crate::config::{AgentConfig, Storage};
 use crate::leader::{Route, SessionState};
 pub(crate) use kept::Kept;
 use store::Store;
+pub(crate) use store::TaskSecrets;
 pub use store::release_node;
 
 /// The time limit of one attempt, including the wait for a session.
@@ -117,6 +118,17 @@ impl Secrets {
             tracing::debug!(unit = %work.unit, %fault, "cannot keep a copy yet");
         }
         is_intact
+    }
+
+    /// Where the secrets of all containers of a task are. They share their network, and so can see each other's responses.
+    pub(crate) fn of_task(&self, unit: &Unit, workload: &Workload) -> TaskSecrets {
+        let containers = workload.spec.containers.iter();
+        self.store.secrets_of(containers.map(|(name, spec)| (unit.sibling(name), &**spec)))
+    }
+
+    /// Where the secrets of one container are.
+    pub(crate) fn of_container(&self, work: &Work) -> TaskSecrets {
+        self.store.secrets_of(std::iter::once((work.unit.clone(), &work.spec)))
     }
 
     /// The copies on disk.

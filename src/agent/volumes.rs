@@ -7,6 +7,7 @@ mod class_dir;
 mod classes;
 pub(crate) mod delivery_record;
 mod disk;
+mod disk_failure;
 pub(crate) mod headroom;
 mod image;
 pub(crate) mod import;
@@ -21,6 +22,7 @@ mod mounts;
 mod offers;
 mod pause;
 pub(crate) mod restore;
+mod runs;
 pub(crate) mod staging;
 mod sync;
 mod transfers;
@@ -35,10 +37,11 @@ use std::time::Duration;
 use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_model::{RuntimeKind, Volume};
-use quorate_runtime::FaultCause;
 pub use quorate_runtime::config::StorageClass;
 use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::set::Availability;
 use quorate_runtime::{Fault, Unit, Work};
+use quorate_runtime::{FaultCause, FaultClass};
 use quorate_wire::agent::NodeVolume;
 use quorate_wire::api::IMPORTING;
 use quorate_wire::common::CopyRole;
@@ -49,14 +52,14 @@ use self::classes::Classes;
 use self::disk::Disk;
 use self::inventory::Held;
 pub use self::kept::{Kept, kept, leave_shared, release};
-pub(crate) use self::loss::Run;
-use self::loss::Runs;
 use self::mirror::Manifests;
 pub(crate) use self::mounts::is_on_this_machine;
 pub use self::mounts::require_mounted;
 use self::offers::Offers;
 pub use self::offers::check_classes;
 pub(crate) use self::pause::{Paused, Pauses};
+pub(crate) use self::runs::Run;
+use self::runs::Runs;
 pub(crate) use self::transfers::Opened;
 use crate::config::{AgentConfig, Storage};
 
@@ -79,6 +82,8 @@ pub(crate) struct Volumes {
     classes: Classes,
     offers: watch::Sender<Offers>,
     engine: DockerRuntime,
+    /// That of the engine. See [`Self::ask`].
+    availability: Availability,
     held: watch::Sender<BTreeMap<String, Held>>,
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// Shared by copies of files, and exclusive for an import. Unlike a turn, a claim may last for hours.
@@ -131,7 +136,7 @@ fn provide_disk(disk: &Disk, parent: &ClassDir, held: &mut Held) -> io::Result<R
 
 impl Volumes {
     /// `None` for an agent without the Docker runtime or without a data directory.
-    pub(crate) fn open(config: &AgentConfig, clock: &Clock) -> Option<Self> {
+    pub(crate) fn open(config: &AgentConfig, availability: Availability, clock: &Clock) -> Option<Self> {
         let (docker, Storage::Directory(data_dir)) = (config.runtimes.docker.as_ref()?, &config.storage)
         else {
             return None;
@@ -147,6 +152,7 @@ impl Volumes {
             classes: Classes::new(root.clone(), data_dir, docker.storage.clone()),
             offers: watch::Sender::default(),
             engine: DockerRuntime::new(docker.clone(), clock.clone()),
+            availability,
             held: watch::Sender::new(held.collect()),
             turns: Mutex::default(),
             claims: Mutex::default(),
@@ -164,6 +170,15 @@ impl Volumes {
             tracing::warn!(%error, "cannot remove an unfinished update of standby copies");
         }
         Some(volumes)
+    }
+
+    /// Awaits a call to the engine unless that is down. A hung engine must not hold a volume's turn, or the node's reports.
+    async fn ask<T>(&self, call: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+        tokio::select! {
+            biased;
+            fault = self.availability.clone().down() => Err(fault),
+            result = call => result,
+        }
     }
 
     fn paused_record(&self) -> PathBuf {
@@ -241,7 +256,9 @@ impl Volumes {
 
     /// Returns its directory. A volume that exists stays as it is.
     async fn create_plain_volume(&self, name: &str) -> Result<PathBuf, Fault> {
-        let path = self.engine.create_volume(name, ("local", &BTreeMap::new()), BTreeMap::new()).await?;
+        let path = self
+            .ask(Box::pin(self.engine.create_volume(name, ("local", &BTreeMap::new()), BTreeMap::new())))
+            .await?;
         Ok(PathBuf::from(path))
     }
 
@@ -266,8 +283,11 @@ impl Volumes {
         }
         let size = size.max(held.volume.size_bytes);
         let outgrown = held.disk().filter(|_| held.created && (1..size).contains(&held.image_bytes));
-        let users =
-            if exclusive || outgrown.is_some() { self.engine.volume_users(name).await? } else { Vec::new() };
+        let users = if exclusive || outgrown.is_some() {
+            self.ask(Box::pin(self.engine.volume_users(name))).await?
+        } else {
+            Vec::new()
+        };
         // The managers may have given up on a task that still runs here, or lost it in a restore.
         let rival = users
             .iter()
@@ -399,7 +419,16 @@ impl Volumes {
             *held = provided;
             result?;
         }
-        let mount_point = match self.engine.find_volume(&name).await? {
+        let found = match self.ask(Box::pin(self.engine.find_volume(&name))).await {
+            // The data can be read and copied without the engine.
+            Err(fault)
+                if fault.class == FaultClass::Unavailable && held.created && held.data_dir().is_some() =>
+            {
+                return Ok(());
+            }
+            found => found?,
+        };
+        let mount_point = match found {
             Some(found) => found,
             None if held.created && held.driver == "local" && held.options.is_empty() => {
                 return Err(held.lose("Docker's data directory"));
@@ -410,7 +439,8 @@ impl Volumes {
                     "quorate.volume".to_owned(),
                     format!("{}/{}", held.volume.namespace, held.volume.name),
                 );
-                self.engine.create_volume(&name, (&held.driver, &held.options), labels).await?
+                self.ask(Box::pin(self.engine.create_volume(&name, (&held.driver, &held.options), labels)))
+                    .await?
             }
         };
         if held.dir.is_empty() {
@@ -430,7 +460,7 @@ impl Volumes {
         }
         let known = self.get(&name);
         match &known {
-            _ if volume.location.is_empty() => self.engine.remove_volume(&name).await?,
+            _ if volume.location.is_empty() => self.ask(Box::pin(self.engine.remove_volume(&name))).await?,
             Some(held) => Box::pin(self.release_location(&turn, held, volume.role())).await?,
             None => {}
         }

@@ -304,6 +304,8 @@ calls! {
     Read check_stack(CheckStackRequest) -> CheckStackResponse, StackServiceClient;
     /// Lists one page of stacks with their health.
     Read list_stacks(ListStacksRequest) -> ListStacksResponse, StackServiceClient;
+    /// Lists the cluster's verdict on each job.
+    Read list_job_health(ListJobHealthRequest) -> ListJobHealthResponse, StackServiceClient;
     /// Says what to delete, and in which order, to remove or prune a stack.
     Read plan_stack_removal(PlanStackRemovalRequest) -> PlanStackRemovalResponse, StackServiceClient;
     /// Validates a stack and writes the objects that differ. An empty `request_id` is filled in.
@@ -482,6 +484,8 @@ calls! {
     Write remove_floating_address(RemoveFloatingAddressRequest) -> RemoveFloatingAddressResponse, FloatingAddressServiceClient;
     /// Returns the notification targets and the open alerts.
     Read get_notifications(GetNotificationsRequest) -> GetNotificationsResponse, NotificationServiceClient;
+    /// Lists the problems that the cluster has had, newest first.
+    Read list_incidents(ListIncidentsRequest) -> ListIncidentsResponse, NotificationServiceClient;
     /// Creates or replaces a notification target.
     Write set_notification_target(SetNotificationTargetRequest) -> SetNotificationTargetResponse, NotificationServiceClient;
     /// Deletes a notification target.
@@ -572,6 +576,8 @@ calls! {
     Write delete_volume_policy(DeleteVolumePolicyRequest) -> DeleteVolumePolicyResponse, VolumeServiceClient;
     /// Reports whether the cluster has an uploaded image.
     Ask check_image(CheckImageRequest) -> CheckImageResponse, ImageServiceClient;
+    /// Has a node try a login at its registry.
+    Ask check_registry_login(CheckRegistryLoginRequest) -> CheckRegistryLoginResponse, ImageServiceClient;
     /// Appends to a blob of an image. Safe to repeat.
     Ask upload_image_blob(UploadImageBlobRequest) -> UploadImageBlobResponse, ImageServiceClient;
     /// Registers an image whose blobs were uploaded.

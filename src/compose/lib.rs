@@ -10,7 +10,6 @@ mod load;
 mod names;
 mod one_off;
 mod project;
-mod redactor;
 mod report;
 mod root;
 mod sources;
@@ -37,8 +36,8 @@ pub use project::{
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;
 pub use quorate_model::job::SERVICE_LABEL;
+pub use quorate_model::redactor::Redactor;
 pub use quorate_model::stack::SOURCE_LABEL;
-pub use redactor::Redactor;
 use report::Report;
 pub use report::{Diagnostic, Level};
 pub use sources::Sources;

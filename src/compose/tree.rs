@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_jobfile::document::{Problem, Source, Span};
 
-use crate::redactor::HIDDEN;
+use quorate_model::redactor::HIDDEN;
 
 /// Where a value was written.
 #[derive(Clone, Default)]

@@ -7,8 +7,40 @@ use std::sync::{
 
 use crate::{
     Backend, Namespace,
+    evidence::Standing,
     pool::{Lease, Pool},
 };
+
+/// What speaks against a backend, most important first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Penalty {
+    has_failed_request: bool,
+    is_unreachable: bool,
+    standing: Standing,
+    shares_failed_node: bool,
+}
+
+impl Penalty {
+    const NONE: Self = Self {
+        has_failed_request: false,
+        is_unreachable: false,
+        standing: Standing::Serving,
+        shares_failed_node: false,
+    };
+
+    fn of(pool: &Pool, failed: &[Backend], counts_errors: bool) -> Self {
+        let standing = match pool.evidence.standing() {
+            Standing::Erring if !counts_errors => Standing::Serving,
+            standing => standing,
+        };
+        Self {
+            has_failed_request: failed.contains(&pool.backend),
+            is_unreachable: pool.is_unreachable(),
+            standing,
+            shares_failed_node: failed.iter().any(|other| other.node == pool.backend.node),
+        }
+    }
+}
 
 /// Backends that take turns.
 #[derive(Debug)]
@@ -25,16 +57,27 @@ impl Balancer {
         Self { namespace, pools, turn }
     }
 
-    /// The next backend in turn. It avoids those that `failed` this request, their nodes, and unreachable ones.
+    pub(crate) fn pools(&self) -> &[Arc<Pool>] {
+        &self.pools
+    }
+
+    /// The next backend in turn. It avoids those that `failed` this request, their nodes, and those that fail others.
     pub(crate) fn lease(&self, failed: &[Backend]) -> Option<Lease> {
-        let penalty = |pool: &&Arc<Pool>| {
-            let same_node = failed.iter().any(|other| other.node == pool.backend.node);
-            (failed.contains(&pool.backend), pool.is_unreachable(), same_node)
-        };
         let count = self.pools.len();
-        let mut turns = (0..count).map(|_| &self.pools[self.turn.fetch_add(1, Relaxed) % count]);
-        let unimpaired = turns.find(|pool| penalty(pool) == (false, false, false));
-        let pool = unimpaired.or_else(|| self.pools.iter().min_by_key(penalty))?;
+        let next = || &self.pools[self.turn.fetch_add(1, Relaxed) % count];
+        let first = (count > 0).then(next)?;
+        let pool = if Penalty::of(first, failed, true) == Penalty::NONE {
+            first
+        } else {
+            // Errors can be an application's intent, so they must not leave a few backends with all requests.
+            let erring =
+                self.pools.iter().filter(|pool| pool.evidence.standing() == Standing::Erring).count();
+            let penalty = |pool: &Pool| Penalty::of(pool, failed, erring * 2 <= count);
+            let least = self.pools.iter().map(|pool| penalty(pool)).min()?;
+            // The best ones take turns, however bad they are. Other requests take turns too, so all may be missed.
+            let turns = std::iter::once(first).chain(std::iter::repeat_with(next).take(count));
+            turns.chain(&self.pools).find(|pool| penalty(pool) <= least).unwrap_or(first)
+        };
         Some(Lease::new(pool, self.namespace.clone()))
     }
 
@@ -43,10 +86,13 @@ impl Balancer {
         self.pools.iter().map(|pool| pool.tls_failure()).collect::<Option<Vec<_>>>()?.pop()
     }
 
-    /// The backend that a sticky cookie names if it is reachable, or else the next in turn.
+    /// The backend that a sticky cookie names unless it is unreachable or hangs alone, or else the next in turn.
     pub(crate) fn lease_preferring(&self, cookie: Option<&str>) -> Option<Lease> {
         let named = cookie.and_then(|cookie| self.pools.iter().find(|pool| pool.cookie == cookie));
-        match named.filter(|pool| !pool.is_unreachable()) {
+        let is_silent = |pool: &Arc<Pool>| pool.evidence.standing() == Standing::Silent;
+        match named
+            .filter(|pool| !pool.is_unreachable() && (!is_silent(pool) || self.pools.iter().all(is_silent)))
+        {
             Some(pool) => Some(Lease::new(pool, self.namespace.clone())),
             None => self.lease(&[]),
         }

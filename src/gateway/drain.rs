@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
-use crate::{Backend, pool::Pool};
+use crate::{Backend, evidence::Standing, pool::Pool};
 
 pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// For requests to end, while other backends take the new ones.
@@ -15,6 +15,8 @@ const UNTIL_RESPONSE: Duration = Duration::from_secs(3);
 const UNTIL_END: Duration = Duration::from_millis(250);
 /// For a task that has been signalled to end its streams in its own way.
 const UNTIL_DISCONNECT: Duration = Duration::from_millis(500);
+/// The same for a task that has lingered, whose long grace period says that it takes its time.
+const UNTIL_LATE_DISCONNECT: Duration = Duration::from_secs(3);
 
 /// The backends that one call withdrew, with their requests in flight.
 #[derive(Debug)]
@@ -49,11 +51,19 @@ impl Drained {
         self.wait_while(Pool::is_busy, UNTIL_END).await;
     }
 
+    /// Waits for the marked ordinary requests. Those of a backend that has stopped answering are not expected to end.
+    pub async fn wait_for_marked(&self) {
+        let is_working =
+            |pool: &Pool| pool.awaits_marked_response() && pool.evidence.standing() != Standing::Silent;
+        self.wait_while(is_working, Duration::MAX).await;
+    }
+
     /// Ends streams and upgraded connections, because many servers do not exit while one is open. A backend that is
     /// still working on an ordinary response is left alone.
     pub async fn end_streams(&self) {
         self.wait_while(Pool::awaits_response, PATIENT).await;
-        sleep(UNTIL_DISCONNECT).await;
+        let has_lingered = self.0.iter().any(|pool| pool.is_marked());
+        sleep(if has_lingered { UNTIL_LATE_DISCONNECT } else { UNTIL_DISCONNECT }).await;
         self.0.iter().filter(|pool| !pool.awaits_response()).for_each(|pool| pool.disconnect());
     }
 

@@ -11,6 +11,7 @@ mod client;
 mod compress;
 mod config;
 mod drain;
+mod evidence;
 mod exchange;
 mod forward;
 mod joining;
@@ -19,6 +20,7 @@ mod metrics;
 mod passwords;
 mod path;
 mod pool;
+mod probe;
 mod proxy;
 mod proxy_protocol;
 mod raw_target;
@@ -35,6 +37,7 @@ mod table;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod workers;
 
 use std::{
@@ -45,21 +48,22 @@ use std::{
     time::Duration,
 };
 
-use quorate_base::{Clock, TaskGroup, sync::lock};
+use quorate_base::{Clock, Mono, TaskGroup, sync::lock};
 use quorate_proto::agent::GatewayTls;
 use socket2::{SockRef, Socket};
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
-    access_log::AccessLog, certificates::Certificates, passwords::Passwords, table::Table, tasks::Tasks,
-    workers::Workers,
+    access_log::AccessLog, certificates::Certificates, passwords::Passwords, pool::Pool, table::Table,
+    tasks::Tasks, workers::Workers,
 };
 pub use self::{
     config::{Backend, Config, Limits, Namespace, Route, Transport},
     drain::Drained,
     metrics::RouteMetrics,
     shares::{Share, Shares},
+    traffic::Traffic,
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -97,6 +101,8 @@ struct Shared {
     sockets: Mutex<BTreeMap<SocketAddr, Weak<tokio::net::TcpListener>>>,
     closed: CancellationToken,
     problems: Mutex<BTreeMap<SocketAddr, String>>,
+    /// As of the last sweep.
+    traffic: Mutex<Traffic>,
 }
 
 impl fmt::Debug for Shared {
@@ -116,9 +122,26 @@ impl Shared {
             let now = Clock::system().monotonic();
             let is_scarce = self.backend_connections.is_scarce();
             pools.iter().for_each(|pool| pool.sweep(now, is_scarce));
+            self.judge_backends(&pools, now);
             let rules = self.table().rules();
             rules.iter().for_each(|rules| rules.sweep(now));
         }
+    }
+
+    /// Reads the routes only while a backend is in doubt.
+    fn judge_backends(self: &Arc<Self>, pools: &[Arc<Pool>], now: Mono) {
+        pools.iter().for_each(|pool| pool.evidence.sweep(now));
+        if pools.iter().all(|pool| pool.evidence.is_clear()) {
+            *lock(&self.traffic) = Traffic::default();
+            return;
+        }
+        let table = self.table();
+        for entry in table.entries() {
+            for pool in entry.backends.pools().iter().filter(|pool| pool.evidence.claim_probe(now)) {
+                self.tasks.spawn(probe::run(Arc::clone(self), Arc::clone(pool), &entry.route));
+            }
+        }
+        *lock(&self.traffic) = Traffic::of(&table, now);
     }
 }
 
@@ -146,6 +169,7 @@ impl Gateway {
             sockets: Mutex::default(),
             closed: CancellationToken::new(),
             problems: Mutex::default(),
+            traffic: Mutex::default(),
         });
         shared.tasks.spawn(shared.clone().sweep());
         Self(shared)
@@ -186,6 +210,14 @@ impl Gateway {
         Drained(withdrawn)
     }
 
+    /// Marks the requests that some backends have now, for [`Drained::wait_for_marked`]. They keep getting new ones.
+    pub fn mark_requests(&self, is_chosen: impl Fn(Backend) -> bool) -> Drained {
+        let mut pools = self.0.table().pools();
+        pools.retain(|pool| is_chosen(pool.backend));
+        pools.iter().for_each(|pool| pool.mark_requests());
+        Drained(pools)
+    }
+
     /// Replaces the certificates, challenges and users. Open connections are unaffected.
     pub fn set_tls(&self, tls: &GatewayTls) {
         self.0.certificates.replace(tls);
@@ -206,6 +238,11 @@ impl Gateway {
             Some(entry.route.selector().tls_warning_prefix() + &cause)
         });
         warnings.take(MAX_TLS_WARNINGS).collect()
+    }
+
+    /// Which tasks have been failing visitors for some seconds.
+    pub fn traffic(&self) -> Traffic {
+        lock(&self.0.traffic).clone()
     }
 
     /// Copies of the listening sockets, so that a successor can take over without refusing a connection.

@@ -6,7 +6,7 @@ use std::{
     sync::{
         Arc, Mutex, OnceLock, Weak,
         atomic::{
-            AtomicU8, AtomicUsize,
+            AtomicBool, AtomicU8, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
         },
     },
@@ -25,10 +25,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::{
-    Backend, Namespace, Transport,
+    Backend, Namespace, Shared, Transport,
     backend_tls::Connector,
     body::Upload,
     client::Client,
+    evidence::{Evidence, Outcome},
     socket::{BackendStream, Breaker},
     sticky,
     workers::WorkerId,
@@ -64,6 +65,13 @@ struct Exclusive {
     breaker: Arc<Breaker>,
 }
 
+/// Who opens a connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin<'a> {
+    pub(crate) shared: &'a Shared,
+    pub(crate) worker: WorkerId,
+}
+
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub(crate) backend: Backend,
@@ -79,8 +87,13 @@ pub(crate) struct Pool {
     down: CancellationToken,
     requests: AtomicUsize,
     /// Those of the requests that are expected to end: their response has not begun, or has a known length.
-    pending: AtomicUsize,
+    /// The first count is of those that began before the mark.
+    pending: [AtomicUsize; 2],
+    is_marked: AtomicBool,
     penalty: AtomicU8,
+    pub(crate) evidence: Evidence,
+    /// Whether its last connection for a visitor was HTTP/2. A gRPC server may speak nothing else.
+    was_http2: AtomicBool,
     /// With the end of their last response, oldest first.
     idle: Mutex<VecDeque<(Exclusive, Mono)>>,
     multiplexed: Mutex<Vec<Multiplexed>>,
@@ -102,8 +115,11 @@ impl Pool {
             cookie,
             down: down.child_token(),
             requests: 0.into(),
-            pending: 0.into(),
+            pending: Default::default(),
+            is_marked: false.into(),
             penalty: 0.into(),
+            evidence: Evidence::default(),
+            was_http2: false.into(),
             idle,
             multiplexed,
             breakers: Mutex::default(),
@@ -123,7 +139,24 @@ impl Pool {
     }
 
     pub(crate) fn awaits_response(&self) -> bool {
-        self.pending.load(SeqCst) > 0
+        self.pending.iter().any(|count| count.load(SeqCst) > 0)
+    }
+
+    /// Counts later requests apart from the present ones.
+    pub(crate) fn mark_requests(&self) {
+        self.is_marked.store(true, SeqCst);
+    }
+
+    pub(crate) fn is_marked(&self) -> bool {
+        self.is_marked.load(Relaxed)
+    }
+
+    pub(crate) fn awaits_marked_response(&self) -> bool {
+        self.pending(false).load(SeqCst) > 0
+    }
+
+    fn pending(&self, is_after_mark: bool) -> &AtomicUsize {
+        &self.pending[usize::from(is_after_mark)]
     }
 
     /// Breaks all connections, as the loss of the node does.
@@ -172,11 +205,11 @@ impl Pool {
 
     async fn connect(
         &self,
-        client: &Client,
+        origin: Origin<'_>,
         namespace: &Namespace,
         version: Version,
     ) -> io::Result<Connection> {
-        let shared = &client.shared;
+        let shared = origin.shared;
         let share = shared.backend_connections.take(namespace, 1).ok_or(io::ErrorKind::QuotaExceeded)?;
         let address = self.backend.address;
         let breaker = Breaker::new(&self.down);
@@ -184,14 +217,50 @@ impl Pool {
         let stream = BackendStream::connect(address, &breaker, shared.config.limits.connect, share).await;
         let stream = stream.inspect_err(|error| self.penalize(error))?;
         let Some(trust) = &self.transport.tls else {
-            return self.start(client, stream, version, breaker).await;
+            return self.start(origin, stream, version, breaker).await;
         };
         let encrypted = match self.connector.get_or_init(|| Connector::new(trust)) {
             Ok(connector) => connector.connect(stream, version).await,
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
         };
         self.record_handshake(encrypted.as_ref().err());
-        self.start(client, encrypted.inspect_err(|error| self.penalize(error))?, version, breaker).await
+        self.start(origin, encrypted.inspect_err(|error| self.penalize(error))?, version, breaker).await
+    }
+
+    async fn connect_for(
+        &self,
+        client: &Client,
+        namespace: &Namespace,
+        version: Version,
+    ) -> io::Result<Connection> {
+        self.was_http2.store(version == Version::HTTP_2, Relaxed);
+        let origin = Origin { shared: &client.shared, worker: client.worker.id };
+        let connection = self.connect(origin, namespace, version).await?;
+        if let Connection::Http2(sender) = &connection {
+            lock(&self.multiplexed).push(sender.clone());
+        }
+        Ok(connection)
+    }
+
+    /// What its visitors speak.
+    pub(crate) fn probe_transport(&self) -> Transport {
+        Transport { http2: self.was_http2.load(Relaxed), ..self.transport.clone() }
+    }
+
+    /// Waits for the head of a response, on a connection of its own.
+    pub(crate) async fn probe(
+        &self,
+        origin: Origin<'_>,
+        namespace: &Namespace,
+        request: Request<Upload>,
+    ) -> io::Result<()> {
+        // Some servers accept no second connection while one is open.
+        lock(&self.idle).clear();
+        let response = match self.connect(origin, namespace, request.version()).await? {
+            Connection::Http1(mut connection) => connection.sender.send_request(request).await,
+            Connection::Http2(sender) => (*sender).clone().send_request(request).await,
+        };
+        response.map(drop).map_err(io::Error::other)
     }
 
     fn record_handshake(&self, error: Option<&io::Error>) {
@@ -215,13 +284,13 @@ impl Pool {
 
     async fn start(
         &self,
-        client: &Client,
+        origin: Origin<'_>,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         version: Version,
         breaker: Arc<Breaker>,
     ) -> io::Result<Connection> {
         let stream = TokioIo::new(stream);
-        let tasks = client.shared.tasks.child();
+        let tasks = origin.shared.tasks.child();
         if version == Version::HTTP_2 {
             let (sender, connection) = http2::Builder::new(tasks.clone())
                 .initial_stream_window_size(STREAM_WINDOW)
@@ -231,9 +300,7 @@ impl Pool {
                 .await
                 .map_err(io::Error::other)?;
             tasks.spawn(connection);
-            let sender = Arc::new(sender);
-            lock(&self.multiplexed).push(sender.clone());
-            return Ok(Connection::Http2(sender));
+            return Ok(Connection::Http2(Arc::new(sender)));
         }
         let (sender, connection) = http1::Builder::new()
             .max_headers(MAX_HEADER_FIELDS)
@@ -244,7 +311,7 @@ impl Pool {
             .await
             .map_err(io::Error::other)?;
         tasks.spawn(connection.with_upgrades());
-        Ok(Connection::Http1(Exclusive { sender, worker: client.worker.id, breaker }))
+        Ok(Connection::Http1(Exclusive { sender, worker: origin.worker, breaker }))
     }
 }
 
@@ -272,14 +339,25 @@ pub(crate) struct Lease {
     namespace: Namespace,
     /// Whether its response has begun without a known length.
     is_stream: bool,
+    is_after_mark: bool,
+    /// When the request was sent, until it has an outcome. See [`Evidence::ask`].
+    asked_at: Option<u32>,
     connection: Option<Connection>,
 }
 
 impl Lease {
     pub(crate) fn new(pool: &Arc<Pool>, namespace: Namespace) -> Self {
         pool.requests.fetch_add(1, SeqCst);
-        pool.pending.fetch_add(1, SeqCst);
-        Self { pool: pool.clone(), namespace, is_stream: false, connection: None }
+        let is_after_mark = pool.is_marked();
+        pool.pending(is_after_mark).fetch_add(1, SeqCst);
+        Self {
+            pool: pool.clone(),
+            namespace,
+            is_after_mark,
+            is_stream: false,
+            asked_at: None,
+            connection: None,
+        }
     }
 
     pub(crate) fn backend(&self) -> Backend {
@@ -304,9 +382,31 @@ impl Lease {
         request: Request<Upload>,
         repeatable: bool,
     ) -> Result<Response<Incoming>, Failure> {
+        let asked_at = self.pool.evidence.ask();
+        // A request with a body can fail, or wait, through the fault of its client.
+        let is_up_to_backend = request.body().is_end_stream();
+        self.asked_at = is_up_to_backend.then_some(asked_at);
+        let result = self.exchange(client, request, repeatable).await;
+        self.asked_at = None;
+        let outcome = match &result {
+            Ok(response) if response.status().is_server_error() => Some(Outcome::Error),
+            Ok(_) => Some(Outcome::Served),
+            Err(failure) if failure.error.kind() == io::ErrorKind::QuotaExceeded => None,
+            Err(_) => is_up_to_backend.then_some(Outcome::Unanswered),
+        };
+        outcome.into_iter().for_each(|outcome| self.pool.evidence.count(outcome));
+        result
+    }
+
+    async fn exchange(
+        &mut self,
+        client: &Client,
+        request: Request<Upload>,
+        repeatable: bool,
+    ) -> Result<Response<Incoming>, Failure> {
         let mut connection = match self.pool.reuse(client, request.version(), repeatable) {
             Some(connection) => connection,
-            None => match Box::pin(self.pool.connect(client, &self.namespace, request.version())).await {
+            None => match Box::pin(self.pool.connect_for(client, &self.namespace, request.version())).await {
                 Ok(connection) => connection,
                 Err(error) => return Err(Failure { error, unsent: Some(Box::new(request)) }),
             },
@@ -323,7 +423,7 @@ impl Lease {
         self.connection = Some(connection);
         if !self.is_stream && response.body().size_hint().exact().is_none() {
             self.is_stream = true;
-            self.pool.pending.fetch_sub(1, SeqCst);
+            self.pool.pending(self.is_after_mark).fetch_sub(1, SeqCst);
         }
         Ok(response)
     }
@@ -331,8 +431,11 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if let Some(asked_at) = self.asked_at {
+            self.pool.evidence.abandon(asked_at);
+        }
         if !self.is_stream {
-            self.pool.pending.fetch_sub(1, SeqCst);
+            self.pool.pending(self.is_after_mark).fetch_sub(1, SeqCst);
         }
         // A connection with an unfinished exchange is not ready, and so is not reused.
         if let Some(Connection::Http1(connection)) = self.connection.take()

@@ -13,6 +13,7 @@ mod forward;
 mod inspect;
 mod local_images;
 pub(crate) mod locate;
+mod login;
 mod logs;
 mod merge;
 mod pin;

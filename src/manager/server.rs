@@ -219,6 +219,10 @@ impl Manager {
         let calls = group.child("calls");
         let connections = [&listeners.api, &listeners.agents].map(Listener::connections);
         ports::serve(&config, &core, &dispatcher, listeners, sources, &threads, (&group, &calls)).await?;
+        group.spawn(
+            quorate_base::TaskKind::best_effort("quorum watch"),
+            crate::webhook::quorum::run(core.clone()),
+        );
         let duties = DutiesConfig { initial: config.settings.clone(), compare: config.compare };
         Duties::start(core.clone(), dispatcher, duties, leading, &group);
         info!(manager = %core.name, api = %addresses.api, agents = %addresses.agents, raft = %addresses.raft,

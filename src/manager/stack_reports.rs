@@ -1,6 +1,6 @@
 //! The status of stacks, for the API, the metrics and the notifications.
 
-use quorate_model::Name;
+use quorate_model::{Job, Name};
 use quorate_orchestrator::{
     alerts::Validity,
     conditions::{self, Inputs, Report, SecretCertificate},
@@ -30,6 +30,12 @@ pub(crate) fn one(
     let read_certificate = |route: &HttpRoute| certificate(core, view, namespace.as_str(), route);
     let inputs = Inputs { now: core.clock.now(), since_revision, read_certificate: &read_certificate };
     conditions::report(view, namespace, name, inputs)
+}
+
+pub(crate) fn of_job(core: &Core, view: &State, job: &Job) -> Report {
+    let read_certificate = |route: &HttpRoute| certificate(core, view, job.namespace.as_str(), route);
+    let inputs = Inputs { now: core.clock.now(), since_revision: 0, read_certificate: &read_certificate };
+    conditions::report_on_job(view, job, inputs)
 }
 
 /// Opens the certificate in the secret of a route.

@@ -1,7 +1,9 @@
-//! Sends one signed message to a webhook. The leader's duty and the test call share it.
+//! Sends one signed message to a webhook. The leader's duty, the test call and the watch on the quorum share it.
 
+pub(crate) mod checkup;
 pub(crate) mod endpoint;
 pub(crate) mod message;
+pub(crate) mod quorum;
 
 use std::time::Duration;
 

@@ -13,6 +13,9 @@ pub const PREPARATION: &str = "preparation";
 /// The agent carries out a task's [`crate::control::Control`].
 pub const CONTROL: &str = "control";
 
+/// The agent stops containers and copies volumes while its engine is down.
+pub const ENGINE_OUTAGE: &str = "engine-outage";
+
 /// The agent reads the Git repositories of sources, and deploys their commits.
 pub const SOURCES: &str = "sources";
 

@@ -38,7 +38,7 @@ impl ClusterVersion {
     pub const V3: Self = Self(3);
     /// Adds the records with which a cluster survives partial failures, such as a wrong clock or a dead tunnel.
     pub const V4: Self = Self(4);
-    /// Gates the commands and stored fields that release 0.4.0 does not know.
+    /// Adds the records of outcomes: open ports, failing traffic, failed disks and incidents.
     pub const V5: Self = Self(5);
     /// The newest version that this binary supports.
     pub const NEWEST: Self = Self::V5;

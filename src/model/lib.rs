@@ -42,6 +42,7 @@ pub mod quantity;
 pub mod quota;
 mod rebalance;
 pub mod recorded;
+pub mod redactor;
 pub mod registry;
 pub mod secret;
 pub mod selector;

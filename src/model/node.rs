@@ -44,16 +44,19 @@ pub enum NodeCondition {
     Stalled = 4,
     /// The machine is shutting down, and its agent starts no more tasks.
     ShuttingDown = 5,
+    /// A disk under pressure has no room even for a task that returns to its data.
+    DiskFull = 6,
 }
 
 impl NodeCondition {
     /// All of them, by number.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::DiskPressure,
         Self::MemoryPressure,
         Self::RuntimeUnavailable,
         Self::Stalled,
         Self::ShuttingDown,
+        Self::DiskFull,
     ];
     /// Those that need cluster version 3.
     const SINCE_V3: [Self; 2] = [Self::Stalled, Self::ShuttingDown];
@@ -85,6 +88,7 @@ impl NodeCondition {
             Self::RuntimeUnavailable => "runtime-unavailable",
             Self::Stalled => "stalled",
             Self::ShuttingDown => "shutting-down",
+            Self::DiskFull => "disk-full",
         }
     }
 
@@ -132,7 +136,9 @@ impl NodeFacts {
     /// The cluster version needed to store these facts.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.task_memory_limit > 0 {
+        if self.conditions.contains_key(&NodeCondition::DiskFull) {
+            ClusterVersion::V5
+        } else if self.task_memory_limit > 0 {
             ClusterVersion::V4
         } else if NodeCondition::SINCE_V3.iter().any(|condition| self.conditions.contains_key(condition)) {
             ClusterVersion::V3
@@ -150,6 +156,9 @@ impl NodeFacts {
     /// These facts without what a cluster of `version` cannot store.
     #[must_use]
     pub fn limited_to(mut self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V5 {
+            self.conditions.remove(&NodeCondition::DiskFull);
+        }
         if version < ClusterVersion::V4 {
             self.task_memory_limit = 0;
         }
@@ -307,6 +316,8 @@ pub struct Node {
     pub manager: bool,
     /// When the status changed last.
     pub status_since: Timestamp,
+    /// Since when it has been ready with an unavailable runtime. Never set below cluster version 5.
+    pub runtime_lost_at: Option<Timestamp>,
     /// Revision of creation.
     pub created: Revision,
     /// Revision of the last change.
@@ -329,12 +340,30 @@ impl Node {
     /// Whether a task that can run nowhere else may be placed there. A cordon does not prevent that.
     #[must_use]
     pub fn takes_pinned_task(&self, global: bool) -> bool {
-        let is_spared_by_drain = if global {
-            !self.evicts_global_tasks()
-        } else {
-            self.drain.as_ref().is_none_or(Drain::admits_pinned_task)
-        };
+        let is_spared_by_drain =
+            if global { !self.evicts_global_tasks() } else { self.drain_admits_pinned_task() };
         self.is_healthy() && is_spared_by_drain
+    }
+
+    /// Whether a task that has stopped may start again beside its data. Unlike a new task, it needs no more disk space.
+    #[must_use]
+    pub fn takes_returning_task(&self) -> bool {
+        let is_obstacle =
+            |condition: &NodeCondition| condition.is_pressure() && *condition != NodeCondition::DiskPressure;
+        let is_fit = self.status == NodeStatus::Ready && !self.facts.conditions.keys().any(is_obstacle);
+        is_fit && self.drain_admits_pinned_task()
+    }
+
+    fn drain_admits_pinned_task(&self) -> bool {
+        self.drain.as_ref().is_none_or(Drain::admits_pinned_task)
+    }
+
+    /// Whether its agent is connected, but has lost this runtime.
+    #[must_use]
+    pub fn has_lost_runtime(&self, kind: RuntimeKind) -> bool {
+        self.status == NodeStatus::Ready
+            && self.facts.conditions.contains_key(&NodeCondition::RuntimeUnavailable)
+            && !self.facts.runtimes.contains_key(&kind)
     }
 
     /// Whether it is drained or shutting down.

@@ -20,6 +20,39 @@ pub struct Port {
     pub options: PortOptions,
 }
 
+/// Which ports of a task have accepted a connection in any of its runs. A port's index is its place among the spec's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct OpenPorts(pub u32);
+
+impl OpenPorts {
+    /// Ports from this index on are not recorded, because its bit stands for the end of the wait.
+    const WAITED: usize = 31;
+
+    /// Whether the port with this index has.
+    #[must_use]
+    pub const fn contains(self, index: usize) -> bool {
+        index < Self::WAITED && self.0 & (1 << index) != 0
+    }
+
+    /// The same with one more port.
+    #[must_use]
+    pub const fn with(self, index: usize) -> Self {
+        if index < Self::WAITED { Self(self.0 | (1 << index)) } else { self }
+    }
+
+    /// The same once the task no longer waits for its ports.
+    #[must_use]
+    pub const fn after_wait(self) -> Self {
+        Self(self.0 | (1 << Self::WAITED))
+    }
+
+    /// Whether the task has stopped waiting although none of its ports was open.
+    #[must_use]
+    pub const fn are_unused(self) -> bool {
+        self.0 == 1 << Self::WAITED
+    }
+}
+
 impl Port {
     /// The ports inside the container.
     #[must_use]

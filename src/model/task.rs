@@ -6,6 +6,7 @@ use quorate_base::time::Timestamp;
 
 use crate::control::Suspension;
 use crate::group::ContainerStatuses;
+use crate::port::OpenPorts;
 use crate::{ClusterVersion, Explanation, JobId, JobVersion, NodeId, Revision, Slot, TaskId, Tracking};
 
 /// State of a task, as desired by the leader or as observed.
@@ -313,7 +314,8 @@ pub struct TaskStatus {
     pub events: Arc<[TaskEvent]>,
     /// Unset if the task has no checks, or its agent reports none.
     pub health: Option<Arc<TaskHealth>>,
-    /// Whether the agent cannot reach the runtime. The other fields are then the last known values.
+    /// Whether the agent cannot reach the runtime, and does not see the task run. The other fields are then the last known
+    /// values, but `running_since` is unset if the kernel shows that the run has ended.
     pub unknown: bool,
     /// The containers in start order, if there are several.
     pub containers: ContainerStatuses,
@@ -321,6 +323,10 @@ pub struct TaskStatus {
     pub suspension: Suspension,
     /// The generation of the task's control that the agent has carried out.
     pub control_done: u32,
+    /// The routed and published ports that have accepted a connection.
+    pub open_ports: OpenPorts,
+    /// Whether it has stopped taking the requests that no other task can, and is about to be signalled.
+    pub is_closing: bool,
 }
 
 impl TaskStatus {
@@ -342,13 +348,17 @@ impl TaskStatus {
             containers: ContainerStatuses::default(),
             suspension: Suspension::Unspecified,
             control_done: 0,
+            open_ports: OpenPorts::default(),
+            is_closing: false,
         }
     }
 
     /// The cluster version needed to store this status.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.suspension != Suspension::Unspecified || self.control_done > 0 {
+        if self.open_ports != OpenPorts::default() || self.is_closing {
+            ClusterVersion::V5
+        } else if self.suspension != Suspension::Unspecified || self.control_done > 0 {
             ClusterVersion::V4
         } else if self.health.is_some() || self.unknown || !self.containers.is_empty() {
             ClusterVersion::V2
@@ -360,6 +370,10 @@ impl TaskStatus {
     /// This status without what a cluster of `version` cannot store.
     #[must_use]
     pub fn limited_to(mut self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V5 {
+            self.open_ports = OpenPorts::default();
+            self.is_closing = false;
+        }
         if version < ClusterVersion::V4 {
             self.suspension = Suspension::Unspecified;
             self.control_done = 0;

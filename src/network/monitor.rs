@@ -1,5 +1,6 @@
 //! Probes the tunnels to the other nodes continuously, and publishes their faults (ADR 0056).
 
+mod loss;
 pub(crate) mod path;
 pub(crate) mod schedule;
 
@@ -157,6 +158,7 @@ fn log_changes(inputs: &Inputs, before: &Faults, now: &Faults) {
         match now.get(node) {
             same if same == before.get(node) => {}
             Some(Fault::Dead) => tracing::warn!(port, "the tunnel to {name} is dead"),
+            Some(Fault::Lossy) => tracing::warn!(port, "the tunnel to {name} loses many packets"),
             Some(Fault::DropsLarge) => tracing::warn!(port, "the tunnel to {name} drops large packets"),
             None => tracing::info!(port, "the tunnel to {name} works again"),
         }

@@ -123,6 +123,7 @@ impl DataPlane {
                     tokio::time::sleep(took.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE)).await;
                 }
             }
+            self.publish_traffic();
             let change = async {
                 tokio::select! {
                     result = desired.changed() => result,
@@ -134,6 +135,12 @@ impl DataPlane {
                 result => result.is_ok(),
             };
         }
+    }
+
+    fn publish_traffic(&self) {
+        let traffic = self.routes.gateway().map(quorate_gateway::Gateway::traffic).unwrap_or_default();
+        self.status
+            .send_if_modified(|status| std::mem::replace(&mut status.traffic, traffic) != status.traffic);
     }
 
     fn address_behind_nat(&self) -> Option<IpAddr> {
@@ -182,6 +189,7 @@ impl DataPlane {
             next.accepts_changes = status.accepts_changes;
             next.draining.clone_from(&status.draining);
             next.floating.clone_from(&status.floating);
+            next.traffic.clone_from(&status.traffic);
             next.log_changes(status);
             std::mem::replace(status, next) != *status
         });

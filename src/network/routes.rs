@@ -68,19 +68,35 @@ impl Routes {
         }
         let changed = map.changed_services(&before.map, is_new);
         let mut withdrawn = Vec::new();
+        let mut lingering = Vec::new();
         for &id in &changed {
             if self.hosts.askers_of(id).next().is_some() {
                 withdrawn.extend(&ready(&before.map, id) - &ready(map, id));
             }
             withdrawn.extend(&routed(&before.map, id) - &routed(map, id));
+            lingering.extend(ready(&before.map, id).into_iter().filter(|task| map.is_last_resort(*task)));
         }
         let hosts = self.hosts.update(&before.map, map, &changed);
         let requests = gateway.update_routes(hosts, |node| is_live(map, node));
         requests.retry_elsewhere(
             |backend| matches!(backend.address.ip(), IpAddr::V4(ip) if map.unreachable.contains(&ip)),
         );
-        Withdrawal::by_service(&before.map, map, &withdrawn, requests)
+        let mut all = Withdrawal::by_service(&before.map, map, &withdrawn, requests);
+        all.extend(lingering.into_iter().map(|task| Withdrawal::lingering(map, task, gateway)));
+        all
     }
+}
+
+impl Map {
+    /// Whether a task that is being stopped gets the requests of its service's routes, because no other is ready.
+    #[must_use]
+    pub fn is_last_resort(&self, id: u64) -> bool {
+        self.endpoint(id).is_some_and(|task| !task.ready && takes_requests(self, task))
+    }
+}
+
+fn takes_requests(map: &Map, task: &MapEndpoint) -> bool {
+    task.ready || (task.lingers && !map.tasks_of(task.service).any(|other| other.ready))
 }
 
 /// Which services the routes of each host depend on.
@@ -137,7 +153,9 @@ fn routed(map: &Map, service: u32) -> BTreeSet<u64> {
     if map.service(service).is_none_or(|service| service.routes.is_empty()) {
         return BTreeSet::new();
     }
-    ready(map, service)
+    map.task_ids_of(service)
+        .filter(|id| map.endpoint(*id).is_some_and(|task| takes_requests(map, task)))
+        .collect()
 }
 
 fn ready(map: &Map, service: u32) -> BTreeSet<u64> {
@@ -259,7 +277,7 @@ impl<'a> Recipients<'a> {
 
     /// `None` if the route is retired, and only tasks without it are ready.
     fn of(map: &'a Map, service: u32, route: &'a HttpRoute) -> Option<Self> {
-        let ready = || map.tasks_of(service).filter(|task| task.ready);
+        let ready = || map.tasks_of(service).filter(|task| takes_requests(map, task));
         let mut groups = vec![Self::new(route)];
         for task in ready() {
             let Some(own) = task.own_route(route) else { continue };

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_gateway::RouteMetrics;
+use quorate_gateway::{RouteMetrics, Traffic};
 use quorate_proto::agent::GatewayTls;
 use quorate_proto::common::{FloatingReport, NetworkSettings};
 use serde::{Deserialize, Serialize};
@@ -154,6 +154,8 @@ impl Desired {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
+    /// Many packets are lost, whatever their size.
+    Lossy,
     /// Only small packets make the round trip.
     DropsLarge,
     /// No packet does.
@@ -197,6 +199,8 @@ pub struct Status {
     pub tunnel_faults: Faults,
     /// The gateway's totals, some seconds ago.
     pub routes: Vec<RouteMetrics>,
+    /// Which tasks fail the gateway's visitors.
+    pub traffic: Traffic,
     /// The node's part in each floating address.
     pub floating: Vec<FloatingReport>,
 }

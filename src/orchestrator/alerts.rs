@@ -6,7 +6,9 @@
 mod backups;
 mod certificates;
 mod crashes;
+mod history;
 mod image_updates;
+mod incidents;
 mod jobs;
 mod machines;
 mod promises;
@@ -20,8 +22,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::NodeId;
-use quorate_state::{State, pb::AlertTransition};
+use quorate_state::{State, notification::incidents::has_cause, pb::AlertTransition};
 
+pub use self::history::History;
 pub use self::sites::SiteObservation;
 pub use self::stacks::StackObservation;
 use self::survey::Survey;
@@ -44,6 +47,8 @@ pub struct Observations {
     pub stacks: Vec<StackObservation>,
     /// The gateways, and the sites outside stacks.
     pub sites: Vec<SiteObservation>,
+    /// For how long each ready node has lacked a runtime, or has had all. See [`History`].
+    pub runtimes: BTreeMap<NodeId, Duration>,
 }
 
 /// A manager as the leader sees it.
@@ -115,11 +120,15 @@ pub fn transitions(view: &State, seen: &Observations) -> Vec<AlertTransition> {
     sources::judge(&mut survey, view, seen.now);
     stacks::judge(&mut survey, seen);
     let mut all = survey.finish();
-    all.sort_by_key(|one| one.alert.as_ref().is_some_and(|alert| !alert.namespace.is_empty()));
+    if view.has_outcomes() {
+        incidents::relate(view, seen.now, &mut all);
+    }
+    // An effect can be recorded only after its cause.
+    all.sort_by_key(|one| one.alert.as_ref().map(|alert| (!alert.namespace.is_empty(), has_cause(alert))));
     all.truncate(MAX_TRANSITIONS);
     all
 }
 
-fn manager_subject(manager: &ManagerObservation) -> String {
-    format!("manager {}", manager.name)
+fn manager_subject(name: &str) -> String {
+    format!("manager {name}")
 }

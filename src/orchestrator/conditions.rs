@@ -22,6 +22,7 @@ mod sites;
 mod standby;
 mod survival;
 mod tasks;
+mod traffic;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -62,6 +63,26 @@ const CHECKS: &[(&str, Check)] = &[
     ("standby", standby::check),
     ("survival", survival::check),
 ];
+
+/// Those of the [`CHECKS`] that say whether a job does its work.
+const JOB_CHECKS: &[(&str, Check)] = &[
+    ("tasks", exits::check),
+    ("tasks", tasks::check),
+    ("deployment", deployments::check),
+    ("route", routes::check),
+    ("site", sites::check),
+    ("port", ports::check),
+];
+
+/// What a report is about.
+struct Subject<'a> {
+    namespace: &'a Name,
+    /// The name of the stack.
+    name: &'a str,
+    jobs: &'a [&'a Job],
+    is_operating: bool,
+    checks: &'static [(&'static str, Check)],
+}
 
 /// What a status depends on besides the state.
 #[derive(Clone, Copy)]
@@ -164,12 +185,24 @@ pub fn services(
 pub fn report(view: &State, namespace: &Name, name: &str, inputs: Inputs<'_>) -> Option<Report> {
     let jobs: Vec<&Job> = observation::jobs(view, namespace, name).collect();
     let is_operating = view.running_intents_of(namespace.as_str(), name).next().is_some();
-    if jobs.is_empty() && !is_operating {
-        return None;
-    }
+    let subject = Subject { namespace, name, jobs: &jobs, is_operating, checks: CHECKS };
+    (!jobs.is_empty() || is_operating).then(|| judge(view, &subject, inputs))
+}
+
+/// The status of one job, whether or not it is in a stack, by the same rules.
+#[must_use]
+pub fn report_on_job(view: &State, job: &Job, inputs: Inputs<'_>) -> Report {
+    let name = job.spec().map_or("", |spec| spec.job_options.stack.as_str());
+    let subject =
+        Subject { namespace: &job.namespace, name, jobs: &[job], is_operating: false, checks: JOB_CHECKS };
+    judge(view, &subject, inputs)
+}
+
+fn judge<'a>(view: &'a State, subject: &Subject<'a>, inputs: Inputs<'a>) -> Report {
+    let Subject { namespace, name, jobs, is_operating, checks } = *subject;
     let observed: Vec<_> = jobs.iter().map(|job| observation::of(view, job, inputs.now)).collect();
     let verdicts = verdict::services(&observed, 0, inputs.now);
-    let groups = with_bare_jobs(groups::of_jobs(view, namespace.as_str(), &jobs), &jobs);
+    let groups = with_bare_jobs(groups::of_jobs(view, namespace.as_str(), jobs), jobs);
     let (groups_without_data, volumes) = groups.into_iter().partition(|group| group.volumes.is_empty());
 
     let mut stack = Stack {
@@ -198,18 +231,18 @@ pub fn report(view: &State, namespace: &Name, name: &str, inputs: Inputs<'_>) ->
         list.push(Service { name: &one.name, job, spec, status: one });
     }
 
-    let conditions = conditions(&stack);
+    let conditions = conditions(&stack, checks);
     status.set_health(health(&stack, &conditions, is_operating));
     status.services = match inputs.since_revision {
         0 => verdicts,
         revision => verdict::services(&observed, revision, inputs.now),
     };
-    Some(Report { status, conditions })
+    Report { status, conditions }
 }
 
-fn conditions(stack: &Stack<'_>) -> Vec<Condition> {
+fn conditions(stack: &Stack<'_>, checks: &[(&'static str, Check)]) -> Vec<Condition> {
     let mut all = Vec::new();
-    for (kind, check) in CHECKS {
+    for (kind, check) in checks {
         all.extend(check(stack).into_iter().map(|condition| condition.of_kind(kind)));
     }
     all.sort_by_key(|condition| Reverse(condition.severity));

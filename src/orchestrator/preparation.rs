@@ -87,7 +87,7 @@ pub(crate) fn check(view: &State, successor: Successor<'_>, since: Timestamp) ->
 fn is_hopeless(record: &Preparation, next: NodeId) -> bool {
     let mut failures = record.failures.iter();
     failures.len() >= MAX_ATTEMPTS
-        || failures.any(|one| one.throttled || (one.permanent && one.node == next.0))
+        || failures.any(|one| one.throttled || one.stalled || (one.permanent && one.node == next.0))
 }
 
 fn node_name(view: &State, node: u32) -> &str {

@@ -3,7 +3,8 @@
 //! A pass makes at most one change per slot, in these steps:
 //!
 //! 1. `scale` decides which slots stay, and `survey` describes each as a `Replica`.
-//! 2. `repair` looks after each slot on its own, with `surge` for its surge task and `node_loss` for a down node.
+//! 2. `repair` looks after each slot on its own, with `surge` for its surge task, `node_loss` for a down node and
+//!    `runtime_loss` for a dead engine.
 //! 3. `turns` spends the job's disruption budget, first on `updates` and then on `moves`. A `stuck` slot holds up neither.
 //!    A task that stops first waits for the `preparation` of its successor's node.
 //! 4. `removals` paces the tasks that a global job's update takes away.
@@ -23,6 +24,7 @@ mod rebalance;
 mod removals;
 mod repair;
 mod replica;
+mod runtime_loss;
 mod scale;
 mod stuck;
 mod surge;

@@ -4,6 +4,9 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Job, JobId, JobSpec, Slot, Task, TaskState};
 use quorate_state::{State, rollout::SlotHeads};
 
+/// How long a task waits for its node's runtime before it runs elsewhere. That is enough for a restart of the engine.
+pub(crate) const RUNTIME_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// All tasks of a job, by slot and number.
 pub(crate) fn tasks(view: &State, job: JobId) -> Vec<&Task> {
     view.tasks_of(job).map(AsRef::as_ref).collect()

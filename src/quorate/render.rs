@@ -12,6 +12,7 @@ pub(crate) mod floating;
 pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod image;
+pub(crate) mod incident;
 pub(crate) mod job;
 pub(crate) mod manager;
 pub(crate) mod network;

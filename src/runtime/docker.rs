@@ -25,7 +25,9 @@ mod id_set;
 mod image;
 mod incomplete;
 mod inspect;
+mod kernel;
 mod layer;
+mod login_check;
 mod logs;
 mod lookup;
 mod mount_options;
@@ -84,6 +86,7 @@ use crate::work::Work;
 pub use connect::local_socket;
 use fault::{Operation, is_status};
 use host::Host;
+pub use kernel::ContainerProcess;
 pub use seed::{SQLITE_SUFFIXES, copy_time};
 pub use seed_record::copied_paths;
 pub use source::{ImageCopy, ImageRequest, ImageSource};
@@ -697,6 +700,19 @@ impl Runtime for DockerRuntime {
 
     fn look_up<'a>(&'a self, order: &'a ResolveOrder) -> BoxFuture<'a, Result<Resolved, ApiError>> {
         Box::pin(async move { self.resolve_reference(order).await.map_err(|fault| failed(&fault)) })
+    }
+
+    fn try_login<'a>(&'a self, host: &'a str, secret: &'a [u8]) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            self.log_in_at(host, secret).await.map_err(|fault| {
+                let is_refused = fault::needs_login(&fault);
+                if is_refused {
+                    ApiError::new(quorate_wire::status::Reason::PermissionDenied, fault.message)
+                } else {
+                    failed(&fault)
+                }
+            })
+        })
     }
 
     fn data_roots(&self) -> Vec<PathBuf> {

@@ -18,6 +18,8 @@ pub enum FaultClass {
 pub enum FaultCause {
     /// A registry has refused a pull for missing or wrong credentials.
     LoginRequired,
+    /// A pull has made no progress until its time limit.
+    PullStalled,
     /// The last update of a volume's copy is committed, and cannot be applied.
     UpdateStuck,
 }

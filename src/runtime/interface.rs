@@ -229,6 +229,11 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         })
     }
 
+    /// Logs in to the registry at `host`, and stores nothing. A refusal is `PERMISSION_DENIED`.
+    fn try_login<'a>(&'a self, _host: &'a str, _secret: &'a [u8]) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async { Err(streams::unsupported("this runtime has no images")) })
+    }
+
     /// The runtime's own data directories, to monitor for disk pressure.
     fn data_roots(&self) -> Vec<PathBuf> {
         Vec::new()

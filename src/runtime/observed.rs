@@ -105,8 +105,8 @@ pub struct Details {
     pub address: Option<IpAddr>,
     /// Why it cannot serve, whatever its probes say.
     pub impaired: Option<&'static str>,
-    /// How it differs from its spec.
-    pub drift: Option<&'static str>,
+    /// What a user should know although it runs, such as how it differs from its spec.
+    pub remark: Option<&'static str>,
     /// The image's health check.
     pub image_check: Option<ImageCheck>,
     /// Whether its holder has stopped since it started. It must then restart to join the new network namespace.

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
+use rustix::io::Errno;
 
 use crate::observed::Counters;
 
@@ -75,6 +76,18 @@ pub fn disk(path: &Path) -> Option<Space> {
         available: bytes(found.blocks_available()),
         capacity: bytes(blocks),
     })
+}
+
+/// Whether the file system that holds `path` accepts writes. `None` if the path is not there. Blocks.
+///
+/// A file system that has shut itself down need not show that in its mount flags. Removing an attribute that does not exist
+/// passes all checks of a write, but changes nothing and needs no space.
+pub fn accepts_writes(path: &Path) -> Option<bool> {
+    match rustix::fs::removexattr(path, "user.quorate.absent") {
+        Err(Errno::ROFS | Errno::IO) => Some(false),
+        Err(Errno::NOENT | Errno::NOTDIR) => None,
+        _ => Some(true),
+    }
 }
 
 /// Total usage of each process group. Empty groups are omitted.

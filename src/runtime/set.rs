@@ -34,6 +34,29 @@ struct Outage {
     was_offered: bool,
 }
 
+/// Follows whether one runtime is down.
+#[derive(Debug, Clone)]
+pub struct Availability {
+    kind: RuntimeKind,
+    outages: watch::Receiver<BTreeMap<RuntimeKind, Outage>>,
+}
+
+impl Availability {
+    /// Whether the runtime failed its last probe.
+    #[must_use]
+    pub fn is_down(&self) -> bool {
+        self.outages.borrow().contains_key(&self.kind)
+    }
+
+    /// Completes as soon as the runtime is down.
+    pub async fn down(mut self) -> Fault {
+        let found = self.outages.wait_for(|outages| outages.contains_key(&self.kind)).await;
+        Fault::unavailable(
+            found.ok().and_then(|all| Some(all.get(&self.kind)?.message.clone())).unwrap_or_default(),
+        )
+    }
+}
+
 /// The enabled runtimes.
 #[derive(Debug)]
 pub struct Runtimes {
@@ -70,13 +93,14 @@ impl Runtimes {
         self.outages.borrow().contains_key(&kind)
     }
 
-    /// Completes as soon as the runtime is down.
+    /// For those who outlive a borrow of the set.
+    pub fn availability(&self, kind: RuntimeKind) -> Availability {
+        Availability { kind, outages: self.outages.subscribe() }
+    }
+
+    /// See [`Availability::down`].
     pub async fn down(&self, kind: RuntimeKind) -> Fault {
-        let mut outages = self.outages.subscribe();
-        let found = outages.wait_for(|outages| outages.contains_key(&kind)).await;
-        Fault::unavailable(
-            found.ok().and_then(|all| Some(all.get(&kind)?.message.clone())).unwrap_or_default(),
-        )
+        self.availability(kind).down().await
     }
 
     /// Describes the outage of a runtime that was available or is `in_use`.

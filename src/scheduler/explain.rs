@@ -75,7 +75,7 @@ pub(crate) fn reasons(
     for (why, nodes) in &tally.machines {
         reasons.push(Reason { filter: Filter::Constraint, nodes: *nodes, detail: why.clone() });
     }
-    if let (Scope::Only { node, global }, 1..) = (need.class.scope, tally.elsewhere) {
+    if let (Scope::Only { node, global, .. }, 1..) = (need.class.scope, tally.elsewhere) {
         let name = ledger.view.node(node).map_or("a removed node", |n| n.name.as_str());
         let detail = if global {
             recorded::pinned_to(name)
@@ -102,7 +102,7 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, at: u32, tally: &m
         tally.suspected += 1;
     } else if node.is_healthy() && !scope.admits(node) {
         tally.not_eligible += 1;
-    } else if !node.is_healthy() {
+    } else if !scope.admits(node) {
         tally.pressed += 1;
         for (condition, text) in node.facts.conditions.iter().filter(|(c, _)| c.is_pressure()) {
             tally.pressures.entry(*condition).or_insert_with(|| text.clone());

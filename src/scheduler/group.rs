@@ -81,6 +81,8 @@ pub(crate) enum Scope {
     Only {
         node: NodeId,
         global: bool,
+        /// See [`State::returns_to_data`].
+        returns: bool,
     },
     Except(NodeId),
 }
@@ -90,7 +92,8 @@ impl Scope {
     pub(crate) fn admits(self, node: &quorate_model::Node) -> bool {
         match self {
             Self::Any => node.takes_tasks(),
-            Self::Only { node: only, global } => node.id == only && node.takes_pinned_task(global),
+            Self::Only { node: only, returns: true, .. } => node.id == only && node.takes_returning_task(),
+            Self::Only { node: only, global, .. } => node.id == only && node.takes_pinned_task(global),
             Self::Except(other) => node.id != other && node.takes_tasks(),
         }
     }
@@ -110,7 +113,11 @@ impl<'a> Affinity<'a> {
             others.any(|other| was_running(other) && view.is_lost(other))
         };
         Self {
-            scope: view.pinned_node(task).map_or(Scope::Any, |node| Scope::Only { node, global: global() }),
+            scope: view.pinned_node(task).map_or(Scope::Any, |node| Scope::Only {
+                node,
+                global: global(),
+                returns: view.returns_to_data(task),
+            }),
             volume_node,
             steering: if has_node { Steering::default() } else { view.steering(task) },
             fails_over: view.count::<ImageCopy>() > 0 && replaces_lost_task(),

@@ -43,7 +43,7 @@ impl<'a> Relocation<'a> {
     /// # Errors
     /// Why it does not fit.
     pub fn reserve_on(&mut self, task: &Task, node: NodeId) -> Result<(), Explanation> {
-        self.reserve_in(task, Scope::Only { node, global: false })
+        self.reserve_in(task, Scope::Only { node, global: false, returns: false })
     }
 
     fn reserve_in(&mut self, task: &Task, scope: Scope) -> Result<(), Explanation> {

@@ -73,6 +73,10 @@ impl From<Action> for Command {
 pub(crate) fn since(operation: &NetworkOperation) -> ClusterVersion {
     let uses_safeguards = match &operation.action {
         Some(Action::Configure(change)) => change.uses_safeguards(),
+        Some(Action::Announce(peer)) if !peer.traffic_faults.is_empty() => return ClusterVersion::V5,
+        Some(Action::Announce(peer)) if peer.tunnel_faults.iter().any(|fault| fault.lossy) => {
+            return ClusterVersion::V5;
+        }
         Some(Action::Announce(peer)) if !peer.tunnel_faults.is_empty() => return ClusterVersion::V4,
         Some(Action::Announce(peer)) if !peer.floating.is_empty() => return ClusterVersion::V4,
         Some(Action::AddAddress(_) | Action::RemoveAddress(_)) => return ClusterVersion::V4,

@@ -1,8 +1,9 @@
 //! Webhooks, open alerts, and the events that the webhooks have yet to accept.
 //!
 //! The leader detects alerts and sends messages. What is open and what was delivered is stored here, so that its
-//! successor neither repeats an alert nor loses one. Without a webhook, only the event counter is kept.
+//! successor neither repeats an alert nor loses one. Below cluster version 5, alerts are tracked only for webhooks.
 
+pub mod incidents;
 mod kind;
 pub mod queue;
 mod runs;
@@ -12,6 +13,7 @@ mod tests;
 use quorate_model::{ClusterVersion, proto::timestamp};
 pub use quorate_proto::api::{Alert, NotificationSettings};
 
+use self::incidents::has_cause;
 pub use self::kind::AlertKind;
 pub(crate) use self::runs::{forget_runs, note_run, note_tick};
 pub use self::runs::{has_failures, last_failure, retries, with_reason};
@@ -19,8 +21,8 @@ use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
     pb::{
-        AlertEvent, AlertEventCounter, AlertTransition, LastRun, NotificationOperation, OpenAlert, Webhook,
-        WebhookAttempt, WebhookEndpoint, notification_operation::Action,
+        AlertEvent, AlertEventCounter, AlertTransition, IncidentRecord, LastRun, NotificationOperation,
+        OpenAlert, Webhook, WebhookAttempt, WebhookEndpoint, notification_operation::Action,
     },
     resource::Kind,
 };
@@ -32,6 +34,7 @@ pub(crate) const KINDS: &[Kind] = &[
     Kind::of::<AlertEvent>(),
     Kind::of::<AlertEventCounter>(),
     Kind::of::<LastRun>(),
+    Kind::of::<IncidentRecord>(),
 ];
 
 /// The most webhooks of a cluster.
@@ -62,6 +65,12 @@ impl From<Action> for Command {
 impl State {
     /// Whether alerts are tracked.
     #[must_use]
+    pub fn tracks_alerts(&self) -> bool {
+        self.has_outcomes() || self.has_webhooks()
+    }
+
+    /// Whether there is a notification target.
+    #[must_use]
     pub fn has_webhooks(&self) -> bool {
         self.count::<Webhook>() > 0
     }
@@ -79,7 +88,15 @@ pub fn alert_key(namespace: &str, kind: &str, subject: &str) -> String {
     format!("{namespace} {kind} {subject}")
 }
 
-fn key_of(alert: &Alert) -> String {
+/// The subject of a node's alerts.
+#[must_use]
+pub fn node_subject(name: &str) -> String {
+    format!("node {name}")
+}
+
+/// The key of the [`OpenAlert`] of an alert.
+#[must_use]
+pub fn key_of(alert: &Alert) -> String {
     alert_key(&alert.namespace, &alert.kind, &alert.subject)
 }
 
@@ -100,6 +117,11 @@ pub fn find<'a>(state: &'a State, name: &str) -> Result<&'a Webhook, Rejection> 
 pub(crate) fn since(operation: &NotificationOperation) -> ClusterVersion {
     match &operation.action {
         Some(Action::Attempt(attempt)) if attempt.substitute => ClusterVersion::V4,
+        Some(Action::Transitions(all))
+            if all.transitions.iter().filter_map(|one| one.alert.as_ref()).any(has_cause) =>
+        {
+            ClusterVersion::V5
+        }
         _ => ClusterVersion::V3,
     }
 }
@@ -112,7 +134,7 @@ pub(crate) fn apply(
         Some(Action::Set(endpoint)) => set(tx, endpoint)?,
         Some(Action::Delete(name)) => delete(tx, name)?,
         // The last webhook may have been deleted since the leader looked.
-        Some(Action::Transitions(_)) if !tx.state.has_webhooks() => {}
+        Some(Action::Transitions(_)) if !tx.state.tracks_alerts() => {}
         Some(Action::Transitions(all)) => all.transitions.iter().for_each(|one| transition(tx, one)),
         Some(Action::Attempt(attempt)) => record_attempt(tx, attempt)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
@@ -157,7 +179,7 @@ fn set(tx: &mut Transaction<'_>, endpoint: &WebhookEndpoint) -> Result<(), Rejec
 fn delete(tx: &mut Transaction<'_>, name: &str) -> Result<(), Rejection> {
     find(tx.state, name)?;
     tx.delete::<Webhook>(name);
-    if !tx.state.has_webhooks() {
+    if !tx.state.tracks_alerts() {
         delete_all::<OpenAlert>(tx);
         delete_all::<LastRun>(tx);
     }
@@ -173,26 +195,50 @@ fn delete_all<T: Resource>(tx: &mut Transaction<'_>) {
 
 /// A transition that has already happened does nothing, so the leader may repeat one whose outcome is unknown.
 fn transition(tx: &mut Transaction<'_>, transition: &AlertTransition) {
-    let Some(mut alert) = transition.alert.clone() else { return };
-    let key = key_of(&alert);
-    let open = tx.state.get::<OpenAlert>(&key);
-    if transition.resolved {
-        let Some(open) = open else { return };
-        alert.start_time = open.alert.as_ref().and_then(|opened| opened.start_time);
-        tx.delete::<OpenAlert>(&key);
-    } else {
-        if open.is_some_and(|open| open.occurrence == transition.occurrence) {
-            return;
+    let Some(alert) = transition.alert.clone() else { return };
+    let open = tx.state.get::<OpenAlert>(&key_of(&alert)).cloned();
+    match open {
+        Some(open) if transition.resolved => resolve(tx, alert, &open),
+        None if transition.resolved => {}
+        Some(open) if is_announced(&open, &alert, &transition.occurrence) => {}
+        Some(open) => {
+            incidents::end(tx, &open, "");
+            announce(tx, alert, &transition.occurrence);
         }
-        alert.start_time = Some(timestamp(tx.state.now()));
-        tx.put(OpenAlert { alert: Some(alert.clone()), occurrence: transition.occurrence.clone() });
+        None => announce(tx, alert, &transition.occurrence),
     }
-    queue::push(tx, AlertEvent { alert: Some(alert), resolved: transition.resolved, ..Default::default() });
 }
 
-/// Opens an alert for what the current command does, also if one of that kind and subject is open.
-pub(crate) fn fire(tx: &mut Transaction<'_>, kind: AlertKind, namespace: &str, subject: &str, message: &str) {
-    if !tx.state.has_webhooks() {
+/// An alert that has outlasted its cause is announced anew, by itself.
+fn is_announced(open: &OpenAlert, alert: &Alert, occurrence: &str) -> bool {
+    open.occurrence == occurrence && open.alert.as_ref().is_some_and(has_cause) == has_cause(alert)
+}
+
+fn announce(tx: &mut Transaction<'_>, alert: Alert, occurrence: &str) {
+    let alert = Alert { start_time: Some(timestamp(tx.state.now())), ..alert };
+    let incident = incidents::begin(tx, &alert, queue::last_number(tx.state) + 1);
+    tx.put(OpenAlert { alert: Some(alert.clone()), occurrence: occurrence.to_owned(), incident });
+    queue::push(tx, AlertEvent { alert: Some(alert), incident, ..AlertEvent::default() });
+}
+
+fn resolve(tx: &mut Transaction<'_>, resolution: Alert, open: &OpenAlert) {
+    incidents::end(tx, open, &resolution.message);
+    tx.delete::<OpenAlert>(&key_of(&resolution));
+    let alert = Some(Alert { message: resolution.message, ..open.alert.clone().unwrap_or_default() });
+    queue::push(tx, AlertEvent { alert, resolved: true, incident: open.incident, ..AlertEvent::default() });
+}
+
+/// Opens an alert for what the current command does, also if one of that kind and subject is open. The incident of `node`
+/// lists it, if that has one.
+pub(crate) fn fire(
+    tx: &mut Transaction<'_>,
+    kind: AlertKind,
+    namespace: &str,
+    subject: &str,
+    message: &str,
+    node: &str,
+) {
+    if !tx.state.tracks_alerts() {
         return;
     }
     let alert = Alert {
@@ -200,8 +246,9 @@ pub(crate) fn fire(tx: &mut Transaction<'_>, kind: AlertKind, namespace: &str, s
         namespace: namespace.to_owned(),
         subject: subject.to_owned(),
         message: message.replace(char::is_control, " "),
-        start_time: None,
+        ..Alert::default()
     };
+    incidents::add_to_node(tx, node, &alert);
     // No other event has this number.
     let occurrence = queue::last_number(tx.state).to_string();
     transition(tx, &AlertTransition { alert: Some(alert), occurrence, resolved: false });

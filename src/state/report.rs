@@ -28,6 +28,8 @@ impl From<&Report> for pb::TaskStatus {
             containers: status.containers.to_vec(),
             suspension: status.suspension.into(),
             control_done: status.control_done,
+            open_ports: status.open_ports.0,
+            closing: status.is_closing,
         }
     }
 }

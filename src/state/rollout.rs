@@ -49,6 +49,12 @@ impl State {
         self.settings().version >= ClusterVersion::V2
     }
 
+    /// Whether the cluster version allows the records and rules by which services and machines are judged by outcome.
+    #[must_use]
+    pub fn has_outcomes(&self) -> bool {
+        self.settings().version >= ClusterVersion::V5
+    }
+
     /// Whether the cluster version allows the records that protect serving tasks: displaced tasks, refreshes, crash streaks
     /// and the progress of dependencies.
     #[must_use]

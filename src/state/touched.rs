@@ -51,8 +51,14 @@ impl State {
         touched.nodes |= self.storage_changed_since(before);
         touched.nodes |= !self.changed_since::<crate::pb::StrandedTask>(before).is_empty();
         touched.nodes |= !self.changed_since::<crate::pb::DevicePath>(before).is_empty();
-        touched.nodes |= self.network_settings() != before.network_settings()
-            || !self.changed_since::<crate::pb::NetworkPeer>(before).is_empty();
+        touched.nodes |= self.network_settings() != before.network_settings();
+        if !self.changed_since::<crate::pb::NetworkPeer>(before).is_empty() {
+            touched.nodes = true;
+            let cut_off = self.failing_tunnels().cut_off_nodes();
+            touched
+                .jobs
+                .extend(cut_off.into_iter().flat_map(|node| self.tasks_on(node)).map(|task| task.job));
+        }
         Some(touched)
     }
 

@@ -1,6 +1,7 @@
 //! The agents' protocol, and its conversions for both sides.
 
 mod assignment;
+mod awaited_ports;
 mod devices;
 mod ledger;
 mod network;

@@ -25,9 +25,11 @@ def database(image: str, **settings: object) -> dict[str, site.Service]:
 
 @contextmanager
 def wrong_password() -> Iterator[None]:
-    log_in("wrong")
+    """The registry stops accepting the stored login."""
+    stored = registry.behaviour.password
+    registry.behaviour.password = f"not-{stored}"
     yield
-    log_in(registry.behaviour.password)
+    registry.behaviour.password = stored
 
 
 @contextmanager

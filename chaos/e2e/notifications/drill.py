@@ -123,6 +123,22 @@ def leader_kill(drill: Drill) -> None:
     passed("a leader dies in the middle of a message; its successor delivers it, grouped, and announces that death")
 
 
+def quorum_loss(drill: Drill) -> None:
+    cluster = drill.cluster
+    lost = ("m1", "m2")
+    for name in lost:
+        cluster.kill(name)
+    drill.arrives("firing", "quorum-lost", "cluster")
+    for name in lost:
+        cluster.restart(name)
+    drill.arrives("resolved", "quorum-lost", "cluster")
+    announcements = [one for one in drill.ops.accepted if b"FIRING quorum-lost" in one.body]
+    expect_equal("announcements of the lost quorum", len(announcements), 1)
+    history = cluster.run("notify history --since 1h")
+    expect("node-lost" in history and "crash-loop" in history, f"the history is incomplete:\n{history}")
+    passed("the surviving manager announces a lost quorum once, and the history has the earlier incidents")
+
+
 def own_backups_and_disks(drill: Drill) -> None:
     cluster = drill.cluster
     follower = next(name for name in cluster.managers if name != cluster.leader())
@@ -190,7 +206,8 @@ def main() -> None:
         root, chain_and_key = self_signed(cluster.home)
         drill = Drill(cluster, ops=Receiver(), chat=Receiver(chain_and_key))
         set_up(drill, root)
-        for step in (failing_jobs, recovering_jobs, leader_kill, own_backups_and_disks, refused_events, review):
+        faults = (failing_jobs, recovering_jobs, leader_kill, quorum_loss, own_backups_and_disks, refused_events)
+        for step in (*faults, review):
             step(drill)
 
 

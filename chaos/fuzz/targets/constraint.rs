@@ -70,6 +70,7 @@ fn node(value: &str) -> Node {
         drain: None,
         manager: false,
         status_since: Timestamp::EPOCH,
+        runtime_lost_at: None,
         created: Revision(1),
         changed: Revision(1),
     }

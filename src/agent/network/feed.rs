@@ -178,10 +178,11 @@ impl Feed {
     }
 
     fn reports(&self, status: quorate_network::Status) -> [Option<Request>; 2] {
-        let faults = status
-            .tunnel_faults
-            .iter()
-            .map(|(&peer, &fault)| TunnelFault { peer, large_only: fault == Fault::DropsLarge });
+        let faults = status.tunnel_faults.iter().map(|(&peer, &fault)| TunnelFault {
+            peer,
+            large_only: fault != Fault::Dead,
+            lossy: fault == Fault::Lossy,
+        });
         let tunnel_faults = faults.collect();
         let announcement =
             (status.applied.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
@@ -192,6 +193,7 @@ impl Feed {
                 keeps_client_addresses: status.keeps_client_addresses,
                 control_addresses: status.control_addresses.iter().map(ToString::to_string).collect(),
                 tunnel_faults,
+                traffic_faults: status.traffic.faults,
                 floating: status.floating,
             });
         let applied =

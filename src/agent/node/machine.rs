@@ -4,7 +4,7 @@ mod capacity;
 mod jobs;
 mod pressure;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -56,6 +56,8 @@ pub(crate) struct Machine {
     configured: bool,
     shape: watch::Sender<MachineState>,
     usage: Mutex<Option<Measured>>,
+    /// The directories that have accepted writes. Others are meant to be read-only for the agent.
+    writable: Mutex<BTreeSet<PathBuf>>,
 }
 
 /// Cumulative counters at one point in time.
@@ -79,6 +81,7 @@ impl Machine {
             configured: config.capacity.is_some(),
             shape: watch::Sender::new(MachineState { capacity, ..MachineState::default() }),
             usage: Mutex::default(),
+            writable: Mutex::default(),
         };
         machine.limit_tasks(systemd::task_memory_limit());
         machine.evaluate(&[]);
@@ -173,12 +176,22 @@ impl Machine {
         roots.iter().filter_map(|root| proc::disk(root)).any(|space| is_filling_up(space, limits))
     }
 
+    fn has_become_read_only(&self, path: &PathBuf) -> bool {
+        let accepts_writes = proc::accepts_writes(path);
+        let mut writable = lock(&self.writable);
+        if accepts_writes == Some(true) {
+            writable.insert(path.clone());
+        }
+        accepts_writes == Some(false) && writable.contains(path)
+    }
+
     /// Checks disk and memory pressure and notifies subscribers of changes.
     fn evaluate(&self, roots: &[PathBuf]) {
         let (Some(limits), Some(dir)) = (&self.limits, &self.dir) else { return };
         let named = std::iter::once(dir).chain(roots);
+        let failed_disk = named.clone().find(|path| self.has_become_read_only(path)).cloned();
         let disks = named.filter_map(|path| Some(Disk { path: path.clone(), space: proc::disk(path)? }));
-        let sample = Sample { disks: disks.collect(), memory: proc::memory() };
+        let sample = Sample { disks: disks.collect(), failed_disk, memory: proc::memory() };
         self.shape.send_if_modified(|shape| {
             let known = &mut shape.conditions;
             let now = evaluate(known, &sample, limits);
@@ -243,6 +256,7 @@ mod tests {
             configured,
             shape: watch::Sender::default(),
             usage: Mutex::default(),
+            writable: Mutex::default(),
         }
     }
 

@@ -102,7 +102,8 @@ impl Relays {
             Err(error) => return Some(Err(error.message)),
         };
         let clock = self.core.clock.clone();
-        let target = Target { runtime, work: Box::new(work), address: None, clock, pauses: None };
+        let secrets = self.core.secrets.of_container(&work);
+        let target = Target { runtime, work: Box::new(work), address: None, secrets, clock, pauses: None };
         command::run(&target, words, Duration::from_millis(hooks.timeout_ms)).await
     }
 

@@ -40,10 +40,11 @@ impl Relays {
             Err(fault) if purpose == PullPurpose::Unspecified => {
                 return Err(ApiError::new(Reason::TransferFailed, fault.message).into());
             }
-            Err(Fault { class, message, .. }) => {
+            Err(Fault { class, cause, message }) => {
                 let permanent = class == FaultClass::Permanent;
-                let failure =
-                    PullFailure { reason: message, permanent, throttled: class == FaultClass::Throttled };
+                let throttled = class == FaultClass::Throttled;
+                let stalled = cause == Some(quorate_runtime::FaultCause::PullStalled);
+                let failure = PullFailure { reason: message, permanent, throttled, stalled };
                 CopyResult { pull_failure: Some(failure), ..CopyResult::default() }
             }
         };

@@ -8,16 +8,18 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{
     DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown, fchown,
 };
 use std::path::{Path, PathBuf};
 
+use nix::fcntl::OFlag;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use nix::unistd::geteuid;
 use quorate_model::batch::{PAYLOAD_SOURCE, PAYLOAD_VARIABLE};
 use quorate_model::options::format::file_mode;
+use quorate_model::redactor::Redactor;
 use quorate_model::secret::{DataKind, Reference, directory_variable, env_value, is_valid_target};
 use quorate_model::{ContainerSpec, RuntimeKind};
 use quorate_runtime::process::user;
@@ -111,6 +113,23 @@ impl Store {
         })
     }
 
+    pub(super) fn secrets_of<'a>(
+        &self,
+        containers: impl Iterator<Item = (Unit, &'a ContainerSpec)>,
+    ) -> TaskSecrets {
+        let mut secrets = TaskSecrets::default();
+        for (unit, spec) in containers {
+            for reference in spec.references().filter(|reference| reference.kind == DataKind::Secret) {
+                let dir = self.dir(&unit);
+                secrets.files.extend(file_of(spec, &reference).map(|file| dir.join(file)));
+                secrets
+                    .variables
+                    .extend(reference.env().map(|variable| (dir.join(ENV), variable.to_owned())));
+            }
+        }
+        secrets
+    }
+
     pub(super) fn remove(&self, unit: &Unit) {
         if self.is_trusted() {
             let dir = self.dir(unit);
@@ -118,6 +137,41 @@ impl Store {
             remove_dir(&dir);
         }
     }
+}
+
+/// Where the values of a task's secrets are. They are read only when there is output to hide them in.
+#[derive(Debug, Default)]
+pub(crate) struct TaskSecrets {
+    files: Vec<PathBuf>,
+    /// Each file of variables, with one of its variables that has a secret.
+    variables: Vec<(PathBuf, String)>,
+}
+
+impl TaskSecrets {
+    pub(crate) fn redactor(&self) -> Redactor {
+        let mut redactor = Redactor::default();
+        for content in self.files.iter().filter_map(|file| read_own_file(file)) {
+            redactor.add_file(&String::from_utf8_lossy(&content));
+        }
+        for (file, variable) in &self.variables {
+            read_env(file)
+                .unwrap_or_default()
+                .get(variable)
+                .into_iter()
+                .for_each(|value| redactor.add(value));
+        }
+        redactor
+    }
+}
+
+/// A process task can replace its files, and must not make the agent wait for a pipe or read without end.
+fn read_own_file(path: &Path) -> Option<Vec<u8>> {
+    const MAX_BYTES: u64 = 4 << 20;
+    let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+    let file = OpenOptions::new().read(true).custom_flags(flags.bits()).open(path).ok()?;
+    let mut content = Vec::new();
+    file.take(MAX_BYTES).read_to_end(&mut content).ok()?;
+    Some(content)
 }
 
 /// Deletes the values of all tasks of a node.
@@ -254,6 +308,8 @@ mod tests {
         let paths = [file.clone(), store.dir(&unit(1)).join(ENV), store.dir(&unit(1)).join("secrets")];
         assert_eq!(paths.map(|path| fs::metadata(path).unwrap().mode() & 0o777), [0o400, 0o600, 0o700]);
         assert!(!format!("{delivered:?} {fetched:?}").contains("hunter2"));
+        let secrets = store.secrets_of([(unit(1), &spec)].into_iter());
+        assert_eq!(secrets.redactor().redact("login hunter2 failed"), "login (hidden) failed");
         store.remove(&unit(1));
         spec.options.secrets[0].target = "../../escaped".to_owned();
         assert!(store.write(&unit(2), &spec, &fetched).unwrap_err().message.contains("invalid target"));

@@ -1,9 +1,12 @@
 //! Runs the health checks of one run of a container.
 //!
-//! `tracker` turns results into verdicts without I/O. `network` and `command` make single attempts.
+//! `tracker` turns results into verdicts without I/O. `network` and `command` make single attempts. `ports` waits for
+//! the routed and published ports, which `listeners` looks at.
 
 pub(crate) mod command;
+mod listeners;
 mod network;
+mod ports;
 mod tracker;
 
 use std::net::IpAddr;
@@ -17,10 +20,13 @@ use quorate_base::{Clock, Mono, format_duration};
 use quorate_model::HealthState;
 use quorate_model::health::Timing;
 use quorate_model::options::Probe;
+use quorate_model::port::OpenPorts;
 use quorate_runtime::{Details, Runtime, Work, within};
 
+use crate::secrets::TaskSecrets;
 use crate::task::step::Verdict;
 use crate::volumes::Pauses;
+pub(crate) use ports::PortWatch;
 use tracker::{Role, Tracker};
 
 /// The most output that is read from a probe or hook.
@@ -38,6 +44,8 @@ pub(crate) struct Target {
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) work: Box<Work>,
     pub(crate) address: Option<IpAddr>,
+    /// What must not leave the node in any output.
+    pub(crate) secrets: TaskSecrets,
     pub(crate) clock: Clock,
     pub(crate) pauses: Option<Pauses>,
 }
@@ -62,7 +70,9 @@ impl Target {
         let Some(address) = self.address else {
             return Some(Err("the container has no address on this node".to_owned()));
         };
-        let result = within(&self.clock, timeout, network::probe(probe, address, &self.work.ports)).await;
+        let result =
+            within(&self.clock, timeout, network::probe(probe, address, &self.work.ports, &self.secrets))
+                .await;
         Some(result.unwrap_or_else(|| Err(format!("no response within {}", format_duration(timeout)))))
     }
 }
@@ -77,14 +87,16 @@ pub(crate) struct Monitor {
     /// For each tracker, its probe, unless an attempt has taken it.
     idle: Vec<Option<Probe>>,
     attempts: FuturesUnordered<BoxFuture<'static, (usize, Probe, Attempt)>>,
+    ports: Option<PortWatch>,
 }
 
 impl Monitor {
     /// Starts checking a container of this `age`, continuing from the health last reported for the same run. `None` if it
-    /// has no checks.
+    /// has neither checks nor ports to wait for.
     pub(crate) fn new(
         target: Target,
         details: &Details,
+        ports: Option<PortWatch>,
         age: Duration,
         reported: Option<HealthState>,
     ) -> Option<Self> {
@@ -117,12 +129,13 @@ impl Monitor {
             .map(|(role, timing, probe)| (Tracker::new(role, timing, reported), Some(probe)))
             .unzip();
         let began = (target.clock.monotonic(), age);
-        (!trackers.is_empty()).then(|| Self {
+        (!trackers.is_empty() || ports.is_some()).then(|| Self {
             target: Arc::new(target),
             began,
             trackers,
             idle,
             attempts: FuturesUnordered::new(),
+            ports,
         })
     }
 
@@ -131,25 +144,47 @@ impl Monitor {
         self.target.address
     }
 
-    /// The current verdict, with the engine's result for the image's check.
-    pub(crate) fn verdict(&mut self, details: &Details) -> Verdict {
-        if let Some(result) = details.image_check.as_ref().and_then(|check| check.result.as_ref()) {
-            self.trackers.iter_mut().for_each(|tracker| tracker.take_engine_result(result));
+    /// Takes the engine's result for the image's check, if it has one.
+    pub(crate) fn take_engine_result(&mut self, details: &Details) {
+        if let Some(result) = details.image_check.as_ref().and_then(|check| check.result.clone()) {
+            let result = result.map_err(|output| self.target.secrets.redactor().redact(&output));
+            self.trackers.iter_mut().for_each(|tracker| tracker.take_engine_result(&result));
         }
-        tracker::verdict(&self.trackers)
     }
 
-    /// Probes until the verdict changes. Cancel safe.
+    /// The current verdict. `None` for a container without checks whose ports are open.
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        let of_checks = (!self.trackers.is_empty()).then(|| tracker::verdict(&self.trackers));
+        let of_ports = self.ports.as_ref().and_then(PortWatch::verdict);
+        match (of_checks, of_ports) {
+            (Some(checks), Some(ports)) if checks.state == HealthState::Healthy => Some(ports),
+            (checks, ports) => checks.or(ports),
+        }
+    }
+
+    pub(crate) fn open_ports(&self) -> Option<OpenPorts> {
+        self.ports.as_ref().map(PortWatch::open_ports)
+    }
+
+    /// Probes until the verdict or the open ports change. Cancel safe.
     pub(crate) async fn changed(&mut self) {
-        let before = tracker::verdict(&self.trackers);
-        while tracker::verdict(&self.trackers) == before {
+        let before = (self.verdict(), self.open_ports());
+        while (self.verdict(), self.open_ports()) == before {
             self.schedule();
-            let Some((index, probe, result)) = self.attempts.next().await else {
-                return std::future::pending().await;
-            };
             let age = self.age();
-            self.trackers[index].record(result, age);
-            self.idle[index] = Some(probe);
+            let passes_checks =
+                !self.trackers.is_empty() && tracker::verdict(&self.trackers).state == HealthState::Healthy;
+            let clock = &self.target.clock;
+            let ports = self.ports.as_mut();
+            tokio::select! {
+                Some((index, probe, result)) = self.attempts.next() => {
+                    let age = self.age();
+                    self.trackers[index].record(result, age);
+                    self.idle[index] = Some(probe);
+                }
+                Some(()) = async move { ports?.look(clock, age, passes_checks).await } => {}
+                else => return std::future::pending().await,
+            }
         }
     }
 
@@ -193,9 +228,20 @@ fn one_line(text: &str) -> String {
     quorate_model::task::cut(&words.join(" "), 300).to_owned()
 }
 
-/// A failure, followed by its output if there is any.
-fn with_output(failure: String, output: &[u8]) -> String {
-    match one_line(&String::from_utf8_lossy(output)).as_str() {
+/// A failure, followed by its output if there is any. Secrets are hidden first, while they still look the same.
+fn with_output(failure: String, output: &[u8], secrets: &TaskSecrets) -> String {
+    if output.is_empty() {
+        return failure;
+    }
+    let text = String::from_utf8_lossy(output);
+    let redactor = secrets.redactor();
+    let is_truncated = output.len() >= MAX_OUTPUT;
+    let safe = if is_truncated {
+        redactor.redact_truncated(text.trim_end_matches(char::REPLACEMENT_CHARACTER))
+    } else {
+        redactor.redact(&text)
+    };
+    match one_line(&safe).as_str() {
         "" => failure,
         output => format!("{failure}: {output}"),
     }

@@ -6,6 +6,7 @@ mod group;
 mod hooks;
 mod mounts;
 mod operations;
+mod outage;
 mod sandbox;
 mod stopping;
 mod watching;
@@ -24,15 +25,13 @@ use crate::task::core::Core;
 use crate::task::ledger::{Change, Contents};
 use crate::task::start::Start;
 use crate::task::step::group::{copy_events, restart_policy};
-use crate::task::step::{Action, Goal, Halt, Outage, Step, View, needs_report, step};
+use crate::task::step::{Action, Goal, Halt, Step, View, needs_report, step};
 use crate::volumes::Run;
 pub(crate) use group::GroupRunner;
 pub(crate) use sandbox::WITHDRAWAL;
 
 /// Backoff while the runtime is failing.
 const FAULT_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(10));
-/// How long a task's calls may fail, although the runtime passes its probes, before the task is unknown.
-const UNKNOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// The mutable part of a task's assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +82,8 @@ pub(crate) struct Runner {
     run_age: Option<Box<watching::RunAge>>,
     /// Since when the runtime has been unavailable to this task.
     unavailable: Option<Mono>,
+    /// What the runtime's last responses prove about the container.
+    last_known: outage::LastKnown,
     /// How many stop hooks need not run again for the current run.
     stop_hooks_done: usize,
     /// Whether the console has been connected since the container was created.
@@ -141,6 +142,7 @@ impl Runner {
             checks: None,
             run_age: None,
             unavailable: None,
+            last_known: outage::LastKnown::default(),
             stop_hooks_done: 0,
             has_console: false,
             role,
@@ -152,6 +154,7 @@ impl Runner {
 
     /// Runs until the task is removed, it has stopped for a shutdown of the machine, or the worker drops its sender.
     pub(crate) async fn run(&mut self) {
+        self.track_adopted_run();
         // Fails once the worker has dropped its sender.
         while self.intent.has_changed().is_ok() {
             Box::pin(self.refresh_health()).await;
@@ -165,7 +168,7 @@ impl Runner {
             self.goal.restarts_asked = restarts_asked;
             self.view.halt = halt;
             self.view.unconfirmed = unconfirmed;
-            self.view.outage = self.outage();
+            self.observe_outage();
             self.view.lease_lapsed = self.core.lease.is_lapsed(self.id);
             let Some(Decision { action, durable, over, change }) = self.decide() else { return };
             if durable {
@@ -187,15 +190,6 @@ impl Runner {
                 _ => Box::pin(self.perform(action)).await,
             }
         }
-    }
-
-    /// The outage behind the last fault, if it was more than a brief failure.
-    fn outage(&self) -> Option<Outage> {
-        self.view.fault.as_ref()?;
-        let lasted = self.core.clock.monotonic().since(self.unavailable?);
-        let grace = self.runtime.outage_grace();
-        let confirmed = lasted >= UNKNOWN_AFTER || self.core.runtimes.is_down(self.runtime.kind());
-        confirmed.then_some(if lasted >= grace { Outage::Exceeded(grace) } else { Outage::Recent })
     }
 
     /// Computes, records and reports one step. `None` if the task has left the ledger.
@@ -237,7 +231,7 @@ impl Runner {
         };
         let (decision, change) = core.ledger.change_if(advance);
         let (action, settled, durable, state) = decision?;
-        self.notify_group(state.is_terminal() && matches!(self.view.outage, Some(Outage::Exceeded(_))));
+        self.notify_group(state.is_terminal() && self.view.outage.is_some());
         let over = state.is_terminal() && matches!(action, Action::Rest | Action::Remove | Action::Forget);
         if state.is_terminal() && action == Action::Rest {
             core.secrets.release(&self.unit);

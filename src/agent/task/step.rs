@@ -9,6 +9,7 @@ pub(crate) mod group;
 mod halt;
 mod health;
 mod history;
+mod outage;
 mod post_start;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use quorate_base::{Backoff, Timestamp, format_duration};
 use quorate_model::control::{ContainerControl, Suspension};
+use quorate_model::port::OpenPorts;
 use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, recorded::tasks::LEASE_LAPSED};
 pub use quorate_runtime::{Cause, Exit, Fault, FaultClass, Observed};
 
@@ -23,6 +25,7 @@ pub use halt::Halt;
 pub use health::Verdict;
 pub(crate) use history::needs_report;
 use history::with_event;
+pub use outage::{Outage, Presence};
 
 /// Maximum attempts tracked. A policy that allows more within its window is effectively unlimited.
 const MAX_REMEMBERED: usize = 256;
@@ -89,6 +92,8 @@ pub struct Record {
     pub ends: Vec<Timestamp>,
     /// Why the agent is stopping the current run: empty if it was asked to, or else the failure or a machine shutdown.
     pub stop_cause: Option<String>,
+    /// The first process of the last run of the container `status.instance`, if the agent could see it.
+    pub pid: Option<u32>,
 }
 
 impl Record {
@@ -106,6 +111,7 @@ impl Record {
             post_start_done: 0,
             ends: Vec::new(),
             stop_cause: None,
+            pid: None,
         }
     }
 
@@ -143,25 +149,24 @@ pub struct View {
     pub paused: bool,
     /// The result of the postStart hook that has just run.
     pub hook: Option<Result<(), String>>,
-    /// How a running container differs from its spec.
-    pub drift: Option<&'static str>,
+    /// What a user should know about a running container.
+    pub remark: Option<&'static str>,
+    /// The first process of a running container, if the agent can see it.
+    pub pid: Option<u32>,
+    /// The awaited ports that a running container has opened, if it has any to wait for.
+    pub open_ports: Option<OpenPorts>,
+    /// Whether the requests for which the task lingered have ended.
+    pub has_lingered: bool,
     /// Whether the runtime has stopped responding.
     pub outage: Option<Outage>,
+    /// What is certain about the container during an outage, if anything is.
+    pub presence: Option<Presence>,
     /// Whether this is a single-instance task and the agent has no lease. `None` for other tasks.
     pub lease_lapsed: Option<bool>,
     /// How far the shutdown of the machine has come, if it has begun.
     pub halt: Option<Halt>,
     /// Whether a shutdown interrupted the task, and no leader has assigned it since.
     pub unconfirmed: bool,
-}
-
-/// How long a runtime has been unavailable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outage {
-    /// It may only be restarting.
-    Recent,
-    /// For longer than this grace period.
-    Exceeded(Duration),
 }
 
 /// The next action for the runner.
@@ -191,6 +196,8 @@ pub enum Action {
     BackOff,
     /// Stop the container gracefully.
     Stop,
+    /// Stop the container's processes without the runtime.
+    StopProcesses,
     /// Remove the container.
     Remove,
     /// Delete the task's record.
@@ -298,6 +305,7 @@ impl Transition<'_> {
             self.reason("");
         }
         if self.is_winding_down() {
+            self.record.status.is_closing |= view.has_lingered;
             return self.wind_down(seen);
         }
         if view.started {
@@ -311,8 +319,7 @@ impl Transition<'_> {
 
     fn handle_fault(&mut self, fault: &Fault, view: &View) -> Action {
         if let Some(outage) = view.outage {
-            let is_single_instance = view.lease_lapsed.is_some();
-            return self.unreachable(fault, outage, is_single_instance);
+            return self.unreachable(fault, outage, view);
         }
         // An interrupted run keeps its stop cause until the next start, so a fault after it belongs to that start.
         let is_stopping_run = self.record.stop_cause.is_some() && !self.record.is_interrupted();
@@ -328,28 +335,6 @@ impl Transition<'_> {
         if self.record.is_interrupted() {
             self.record.stop_cause = None;
         }
-    }
-
-    /// Marks the task unknown, and ends it after the grace period so that the leader replaces it. Its container is
-    /// stopped when the runtime returns. A single instance that may be running is never given up.
-    fn unreachable(&mut self, fault: &Fault, outage: Outage, is_single_instance: bool) -> Action {
-        if self.was_terminal {
-            return Action::BackOff;
-        }
-        self.event(TaskEventKind::Fault, None, &fault.message);
-        let may_be_replaced = !(is_single_instance && self.may_have_run());
-        match outage {
-            Outage::Exceeded(grace) if may_be_replaced => {
-                let is_stop_desired = self.goal.desired >= TaskState::Shutdown;
-                let state = if is_stop_desired { TaskState::Shutdown } else { self.failure_state() };
-                self.end(state, &format!("{fault}; given up after {}", format_duration(grace)));
-            }
-            Outage::Exceeded(_) | Outage::Recent => {
-                self.record.status.unknown = self.may_have_run();
-                self.reason(&fault.message);
-            }
-        }
-        Action::BackOff
     }
 
     /// Performs a requested restart, without delay and without counting a failure.
@@ -459,6 +444,8 @@ impl Transition<'_> {
 
     fn prepare(&mut self, view: &View) -> Action {
         self.raise(TaskState::Preparing);
+        // The next container has another ID.
+        self.record.pid = None;
         if self.goal.pull && !view.pulled {
             self.event(TaskEventKind::Pulling, None, "");
             return Action::Pull;
@@ -490,6 +477,8 @@ impl Transition<'_> {
         } else {
             self.record_hook(view);
         }
+        self.record.pid = view.pid;
+        self.record.status.open_ports = view.open_ports.unwrap_or(self.record.status.open_ports);
         let must_stop = self.lease_lapsed || self.record.stop_cause.is_some();
         if !must_stop && let Some(action) = self.follow_pause(view) {
             return action;
@@ -503,7 +492,7 @@ impl Transition<'_> {
             if hook.is_none() && self.wants(Suspension::Paused) {
                 return Action::Pause;
             }
-            self.reason(view.drift.unwrap_or_default());
+            self.reason(view.remark.unwrap_or_default());
             return hook.unwrap_or(Action::AwaitExit);
         };
         self.reason(&cause);

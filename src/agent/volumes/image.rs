@@ -21,7 +21,7 @@ impl Volumes {
         if wanted.is_none() && names.is_empty() {
             return Ok(false);
         }
-        let mut paths = self.engine.declared_volumes(work).await?;
+        let mut paths = self.ask(Box::pin(self.engine.declared_volumes(work))).await?;
         paths.retain(|path| work.spec.mounts.iter().all(|mount| mount.target.trim_end_matches('/') != path));
         let exclusive = !wanted.is_some_and(|wanted| wanted.may_overlap);
         for name in names {
@@ -71,7 +71,7 @@ impl Volumes {
     /// The anonymous volumes of the node's containers that are no cluster volumes.
     pub(super) async fn unclaimed(&self, owner: &Owner) -> Vec<ImageVolume> {
         // The next report tries again.
-        let mut found = self.engine.anonymous_volumes(owner).await.unwrap_or_default();
+        let mut found = self.ask(Box::pin(self.engine.anonymous_volumes(owner))).await.unwrap_or_default();
         found.retain(|one| self.get(&one.engine_name).is_none());
         found
     }

@@ -67,6 +67,12 @@ pub(super) struct Held {
     /// See [`Self::work_dir`].
     #[prost(string, tag = "19")]
     pub(super) work_dir: String,
+    /// Whether its file system has ever been seen to accept writes.
+    #[prost(bool, tag = "20")]
+    pub(super) was_writable: bool,
+    /// As in [`VolumeStatus`].
+    #[prost(bool, tag = "21")]
+    pub(super) disk_failed: bool,
 }
 
 impl Held {
@@ -108,6 +114,7 @@ impl Held {
             lost: self.lost,
             emptied: self.emptied,
             occupied: self.occupied,
+            disk_failed: self.disk_failed,
         }
     }
 

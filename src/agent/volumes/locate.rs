@@ -13,8 +13,11 @@ impl Volumes {
         let mut found = BTreeMap::new();
         for location in locations {
             let is_path = location.starts_with('/');
-            let path =
-                if is_path { Some(location.clone()) } else { self.engine.find_volume(&location).await? };
+            let path = if is_path {
+                Some(location.clone())
+            } else {
+                self.ask(Box::pin(self.engine.find_volume(&location))).await?
+            };
             let Some(path) = path else { continue };
             // A network file system may hang.
             let content =

@@ -78,7 +78,9 @@ impl Volumes {
         let mut path = PathBuf::from(location);
         let mut is_plain_volume = false;
         if !path.is_absolute() {
-            let Some(volume) = self.engine.describe_volume(location).await? else { return Ok(Site::Absent) };
+            let Some(volume) = self.ask(Box::pin(self.engine.describe_volume(location))).await? else {
+                return Ok(Site::Absent);
+            };
             let Some(data) = volume.data else { return Ok(Site::Driver(volume.mount_point)) };
             is_plain_volume = data == Path::new(&volume.mount_point);
             path = data;
@@ -256,7 +258,7 @@ impl Volumes {
             tasks: &[],
             parts_dir: &self.staging_dir(),
         };
-        Box::pin(self.engine.volume_writers(written)).await
+        self.ask(Box::pin(self.engine.volume_writers(written))).await
     }
 
     /// Whether a running container can write a volume of any kind.
@@ -264,12 +266,12 @@ impl Volumes {
         if held.at_location {
             return Ok(!self.location_writers(held, Path::new(&held.path)).await?.is_empty());
         }
-        Ok(!self.engine.volume_users(&held.volume.engine_name()).await?.is_empty())
+        Ok(!self.ask(Box::pin(self.engine.volume_users(&held.volume.engine_name()))).await?.is_empty())
     }
 
     async fn remove_copy(&self, turn: &Turn, held: &Held) -> Result<(), Fault> {
         if held.copy_dir.is_empty() {
-            return self.engine.remove_volume(&held.volume.engine_name()).await;
+            return self.ask(Box::pin(self.engine.remove_volume(&held.volume.engine_name()))).await;
         }
         let copy_dir = PathBuf::from(&held.copy_dir);
         let remove = move || {

@@ -1,19 +1,13 @@
 //! Notices that the data of a local volume has vanished, and whether a task may have deleted it.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_base::sync::lock;
-use quorate_model::Volume;
 use quorate_model::volume::is_system_path;
-use quorate_runtime::{Fault, Work, within};
-use tokio::sync::Notify;
+use quorate_runtime::{Fault, within};
 
 use super::inventory::Held;
-use super::location::mounts_location;
 use super::mounts::has_entries;
 use super::witness::{Finding, Verdict};
 use super::{Turn, Volumes, blocking};
@@ -22,46 +16,6 @@ use super::{Turn, Volumes, blocking};
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A machine cleans these by itself.
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
-
-/// The volumes on which a container runs, or has run since the last look.
-#[derive(Debug, Default)]
-pub(super) struct Runs {
-    /// Each [`Run`] shares the entries of its volumes.
-    by_volume: Mutex<BTreeMap<String, Arc<()>>>,
-    look_now: Arc<Notify>,
-}
-
-/// Lives for as long as a container may change its volumes.
-#[derive(Debug)]
-pub(crate) struct Run {
-    volumes: Vec<Arc<()>>,
-    look_now: Arc<Notify>,
-}
-
-impl Run {
-    /// The engine creates a missing path when it starts the container. It cannot be copied until the node has reported it.
-    pub(crate) fn note_start(&self) {
-        self.look_now.notify_one();
-    }
-}
-
-impl Drop for Run {
-    fn drop(&mut self) {
-        self.volumes.clear();
-        // What vanishes after the next look was not the container's doing.
-        self.look_now.notify_one();
-    }
-}
-
-impl Runs {
-    fn includes(&self, name: &str) -> bool {
-        lock(&self.by_volume).contains_key(name)
-    }
-
-    fn has_ended(&self, name: &str) -> bool {
-        lock(&self.by_volume).get(name).is_some_and(|runs| Arc::strong_count(runs) == 1)
-    }
-}
 
 impl Held {
     /// The data that can vanish. Tasks on other nodes write shared volumes, and the system cleans its own paths.
@@ -118,26 +72,6 @@ impl Held {
 }
 
 impl Volumes {
-    /// `None` if the container mounts no volume of this node.
-    pub(crate) fn begin_run(&self, work: &Work) -> Option<Box<Run>> {
-        let is_named = |name: &String| {
-            work.volumes.values().any(|one| matches!(one, Volume::Named { source, .. } if source == name))
-        };
-        let is_of_image = |name: &String, held: &Held| {
-            let is_inherited =
-                work.sandbox.image_volumes.as_ref().is_some_and(|all| all.names.contains(name));
-            is_inherited || held.volume.image.as_ref().is_some_and(|image| image.task_id == work.unit.task.0)
-        };
-        let all = self.held.borrow();
-        let mounted = all
-            .iter()
-            .filter(|(name, held)| is_named(name) || is_of_image(name, held) || mounts_location(work, held));
-        let mut runs = lock(&self.runs.by_volume);
-        let volumes: Vec<_> =
-            mounted.map(|(name, _)| Arc::clone(runs.entry(name.clone()).or_default())).collect();
-        (!volumes.is_empty()).then(|| Box::new(Run { volumes, look_now: Arc::clone(&self.runs.look_now) }))
-    }
-
     /// Keeps the files that a delivery has replaced from counting as vanished. `_turn` is that of the delivery.
     pub(crate) fn after_delivery(&self, _turn: &Turn, name: &str) {
         if let Some(mut held) = self.get(name).filter(|held| held.verdict() == Verdict::Intact) {
@@ -153,6 +87,7 @@ impl Volumes {
             let reviews = names.iter().map(|name| async move {
                 // A look that hangs on a network file system keeps its turn, and so is not repeated.
                 if let Some(turn) = self.try_turn(name) {
+                    Box::pin(self.check_disk(&turn, name)).await;
                     Box::pin(self.review(&turn, name)).await;
                 }
             });
@@ -198,7 +133,7 @@ impl Volumes {
             let _reported = self.settle(turn, held).await;
         }
         if has_ended {
-            lock(&self.runs.by_volume).retain(|volume, runs| volume != name || Arc::strong_count(runs) > 1);
+            self.runs.forget_ended(name);
         }
     }
 
@@ -226,6 +161,10 @@ impl Volumes {
         };
         let (finding, next) = blocking(turn, look).await?;
         let is_gone = matches!(finding, Finding::Gone { .. });
+        // Its directory may be on the way to another disk.
+        if is_gone && self.availability.is_down() {
+            return Err(self.availability.clone().down().await);
+        }
         // The engine also knows the containers that this agent has not adopted yet.
         let was_used = self.runs.includes(&name) || (is_gone && self.is_written(held).await?);
         let is_drained = next.is_spool() && matches!(finding, Finding::Gone { is_replaced: false, .. });

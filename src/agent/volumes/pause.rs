@@ -103,7 +103,13 @@ impl Volumes {
             volumes.push(held.volume.location);
         }
         let written = Written { volumes: &volumes, paths: &paths, tasks, parts_dir: &self.staging_dir() };
-        Box::pin(self.engine.volume_writers(written)).await.map_err(|fault| failed(&fault))
+        match self.ask(Box::pin(self.engine.volume_writers(written))).await {
+            // A container that is no task goes unnoticed then. The alternative is to lose the tasks' newest writes.
+            Err(fault) if self.availability.is_down() => {
+                self.runs.writers(names).ok_or_else(|| failed(&fault))
+            }
+            found => found.map_err(|fault| failed(&fault)),
+        }
     }
 
     /// Fails if a running container can write any of the volumes, even one that is no task, or if any is lost.

@@ -212,7 +212,8 @@ impl Volumes {
 
     /// Describes a volume of the engine that no running container uses.
     pub(crate) async fn idle_engine_volume(&self, name: &str) -> Result<EngineVolume, ApiError> {
-        let found = self.engine.describe_volume(name).await.map_err(|fault| failed(&fault))?;
+        let found =
+            self.ask(Box::pin(self.engine.describe_volume(name))).await.map_err(|fault| failed(&fault))?;
         let missing = || ApiError::new(Reason::ResourceNotFound, format!("Docker has no volume {name}"));
         let found = found.ok_or_else(missing)?;
         if self.is_mounted(name).await? {
@@ -226,7 +227,8 @@ impl Volumes {
     }
 
     async fn is_mounted(&self, name: &str) -> Result<bool, ApiError> {
-        let users = self.engine.volume_users(name).await.map_err(|fault| failed(&fault))?;
+        let users =
+            self.ask(Box::pin(self.engine.volume_users(name))).await.map_err(|fault| failed(&fault))?;
         Ok(!users.is_empty())
     }
 

@@ -135,3 +135,35 @@ async fn a_read_leaves_an_unreachable_task_and_a_write_waits_for_it() {
     write(&mut recovering, NO_CONTENT).await;
     assert_eq!(status(&mut writer).await, 204);
 }
+
+#[tokio::test]
+async fn a_task_that_never_responds_is_avoided_and_reported() {
+    let (gateway, _hung, second) = two_tasks().await;
+    let _waiting = send(&gateway, GET).await;
+    while gateway.traffic().faults.is_empty() {
+        tokio::time::sleep(crate::drain::POLL).await;
+    }
+    let faults = gateway.traffic().faults;
+    assert_eq!((faults[0].tasks, faults[0].silent, faults[0].erring), (2, 1, 0));
+    for _ in 0..4 {
+        let mut client = send(&gateway, GET).await;
+        write(&mut second.accept().await.0, "HTTP/1.0 204 No Content\n\n").await;
+        assert_eq!(status(&mut client).await, 204);
+    }
+}
+
+#[tokio::test]
+async fn a_task_that_lingers_is_waited_for_only_until_its_earlier_requests_end() {
+    let task = Task::on(1).await;
+    let gateway = start(Config::default(), vec![route(&[&task])]);
+    let mut early = send(&gateway, GET).await;
+    let (mut early_backend, _) = task.accept().await;
+    let marked = gateway.mark_requests(|_| true);
+    let _late = send(&gateway, GET).await;
+    let _late_backend = task.accept().await;
+    assert!(marked.wait_for_marked().now_or_never().is_none());
+    write(&mut early_backend, NO_CONTENT).await;
+    assert_eq!(status(&mut early).await, 204);
+    marked.wait_for_marked().await;
+    assert!(!marked.is_done());
+}

@@ -141,6 +141,7 @@ rules! { |c, r|
         // The handlers hide the details that need further permissions.
         No GetStack(GetStackRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
         No ListStacks(ListStacksRequest) => c.listing(&r.namespace, "").needs(ReadJob);
+        No ListJobHealth(ListJobHealthRequest) => c.listing(&r.namespace, "").needs(ReadJob);
         No CheckStack(CheckStackRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
         // The handler checks each object against the rule of its own method.
         No PlanStack(PlanStackRequest) => stack(c, r.spec.unwrap_or_default());
@@ -302,6 +303,7 @@ rules! { |c, r|
     }
     ImageService {
         No CheckImage(CheckImageRequest) => c.object(&r.namespace, &r.reference).needs(WriteJob);
+        No CheckRegistryLogin(CheckRegistryLoginRequest) => c.object(&r.namespace, &r.registry).needs(WriteJob);
         No ListImageCopies(ListImageCopiesRequest) => c.object(&r.namespace, "").needs(ReadJob);
         No UploadImageBlob(UploadImageBlobRequest) => c.object(&r.namespace, "").needs(WriteJob);
         Once CreateImage(CreateImageRequest) => c.object(&r.namespace, &r.reference).needs(WriteJob);
@@ -365,6 +367,7 @@ rules! { |c, r|
     NotificationService {
         // A target receives the alerts of every namespace, and makes the leader call any address.
         No GetNotifications(GetNotificationsRequest) => c.admin();
+        No ListIncidents(ListIncidentsRequest) => c.admin();
         Once SetNotificationTarget(SetNotificationTargetRequest) => c.target(valid_name(&r.name)).admin();
         Once DeleteNotificationTarget(DeleteNotificationTargetRequest) => c.target(valid_name(&r.name)).admin();
         Once TestNotificationTarget(TestNotificationTargetRequest) => c.target(valid_name(&r.name)).admin();

@@ -40,6 +40,7 @@ use crate::{
         verify,
     },
     core::{Core, routing::Router},
+    relay::Relays,
     request::{
         invalid,
         leader::{LeaderRequest, writes},
@@ -57,6 +58,7 @@ pub(super) struct ImageApi {
     router: Router,
     blobs: Arc<Blobs>,
     replicator: Replicator,
+    relays: Relays,
 }
 
 pub(super) fn server(context: &Context<'_>) -> ImageServiceServer<ImageApi> {
@@ -65,6 +67,7 @@ pub(super) fn server(context: &Context<'_>) -> ImageServiceServer<ImageApi> {
         router: context.router.clone(),
         blobs: context.blobs.clone(),
         replicator: context.replicator.clone(),
+        relays: context.relays.clone(),
     };
     ImageServiceServer::new(api).accept_compressed(Gzip)
 }
@@ -72,6 +75,8 @@ pub(super) fn server(context: &Context<'_>) -> ImageServiceServer<ImageApi> {
 writes!(CreateImageRequest);
 
 impl LeaderRequest for pb::CheckImageRequest {}
+
+impl LeaderRequest for pb::CheckRegistryLoginRequest {}
 
 impl LeaderRequest for pb::UploadImageBlobRequest {
     /// A repeated chunk has the wrong offset and is ignored.
@@ -253,6 +258,15 @@ impl ImageService for ImageApi {
         version_gate::require(&self.core, FEATURE).await?;
         let forward = async |channel, request| ImageServiceClient::new(channel).check_image(request).await;
         self.router.write(request, |body| self.check(body), forward).await
+    }
+
+    async fn check_registry_login(
+        &self,
+        request: Request<pb::CheckRegistryLoginRequest>,
+    ) -> Result<Response<pb::CheckRegistryLoginResponse>, Status> {
+        let forward =
+            async |channel, request| ImageServiceClient::new(channel).check_registry_login(request).await;
+        self.router.write(request, |body| self.relays.check_login(body), forward).await
     }
 
     async fn upload_image_blob(

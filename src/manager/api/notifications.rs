@@ -18,7 +18,7 @@ use quorate_wire::{
         notification_service_client::NotificationServiceClient,
         notification_service_server::{NotificationService, NotificationServiceServer},
     },
-    common::timestamp,
+    common::{moment, timestamp},
     status::{ApiError, Reason},
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
@@ -181,6 +181,23 @@ impl NotificationService for NotificationApi {
             alerts: listed.filter_map(|open| open.alert.clone()).collect(),
             omitted_alerts: u32::try_from(omitted).unwrap_or(u32::MAX),
         }))
+    }
+
+    async fn list_incidents(
+        &self,
+        request: Request<pb::ListIncidentsRequest>,
+    ) -> Result<Response<pb::ListIncidentsResponse>, Status> {
+        let pb::ListIncidentsRequest { read, since, until } = request.into_inner();
+        let view = self.core.view(read.as_ref()).await?;
+        let overlaps = |incident: &&pb::Incident| {
+            let start = incident.alert.as_ref().and_then(|alert| alert.start_time);
+            let had_ended =
+                incident.end_time.zip(since).is_some_and(|(end, since)| moment(&end) < moment(&since));
+            let began_later = start.zip(until).is_some_and(|(start, until)| moment(&start) > moment(&until));
+            !had_ended && !began_later
+        };
+        let incidents = notification::incidents::all(&view).into_iter().filter(overlaps).cloned().collect();
+        Ok(Response::new(pb::ListIncidentsResponse { meta: Some(self.core.meta(&view)), incidents }))
     }
 
     async fn set_notification_target(

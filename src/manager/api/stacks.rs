@@ -5,6 +5,7 @@ mod commit;
 mod draft;
 mod images;
 mod input;
+mod job_health;
 mod moved_routes;
 mod operations;
 mod origin;
@@ -88,6 +89,13 @@ impl StackService for JobApi {
         request: Request<pb::ListStacksRequest>,
     ) -> Result<Response<pb::ListStacksResponse>, Status> {
         status::list(&self.core, &self.router, request).await
+    }
+
+    async fn list_job_health(
+        &self,
+        request: Request<pb::ListJobHealthRequest>,
+    ) -> Result<Response<pb::ListJobHealthResponse>, Status> {
+        Ok(Response::new(job_health::list(&self.core, request.into_inner()).await?))
     }
 
     async fn check_stack(

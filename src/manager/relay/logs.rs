@@ -77,8 +77,16 @@ impl Relays {
         let meta = Some(self.core.meta(&view));
         let pulse = Some(duration(KEEPALIVE_INTERVAL));
         // Include tasks with no lines yet, so that a resuming client misses none of them.
+        let positions = positions(&sources);
+        let omissions = query.omissions(&view, &sources).into_iter();
+        let notices = omissions.map(|(task, text)| pb::LogNotice {
+            task: task.to_string(),
+            text,
+            ended: false,
+            kind: pb::LogNoticeKind::Omitted.into(),
+        });
         let first =
-            pb::ReadLogsResponse { meta, pulse, positions: positions(&sources), ..Default::default() };
+            pb::ReadLogsResponse { meta, pulse, positions, notices: notices.collect(), ..Default::default() };
         let mut admission = Admission::default();
         admission.offer(sources);
         if query.follow {

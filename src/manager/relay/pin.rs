@@ -273,7 +273,7 @@ impl Relays {
     }
 
     /// The first of `nodes` that have a session. After an election, waits for agents to reconnect.
-    async fn connected<'a>(&self, nodes: &[&'a Node]) -> Vec<&'a Node> {
+    pub(super) async fn connected<'a>(&self, nodes: &[&'a Node]) -> Vec<&'a Node> {
         let absent = || -> Vec<NodeId> {
             nodes.iter().map(|node| node.id).filter(|id| !self.dispatcher.has_session(*id)).collect()
         };
@@ -297,7 +297,7 @@ impl Relays {
 }
 
 /// The nodes that could run a task with the image, and so can be asked about it.
-fn candidates<'a>(view: &'a State, order: &ResolveOrder, placement: &Placement) -> Vec<&'a Node> {
+pub(super) fn candidates<'a>(view: &'a State, order: &ResolveOrder, placement: &Placement) -> Vec<&'a Node> {
     let could_run = |node: &&Node| {
         node.status == NodeStatus::Ready
             && node.eligible

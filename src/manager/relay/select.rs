@@ -1,6 +1,9 @@
 //! Selects the tasks for a log request. Pure logic.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Invalid, Job, JobId, Name, Task, TaskId, TaskState, group};
@@ -137,6 +140,40 @@ impl Query {
             self.source(task, self.previous, tail)
         };
         Ok(tasks.into_iter().map(source).collect())
+    }
+
+    /// What a request for a job's past output does not get, each with the task that it is said of.
+    pub(super) fn omissions(&self, view: &State, sources: &[Source]) -> Vec<(TaskId, String)> {
+        // A request without a range is about the present, and one that resumes has been told.
+        let asks_for_past = self.since.is_some() || self.include_ended;
+        let Some(job) = self.job(view).filter(|_| asks_for_past && !self.follow && self.resume.is_empty())
+        else {
+            return Vec::new();
+        };
+        let since = self.since.unwrap_or_default();
+        let read: BTreeSet<TaskId> = sources.iter().map(|source| source.task.id).collect();
+        let ended =
+            || view.tasks_of(job.id).filter(|task| task.node.is_some() && task.status.state.is_terminal());
+        let unread: Vec<TaskId> = ended()
+            .filter(|task| task.status.at >= since && !read.contains(&task.id))
+            .map(|task| task.id)
+            .collect();
+        if let Some(newest) = unread.iter().max() {
+            let text = format!(
+                "ended tasks that ran in that time are not shown ({}): --all includes them",
+                unread.len()
+            );
+            return vec![(*newest, text)];
+        }
+        let limit = view.settings().task_history as usize;
+        let mut histories = BTreeMap::<_, Vec<&Arc<Task>>>::new();
+        ended().for_each(|task| histories.entry(task.slot).or_default().push(task));
+        let full = histories.values().filter(|tasks| tasks.len() >= limit).filter_map(|tasks| tasks.first());
+        let trimmed = full.filter(|oldest| oldest.created_at > since && oldest.created > job.created);
+        let text = format!(
+            "the output of any earlier task is gone, because a replica keeps {limit} that have ended"
+        );
+        trimmed.map(|oldest| (oldest.id, text.clone())).take(1).collect()
     }
 
     /// The job's tasks that are not yet `known`, including ended ones. They are read from the start.

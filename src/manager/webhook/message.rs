@@ -1,10 +1,14 @@
 //! The bodies of messages. Pure.
 
-use std::fmt::Write as _;
+use std::{collections::BTreeMap, fmt::Write as _};
 
 use quorate_base::Timestamp;
-use quorate_model::task::cut;
-use quorate_state::{notification::Alert, pb::AlertEvent};
+use quorate_model::{explain::abbreviate, task::cut};
+use quorate_state::{
+    State,
+    notification::{Alert, incidents},
+    pb::AlertEvent,
+};
 use quorate_wire::common::moment;
 use serde_json::{Value, json};
 
@@ -57,6 +61,8 @@ pub(crate) struct Message {
     webhook: String,
     /// Empty in a test.
     events: Vec<AlertEvent>,
+    /// What has followed from the alerts of those events, by their numbers.
+    effects: BTreeMap<u64, Vec<Alert>>,
     detail: Detail,
 }
 
@@ -66,7 +72,44 @@ impl Message {
         let last = events.last().map(|event| event_id(&cluster, event)).unwrap_or_default();
         // The signature separates its parts with dots.
         let id = format!("{last}-{first}-{}", webhook.replace('.', "_"));
-        Self { id, dropped, cluster, webhook: webhook.to_owned(), events, detail: Detail::Full }
+        Self {
+            id,
+            dropped,
+            cluster,
+            webhook: webhook.to_owned(),
+            events,
+            effects: BTreeMap::new(),
+            detail: Detail::Full,
+        }
+    }
+
+    /// Adds the effects that the incidents of its events have had so far.
+    pub(crate) fn with_effects(self, view: &State) -> Self {
+        let of_event = |event: &AlertEvent| {
+            let incident = incidents::find(view, event.alert.as_ref()?, event.incident)?;
+            Some((event.number, incident.effects.clone()))
+        };
+        let effects = self.events.iter().filter_map(of_event).filter(|(_, all)| !all.is_empty()).collect();
+        Self { effects, ..self }
+    }
+
+    /// An event that is not in the state, which has stopped at `revision`. No stored event has the epoch 0.
+    pub(crate) fn unrecorded(
+        cluster: String,
+        revision: u64,
+        alert: Alert,
+        resolved: bool,
+        now: Timestamp,
+    ) -> Self {
+        let number = revision.saturating_mul(2).saturating_add(resolved.into());
+        let event = AlertEvent {
+            number,
+            time_ms: now.as_millis(),
+            alert: Some(alert),
+            resolved,
+            ..AlertEvent::default()
+        };
+        Self::of(cluster, "", vec![event], 0)
     }
 
     pub(crate) fn test(cluster: String, now: Timestamp) -> Self {
@@ -91,8 +134,9 @@ impl Message {
     /// `None` unless it has several events.
     pub(crate) fn halves(&self) -> Option<[Self; 2]> {
         let (older, newer) = self.events.split_at(self.events.len() / 2);
-        let part = |events: &[AlertEvent], dropped| {
-            Self::of(self.cluster.clone(), &self.webhook, events.to_vec(), dropped)
+        let part = |events: &[AlertEvent], dropped| Self {
+            effects: self.effects.clone(),
+            ..Self::of(self.cluster.clone(), &self.webhook, events.to_vec(), dropped)
         };
         (!older.is_empty()).then(|| [part(older, self.dropped), part(newer, 0)])
     }
@@ -132,9 +176,15 @@ impl Message {
         if self.detail == Detail::Full { alert } else { Alert { message: WITHHELD.to_owned(), ..alert } }
     }
 
+    fn effects(&self, event: &AlertEvent) -> &[Alert] {
+        self.effects.get(&event.number).filter(|_| self.detail == Detail::Full).map_or(&[], Vec::as_slice)
+    }
+
     fn event(&self, event: &AlertEvent) -> Value {
         let alert = self.alert(event);
+        let effect = |one: &Alert| json!({"kind": one.kind, "namespace": one.namespace, "subject": one.subject, "message": one.message});
         json!({
+            "effects": self.effects(event).iter().map(effect).collect::<Vec<_>>(),
             "id": event_id(&self.cluster, event),
             "status": status(event),
             "kind": alert.kind,
@@ -157,7 +207,9 @@ impl Message {
         if self.detail == Detail::Notice {
             lines.push(WITHHELD.to_owned());
         } else {
-            lines.extend(self.shown().map(|event| line(event, self.alert(event))));
+            lines.extend(
+                self.shown().map(|event| line(event, self.alert(event)) + &summary(self.effects(event))),
+            );
         }
         if self.events.len() > MAX_LINES {
             lines.push(format!("and {} more: see quorate notify alerts", self.events.len() - MAX_LINES));
@@ -191,6 +243,20 @@ fn line(event: &AlertEvent, alert: Alert) -> String {
     let Alert { kind, namespace, subject, message, .. } = alert;
     let place = if namespace.is_empty() { String::new() } else { format!(" in {namespace}") };
     format!("{} {kind}: {subject}{place}: {message}", status(event).to_uppercase())
+}
+
+/// The subjects of each kind of effect, to follow the line of their cause.
+fn summary(effects: &[Alert]) -> String {
+    let mut subjects = BTreeMap::<&str, Vec<String>>::new();
+    for effect in effects {
+        let known = subjects.entry(&effect.kind).or_default();
+        if !known.contains(&effect.subject) {
+            known.push(effect.subject.clone());
+        }
+    }
+    let kinds: Vec<String> =
+        subjects.iter().map(|(kind, all)| format!("{kind} ({})", abbreviate(all))).collect();
+    if kinds.is_empty() { String::new() } else { format!("; effects: {}", kinds.join(", ")) }
 }
 
 /// A single event cannot be split, and escapes can make it longer than the limit.
@@ -231,7 +297,7 @@ mod tests {
             namespace: namespace.into(),
             subject: "job web".into(),
             message: message.into(),
-            start_time: None,
+            ..Alert::default()
         };
         AlertEvent { number, epoch: 1, alert: Some(alert), ..AlertEvent::default() }
     }

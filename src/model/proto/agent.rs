@@ -146,6 +146,8 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             containers: value.containers.into(),
             suspension: value.suspension.try_into().unwrap_or_default(),
             control_done: value.control_done,
+            open_ports: crate::port::OpenPorts(value.open_ports),
+            is_closing: value.closing,
         })
     }
 }

@@ -152,6 +152,7 @@ impl From<&JobSpec> for TaskSpec {
             single_instance: value.single_instance(),
             network: None,
             image_volumes: None,
+            awaited_ports: None,
         }
     }
 }

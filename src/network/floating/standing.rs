@@ -107,9 +107,14 @@ pub(super) fn gateway_fault(desired: &Desired, status: &Status) -> Option<String
     }
     let others =
         desired.map.peers.values().filter(|peer| !peer.down && peer.name != desired.node.name).count();
-    let unreachable = status.tunnel_faults.values().filter(|fault| **fault == Fault::Dead).count();
+    let unreachable =
+        status.tunnel_faults.values().filter(|fault| matches!(fault, Fault::Dead | Fault::Lossy)).count();
     if unreachable * 2 > others {
         return Some("its tunnels to most other nodes fail".to_owned());
+    }
+    // No other node could do worse. Tasks that are reached and fail would do so for every node.
+    if status.traffic.reaches_no_task {
+        return Some("its gateway cannot connect to any task that visitors ask for".to_owned());
     }
     // A single certificate can be missing because it is not issued yet, which is no fault of this node.
     let awaits_secrets = desired.tls.is_none() && !desired.has_gateway_secrets();

@@ -2,6 +2,7 @@
 //!
 //! It counts probes and not time, so a stall of this daemon is never taken for a fault of the tunnel.
 
+use super::loss::Loss;
 use crate::Fault;
 use crate::probe::SMALLEST;
 
@@ -50,7 +51,9 @@ struct Round {
 
 #[derive(Debug)]
 pub(super) struct Path {
-    pub(super) fault: Option<Fault>,
+    /// The verdict on the last probes that were lost in a row.
+    fault: Option<Fault>,
+    loss: Loss,
     size: u32,
     round: Round,
     /// Full-size responses since the last verdict.
@@ -59,7 +62,16 @@ pub(super) struct Path {
 
 impl Path {
     pub(super) fn new(mtu: u32, fault: Option<Fault>) -> Self {
-        Self { fault, size: mtu, round: Round::default(), passes: 0 }
+        let loss = Loss::new(fault == Some(Fault::Lossy));
+        Self { fault: fault.filter(|_| !loss.is_lossy), loss, size: mtu, round: Round::default(), passes: 0 }
+    }
+
+    pub(super) fn fault(&self) -> Option<Fault> {
+        match self.fault {
+            // Chance makes it lose only the large probes now and then.
+            None | Some(Fault::DropsLarge) if self.loss.is_lossy => Some(Fault::Lossy),
+            fault => fault,
+        }
     }
 
     /// The unanswered probes of a tunnel that still gets traffic. If there are any, the next is urgent.
@@ -74,6 +86,7 @@ impl Path {
             self.passes = 0;
         }
         self.round.attempts += 1;
+        self.loss.send();
         let Round { attempts, has_reached_kernel, .. } = self.round;
         Probe {
             size: self.size,
@@ -95,6 +108,7 @@ impl Path {
     pub(super) fn record(&mut self, response: Response) {
         match response {
             Response::Echo(size) if size >= self.size => {
+                self.loss.receive(self.round.attempts > 1);
                 self.round = Round::default();
                 self.passes = self.passes.saturating_add(1);
                 self.fault = self.fault.filter(|_| self.passes < RECOVERY_RESPONSES);

@@ -53,7 +53,7 @@ impl Schedule {
         for (index, (address, (node, path))) in self.peers.iter_mut().enumerate() {
             let phase = self.ticks.wrapping_add(index);
             let is_due = phase.is_multiple_of(period)
-                && (phase.is_multiple_of(idle_period) || path.fault.is_some() || is_used(*node));
+                && (phase.is_multiple_of(idle_period) || path.fault().is_some() || is_used(*node));
             if is_due {
                 probes.push((*address, path.next_probe()));
             } else if path.suspicion() > 0 {
@@ -75,7 +75,7 @@ impl Schedule {
     }
 
     pub(crate) fn faults(&self) -> Faults {
-        let failing = self.peers.values().filter_map(|(node, path)| Some((*node, path.fault?)));
+        let failing = self.peers.values().filter_map(|(node, path)| Some((*node, path.fault()?)));
         failing.chain(self.unlinked.iter().map(|node| (*node, Fault::Dead))).collect()
     }
 }

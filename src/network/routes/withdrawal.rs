@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use quorate_base::TaskGroup;
-use quorate_gateway::Drained;
+use quorate_gateway::{Drained, Gateway};
 use quorate_proto::agent::MapEndpoint;
 use tokio::sync::watch;
 
@@ -19,6 +19,8 @@ pub(crate) enum Urgency {
     Unserved,
     /// No task does, and its next ones may start only when these have exited.
     Replacing,
+    /// These serve it until the requests that they have now have ended.
+    Lingering,
 }
 
 impl Urgency {
@@ -59,6 +61,14 @@ impl Withdrawal {
         all
     }
 
+    /// The requests that a task has as it begins to linger.
+    pub(super) fn lingering(map: &Map, id: u64, gateway: &Gateway) -> Self {
+        let task = map.endpoint(id);
+        let requests =
+            gateway.mark_requests(|backend| task.is_some_and(|task| listens_at(map, task, backend.address)));
+        Self { tasks: vec![id], requests, urgency: Urgency::Lingering }
+    }
+
     /// Lists the tasks as draining until they may be stopped.
     pub(crate) fn start(self, status: watch::Sender<Status>, group: &TaskGroup) {
         let Self { tasks, requests, urgency } = self;
@@ -70,6 +80,7 @@ impl Withdrawal {
             if must_wait {
                 match urgency {
                     Urgency::Covered => requests.wait().await,
+                    Urgency::Lingering => requests.wait_for_marked().await,
                     Urgency::Unserved | Urgency::Replacing => requests.wait_briefly().await,
                 }
                 status.send_modify(|status| status.draining.retain(|task| !tasks.contains(task)));

@@ -47,7 +47,7 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) 
             }
             Some(checkup) => Verdict::failing(checkup.backup_error.clone()),
         };
-        survey.judge(AlertKind::BackupFailed, "", &manager_subject(manager), verdict);
+        survey.judge(AlertKind::BackupFailed, "", &manager_subject(&manager.name), verdict);
     }
 }
 

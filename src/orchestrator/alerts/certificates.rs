@@ -35,7 +35,7 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) 
                 expiry(&format!("its {name} certificate"), *validity, now)
             })
         });
-        judge("", &manager_subject(manager), verdict);
+        judge("", &manager_subject(&manager.name), verdict);
     }
     for (name, validity) in newest_of_users(view) {
         let is_long_lived = validity.end.since(validity.start) >= MIN_USER_LIFETIME;

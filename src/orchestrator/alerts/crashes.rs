@@ -36,7 +36,7 @@ pub(super) fn crash_loop(view: &State, job: &Job, now: Timestamp) -> Verdict {
                 continue;
             }
         };
-        return Verdict::failing(with_reason(&text, &last_failure(tasks.into_iter())));
+        return Verdict::failing(with_reason(&text, &last_failure(view, tasks.into_iter())));
     }
     if view.desired_count(job) == 0 {
         Verdict::Fine("the job has no replicas")

@@ -83,7 +83,7 @@ fn last_run(view: &State, job: &Job) -> Verdict {
         view.runs_of(job.id).filter(|run| run.status.wants_tasks() && has_failures(view, run)).collect();
     let is_retrying = |task: &Task| task.is_live() && retries(task) >= CRASHES;
     if let Some(run) = troubled.iter().find(|run| view.tasks_of(run.id).any(|task| is_retrying(task))) {
-        let reason = last_failure(view.tasks_of(run.id).map(AsRef::as_ref));
+        let reason = last_failure(view, view.tasks_of(run.id).map(AsRef::as_ref));
         return Verdict::failing(with_reason(&format!("run {} keeps failing", run.name), &reason));
     }
     match view.last_run(job.id) {

@@ -1,21 +1,24 @@
-//! Lost nodes and managers, their filling disks, and failing tunnels.
+//! Lost nodes, runtimes and managers, their filling disks, and failing tunnels.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use quorate_model::{Node, NodeCondition, NodeStatus, quantity};
+use quorate_base::time::Timestamp;
+use quorate_model::{Node, NodeCondition, NodeStatus, explain::abbreviate, quantity};
 use quorate_state::{
     State,
     network::FailingTunnels,
-    notification::{AlertKind, with_reason},
+    notification::{AlertKind, node_subject, with_reason},
 };
 
 use super::{
-    DiskUse, ManagerObservation, Observations, manager_subject,
+    DiskUse, ManagerObservation, Observations, incidents, manager_subject,
     survey::{Survey, Verdict},
 };
 
 /// The silence after which a manager counts as lost. A restart takes less.
 const MANAGER_LOST_AFTER: Duration = Duration::from_secs(20);
+/// How long a node's runtime may be away. A restart takes less.
+pub(super) const RUNTIME_PATIENCE: Duration = Duration::from_secs(10);
 /// Below the default threshold of disk pressure, so that there is time to act before a node refuses tasks.
 const FILLING_PERCENT: u64 = 85;
 /// Lower than [`FILLING_PERCENT`], so that a disk at the threshold does not flap.
@@ -23,7 +26,7 @@ const RELIEVED_PERCENT: u64 = 80;
 
 pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) {
     for manager in &seen.managers {
-        let subject = manager_subject(manager);
+        let subject = manager_subject(&manager.name);
         survey.judge(AlertKind::ManagerLost, "", &subject, reachability(manager));
         let own_disk = manager.checkup.as_ref().and_then(|checkup| checkup.disk);
         survey.judge(AlertKind::DiskFilling, "", &subject, disk(own_disk));
@@ -31,7 +34,12 @@ pub(super) fn judge(survey: &mut Survey<'_>, view: &State, seen: &Observations) 
     let tunnels = view.failing_tunnels();
     for node in view.nodes() {
         let subject = node_subject(node.name.as_str());
-        survey.judge(AlertKind::NodeLost, "", &subject, liveness(node));
+        survey.judge(AlertKind::NodeLost, "", &subject, liveness(view, node, seen.now));
+        // An older leader would take this alert for one whose subject is gone.
+        if view.has_outcomes() {
+            let verdict = runtime(view, node, seen.runtimes.get(&node.id).copied());
+            survey.judge(AlertKind::RuntimeFailed, "", &subject, verdict);
+        }
         let verdict = tunnel(survey, node, &tunnels);
         survey.judge(AlertKind::TunnelFailed, "", &subject, verdict);
         let verdict = node_disk(node, seen.node_disks.get(&node.id).copied());
@@ -43,23 +51,51 @@ fn reachability(manager: &ManagerObservation) -> Verdict {
     if manager.is_responding {
         Verdict::Fine("it responds again")
     } else if manager.silence >= MANAGER_LOST_AFTER {
-        Verdict::failing(
-            "it does not respond to the leader; if a majority is lost, no notification can be sent",
-        )
+        Verdict::failing("it does not respond to the leader")
     } else {
         Verdict::Undecided
     }
 }
 
-fn liveness(node: &Node) -> Verdict {
+fn liveness(view: &State, node: &Node, now: Timestamp) -> Verdict {
     match node.status {
-        NodeStatus::Down => Verdict::failing(with_reason("it is down", &node.reason)),
+        NodeStatus::Down => Verdict::failing(with_work(view, node, with_reason("it is down", &node.reason))),
+        NodeStatus::Ready
+            if incidents::lingers(view, AlertKind::NodeLost, node, now.since(node.status_since)) =>
+        {
+            Verdict::Undecided
+        }
         NodeStatus::Ready => Verdict::Fine("it is ready again"),
     }
 }
 
-pub(super) fn node_subject(name: &str) -> String {
-    format!("node {name}")
+pub(super) fn runtime_fault(node: &Node) -> Option<&String> {
+    node.facts.conditions.get(&NodeCondition::RuntimeUnavailable)
+}
+
+/// `lasted` is `None` for a node that is down.
+fn runtime(view: &State, node: &Node, lasted: Option<Duration>) -> Verdict {
+    let Some(lasted) = lasted else { return Verdict::Undecided };
+    match runtime_fault(node) {
+        Some(fault) if lasted >= RUNTIME_PATIENCE => {
+            Verdict::failing(with_work(view, node, with_reason("it cannot start or restart tasks", fault)))
+        }
+        None if !incidents::lingers(view, AlertKind::RuntimeFailed, node, lasted) => {
+            Verdict::Fine("its runtime responds again")
+        }
+        Some(_) | None => Verdict::Undecided,
+    }
+}
+
+/// A message, followed by the stacks and jobs that have unfinished tasks on the node.
+fn with_work(view: &State, node: &Node, message: String) -> String {
+    let specs =
+        view.tasks_on(node.id).filter(|task| task.holds_resources()).filter_map(|task| view.spec_of(task));
+    let subjects: BTreeSet<String> = specs.map(|spec| quorate_state::promise::subject(spec)).collect();
+    if subjects.is_empty() {
+        return message;
+    }
+    format!("{message}; it has tasks of {}", abbreviate(&Vec::from_iter(subjects)))
 }
 
 fn tunnel(survey: &Survey<'_>, node: &Node, tunnels: &FailingTunnels<'_>) -> Verdict {

@@ -5,18 +5,21 @@ use std::time::Duration;
 
 use quorate_base::time::Timestamp;
 use quorate_model::JobId;
-use quorate_state::{State, notification::AlertKind, pb::ServiceRecord};
+use quorate_state::{
+    State,
+    notification::{AlertKind, node_subject},
+    pb::ServiceRecord,
+};
 use quorate_wire::{api::ConditionSeverity, common::HttpRoute};
 
 use super::{
     Observations,
-    machines::node_subject,
     survey::{Survey, Verdict},
 };
 use crate::conditions::{Condition, SecretCertificate, Sites, floating, gateways};
 
 /// Long enough for a network daemon to restart, or for an address to move.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A site, or a way to the sites, as the leader sees it.
 #[derive(Debug, Clone)]
@@ -31,8 +34,8 @@ pub struct SiteObservation {
     pub problem: Option<Condition>,
     /// Whether it is known to work. Neither another attempt nor another alert is a recovery.
     pub works: bool,
-    /// For how long this leader has seen it with a problem, or without one.
-    pub unchanged_for: Duration,
+    /// For how long it counts as having had a problem, or none. See [`super::History`].
+    pub lasted: Duration,
 }
 
 impl SiteObservation {
@@ -60,7 +63,7 @@ impl SiteObservation {
         let sites = Sites::new(view, now);
         for record in routed.into_iter().filter(|record| is_running_without_stack(view, record)) {
             let namespace = record.namespace.as_str();
-            let found = sites.of_routes(namespace, &record.routes, &|route| read(namespace, route));
+            let found = sites.of_service(record, &record.routes, &|route| read(namespace, route));
             all.push(Self::new(AlertKind::SiteUnhealthy, namespace, format!("job {}", record.name), &found));
         }
         all
@@ -75,7 +78,7 @@ impl SiteObservation {
             subject,
             problem: conditions.iter().find(|one| one.deserves_alert()).cloned(),
             works: !conditions.iter().any(is_unserved),
-            unchanged_for: Duration::ZERO,
+            lasted: Duration::ZERO,
         }
     }
 }
@@ -93,7 +96,7 @@ pub(super) fn judge(survey: &mut Survey<'_>, seen: &Observations) {
 
 fn verdict(site: &SiteObservation) -> Verdict {
     match &site.problem {
-        _ if site.unchanged_for < PATIENCE => Verdict::Undecided,
+        _ if site.lasted < PATIENCE => Verdict::Undecided,
         Some(Condition { subject, reason, message, remedy, .. }) => {
             let part = if *subject == site.subject { String::new() } else { format!("{subject}: ") };
             Verdict::failing_as(reason.as_str(), format!("{part}{message}; {remedy}"))

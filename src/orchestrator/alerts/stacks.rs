@@ -12,7 +12,10 @@ use super::{
 use crate::conditions::{Condition, Report};
 
 /// Long enough for a restart or a failover, and for a more specific alert to open first.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The occurrence of the alert of a stack that still works.
+pub(super) const DEGRADED: &str = "degraded";
 
 /// A stack as the leader sees it.
 #[derive(Debug, Clone)]
@@ -25,8 +28,8 @@ pub struct StackObservation {
     pub health: StackHealth,
     /// Its worst condition that deserves a notification.
     pub problem: Option<Condition>,
-    /// For how long this leader has seen it with a problem, or without one.
-    pub unchanged_for: Duration,
+    /// For how long it counts as having had a problem, or none. See [`super::History`].
+    pub lasted: Duration,
 }
 
 impl From<Report> for StackObservation {
@@ -36,7 +39,7 @@ impl From<Report> for StackObservation {
             namespace: status.namespace,
             name: status.name,
             problem: conditions.into_iter().find(Condition::deserves_alert),
-            unchanged_for: Duration::ZERO,
+            lasted: Duration::ZERO,
         }
     }
 }
@@ -55,9 +58,9 @@ pub(super) fn judge(survey: &mut Survey<'_>, seen: &Observations) {
 fn verdict(stack: &StackObservation) -> Verdict {
     match (&stack.problem, stack.health) {
         (_, StackHealth::Stopped) => Verdict::Fine("the stack was stopped"),
-        _ if stack.unchanged_for < PATIENCE => Verdict::Undecided,
+        _ if stack.lasted < PATIENCE => Verdict::Undecided,
         (Some(Condition { severity, subject, message, remedy, .. }), _) => {
-            let state = if *severity == ConditionSeverity::Down { "down" } else { "degraded" };
+            let state = if *severity == ConditionSeverity::Down { "down" } else { DEGRADED };
             Verdict::failing_as(state, format!("it is {state}: {subject}: {message}; {remedy}"))
         }
         // Neither another attempt nor another alert is a recovery.

@@ -73,7 +73,7 @@ impl<'a> Survey<'a> {
             subject: subject.to_owned(),
             // Messages quote the output of tasks and tools.
             message: cut(&message, MAX_MESSAGE).replace(char::is_control, " "),
-            start_time: None,
+            ..Alert::default()
         };
         self.transitions.push(AlertTransition { alert: Some(alert), occurrence, resolved });
     }

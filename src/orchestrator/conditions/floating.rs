@@ -5,6 +5,9 @@ use quorate_wire::api::FloatingAddressStatus;
 
 use super::{Condition, Severity};
 
+/// The reason of an address that is served, but could not move.
+pub(crate) const NO_STANDBY: &str = "no-standby";
+
 pub(crate) fn subject(status: &FloatingAddressStatus) -> String {
     format!("floating address {}", status.address)
 }
@@ -13,7 +16,7 @@ pub(crate) fn of_address(status: &FloatingAddressStatus) -> Option<Condition> {
     let (severity, reason, message) = if status.problem.is_empty() {
         let has_no_successor = status.standbys.is_empty() && status.starting.is_empty();
         let cause = status.warnings.first().filter(|_| has_no_successor)?;
-        (Severity::Degraded, "no-standby", format!("no other node can take it over; {cause}"))
+        (Severity::Degraded, NO_STANDBY, format!("no other node can take it over; {cause}"))
     } else {
         (Severity::Down, "not-served", status.problem.clone())
     };

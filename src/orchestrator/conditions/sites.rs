@@ -3,11 +3,12 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_state::State;
+use quorate_state::{State, pb::ServiceRecord};
 use quorate_wire::common::HttpRoute;
 
 use super::{
     Condition, ReadCertificate, Severity, Stack, backend_tls, certificates, dns, floating, gateways,
+    traffic::Traffic,
 };
 
 /// Judges routes. It reads all nodes once.
@@ -17,6 +18,7 @@ pub struct Sites<'a> {
     http: Option<Condition>,
     https: Option<Condition>,
     addresses: Vec<Condition>,
+    traffic: Traffic<'a>,
 }
 
 impl<'a> Sites<'a> {
@@ -28,7 +30,22 @@ impl<'a> Sites<'a> {
         let http = gateways::of_port(&all, settings.http_port);
         let https = gateways::of_port(&all, settings.https_port);
         let addresses = view.floating_statuses().iter().filter_map(floating::of_address).collect();
-        Self { view, now, http, https, addresses }
+        let traffic = Traffic::new(view, &all);
+        Self { view, now, http, https, addresses, traffic }
+    }
+
+    /// Like [`Self::of_routes`] for some routes of a job that runs, with what its visitors get.
+    #[must_use]
+    pub fn of_service(
+        &self,
+        service: &ServiceRecord,
+        routes: &[HttpRoute],
+        read: &ReadCertificate<'_>,
+    ) -> Vec<Condition> {
+        let mut all = self.of_routes(&service.namespace, routes, read);
+        all.extend(self.traffic.of_service(service));
+        all.sort_by_key(|one| Reverse(one.severity));
+        all
     }
 
     /// The conditions of routes of one namespace, each once and the worst first.
@@ -80,7 +97,7 @@ pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
             continue;
         };
         let sites = sites.get_or_insert_with(|| Sites::new(stack.view, stack.inputs.now));
-        for one in sites.of_routes(&record.namespace, &record.routes, stack.inputs.read_certificate) {
+        for one in sites.of_service(record, &record.routes, stack.inputs.read_certificate) {
             let is_new = seen.insert((one.kind, one.subject.clone(), one.severity));
             // A deployment of only this service must fail too.
             if is_new || one.is_blocking {

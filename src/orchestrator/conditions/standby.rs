@@ -48,6 +48,7 @@ fn condition(
             format!("it needs a second ready node that its services may run on; see {}", command("inspect"))
         }
         Reason::NotPromoted => format!("bring its node or data back, or run {}", command("promote")),
+        Reason::DiskFailed => format!("repair that file system, or run {}", command("promote")),
         Reason::Limited => "change the service or its standby settings".to_owned(),
         Reason::Lost | Reason::Emptied => format!(
             "promote a copy or restore a backup, or go on without the data with {}",

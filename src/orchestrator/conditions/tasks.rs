@@ -93,7 +93,7 @@ fn shortage(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {
         }
         // A crash loop looks healthy during each of its short runs.
         _ if is_looping => {
-            let last = last_failure(stack.view.tasks_of(service.job.id).map(AsRef::as_ref));
+            let last = last_failure(stack.view, stack.view.tasks_of(service.job.id).map(AsRef::as_ref));
             let message = with_reason("it has crashed repeatedly, and has not been stable since", &last);
             let remedy = format!("read its output: {}", stack.compose(&format!("logs {}", service.name)));
             Condition::new(impact(service), reason::CRASH_LOOP, subject, message, remedy)

@@ -22,8 +22,6 @@ use crate::survival::{self, Inputs, Scope};
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The same while the cluster is closing every gap by itself.
 pub const PENDING_PATIENCE: Duration = Duration::from_secs(15 * 60);
-/// How long a broken promise must hold again.
-pub const RECOVERY: Duration = Duration::from_secs(10);
 /// Bounds a log entry. The next pass continues.
 const MAX_CHANGES: usize = 100;
 
@@ -57,7 +55,6 @@ pub fn reports(view: &State, inputs: &Inputs) -> Reports {
 /// Since when a leader has seen a promise in each state.
 #[derive(Debug, Default)]
 struct Streaks {
-    holds: Option<Mono>,
     is_open: Option<Mono>,
     fails: Option<Mono>,
 }
@@ -79,12 +76,11 @@ impl Watch {
             let recorded = promise::broken(view, namespace, subject);
             let lasted = |since: &mut Option<Mono>| now.since(*since.get_or_insert(now));
             if report.promise() <= SurvivalVerdict::Survives {
-                *streaks = Streaks { holds: streaks.holds, ..Streaks::default() };
-                let has_recovered = lasted(&mut streaks.holds) >= RECOVERY;
-                changes.ended.extend(recorded.filter(|_| has_recovered).cloned());
+                // At once, so that the status agrees with `check`. The patience keeps the record from flapping.
+                *streaks = Streaks::default();
+                changes.ended.extend(recorded.cloned());
                 continue;
             }
-            streaks.holds = None;
             // Messages contain ages and amounts, so the record stays for as long as its gap does.
             if recorded.is_some_and(|recorded| is_current(recorded, report)) {
                 *streaks = Streaks::default();

@@ -140,6 +140,7 @@ fn failed_slot<'a>(
     let (task, what) = match replicas.iter().find_map(|replica| fatal_failure(context, replica))? {
         Failure::Crashed(task) => (task, "failed".to_owned()),
         Failure::CrashLoop(task) => (task, "keeps failing".to_owned()),
+        Failure::Unhealthy(task) => (task, "is unhealthy".to_owned()),
         Failure::Overdue(task) => {
             (task, format!("was not healthy within {}", format_duration(context.update.healthy_deadline)))
         }

@@ -1,4 +1,4 @@
-//! Chooses the slots that move next, off a draining node or one that breaks a placement rule.
+//! Chooses the slots that move next, off a node that is draining, is cut off or breaks a placement rule.
 
 use std::collections::BTreeSet;
 
@@ -100,7 +100,10 @@ impl Plan<'_> {
         }
         let version = context.same_version(replica.primary);
         let surge = replica.start(SlotAction::Surge, version);
-        let may_begin = if stops_first {
+        let is_only_cut_off = replica.is_cut_off && !replica.draining && !replica.misplaced;
+        let may_begin = if is_only_cut_off && !self.finds_reachable_node(context, replica, surge) {
+            false
+        } else if stops_first {
             self.has_room_after_stop(turns, replica, version)
         } else {
             self.may_surge(context, replica, surge)
@@ -175,6 +178,17 @@ impl Plan<'_> {
         has_own_turn
             || (can_run_elsewhere(context.view, context.tick, &mut self.relocation, task)
                 && self.passes_trial(context, change))
+    }
+
+    /// The scheduler takes a node that is cut off if there is no other, and the task would then move for ever.
+    fn finds_reachable_node(&self, context: &Context<'_>, replica: &Replica<'_>, change: SlotChange) -> bool {
+        if self.begun.len() >= MAX_TRIAL_MOVES {
+            return false;
+        }
+        let changes = [&self.begun[..], &[change]].concat();
+        let mut trial = successors::trial(context.view, context.tick, context.job.id, &changes);
+        let Some(Ok(node)) = trial.remove(&replica.slot.id) else { return false };
+        !context.view.failing_tunnels().cut_off_nodes().contains(&node)
     }
 
     /// Whether the new task would get a node, after the job's pending tasks and the earlier moves of this pass.

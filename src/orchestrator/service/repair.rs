@@ -9,6 +9,7 @@ use quorate_state::{
 use super::{
     Context, node_loss,
     replica::{Replica, change},
+    runtime_loss,
     surge::{self, Verdict},
 };
 use crate::slot::is_evicted;
@@ -86,7 +87,7 @@ fn repair_primary(context: &Context<'_>, replica: &Replica<'_>) -> Option<SlotCh
     if missed_drain_deadline {
         return Some(replica.start_without_blame(context, SlotAction::Evict));
     }
-    node_loss::replace(context, replica)
+    node_loss::replace(context, replica).or_else(|| runtime_loss::replace(context, replica))
 }
 
 /// Whether a deployment has started or resumed since the slot failed, which gives it a fresh attempt.

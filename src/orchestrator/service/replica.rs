@@ -1,6 +1,6 @@
 //! The situation of one slot.
 
-use quorate_model::{JobVersion, Task};
+use quorate_model::{HealthState, JobVersion, Task};
 use quorate_state::pb::{SlotAction, SlotChange};
 
 use super::Context;
@@ -20,6 +20,8 @@ pub(super) struct Replica<'a> {
     pub(super) draining: bool,
     /// Whether the primary task breaks a placement rule.
     pub(super) misplaced: bool,
+    /// Whether most nodes cannot reach the primary task's node.
+    pub(super) is_cut_off: bool,
     /// What this pass does with it. Boxed, because a large job has a million replicas and changes few.
     pub(super) change: Option<Box<SlotChange>>,
 }
@@ -52,7 +54,7 @@ impl<'a> Replica<'a> {
 
     /// Whether the primary task should leave its node, and can.
     pub(super) fn must_move(&self, context: &Context<'_>) -> bool {
-        let should_leave = self.draining || self.misplaced;
+        let should_leave = self.draining || self.misplaced || self.is_cut_off;
         should_leave && !is_pinned(context.view, context.spec, self.primary)
     }
 
@@ -118,8 +120,22 @@ impl<'a> Replica<'a> {
             |task: &&Task| context.is_new(task) && task.tracking.crashed.0 > deployment.attempt_revision;
         match self.slot.tasks.iter().copied().find(crashed_in_this_attempt) {
             Some(task) => Some(Failure::Crashed(task)),
-            None => self.overdue(context).map(Failure::Overdue),
+            None => {
+                let unhealthy = self.unhealthy(context).map(Failure::Unhealthy);
+                unhealthy.or_else(|| self.overdue(context).map(Failure::Overdue))
+            }
         }
+    }
+
+    /// The new task of an update, if its checks have given their verdict. A first deployment and a rollback have nothing
+    /// better to go back to, so their tasks get until the deadline.
+    fn unhealthy(&self, context: &Context<'_>) -> Option<&'a Task> {
+        let can_go_back = !context.is_initial() && !context.is_rollback();
+        let task = self.candidate(context).filter(|task| can_go_back && context.is_new(task))?;
+        let has_failed =
+            task.status.health.as_ref().is_some_and(|health| health.state == HealthState::Unhealthy);
+        let is_judged = context.update.checks && context.is_running(task) && !task.status.is_suspended();
+        (has_failed && is_judged).then_some(task)
     }
 
     /// The new task, if it still crashes although the job has had time to find what it needs.
@@ -148,5 +164,6 @@ impl<'a> Replica<'a> {
 pub(super) enum Failure<'a> {
     Crashed(&'a Task),
     CrashLoop(&'a Task),
+    Unhealthy(&'a Task),
     Overdue(&'a Task),
 }

@@ -1,6 +1,6 @@
 //! Describes each slot as a [`Replica`], and finds the tasks that break a placement rule.
 
-use std::collections::BTreeMap;
+use std::{cell::LazyCell, collections::BTreeMap};
 
 use quorate_model::{Node, NodeId, Task};
 use quorate_state::{Neighbors, placement_group::PlacementGroup};
@@ -17,6 +17,12 @@ pub(super) fn survey<'a>(context: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> V
         neighbors: has_neighbor_rules.then(Neighbors::default),
         group_node,
     };
+    let cut_off = LazyCell::new(|| context.view.failing_tunnels().cut_off_nodes());
+    // Finding those nodes reads all others, so it waits for one that has reported a fault itself.
+    let is_cut_off = |node: NodeId| {
+        let has_faults = context.view.network_peer(node).is_some_and(|peer| !peer.tunnel_faults.is_empty());
+        has_faults && cut_off.contains(&node)
+    };
     let describe = |slot: &'a SlotTasks<'a>| {
         let heads = slot.heads();
         let primary = heads.primary;
@@ -29,6 +35,7 @@ pub(super) fn survey<'a>(context: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> V
             ready: context.is_ready(primary) || heads.surge.is_some_and(|surge| context.is_ready(surge)),
             draining: node.is_some_and(|node| node.drain.is_some()),
             misplaced: node.is_some_and(|node| placement.is_misplaced(context, primary, node)),
+            is_cut_off: node.is_some_and(|node| is_cut_off(node.id)) && uses_tunnels(context, primary),
             change: None,
         }
     };
@@ -83,4 +90,8 @@ impl PlacementCheck {
         let Some(neighbors) = &mut self.neighbors else { return false };
         neighbors.must_leave(context.view, task, context.spec, node)
     }
+}
+
+fn uses_tunnels(context: &Context<'_>, task: &Task) -> bool {
+    context.view.attachment(task).is_some_and(|attachment| attachment.address != 0)
 }

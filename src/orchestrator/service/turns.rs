@@ -43,7 +43,8 @@ pub(super) struct Taken {
 
 /// Sets the change of each slot whose turn it is.
 pub(super) fn take(context: &Context<'_>, replicas: &mut [Replica<'_>]) -> Taken {
-    let needs_turn = |replica: &Replica<'_>| !replica.is_updated(context) || replica.draining;
+    let needs_turn =
+        |replica: &Replica<'_>| !replica.is_updated(context) || replica.draining || replica.is_cut_off;
     if !replicas.iter().any(needs_turn) {
         return Taken::default();
     }

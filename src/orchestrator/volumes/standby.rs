@@ -2,6 +2,7 @@
 
 mod blocker;
 pub mod confirmations;
+mod handover;
 pub mod lag;
 mod placement;
 pub mod problems;
@@ -93,8 +94,12 @@ impl<'a, 'b> Protected<'a, 'b> {
         if let Some(why) = group.immovable(view) {
             return Next::Blocked(Blocker::Immovable(why));
         }
-        if !is_available(view, group) {
+        // What a failed disk still has may be damaged, and must not reach the only good copy.
+        if !is_available(view, group) || group.volumes.iter().any(|record| standby::has_failed_disk(record)) {
             return self.fail_over(at);
+        }
+        if let Some(step) = self.hand_over(at) {
+            return step;
         }
         let home = group.node().and_then(|home| volume::node(view, home));
         if home.is_some_and(|node| !node.facts.supports(ClusterVersion::V3)) {

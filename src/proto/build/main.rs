@@ -21,6 +21,7 @@ const PUBLIC: [&str; 2] = ["quorate.api.v1", "quorate.common.v1"];
 
 /// Messages that carry secrets or credentials. Their `Debug` output is only their name.
 const CONFIDENTIAL: &[(&str, &str)] = &[
+    ("api", "CheckRegistryLoginRequest"),
     ("api", "CreateSecretRequest"),
     ("api", "ParseJobFileRequest"),
     ("api", "PlanComposeFileRequest"),

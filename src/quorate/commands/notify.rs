@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueHint};
+use quorate_base::Timestamp;
 use quorate_wire::api::{
-    DeleteNotificationTargetRequest, GetNotificationsRequest, GetNotificationsResponse, NotificationSettings,
-    SetNotificationTargetRequest, TestNotificationTargetRequest,
+    DeleteNotificationTargetRequest, GetNotificationsRequest, GetNotificationsResponse, Incident,
+    ListIncidentsRequest, NotificationSettings, SetNotificationTargetRequest, TestNotificationTargetRequest,
 };
-use quorate_wire::common::duration;
+use quorate_wire::common::{duration, timestamp};
 
 use super::secret::input;
 use crate::cli::context::Context;
@@ -16,8 +17,9 @@ use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::say;
-use crate::render::notification;
+use crate::cli::time::time_arg;
 use crate::render::words::printable;
+use crate::render::{incident, notification};
 
 const SET_EXAMPLES: &str = "\
 Examples:
@@ -35,6 +37,11 @@ const ALERTS_EXAMPLES: &str = "\
 Examples:
   # See what is wrong now
   quorate notify alerts";
+
+const HISTORY_EXAMPLES: &str = "\
+Examples:
+  # See what happened during the night
+  quorate notify history --since 12h";
 
 const TEST_EXAMPLES: &str = "\
 Examples:
@@ -57,6 +64,16 @@ pub(crate) enum NotifyCommand {
     /// List the open alerts
     #[command(after_help = ALERTS_EXAMPLES)]
     Alerts,
+    /// List past and open incidents, newest first
+    #[command(alias = "incidents", after_help = HISTORY_EXAMPLES)]
+    History {
+        /// The earliest time: an age such as 2h, a date in UTC, or an RFC 3339 time
+        #[arg(long, value_name = "TIME", value_parser = time_arg)]
+        since: Option<Timestamp>,
+        /// The latest time, in the same forms
+        #[arg(long, value_name = "TIME", value_parser = time_arg)]
+        until: Option<Timestamp>,
+    },
     /// Send a test message, and fail unless the target accepts it
     #[command(after_help = TEST_EXAMPLES)]
     Test {
@@ -111,6 +128,18 @@ pub(super) async fn run(context: &Context, command: NotifyCommand) -> Result<(),
             let found = get(context).await?;
             let table = || notification::alerts(&found, &layout, printer.now());
             printer.list(&found, &found.alerts, |alert| alert.subject.clone(), table)
+        }
+        NotifyCommand::History { since, until } => {
+            let request = ListIncidentsRequest {
+                read: context.read(),
+                since: since.map(timestamp),
+                until: until.map(timestamp),
+            };
+            let found = context.client.list_incidents(request).await?;
+            let subject =
+                |one: &Incident| one.alert.as_ref().map(|alert| alert.subject.clone()).unwrap_or_default();
+            let table = || incident::table(&found.incidents, &layout, printer.now());
+            printer.list(&found, &found.incidents, subject, table)
         }
         NotifyCommand::Test { name } => test(context, name).await,
         NotifyCommand::Rm { name } => {

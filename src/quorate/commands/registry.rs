@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use quorate_docker_login::{DockerCredential, Lookup};
 use quorate_model::registry::{self, DEFAULT, TOKEN_USER, host_of_login, login_secret};
 use quorate_wire::api::{
-    CreateSecretRequest, DataObject, DeleteSecretRequest, ListSecretsRequest, RotateSecretRequest,
+    CheckRegistryLoginRequest, CreateSecretRequest, DataObject, DeleteSecretRequest, ListSecretsRequest,
+    RotateSecretRequest,
 };
 use quorate_wire::status::Reason;
 use serde_json::{Value, json};
@@ -21,13 +22,14 @@ use crate::cli::pages;
 use crate::cli::wait::display::Display;
 use crate::cli::wait::has_reason;
 use crate::render::image::LOGIN_COLUMNS;
+use crate::render::words::printable;
 
 /// Where a Docker client stores its login for the default registry.
 const DEFAULT_SERVER: &str = "https://index.docker.io/v1/";
 
 const LOGIN_EXAMPLES: &str = "\
-Every pull in the namespace uses the current login, so renewing it restarts nothing. The registry checks it at the
-next pull.
+Every pull in the namespace uses the current login, so renewing it restarts nothing. A login that the registry
+refuses is not stored.
 
 Examples:
   # Store a token, which is asked for
@@ -80,6 +82,13 @@ struct Login {
     password: String,
 }
 
+impl Login {
+    /// This form names the host, so the password can go to no other.
+    fn secret_value(&self, host: &str) -> String {
+        json!({"auths": {host: {"username": self.username, "password": self.password}}}).to_string()
+    }
+}
+
 pub(super) async fn run(context: &Context, command: RegistryCommand) -> Result<(), Failure> {
     let namespace = context.namespace.as_ref().map_or("default", |namespace| namespace.as_str());
     match command {
@@ -104,6 +113,7 @@ async fn log_in(context: &Context, namespace: &str, args: LoginArgs) -> Result<(
             .await?
             .map_err(|why| Failure::new(exit::INVALID, why).hint("give a user with --username"))?,
     };
+    Box::pin(check(context, namespace, &host, &login)).await?;
     let document = store(context, namespace, &host, &login).await?;
     context
         .written(&document, &host, || format!("registry {host}: stored the login for namespace {namespace}"))
@@ -144,15 +154,34 @@ async fn local_login(host: &str) -> Result<Result<Login, String>, Failure> {
     })
 }
 
+/// Fails only if the registry refuses the login. One that cannot be tried now may still be right.
+async fn check(context: &Context, namespace: &str, host: &str, login: &Login) -> Result<(), Failure> {
+    let request = CheckRegistryLoginRequest {
+        namespace: namespace.to_owned(),
+        registry: host.to_owned(),
+        login: login.secret_value(host).into(),
+    };
+    let why = match context.client.check_registry_login(request).await {
+        Ok(response) if response.accepted => return Ok(()),
+        Ok(response) if response.refused => {
+            let text = format!("registry {host} refuses the login: {}", printable(&response.message));
+            return Err(
+                Failure::new(exit::INVALID, text).hint("nothing was stored; check the user and the password")
+            );
+        }
+        Ok(response) => response.message,
+        Err(error) => error.to_string(),
+    };
+    warn(&context.global, &format!("the login could not be tried: {}", printable(&why)));
+    Ok(())
+}
+
 /// Creates or renews the secret, and returns the response.
 async fn store(context: &Context, namespace: &str, host: &str, login: &Login) -> Result<Value, Failure> {
-    // This form names the host, so the password can go to no other.
-    let value =
-        json!({"auths": {host: {"username": login.username, "password": login.password}}}).to_string();
     let create = CreateSecretRequest {
         namespace: namespace.to_owned(),
         name: login_secret(host),
-        value: value.into(),
+        value: login.secret_value(host).into(),
         ..Default::default()
     };
     match Box::pin(context.client.create_secret(create.clone())).await {

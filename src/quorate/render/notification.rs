@@ -6,7 +6,7 @@ use quorate_wire::api::{Alert, GetNotificationsResponse, NotificationSettings, N
 use super::table::{Align, Column, Keep, Layout, column, draw};
 use super::words::{ago, or_none, printable};
 
-const NO_TARGET: &str = "no notification targets, so no alerts are tracked; add one with quorate notify set";
+const NO_TARGET: &str = "no notification targets, so no alerts are sent; add one with quorate notify set";
 
 const TARGETS: &[Column<NotificationTarget>] = &[
     column("name", "NAME", Align::Left, Keep::Always, |one, _| one.name.as_str().into()),
@@ -64,17 +64,19 @@ pub(crate) fn alerts(
     layout: &Layout,
     now: Timestamp,
 ) -> Result<String, String> {
-    if found.targets.is_empty() {
-        return Ok(NO_TARGET.to_owned());
-    }
+    let mut lines = Vec::new();
     if found.alerts.is_empty() {
-        return Ok("no open alerts".to_owned());
+        lines.push("no open alerts; quorate notify history lists past ones".to_owned());
+    } else {
+        lines.push(draw(ALERTS, &found.alerts, layout, now)?);
     }
-    let table = draw(ALERTS, &found.alerts, layout, now)?;
-    Ok(match found.omitted_alerts {
-        0 => table,
-        omitted => format!("{table}\nand {omitted} more"),
-    })
+    if found.omitted_alerts > 0 {
+        lines.push(format!("and {} more", found.omitted_alerts));
+    }
+    if found.targets.is_empty() {
+        lines.push(NO_TARGET.to_owned());
+    }
+    Ok(lines.join("\n"))
 }
 
 fn settings(target: &NotificationTarget) -> NotificationSettings {

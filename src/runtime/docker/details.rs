@@ -46,6 +46,12 @@ impl DockerRuntime {
         self.watchers.identify_holder(&work.unit, holder.as_ref().and_then(|holder| holder.id.clone()));
         let held_since = holder.as_ref().and_then(holder::run_of).map(|run| run.since);
         let connected = holder.as_ref().unwrap_or(&container);
+        let drift = (limits(&actual) != limits(&wanted))
+            .then_some("the container's resource limits differ from the job's");
+        let has_oom_kill = self.ooms.has(container.id.as_deref().unwrap_or_default())
+            || container.state.as_ref().is_some_and(|state| state.oom_killed == Some(true));
+        let lost_process = has_oom_kill
+            .then_some("one of its processes was killed for lack of memory: raise its memory limit");
         Ok(Details {
             address: work
                 .sandbox
@@ -60,8 +66,7 @@ impl DockerRuntime {
             lost_holder: main.is_some()
                 && holder::run_of(&container)
                     .is_some_and(|run| held_since.is_none_or(|since| since > run.since)),
-            drift: (limits(&actual) != limits(&wanted))
-                .then_some("the container's resource limits differ from the job's"),
+            remark: lost_process.or(drift),
             image_check: image_check(&container)
                 .map(|check| ImageCheck { result: check.result.filter(|_| running), ..check }),
         })

@@ -97,7 +97,10 @@ impl DockerRuntime {
                     _ => actor.id,
                 };
                 match id {
-                    Some(id) if event.action.as_deref() == Some("oom") => self.ooms.record(id),
+                    Some(id) if event.action.as_deref() == Some("oom") => {
+                        self.ooms.record(id.clone());
+                        self.watchers.notify(|watched| watched.id == id);
+                    }
                     Some(id) => self.watchers.notify(|watched| {
                         watched.holder.as_ref() == Some(&id)
                             || (watched.id == id && event.action.as_deref() != Some("die"))

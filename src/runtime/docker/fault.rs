@@ -35,6 +35,8 @@ pub(super) enum Operation<'a> {
     List,
     /// Pulling this image.
     Pull(&'a str),
+    /// Trying a login at its registry.
+    Login,
     /// Reading this image for another node.
     Export(&'a str),
     /// Creating a container from this image.
@@ -82,6 +84,10 @@ impl Operation<'_> {
         }
         match self {
             Self::Pull(image) => pull(image, status, message),
+            // For a registry without tokens, the engine passes the refusal on as an error of its own.
+            Self::Login if status == 401 || has(&["401 unauthorized"]) => {
+                Fault::permanent(short(message)).because(FaultCause::LoginRequired)
+            }
             Self::Create(image) if status == 404 && has(&["no such image"]) => {
                 Fault::permanent(format!("image {image} is not on this node"))
             }
@@ -118,6 +124,7 @@ impl Operation<'_> {
             Self::Inspect => "cannot inspect the container".to_owned(),
             Self::List => "cannot list containers".to_owned(),
             Self::Pull(image) => format!("cannot pull {image}"),
+            Self::Login => "cannot log in".to_owned(),
             Self::Export(image) => format!("cannot read {image}"),
             Self::Create(_) => "cannot create the container".to_owned(),
             Self::Start => "cannot start".to_owned(),

@@ -12,7 +12,7 @@ use quorate_base::sync::lock;
 use quorate_base::{Clock, format_duration};
 
 use super::fault::Operation;
-use crate::fault::Fault;
+use crate::fault::{Fault, FaultCause};
 use crate::observed::PullProgress;
 use crate::timeout::within;
 
@@ -106,7 +106,8 @@ impl Downloads {
                 None if (any(WAITING) || any(REQUESTED)) && self.0.load(Relaxed) != downloads => {}
                 None => {
                     let limit = format_duration(limit);
-                    return Err(Fault::transient(format!("cannot pull {image}: no progress for {limit}")));
+                    let fault = Fault::transient(format!("cannot pull {image}: no progress for {limit}"));
+                    return Err(fault.because(FaultCause::PullStalled));
                 }
             }
             progressed = clock.monotonic();
@@ -164,14 +165,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_pull_finishes_and_a_stalled_one_fails() {
-        let stalled = Err(Fault::transient("cannot pull a:1: no progress for 1m"));
+        let stalled =
+            Err(Fault::transient("cannot pull a:1: no progress for 1m").because(FaultCause::PullStalled));
         for (status, step, pause, expected) in [
             ("Downloading", 1, 50, Ok(())),
             ("Downloading", 1, 70, stalled.clone()),
             ("Downloading", 0, 25, stalled.clone()),
             (REQUESTED, 0, 25, stalled),
             (WAITING, 0, 25, Ok(())),
-            (WAITING, 0, 250, Err(Fault::transient("cannot pull a:1: no progress for 30m"))),
+            (
+                WAITING,
+                0,
+                250,
+                Err(Fault::transient("cannot pull a:1: no progress for 30m").because(FaultCause::PullStalled)),
+            ),
             ("Extracting", 0, 25, Ok(())),
         ] {
             let reports = futures::stream::iter(0..10).then(move |index| async move {

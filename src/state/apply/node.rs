@@ -18,6 +18,8 @@ pub(super) fn register(
 ) -> Result<Receipt, Rejection> {
     facts.validate().map_err(Rejection::Invalid)?;
     let now = state.now();
+    let lacks_runtime = state.has_outcomes()
+        && facts.conditions.contains_key(&quorate_model::NodeCondition::RuntimeUnavailable);
     let Some(old) = state.node_named(name).cloned() else {
         let id = NodeId(state.meta.next_node);
         state.meta.next_node += 1;
@@ -33,6 +35,7 @@ pub(super) fn register(
             drain: None,
             manager: state.runs_manager(name),
             status_since: now,
+            runtime_lost_at: lacks_runtime.then_some(now),
             created: at,
             changed: at,
         });
@@ -47,12 +50,14 @@ pub(super) fn register(
         return Ok(Receipt::Node { id: old.id });
     }
     let since = if old.status == NodeStatus::Ready { old.status_since } else { now };
+    let runtime_lost_at = old.runtime_lost_at.filter(|_| old.status == NodeStatus::Ready).unwrap_or(now);
     let node = state.put_node(Node {
         agent: agent.to_owned(),
         facts: (**facts).clone(),
         status: NodeStatus::Ready,
         reason: String::new(),
         status_since: since,
+        runtime_lost_at: lacks_runtime.then_some(runtime_lost_at),
         changed: at,
         ..(*old).clone()
     });

@@ -133,6 +133,7 @@ fn placeable(state: &State, neighbors: &mut crate::Neighbors, id: TaskId, node: 
     let node = state.node(node)?;
     let spec = state.placement_spec(task).filter(|spec| node.facts.supports(spec.agent_version()))?;
     let admitted = match state.pinned_node(task) {
+        Some(pinned) if state.returns_to_data(task) => pinned == node.id && node.takes_returning_task(),
         Some(pinned) => pinned == node.id && node.takes_pinned_task(spec.kind.is_global()),
         None => node.takes_tasks(),
     };

@@ -3,7 +3,7 @@
 //! Revisions stay: no object changes in a way that a plan or an etag depends on.
 //!
 //! These times are left alone:
-//! * those of audit events and runs, which record what the clock showed;
+//! * those of audit events, incidents and runs, which record what the clock showed;
 //! * those that agents and ACME authorities took from their own clocks;
 //! * a volume's `created_ms`, which identifies it in backups, and its `role_changed_ms` and `accepted_ms`, which only
 //!   order changes.
@@ -124,6 +124,7 @@ fn shifted_task(task: &Task, shift: &Shift) -> Task {
 fn shifted_node(node: &Node, shift: &Shift) -> Node {
     let mut node = node.clone();
     node.status_since = past(shift, node.status_since);
+    node.runtime_lost_at = node.runtime_lost_at.map(|at| past(shift, at));
     if let Some(drain) = &mut node.drain {
         drain.started_at = past(shift, drain.started_at);
         drain.completed_at = drain.completed_at.map(|at| past(shift, at));

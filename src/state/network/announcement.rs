@@ -3,9 +3,10 @@
 use std::net::{IpAddr, SocketAddrV4};
 
 use quorate_model::{
-    ClusterVersion, Node, NodeId, NodeStatus,
+    ClusterVersion, Name, Node, NodeId, NodeStatus,
     task::{MAX_REASON, cut},
 };
+use quorate_proto::common::{TrafficFault, TunnelFault};
 
 use super::peers;
 use crate::{ErrorKind, Receipt, Rejection, State, apply::Transaction, pb::NetworkPeer};
@@ -14,6 +15,8 @@ const MAX_WARNINGS: usize = 8;
 const MAX_CONTROL_ADDRESSES: usize = 64;
 /// A node that reaches nobody is also named by its peers, so the rest adds little.
 const MAX_TUNNEL_FAULTS: usize = 16;
+/// More failing jobs than this have a common cause, which the first ones show.
+const MAX_TRAFFIC_FAULTS: usize = 64;
 
 impl State {
     /// An announcement without what is too long, or too new for the cluster version.
@@ -23,7 +26,13 @@ impl State {
         let control = peer.control_addresses.iter().filter_map(|text| text.parse::<SocketAddrV4>().ok());
         let control = control.take(MAX_CONTROL_ADDRESSES).map(|address| address.to_string());
         let stores_faults = self.settings().version >= ClusterVersion::V4;
-        let faults = peer.tunnel_faults.iter().take(MAX_TUNNEL_FAULTS).copied();
+        let storable =
+            |fault: &TunnelFault| TunnelFault { lossy: fault.lossy && self.has_outcomes(), ..*fault };
+        let faults = peer.tunnel_faults.iter().take(MAX_TUNNEL_FAULTS).map(storable);
+        let names_job = |fault: &&TrafficFault| {
+            [&fault.namespace, &fault.job].iter().all(|name| name.parse::<Name>().is_ok())
+        };
+        let traffic_faults = peer.traffic_faults.iter().filter(names_job).take(MAX_TRAFFIC_FAULTS).cloned();
         NetworkPeer {
             node: peer.node,
             address: peer.address.clone(),
@@ -36,6 +45,7 @@ impl State {
             warnings: warnings.filter(|_| self.has_safeguards()).collect(),
             control_addresses: control.filter(|_| self.has_safeguards()).collect(),
             tunnel_faults: faults.filter(|_| stores_faults).collect(),
+            traffic_faults: traffic_faults.filter(|_| self.has_outcomes()).collect(),
             floating: self.bounded_floating_reports(&peer.floating),
         }
     }

@@ -17,6 +17,8 @@ const MAX_NAMED: usize = 4;
 struct End {
     /// Whether either end has found that small packets are lost too.
     is_dead: bool,
+    /// Whether either end has found that some packets of every size are lost.
+    is_lossy: bool,
     /// Whether the other end has reported this one.
     is_reported: bool,
 }
@@ -45,6 +47,7 @@ impl State {
                 for (node, other) in [(reporter, peer), (peer, reporter)] {
                     let end = ends.entry(node).or_default().entry(other).or_default();
                     end.is_dead |= !fault.large_only;
+                    end.is_lossy |= fault.lossy;
                     end.is_reported |= node == peer;
                 }
             }
@@ -78,12 +81,15 @@ impl FailingTunnels<'_> {
     #[must_use]
     pub fn warning(&self, node: NodeId) -> Option<String> {
         let mut dead = Vec::new();
+        let mut lossy = Vec::new();
         let mut narrow = Vec::new();
         let mut other_family = Vec::new();
         for (peer, end) in self.ends.get(&node)? {
             if self.suspicion(node, *peer) > self.suspicion(*peer, node) {
                 let group = if self.mixes_families(node, *peer) {
                     &mut other_family
+                } else if end.is_lossy {
+                    &mut lossy
                 } else if end.is_dead {
                     &mut dead
                 } else {
@@ -99,6 +105,13 @@ impl FailingTunnels<'_> {
             let nat = if settings.is_wireguard() { "" } else { ", or use --tunnel wireguard behind NAT" };
             let tunnel = self.tunnel(node, &dead);
             parts.push(format!("{tunnel} is dead: open UDP port {port} in both directions{nat}"));
+        }
+        if !lossy.is_empty() {
+            let tunnel = self.tunnel(node, &lossy);
+            parts.push(format!(
+                "{tunnel} loses many packets on UDP port {port}: check the link of {}",
+                self.name(node)
+            ));
         }
         if !narrow.is_empty() {
             let tunnel = self.tunnel(node, &narrow);

@@ -41,11 +41,15 @@ pub enum AlertKind {
     ImageUpdate,
     /// A new image could not be deployed or was rolled back, or a tag cannot be checked.
     ImageUpdateFailed,
+    /// The runtime of a ready node does not respond.
+    RuntimeFailed,
+    /// A manager finds no leader. It is never stored, because nothing can be.
+    QuorumLost,
 }
 
 impl AlertKind {
     /// Every kind.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 21] = [
         Self::DeploymentFailed,
         Self::CrashLoop,
         Self::RunFailed,
@@ -65,6 +69,8 @@ impl AlertKind {
         Self::SourceFailed,
         Self::ImageUpdate,
         Self::ImageUpdateFailed,
+        Self::RuntimeFailed,
+        Self::QuorumLost,
     ];
 
     /// Its name in messages and filters.
@@ -90,7 +96,15 @@ impl AlertKind {
             Self::SourceFailed => "source-failed",
             Self::ImageUpdate => "image-update",
             Self::ImageUpdateFailed => "image-update-failed",
+            Self::RuntimeFailed => "runtime-failed",
+            Self::QuorumLost => "quorum-lost",
         }
+    }
+
+    /// The kind with this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
     }
 
     /// Whether its alerts can belong to a namespace.
@@ -98,7 +112,13 @@ impl AlertKind {
     pub const fn is_namespaced(self) -> bool {
         !matches!(
             self,
-            Self::NodeLost | Self::ManagerLost | Self::DiskFilling | Self::TunnelFailed | Self::GatewayFailed
+            Self::NodeLost
+                | Self::ManagerLost
+                | Self::DiskFilling
+                | Self::TunnelFailed
+                | Self::GatewayFailed
+                | Self::RuntimeFailed
+                | Self::QuorumLost
         )
     }
 }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use quorate_base::{Backoff, Timestamp};
+use quorate_model::NodeStatus;
 
-use super::{Alert, NotificationSettings, name_of};
+use super::{Alert, AlertKind, NotificationSettings, incidents::has_cause, name_of, node_subject};
 use crate::{
     Resource, State,
     apply::Transaction,
+    fencing,
     pb::{AlertEvent, AlertEventCounter, Webhook},
 };
 
@@ -15,6 +17,8 @@ use crate::{
 pub const MAX_EVENTS: usize = 2_000;
 /// The most events of one message.
 pub const MAX_PER_MESSAGE: usize = 100;
+/// How long the loss of a node waits for the promotions of its data, so that they share its message.
+const FAILOVER_WAIT: Duration = Duration::from_secs(40);
 /// The pauses after failed attempts.
 const RETRIES: Backoff = Backoff::doubling(Duration::from_secs(5), Duration::from_secs(300));
 
@@ -54,7 +58,23 @@ pub fn due(state: &State, webhook: &Webhook, now: Timestamp) -> Vec<AlertEvent> 
     if oldest.is_none_or(|oldest| !has_passed(oldest.time_ms, group_wait(webhook))) {
         return Vec::new();
     }
+    // A target without a group wait has asked to hear of everything at once.
+    let is_patient = !group_wait(webhook).is_zero();
+    let awaits_effects =
+        |event: &AlertEvent| !has_passed(event.time_ms, FAILOVER_WAIT) && is_failing_over(state, event);
+    if is_patient && oldest.is_some_and(awaits_effects) {
+        return Vec::new();
+    }
     pending(state, webhook).take(MAX_PER_MESSAGE).cloned().collect()
+}
+
+/// Whether the event is the loss of a node that still has tasks whose standby copies are about to take over.
+fn is_failing_over(state: &State, event: &AlertEvent) -> bool {
+    let is_loss = |alert: &&Alert| !event.resolved && alert.kind == AlertKind::NodeLost.as_str();
+    let Some(alert) = event.alert.as_ref().filter(is_loss) else { return false };
+    let mut lost = state.nodes().filter(|node| node.status == NodeStatus::Down);
+    let node = lost.find(|node| node_subject(node.name.as_str()) == alert.subject);
+    node.is_some_and(|node| fencing::successors_on(state, node.id).any(|(_, nodes)| !nodes.is_empty()))
 }
 
 fn settings(webhook: &Webhook) -> Option<&NotificationSettings> {
@@ -72,12 +92,16 @@ fn awaits(webhook: &Webhook, event: &AlertEvent) -> bool {
     event.number > webhook.settled && is_addressed && is_wanted
 }
 
-/// Whether an alert passes a webhook's filters.
-pub(super) fn wants(webhook: &Webhook, alert: &Alert) -> bool {
-    let passes = |filter: &[String], value: &String| filter.is_empty() || filter.contains(value);
-    settings(webhook).is_none_or(|settings| {
-        passes(&settings.namespaces, &alert.namespace) && passes(&settings.kinds, &alert.kind)
-    })
+/// Whether an alert passes a webhook's filters, and is no part of another that does.
+#[must_use]
+pub fn wants(webhook: &Webhook, alert: &Alert) -> bool {
+    let Some(settings) = settings(webhook) else { return !has_cause(alert) };
+    let allows = |filter: &[String], value: &str| filter.is_empty() || filter.iter().any(|one| one == value);
+    let passes = |namespace: &str, kind: &str| {
+        allows(&settings.namespaces, namespace) && allows(&settings.kinds, kind)
+    };
+    let hears_of_cause = has_cause(alert) && passes("", &alert.cause_kind);
+    passes(&alert.namespace, &alert.kind) && !hears_of_cause
 }
 
 pub(super) fn last_number(state: &State) -> u64 {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_model::{Job, JobId, JobStatus, Name, Task};
+use quorate_model::{Job, JobId, JobStatus, Name, Task, TaskEventKind};
 
 use crate::{Resource, State, pb::LastRun};
 
@@ -22,7 +22,7 @@ fn key(template: u32) -> String {
 }
 
 impl State {
-    /// The latest run of a periodic job that has completed or failed since there was a webhook.
+    /// The latest run of a periodic job that has completed or failed while alerts were tracked.
     #[must_use]
     pub fn last_run(&self, template: JobId) -> Option<&LastRun> {
         self.get(&key(template.0))
@@ -31,7 +31,7 @@ impl State {
 
 /// Follows a change of a batch's status.
 pub(crate) fn note_run(state: &mut State, job: &Job) {
-    if !state.has_webhooks() {
+    if !state.tracks_alerts() {
         return;
     }
     let Some(run) = state.run(job.id) else {
@@ -54,7 +54,7 @@ pub(crate) fn note_run(state: &mut State, job: &Job) {
 
 /// Follows a tick of `template` that found the runs `active`, and that started none if there is a `refusal`.
 pub(crate) fn note_tick(state: &mut State, template: &Job, active: &[Arc<Job>], refusal: Option<&str>) {
-    if !state.has_webhooks() {
+    if !state.tracks_alerts() {
         return;
     }
     let is_stopped = |run: &&Arc<Job>| state.job(run.id).is_none_or(|now| !now.status.wants_tasks());
@@ -107,7 +107,7 @@ fn failure_reason(state: &State, run: &Job) -> String {
     if state.exceeded_deadline(run.id) {
         return "it exceeded its deadline".to_owned();
     }
-    last_failure(state.tasks_of(run.id).map(AsRef::as_ref))
+    last_failure(state, state.tasks_of(run.id).map(AsRef::as_ref))
 }
 
 /// How often the work of a task's slot has failed in a row, in this task and before it.
@@ -118,14 +118,29 @@ pub fn retries(task: &Task) -> u32 {
 
 /// Why the most recently changed of these tasks failed, among those that ever did. Empty if none did.
 #[must_use]
-pub fn last_failure<'a>(tasks: impl Iterator<Item = &'a Task>) -> String {
+pub fn last_failure<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> String {
+    // The text can be stored, so all managers must agree on it.
+    let lacked_memory =
+        |task: &Task| state.has_outcomes() && last_exit(task) == Some(TaskEventKind::OutOfMemory);
     let reason = |task: &Task| match task.status.exit_code {
         _ if task.status.state.is_failure() => Some(task.status.reason.to_string()),
+        Some(code) if task.status.restarts > 0 && lacked_memory(task) => {
+            Some(format!("exit code {code} (out of memory: raise its memory limit)"))
+        }
         Some(code) if task.status.restarts > 0 => Some(format!("exit code {code}")),
         _ => None,
     };
     let failures = tasks.filter_map(|task| Some((task.changed, reason(task)?)));
     failures.max().map(|(_, reason)| reason).unwrap_or_default()
+}
+
+fn last_exit(task: &Task) -> Option<TaskEventKind> {
+    use TaskEventKind::{Exited, Killed, OutOfMemory};
+    task.status
+        .events
+        .iter()
+        .map(|event| event.kind)
+        .rfind(|kind| matches!(kind, Exited | Killed | OutOfMemory))
 }
 
 /// Follows the deletion of a job, which may be a template.

@@ -171,17 +171,17 @@ fn a_webhook_that_is_down_loses_the_oldest_events_and_is_told_so() {
 }
 
 #[test]
-fn the_last_webhook_takes_the_alerts_with_it_but_numbers_are_not_reused() {
+fn alerts_outlast_the_last_webhook_and_numbers_are_not_reused() {
     let mut lab = lab_with(&["ops"]);
     assert!(lab.state.keyring_in_use());
     apply_all(&mut lab, [change("", "a", "", false)]);
     lab.done(Action::Delete("ops".into()).into()).unwrap();
     apply_all(&mut lab, [change("", "b", "", false)]);
-    assert_eq!((lab.state.count::<OpenAlert>(), lab.state.count::<AlertEvent>()), (0, 0));
+    assert_eq!((lab.state.count::<OpenAlert>(), lab.state.count::<AlertEvent>()), (2, 0));
 
+    // A new webhook hears of both.
     lab.done(endpoint("ops", NotificationSettings::default())).unwrap();
-    apply_all(&mut lab, [change("", "a", "", false)]);
-    assert_eq!(lab.state.list::<AlertEvent>("").map(|event| event.number).collect::<Vec<_>>(), [2]);
+    assert_eq!(lab.state.list::<AlertEvent>("").map(|event| event.number).collect::<Vec<_>>(), [3, 4]);
 }
 
 #[test]

@@ -168,6 +168,25 @@ impl State {
         self.node_of(task).filter(|node| node.status == NodeStatus::Down).map(|node| node.status_since)
     }
 
+    /// Since when a wanted task has not run, if it is on or bound to a node that has lost the task's runtime.
+    #[must_use]
+    pub fn disabled_since(&self, task: &Task) -> Option<Timestamp> {
+        if !task.is_live() || task.is_up() || task.status.is_suspended() {
+            return None;
+        }
+        let node = self.node(task.node.or_else(|| self.pinned_node(task))?)?;
+        let mut containers = self.spec_of(task)?.containers.values();
+        let is_disabled = containers.any(|container| node.has_lost_runtime(container.runtime));
+        let lost_at = node.runtime_lost_at.unwrap_or(node.status_since);
+        is_disabled.then(|| task.tracking.running_changed.max(task.created_at).max(lost_at))
+    }
+
+    /// Whether a task that is pinned to a node may use it despite disk pressure, because its data is there.
+    #[must_use]
+    pub fn returns_to_data(&self, task: &Task) -> bool {
+        self.has_outcomes() && self.spec_of(task).is_some_and(|spec| !spec.kind.is_global())
+    }
+
     /// For a single-instance task, how long after its node went down the agent has certainly stopped it.
     #[must_use]
     pub fn fencing_delay(&self, task: &Task) -> Option<Duration> {

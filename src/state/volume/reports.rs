@@ -124,6 +124,7 @@ fn updated(state: &State, storage: &NodeStorage, status: &VolumeStatus) -> Optio
         lost: status.lost && state.has_stacks(),
         emptied: status.emptied && state.has_stacks(),
         occupied: status.occupied && state.has_stacks(),
+        disk_failed: status.disk_failed && state.has_outcomes(),
     };
     (old != Some(&record)).then_some(record)
 }

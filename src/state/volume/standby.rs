@@ -33,6 +33,9 @@ const MAX_RECEIVER_ERRORS: u32 = 2;
 /// Bounds the failed nodes that a record lists.
 const MAX_FAILED_NODES: usize = 16;
 
+/// What is wrong with data for which [`has_failed_disk`] holds.
+pub const DISK_FAILED: &str = "its file system no longer accepts writes";
+
 /// Standby copies that are updated together, and so show one moment.
 #[derive(Debug, Clone, Default)]
 pub struct Set<'a> {
@@ -93,7 +96,7 @@ impl<'a> Set<'a> {
         self.copies.iter().copied().find_map(|copy| {
             let reported = copy.nodes.values().map(|one| &one.error).find(|error| !error.is_empty());
             let repeated = (copy.receiver_errors >= MAX_RECEIVER_ERRORS).then_some(&copy.copy_error);
-            reported.or(repeated).map(String::as_str)
+            reported.or(repeated).map(String::as_str).or_else(|| has_failed_disk(copy).then_some(DISK_FAILED))
         })
     }
 
@@ -150,7 +153,10 @@ pub fn set_number(copy: &VolumeRecord) -> u64 {
 pub fn promotable<'a>(state: &'a State, group: &Group<'a>, name: &str) -> Result<Set<'a>, String> {
     let mut complete = sets(state, group);
     complete.retain(|set| set.copy_of(name).is_some() && set.copied_ms().is_some());
-    let obstacle = |set: &Set<'_>| set.copies.iter().find_map(|copy| unavailable(state, copy));
+    let unusable = |copy: &&VolumeRecord| {
+        unavailable(state, copy).or_else(|| has_failed_disk(copy).then(|| DISK_FAILED.to_owned()))
+    };
+    let obstacle = |set: &Set<'_>| set.copies.iter().find_map(unusable);
     let best = complete.into_iter().max_by_key(|set| (obstacle(set).is_none(), set.copied_ms()));
     let best = best.ok_or_else(|| format!("volume {name} has no complete standby copy"))?;
     obstacle(&best).map_or(Ok(best), |why| Err(format!("the standby copy cannot be used: {why}")))
@@ -160,6 +166,12 @@ pub fn promotable<'a>(state: &'a State, group: &Group<'a>, name: &str) -> Result
 #[must_use]
 pub fn is_lost(record: &VolumeRecord) -> bool {
     record.nodes.values().any(|one| one.lost)
+}
+
+/// Whether the node of a volume or a copy has reported that its file system has stopped accepting writes.
+#[must_use]
+pub fn has_failed_disk(record: &VolumeRecord) -> bool {
+    record.nodes.values().any(|one| one.disk_failed)
 }
 
 /// The set that a move to `node` updates and switches to, instead of copying everything again.

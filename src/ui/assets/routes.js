@@ -2,6 +2,7 @@
 
 import { notFound } from "./components/states.js";
 import { auditPage } from "./pages/audit.js";
+import { incidentsPage } from "./pages/incidents.js";
 import { jobPage } from "./pages/job.js";
 import { jobsPage } from "./pages/jobs.js";
 import { nodePage, nodesPage } from "./pages/nodes.js";
@@ -31,6 +32,7 @@ export const SECTIONS = [
   { path: "volumes", title: "Volumes", key: "v", list: volumesPage, item: volumePage },
   { path: "secrets", title: "Secrets", key: "c", list: secretsPage },
   { path: "quotas", title: "Quotas", key: "q", list: quotasPage, item: quotaPage },
+  { path: "incidents", title: "Incidents", key: "e", list: incidentsPage },
   { path: "audit", title: "Audit", key: "a", list: auditPage },
 ];
 

@@ -396,6 +396,25 @@ interface DataObject extends Named {
   createTime: string;
   versions?: { jobs?: string[] }[];
 }
+interface JobHealth extends Named {
+  health: string;
+  verdict: string;
+  reason?: string;
+  message?: string;
+}
+interface ClusterAlert {
+  kind: string;
+  namespace?: string;
+  subject: string;
+  message: string;
+  startTime: string;
+}
+interface Incident {
+  alert: ClusterAlert;
+  endTime?: string;
+  effects?: ClusterAlert[];
+  omittedEffects?: number;
+}
 interface AuditEvent {
   sequence: string;
   time: string;
@@ -498,6 +517,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "JobService/ScaleJob": object;
   "NetworkService/GetNetworkSettings": { settings?: { httpPort?: number; httpsPort?: number } };
   "NetworkService/ListServices": { services?: Service[] };
+  "NotificationService/ListIncidents": { incidents?: Incident[] };
   "NodeService/CordonNode": object;
   "NodeService/DrainNode": object;
   "NodeService/ListNodes": { nodes?: ClusterNode[] };
@@ -537,6 +557,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "StackService/GetStackRevision": { revision: StackRevision; sources?: StackSources };
   "StackService/ListStackBackups": { backups?: StackBackup[] };
   "StackService/ListStackRevisions": { revisions?: StackRevision[] };
+  "StackService/ListJobHealth": { jobs?: JobHealth[] };
   "StackService/ListStacks": { stacks?: Stack[] };
   "StackService/RestoreStack": Started & { restores?: { source: StackBackup; node: string; warnings?: string[] }[] };
   "StackService/RollbackStack": { changes?: StackChange[]; warnings?: string[]; restored: number };

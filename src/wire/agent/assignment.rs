@@ -97,12 +97,13 @@ pub fn bindings(state: &State, task: &Task, spec: &JobSpec) -> pb::TaskBindings 
         ports: connected.ports,
         network: connected.network,
         image_volumes: super::volumes::inherited(state, task),
+        awaited_ports: super::awaited_ports::of(state, task, spec),
     }
 }
 
 /// Makes one task's spec of a shared one.
 pub(super) fn bind(spec: &mut pb::TaskSpec, bindings: pb::TaskBindings) {
-    let pb::TaskBindings { devices, volume_sources, ports, network, image_volumes } = bindings;
+    let pb::TaskBindings { devices, volume_sources, ports, network, image_volumes, awaited_ports } = bindings;
     for variable in devices {
         if let Some(container) = spec.containers.get_mut(&variable.container) {
             container.env.insert(variable.name, variable.value);
@@ -117,6 +118,7 @@ pub(super) fn bind(spec: &mut pb::TaskSpec, bindings: pb::TaskBindings) {
     spec.ports.extend(ports);
     spec.network = network;
     spec.image_volumes = image_volumes;
+    spec.awaited_ports = awaited_ports;
 }
 
 impl TryFrom<pb::Assignment> for AssignedTask {

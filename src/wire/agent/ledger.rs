@@ -62,6 +62,7 @@ mod tests {
         let bindings = pb::TaskBindings {
             image_volumes: Some(pb::ImageVolumes { names: vec!["0a1b".to_owned()], may_overlap: true }),
             network: Some(pb::TaskNetwork { address: "10.210.0.2".to_owned(), ..Default::default() }),
+            awaited_ports: Some(pb::AwaitedPorts { required: vec!["http".to_owned()], ..Default::default() }),
             ..Default::default()
         };
         let workload = Workload::new(spec.into(), bindings).unwrap();

@@ -132,9 +132,23 @@ fn is_reachable(state: &State, task: &Task) -> bool {
         || state.spec_of(task).is_some_and(|spec| spec.shares_node_network())
 }
 
+/// How long a gateway waits for the requests to a withdrawn task while others serve.
+const USUAL_DRAIN: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// Whether the task could take traffic when its node last reported, and is not being stopped.
 fn was_serving(state: &State, task: &Task) -> bool {
     task.is_live() && task.status.is_ready() && is_reachable(state, task)
+}
+
+/// Whether a task that is being stopped still answers, and expects requests that outlast the usual wait.
+fn can_linger(state: &State, task: &Task, spec: &quorate_model::JobSpec) -> bool {
+    let expects_long_requests = spec.main_container().is_some_and(|main| main.stop.grace > USUAL_DRAIN);
+    // An agent that reports no ports does not report the end of the lingering either.
+    let has_open_ports = task.status.open_ports != quorate_model::port::OpenPorts::default();
+    let answers = task.status.is_ready() && has_open_ports && !task.status.is_closing;
+    // After a promotion, what it acknowledged would be lost.
+    let has_its_data = state.pinned_node(task).is_none_or(|node| task.node == Some(node));
+    expects_long_requests && answers && has_its_data && is_reachable(state, task)
 }
 
 /// A task as an endpoint; `None` unless it is assigned, has not ended and belongs to a service. It is not ready if its
@@ -161,6 +175,7 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
     };
     let hostname = spec.main_container().and_then(|main| template::hostname(main, &context));
     let hostname = hostname.or_else(|| spec.replica_name().map(|_| default_hostname(&spec.name, task.id)));
+    let outgoing = !service.routes.is_empty() && !task.is_live() && job.status == JobStatus::Active;
     Some(pb::MapEndpoint {
         replica_address: address_text(attachment.map_or(0, |attachment| attachment.replica_address)),
         hostname: hostname.unwrap_or_default().to_ascii_lowercase(),
@@ -174,7 +189,8 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
         ports: attachment.map_or_else(|| declared_ports(spec), |attachment| attachment.ports().to_vec()),
         primary: is_reachable(state, task) && task.is_live() && task.tracking.role == SlotRole::Primary,
         own_routes: own_routes::of(state, job, task, &service.routes),
-        outgoing: !service.routes.is_empty() && !task.is_live() && job.status == JobStatus::Active,
+        outgoing,
+        lingers: outgoing && node.status == NodeStatus::Ready && can_linger(state, task, spec),
     })
 }
 

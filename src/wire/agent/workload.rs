@@ -48,6 +48,8 @@ pub struct Workload {
     pub network: Option<pb::TaskNetwork>,
     /// What it inherits for the `VOLUME`s of its images; `None` if its job does not keep them.
     pub image_volumes: Option<pb::ImageVolumes>,
+    /// The ports that its readiness depends on.
+    pub awaited_ports: Option<Box<pb::AwaitedPorts>>,
     devices: Vec<pb::DeviceVariable>,
     volume_sources: BTreeMap<String, String>,
     ports: BTreeMap<Name, Port>,
@@ -64,6 +66,7 @@ impl Workload {
             spec,
             network: bindings.network,
             image_volumes: bindings.image_volumes,
+            awaited_ports: bindings.awaited_ports.map(Box::new),
             devices: bindings.devices,
             volume_sources: bindings.volume_sources,
             ports: ports(bindings.ports, &mut out),
@@ -80,6 +83,7 @@ impl Workload {
             ports: by_text(&self.ports),
             network: self.network.clone(),
             image_volumes: self.image_volumes.clone(),
+            awaited_ports: self.awaited_ports.as_deref().cloned(),
         }
     }
 
@@ -139,6 +143,7 @@ impl From<&SharedSpec> for pb::TaskSpec {
             single_instance: value.single_instance,
             network: None,
             image_volumes: None,
+            awaited_ports: None,
         }
     }
 }
@@ -150,6 +155,7 @@ impl TryFrom<pb::TaskSpec> for Workload {
         let bindings = pb::TaskBindings {
             network: value.network.take(),
             image_volumes: value.image_volumes.take(),
+            awaited_ports: value.awaited_ports.take(),
             ..pb::TaskBindings::default()
         };
         Self::new(Arc::new(value.try_into()?), bindings)
@@ -197,6 +203,7 @@ mod tests {
             ports: [("http".to_owned(), (&port(Some(30_000))).into())].into(),
             network: Some(pb::TaskNetwork { address: "10.210.0.2".to_owned(), ..Default::default() }),
             image_volumes: None,
+            awaited_ports: None,
         };
         let bound = Workload::new(Arc::new(shared), bindings).unwrap();
         let whole = Workload::try_from(pb::TaskSpec::from(&bound)).unwrap();

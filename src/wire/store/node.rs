@@ -89,6 +89,7 @@ impl From<&Node> for pb::Node {
             drain: value.drain.as_ref().map(Into::into),
             manager: value.manager,
             status_since_ms: value.status_since.as_millis(),
+            runtime_lost_at_ms: value.runtime_lost_at.map(|at| at.as_millis()),
             created: value.created.0,
             changed: value.changed.0,
         }
@@ -111,6 +112,7 @@ impl TryFrom<pb::Node> for Node {
             drain: value.drain.map(Into::into),
             manager: value.manager,
             status_since: moment(value.status_since_ms),
+            runtime_lost_at: value.runtime_lost_at_ms.map(moment),
             created: Revision(value.created),
             changed: Revision(value.changed),
         })

@@ -34,6 +34,8 @@ impl From<&TaskStatus> for pb::TaskStatus {
             containers: value.containers.to_vec(),
             suspension: value.suspension.into(),
             control_done: value.control_done,
+            open_ports: value.open_ports.0,
+            closing: value.is_closing,
         }
     }
 }
@@ -57,6 +59,8 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             containers: value.containers.into(),
             suspension: value.suspension.try_into().unwrap_or_default(),
             control_done: value.control_done,
+            open_ports: quorate_model::port::OpenPorts(value.open_ports),
+            is_closing: value.closing,
         })
     }
 }

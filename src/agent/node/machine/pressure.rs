@@ -8,6 +8,8 @@ use quorate_runtime::proc::{Memory, Space};
 
 use crate::config::Pressure;
 
+/// The free space that a task needs to start beside its data.
+const ROOM_FOR_A_CONTAINER: u64 = 32 << 20;
 /// Percentage points by which usage must recover before a condition clears.
 const HYSTERESIS: u64 = 3;
 /// Percentage points before disk pressure at which unused images are removed.
@@ -24,6 +26,8 @@ pub(super) struct Disk {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Sample {
     pub(super) disks: Vec<Disk>,
+    /// A directory whose file system has stopped accepting writes, and so has no room for anything.
+    pub(super) failed_disk: Option<PathBuf>,
     pub(super) memory: Option<Memory>,
 }
 
@@ -36,6 +40,7 @@ pub(super) fn evaluate(
 ) -> BTreeMap<NodeCondition, String> {
     let found = [
         (NodeCondition::DiskPressure, disk(sample, limits, known.contains_key(&NodeCondition::DiskPressure))),
+        (NodeCondition::DiskFull, full_disk(sample, limits, known.contains_key(&NodeCondition::DiskFull))),
         (
             NodeCondition::MemoryPressure,
             memory(sample, limits, known.contains_key(&NodeCondition::MemoryPressure)),
@@ -46,6 +51,9 @@ pub(super) fn evaluate(
 }
 
 fn disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
+    if let Some(path) = &sample.failed_disk {
+        return Some(format!("the disk of {} has become read-only", path.display()));
+    }
     let ease = if lasts { HYSTERESIS } else { 0 };
     let max_used = u64::from(limits.disk_used_percent).saturating_sub(ease);
     let min_free = limits.disk_free_bytes.saturating_add(if lasts { limits.disk_free_bytes / 4 } else { 0 });
@@ -62,6 +70,14 @@ fn disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
         limits.disk_used_percent,
         quantity::memory(limits.disk_free_bytes)
     ))
+}
+
+fn full_disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
+    let needed = ROOM_FOR_A_CONTAINER.min(limits.disk_free_bytes);
+    let needed = needed + if lasts { needed / 4 } else { 0 };
+    let full = sample.disks.iter().find(|disk| disk.space.available < needed).map(|disk| &disk.path);
+    let path = sample.failed_disk.as_ref().or(full)?;
+    Some(format!("no task can start until the disk of {} has room", path.display()))
 }
 
 /// Whether it is time to free space, so that the node keeps taking tasks.
@@ -104,6 +120,7 @@ mod tests {
             Space { used: used * GIB, available: available * GIB, capacity: (used + available) * GIB };
         Sample {
             disks: vec![Disk { path: "/data".into(), space }],
+            failed_disk: None,
             memory: Some(Memory { total: 100 * GIB, available: memory * GIB }),
         }
     }
@@ -148,6 +165,16 @@ mod tests {
             assert_eq!(is_filling_up(sample.disks[0].space, &limits), expected, "{sample:?}");
             assert_eq!(evaluate(&BTreeMap::new(), &sample, &limits), BTreeMap::new());
         }
+    }
+
+    #[test]
+    fn only_a_disk_without_room_is_full() {
+        let is_full = |sample| {
+            evaluate(&BTreeMap::new(), &sample, &Pressure::default()).contains_key(&NodeCondition::DiskFull)
+        };
+        assert!(!is_full(sample(99, 1, 50)));
+        assert!(is_full(sample(100, 0, 50)));
+        assert!(is_full(Sample { failed_disk: Some("/data".into()), ..sample(1, 99, 50) }));
     }
 
     #[test]

@@ -46,7 +46,7 @@ async fn execute(target: &Target, order: ExecOrder, timeout: Duration) -> Attemp
     let mut running = std::pin::pin!(futures::future::join(exec, collect));
     match within(clock, timeout, &mut running).await {
         Some((Ok(0), _)) => Some(Ok(())),
-        Some((Ok(code), text)) => Some(Err(with_output(format!("exit {code}"), &text))),
+        Some((Ok(code), text)) => Some(Err(with_output(format!("exit {code}"), &text, &target.secrets))),
         Some((Err(error), _)) if error.reason == Reason::AgentUnreachable => None,
         Some((Err(error), _)) => Some(Err(error.message)),
         None => {

@@ -20,17 +20,25 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::{MAX_OUTPUT, with_output};
+use crate::secrets::TaskSecrets;
 
 /// How long to read a response's body. The status alone decides, but servers log an early disconnect as an error.
 const BODY_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Makes one attempt.
-pub(super) async fn probe(probe: &Probe, ip: IpAddr, ports: &BTreeMap<Name, Port>) -> Result<(), String> {
+pub(super) async fn probe(
+    probe: &Probe,
+    ip: IpAddr,
+    ports: &BTreeMap<Name, Port>,
+    secrets: &TaskSecrets,
+) -> Result<(), String> {
     let address = |port: &str| health::port(port, ports).map(|port| SocketAddr::new(ip, port));
     match probe {
-        Probe { http: Some(http), .. } => get(address(&http.port)?, http).boxed().await,
+        Probe { http: Some(http), .. } => get(address(&http.port)?, http, secrets).boxed().await,
         Probe { tcp: Some(tcp), .. } => connect(address(&tcp.port)?).await.map(drop),
-        Probe { grpc: Some(grpc), .. } => check(address(&grpc.port)?, grpc.service.clone()).boxed().await,
+        Probe { grpc: Some(grpc), .. } => {
+            check(address(&grpc.port)?, grpc.service.clone(), secrets).boxed().await
+        }
         _ => Err("unknown kind of probe: upgrade this agent".to_owned()),
     }
 }
@@ -60,7 +68,7 @@ fn request(
     request.body(Empty::new())
 }
 
-async fn get(address: SocketAddr, probe: &HttpProbe) -> Result<(), String> {
+async fn get(address: SocketAddr, probe: &HttpProbe, secrets: &TaskSecrets) -> Result<(), String> {
     let path = if probe.path.is_empty() { "/" } else { &probe.path };
     let failed = |error: hyper::Error| format!("GET {path}: {}", innermost(&error));
     let request = request(address, path, probe).map_err(|error| format!("GET {path}: {error}"))?;
@@ -80,7 +88,7 @@ async fn get(address: SocketAddr, probe: &HttpProbe) -> Result<(), String> {
         if head.status.is_success() || head.status.is_redirection() {
             return Ok(());
         }
-        Err(with_output(format!("GET {path} returned {}", head.status.as_u16()), &output))
+        Err(with_output(format!("GET {path} returned {}", head.status.as_u16()), &output, secrets))
     };
     // The exchange reports the connection's errors.
     let driver = async move {
@@ -94,7 +102,7 @@ async fn get(address: SocketAddr, probe: &HttpProbe) -> Result<(), String> {
     }
 }
 
-async fn check(address: SocketAddr, service: String) -> Result<(), String> {
+async fn check(address: SocketAddr, service: String, secrets: &TaskSecrets) -> Result<(), String> {
     let failed =
         |error: tonic::transport::Error| format!("cannot connect to {address}: {}", innermost(&error));
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(failed)?;
@@ -104,7 +112,7 @@ async fn check(address: SocketAddr, service: String) -> Result<(), String> {
         Ok(ServingStatus::Serving) => Ok(()),
         Ok(other) => Err(format!("the health service reports {}", other.as_str_name())),
         Err(status) => {
-            Err(with_output(format!("gRPC status {:?}", status.code()), status.message().as_bytes()))
+            Err(with_output(format!("gRPC status {:?}", status.code()), status.message().as_bytes(), secrets))
         }
     }
 }
@@ -119,7 +127,7 @@ mod tests {
 
     async fn attempt(spec: Value, address: SocketAddr) -> Result<(), String> {
         let ports = [("web".parse().unwrap(), Port { container: address.port(), ..Port::default() })].into();
-        probe(&serde_json::from_value(spec).unwrap(), address.ip(), &ports).await
+        probe(&serde_json::from_value(spec).unwrap(), address.ip(), &ports, &TaskSecrets::default()).await
     }
 
     #[tokio::test]

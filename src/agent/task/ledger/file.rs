@@ -71,7 +71,7 @@ struct Task {
     ends: Vec<u64>,
     #[prost(string, optional, tag = "8")]
     stop_cause: Option<String>,
-    /// The record of each container, if there are several. These use fields 3 to 8, 11 and 12.
+    /// The record of each container, if there are several. These use fields 3 to 8, and 11 to 13.
     #[prost(btree_map = "string, message", tag = "9")]
     members: BTreeMap<String, Task>,
     /// Milliseconds since 1970.
@@ -81,6 +81,8 @@ struct Task {
     restart_generation: u32,
     #[prost(uint32, tag = "12")]
     post_start_done: u32,
+    #[prost(uint32, optional, tag = "13")]
+    pid: Option<u32>,
 }
 
 /// Encodes the whole file.
@@ -151,6 +153,7 @@ fn encode_record(id: TaskId, record: &Record) -> Task {
         restarts_done: record.restarts_done,
         restart_generation: record.restart_generation,
         post_start_done: record.post_start_done,
+        pid: record.pid,
         stop_cause: record.stop_cause.clone(),
         ends: record.ends.iter().map(|at| at.as_millis()).collect(),
         ..Task::default()
@@ -243,6 +246,7 @@ fn decode_record(task: Task) -> Result<(TaskId, Record), String> {
         restarts_done: task.restarts_done,
         restart_generation: task.restart_generation,
         post_start_done: task.post_start_done,
+        pid: task.pid,
         stop_cause: task.stop_cause,
         ends: task.ends.into_iter().map(Timestamp::from_millis).collect(),
     };

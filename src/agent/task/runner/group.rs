@@ -29,8 +29,10 @@ pub(super) struct Shared {
 struct Seen {
     /// For each container that has been inspected, whether it may be running.
     running: BTreeMap<Name, bool>,
-    /// Whether a container was given up because the runtime is down.
+    /// Whether a container has ended while the runtime is down.
     given_up: bool,
+    /// Whether a container that its task needs has waited for the runtime in vain.
+    is_overdue: bool,
 }
 
 impl Runner {
@@ -39,6 +41,9 @@ impl Runner {
         let Some(shared) = &self.group else { return };
         shared.seen.send_modify(|seen| {
             seen.given_up |= given_up;
+            seen.is_overdue |= given_up
+                && self.role != Role::Poststop
+                && matches!(self.view.outage, Some(crate::task::step::Outage::Exceeded(_)));
             if self.view.seen.is_some() || self.view.fault.is_some() {
                 let running = matches!(self.view.seen, None | Some(Observed::Running { .. }));
                 seen.running.insert(self.unit.container.clone(), running);
@@ -112,7 +117,7 @@ impl GroupRunner {
         let mut release_tried = false;
         loop {
             let lapsed = self.core.lease.is_lapsed(self.unit.task);
-            let Seen { running, given_up } = seen.borrow_and_update().clone();
+            let Seen { running, given_up, is_overdue } = seen.borrow_and_update().clone();
             let inspected = running.len() == intents.len();
             let stopped = !running.values().any(|runs| *runs);
             let situation = Situation {
@@ -121,6 +126,7 @@ impl GroupRunner {
                 inspected,
                 lease_lapsed: lapsed == Some(true),
                 given_up,
+                is_overdue,
                 release_tried,
                 released,
             };
@@ -164,7 +170,8 @@ impl GroupRunner {
             !now.release_tried && entry.members.revive(containers, control, self.core.clock.now());
         let group = Group::new(containers, &entry.members, desired, restarts_asked)?;
         let status = &mut entry.record.status;
-        let given_up = now.given_up && group.is_ending() && (group.has_ended() || !is_fenced);
+        let given_up =
+            now.given_up && group.is_ending() && (group.has_ended() || (now.is_overdue && !is_fenced));
         // The task ends after its holder is removed, so that its replacement finds the host ports free.
         let mut new =
             if now.release_tried || given_up { group.final_status(status) } else { group.status(status) };
@@ -208,6 +215,7 @@ struct Situation<'a> {
     inspected: bool,
     lease_lapsed: bool,
     given_up: bool,
+    is_overdue: bool,
     release_tried: bool,
     released: bool,
 }

@@ -10,6 +10,7 @@ use quorate_runtime::{Fault, FaultClass, Observed, Work, within};
 use quorate_telemetry::metrics;
 
 use super::mounts::Mounted;
+use super::outage::LastKnown;
 use super::sandbox::Connection;
 use super::{Core, Runner};
 use crate::task::health::Target;
@@ -33,6 +34,7 @@ impl Runner {
             Action::Pause => self.set_paused(true).await,
             Action::Unpause => self.set_paused(false).await,
             Action::Stop => Box::pin(self.stop_container()).await,
+            Action::StopProcesses => Box::pin(self.stop_processes()).await,
             Action::Remove => {
                 let removed = self.call("", runtime.remove(&unit)).await;
                 if self.work().sandbox.shares_engine_objects() {
@@ -134,7 +136,7 @@ impl Runner {
         }
         self.volume_run = self.core.begin_run(&work);
         let part = self.start.as_ref().map(|start| start.begin("start"));
-        let seen = self.call("starting", self.runtime.start(&work)).await;
+        let seen = self.send_start(&work).await;
         if let Some(run) = &self.volume_run {
             run.note_start();
         }
@@ -142,6 +144,28 @@ impl Runner {
         // Absent: there was nothing to start.
         self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Observed::Absent);
         self.record_result("start", seen);
+    }
+
+    /// Starts the container, and notes whether the runtime has left the request unanswered.
+    async fn send_start(&mut self, work: &Work) -> Result<Observed, Fault> {
+        let runtime = Arc::clone(&self.runtime);
+        let clock = self.core.clock.clone();
+        let mut last_known = self.last_known;
+        let start = async {
+            last_known = LastKnown::StartPending;
+            let sent_at = clock.monotonic();
+            let seen = runtime.start(work).await;
+            let is_unavailable = seen.as_ref().is_err_and(|fault| fault.class == FaultClass::Unavailable);
+            let has_timed_out =
+                is_unavailable && clock.monotonic().since(sent_at) >= super::outage::OUTAGE_AFTER;
+            if !has_timed_out {
+                last_known = LastKnown::MayRun;
+            }
+            seen
+        };
+        let seen = self.call("starting", Box::pin(start)).await;
+        self.last_known = last_known;
+        seen
     }
 
     async fn pull(&mut self) {
@@ -219,6 +243,7 @@ impl Runner {
             runtime: Arc::clone(&self.runtime),
             work: self.work(),
             address,
+            secrets: self.core.secrets.of_task(&self.unit, &self.workload),
             clock: self.core.clock.clone(),
             pauses: self.core.volumes.as_ref().map(|volumes| volumes.pauses.clone()),
         }
@@ -257,10 +282,10 @@ impl Runner {
                 }
                 let since = self.unavailable.unwrap_or_else(|| self.core.clock.monotonic());
                 self.unavailable = (fault.class == FaultClass::Unavailable).then_some(since);
-                // The container's address may now belong to another one.
                 self.view.seen = None;
                 self.view.fault = Some(fault);
-                self.checks = None;
+                // The container's address may now belong to another one. In an outage, the kernel can tell.
+                self.checks.take_if(|_| self.unavailable.is_none());
             }
         }
     }

@@ -136,12 +136,37 @@ impl Runner {
         false
     }
 
-    /// Waits until the task has left every balancer.
+    /// Waits until the task has left every balancer, or, if it lingers, until its long requests have ended.
     pub(super) async fn withdraw(&mut self) {
         // A shutdown has waited for all tasks together before it stops them.
-        if self.role == Role::Main && self.view.halt != Some(Halt::Stop) {
-            self.core.network.withdrawn(self.id, WITHDRAWAL).await;
+        if self.role != Role::Main || self.view.halt == Some(Halt::Stop) {
+            return;
         }
+        let network = &self.core.network;
+        if self.view.has_lingered {
+            network.no_longer_last_resort(self.id).await;
+            network.withdrawn(self.id, WITHDRAWAL).await;
+            return;
+        }
+        network.withdrawn(self.id, WITHDRAWAL).await;
+        // Its visitors are served meanwhile, so the wait may take the whole grace period.
+        if network.is_last_resort(self.id) {
+            let limit = self.work().spec.stop.grace.saturating_sub(WITHDRAWAL);
+            let mut intent = self.intent.clone();
+            let halted = async { intent.wait_for(|intent| intent.halt.is_some()).await.is_ok() };
+            tokio::select! {
+                () = network.withdrawn(self.id, limit) => {}
+                true = halted => {}
+            }
+        }
+    }
+
+    /// Whether gateways may still send it requests, until it reports that it is closing.
+    pub(super) fn lingers(&self) -> bool {
+        self.role == Role::Main
+            && self.view.halt.is_none()
+            && !self.view.has_lingered
+            && self.core.network.lingers(self.id)
     }
 
     /// Removes the holder, or stops the gate, of a task whose only container has ended for good.

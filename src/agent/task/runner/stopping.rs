@@ -14,11 +14,24 @@ impl Runner {
         self.checks = None;
         let fenced = self.fenced();
         let signalled = self.requested(|_, request| !request.signal.is_empty());
-        tokio::select! {
+        let drain = async {
+            self.withdraw().await;
+            let lingers = self.lingers();
+            if !lingers {
+                self.pre_stop().await;
+            }
+            lingers
+        };
+        let has_lingered = tokio::select! {
             biased;
-            () = fenced => {}
-            _ = signalled => {}
-            () = async { self.withdraw().await; self.pre_stop().await } => {}
+            () = fenced => false,
+            _ = signalled => false,
+            lingers = drain => lingers,
+        };
+        if has_lingered {
+            // The next step reports this, which makes the gateways withdraw the task, and stops it again.
+            self.view.has_lingered = true;
+            return;
         }
         let seen = self.signal_and_wait().await;
         self.record_result("stop", seen);

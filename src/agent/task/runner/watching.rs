@@ -10,10 +10,11 @@ use quorate_base::{Timestamp, format_duration};
 use quorate_model::HealthState;
 use quorate_model::control::Suspension;
 use quorate_model::group::Role;
+use quorate_runtime::docker::ContainerProcess;
 use quorate_runtime::{Fault, Observed};
 
 use super::Runner;
-use crate::task::health::Monitor;
+use crate::task::health::{Monitor, PortWatch};
 use crate::task::step::{Action, Verdict};
 
 /// How often a task looks whether its runtime is back. This makes no call to the runtime.
@@ -38,8 +39,10 @@ impl Runner {
     /// Brings the health in the view up to date, so that a task is never reported running without it.
     pub(super) async fn refresh_health(&mut self) {
         self.view.health = None;
-        self.view.drift = None;
+        self.view.remark = None;
         self.view.paused = false;
+        self.view.pid = None;
+        self.view.open_ports = None;
         let Some(run) = self.view.seen.clone() else { return };
         self.core.lease.observe(&self.unit, matches!(run, Observed::Running { .. }));
         let checks = self.checks.take();
@@ -54,8 +57,17 @@ impl Runner {
         let described = self.call("", target.runtime.details(&target.work)).await;
         let details = match described {
             Ok(details) => details,
-            Err(fault) => return self.record_result("inspect", Err(Fault::unavailable(fault.message))),
+            Err(fault) => {
+                self.checks = checks;
+                return self.record_result("inspect", Err(Fault::unavailable(fault.message)));
+            }
         };
+        self.view.pid = details.pid;
+        if let Some(volume_run) = &self.volume_run {
+            volume_run.set_process(
+                details.pid.map(|pid| ContainerProcess { container_id: Arc::clone(instance), pid }),
+            );
+        }
         self.core.lease.guard(&self.unit, details.pid);
         self.view.paused = details.paused;
         target.address = details.address;
@@ -69,13 +81,15 @@ impl Runner {
             let reported =
                 same_run.then(|| status.health.map_or(HealthState::Healthy, |health| health.state));
             let age = since.map(|since| self.core.clock.now().since(since)).unwrap_or_default();
-            Some(Box::new(Checks {
-                run: run.clone(),
-                monitor: Monitor::new(target, &details, age, reported)?,
-            }))
+            let awaited = self.workload.awaited_ports.as_deref().filter(|_| self.role == Role::Main);
+            let ports = awaited
+                .and_then(|awaited| PortWatch::new(awaited, &target, &details, status.open_ports, reported));
+            let monitor = Monitor::new(target, &details, ports, age, reported)?;
+            Some(Box::new(Checks { run: run.clone(), monitor }))
         });
-        self.view.drift = details.drift;
-        self.view.health = self.checks.as_mut().map(|checks| checks.monitor.verdict(&details));
+        self.view.remark = details.remark;
+        self.checks.iter_mut().for_each(|checks| checks.monitor.take_engine_result(&details));
+        self.read_checks();
         if let Some(why) = details.impaired
             && !self.view.health.as_ref().is_some_and(|health| health.fatal)
         {
@@ -85,6 +99,13 @@ impl Runner {
             self.view.health =
                 Some(Verdict::fatal("the container that holds the task's network was stopped".to_owned()));
         }
+    }
+
+    /// Puts what the checks have found so far into the view.
+    pub(super) fn read_checks(&mut self) {
+        let Some(Checks { monitor, .. }) = self.checks.as_deref() else { return };
+        self.view.health = monitor.verdict();
+        self.view.open_ports = monitor.open_ports();
     }
 
     /// The time limit of the current run, if it has one, and how much of it is left.

@@ -300,6 +300,8 @@ impl<'a> Group<'a> {
             health: self.health(),
             suspension: if main.is_suspended() { main.suspension } else { Suspension::Unspecified },
             unknown: statuses().any(|status| status.unknown),
+            open_ports: main.open_ports,
+            is_closing: main.is_closing,
             containers: self.all.iter().map(Member::status).collect::<Vec<_>>().into(),
             ..old.clone()
         };

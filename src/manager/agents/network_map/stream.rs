@@ -150,6 +150,7 @@ impl NodeStream {
                     warnings,
                     control_addresses,
                     tunnel_faults,
+                    traffic_faults,
                     floating,
                     keeps_client_addresses,
                 } = announcement;
@@ -164,6 +165,7 @@ impl NodeStream {
                     warnings,
                     control_addresses,
                     tunnel_faults,
+                    traffic_faults,
                     floating,
                 };
                 Box::pin(self.announce(peer)).await?;
@@ -206,8 +208,9 @@ impl NodeStream {
         }
         let is_refused =
             self.view()?.network_peer(self.node.id).is_some_and(|stored| stored.problem != peer.problem);
-        let awaits_upgrade =
-            !view.has_safeguards() || peer.keeps_client_addresses != announced.keeps_client_addresses;
+        let awaits_upgrade = !view.has_safeguards()
+            || peer.keeps_client_addresses != announced.keeps_client_addresses
+            || (!view.has_outcomes() && !announced.traffic_faults.is_empty());
         self.deferred = (is_refused || has_unstored_faults || awaits_upgrade).then_some(announced);
         Ok(())
     }

@@ -68,7 +68,7 @@ mod tests {
 
     use super::*;
 
-    const DEAD: [TunnelFault; 1] = [TunnelFault { peer: 2, large_only: false }];
+    const DEAD: [TunnelFault; 1] = [TunnelFault { peer: 2, large_only: false, lossy: false }];
 
     #[test]
     fn a_fault_counts_once_it_has_outlasted_a_sign_of_life() {
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_fault_waits_for_the_nodes_others_but_not_forever() {
         let start = Clock::system().monotonic();
-        let both = [DEAD[0], TunnelFault { peer: 3, large_only: false }];
+        let both = [DEAD[0], TunnelFault { peer: 3, large_only: false, lossy: false }];
         let mut reports = TunnelReports::default();
         let quiet = |node: NodeId| if node.0 == 2 { Duration::ZERO } else { Duration::MAX };
         let counts = [0, 1, 27, 28].map(|second| {

@@ -49,7 +49,7 @@ pub(super) fn list(core: &Core, view: &State, namespace: &str, only_conditions: 
     let mut bytes = 0;
     let described = all.iter().filter_map(|&(service, route)| {
         let read = |route: &HttpRoute| stack_reports::certificate(core, view, &service.namespace, route);
-        let found = sites.of_routes(&service.namespace, std::slice::from_ref(route), &read);
+        let found = sites.of_service(service, std::slice::from_ref(route), &read);
         if only_conditions && found.is_empty() {
             return None;
         }

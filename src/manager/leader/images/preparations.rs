@@ -105,7 +105,7 @@ async fn attempt(duty: &Duty, mut record: Preparation) {
     };
     record.activity.clear();
     record.set_state(if result.is_ok() { PreparationState::Ready } else { PreparationState::Failed });
-    if let Err(PullFailure { reason, permanent, throttled }) = result {
+    if let Err(PullFailure { reason, permanent, throttled, stalled }) = result {
         tracing::warn!(
             job = record.job,
             slot = record.slot,
@@ -113,7 +113,8 @@ async fn attempt(duty: &Duty, mut record: Preparation) {
             reason,
             "a node could not prepare for a task"
         );
-        record.failures.push(PreparationFailure { node: record.node, reason, permanent, throttled });
+        let stalled = stalled && duty.core().node.view().has_outcomes();
+        record.failures.push(PreparationFailure { node: record.node, reason, permanent, throttled, stalled });
     }
     while !duty.propose(ImageOperation { report: vec![record.clone()], ..Default::default() }).await {
         duty.core().clock.sleep(RETRY_PAUSE).await;

@@ -57,7 +57,7 @@ async fn attempt(core: &Core, term: Term, webhook: Webhook, events: Vec<AlertEve
     let endpoint = webhook.endpoint.unwrap_or_default();
     let name = endpoint.name.clone();
     let cluster = core.meta(&core.node.view()).cluster_id;
-    let message = Message::of(cluster, &name, events, webhook.dropped);
+    let message = Message::of(cluster, &name, events, webhook.dropped).with_effects(&core.node.view());
     let mut sender = Sender { core, term, endpoint, failures: webhook.failures, has_sent: false };
     if let Err(Unsent::Refused(failure) | Unsent::Failed(failure)) = sender.deliver(message).await {
         let error = failure.text;

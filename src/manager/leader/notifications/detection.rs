@@ -4,22 +4,18 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures::future::join_all;
 use quorate_base::Mono;
-use quorate_model::{RaftId, Term};
+use quorate_model::{RaftId, Revision, Term};
 use quorate_orchestrator::alerts::{
-    self, CertificateObservation, Checkup, DiskUse, ManagerObservation, Observations, SiteObservation,
-    StackObservation, Validity,
+    self, CertificateObservation, Checkup, DiskUse, History, ManagerObservation, Observations,
+    SiteObservation, StackObservation, Validity,
 };
-use quorate_pki::Profile;
 use quorate_raft::MemberStatus;
 use quorate_state::{
     State,
-    pb::{AlertTransitions, notification_operation::Action},
+    pb::{AlertTransitions, OpenAlert, notification_operation::Action},
 };
 use quorate_wire::{
-    api::{
-        GetManagerCheckupRequest, GetManagerCheckupResponse, ManagerCertificate,
-        notification_service_client::NotificationServiceClient,
-    },
+    api::{GetManagerCheckupResponse, ManagerCertificate},
     common::{HttpRoute, moment},
 };
 use tracing::warn;
@@ -29,15 +25,16 @@ use crate::{
     agents::dispatcher::Dispatcher,
     core::{Core, UNREACHABLE_AFTER, scans},
     keys::{self, host_certificates::host_certificates},
-    stack_reports,
+    stack_reports, webhook,
 };
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A pass reads every task, so a large cluster gets fewer.
 const LARGE_INTERVAL: Duration = Duration::from_secs(10);
+/// Without a webhook, the passes only keep the history. A large or idle cluster then gets one this often.
+const HISTORY_INTERVAL: Duration = Duration::from_secs(60);
 /// How often managers are asked for a checkup, and certificates are parsed.
 const SLOW_INTERVAL: Duration = Duration::from_secs(15);
-const CHECKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The name that the root certificate has among a manager's.
 const ROOT: &str = "ca";
 
@@ -46,19 +43,24 @@ pub(super) async fn run(core: Core, dispatcher: Dispatcher, term: Term) -> Resul
         core: &core,
         dispatcher,
         first_seen: BTreeMap::new(),
-        stacks: BTreeMap::new(),
-        sites: BTreeMap::new(),
+        history: History::default(),
         slow: None,
     };
     let mut interval = INTERVAL;
+    let mut last_pass = None;
     loop {
         core.clock.sleep(interval).await;
-        if !core.node.view().has_webhooks() {
+        if !observer.is_pass_due(last_pass) {
             continue;
         }
         observer.refresh().await;
         let view = core.node.view();
-        interval = if scans::is_large(&view) { LARGE_INTERVAL } else { INTERVAL };
+        last_pass = Some((view.applied().index, core.clock.monotonic()));
+        interval = match (scans::is_large(&view), view.has_webhooks()) {
+            (false, _) => INTERVAL,
+            (true, true) => LARGE_INTERVAL,
+            (true, false) => HISTORY_INTERVAL,
+        };
         let decide = || alerts::transitions(&view, &observer.observe(&view));
         let transitions = scans::SUMMARIES.run(stack_reports::are_large(&view), decide).await;
         scans::release(view);
@@ -76,10 +78,7 @@ struct Observer<'a> {
     dispatcher: Dispatcher,
     /// Since when this leader has expected each member to respond.
     first_seen: BTreeMap<RaftId, Mono>,
-    /// Since when each stack has had a problem, or has had none. By namespace, name and which of the two.
-    stacks: BTreeMap<(String, String, bool), Mono>,
-    /// The same for sites and gateways, by namespace and subject.
-    sites: BTreeMap<(String, String, bool), Mono>,
+    history: History,
     slow: Option<SlowFacts>,
 }
 
@@ -91,13 +90,30 @@ struct SlowFacts {
 }
 
 impl Observer<'_> {
+    /// `last` is the revision and the time of the last pass.
+    fn is_pass_due(&self, last: Option<(Revision, Mono)>) -> bool {
+        let view = self.core.node.view();
+        let is_unchanged = last.is_some_and(|(revision, at)| {
+            revision == view.applied().index && self.core.clock.monotonic().since(at) < HISTORY_INTERVAL
+        });
+        let has_silent_member = || {
+            let status = self.core.node.status();
+            let mut others = status.members.iter().filter(|member| member.id != status.id);
+            others.any(|member| member.last_answer.is_none_or(|ago| ago >= UNREACHABLE_AFTER))
+        };
+        let may_change_with_time =
+            || self.history.has_problems() || view.count::<OpenAlert>() > 0 || has_silent_member();
+        view.has_webhooks() || (view.tracks_alerts() && (!is_unchanged || may_change_with_time()))
+    }
+
     async fn refresh(&mut self) {
         let core = self.core;
         let at = core.clock.monotonic();
         if self.slow.as_ref().is_some_and(|slow| at.since(slow.at) < SLOW_INTERVAL) {
             return;
         }
-        let members = core.node.status().members;
+        // The history alone is not worth connections between idle managers.
+        let members = if core.node.view().has_webhooks() { core.node.status().members } else { Vec::new() };
         let answers = join_all(members.iter().map(|member| ask(core, member)).collect::<Vec<_>>()).await;
         let checkups = answers.into_iter().flatten().collect();
         self.slow = Some(SlowFacts { at, checkups, certificates: certificates(core) });
@@ -122,53 +138,34 @@ impl Observer<'_> {
             let (used, capacity) = self.dispatcher.heartbeats().disk(node.id)?;
             Some((node.id, DiskUse { used, capacity }))
         });
-        Observations {
+        let mut seen = Observations {
             now: self.core.clock.now(),
             managers,
             node_disks: disks.collect(),
             certificates: self.slow.iter().flat_map(|slow| slow.certificates.clone()).collect(),
             // An older leader would take the alert of a stack or site for one whose subject is gone.
-            stacks: if view.has_stacks() { self.observe_stacks(view, now) } else { Vec::new() },
-            sites: if view.has_stacks() { self.observe_sites(view, now) } else { Vec::new() },
-        }
+            stacks: if view.has_stacks() { self.stacks(view) } else { Vec::new() },
+            sites: if view.has_stacks() { self.sites(view) } else { Vec::new() },
+            runtimes: BTreeMap::new(),
+        };
+        self.history.weigh(view, &mut seen, now);
+        seen
     }
 
-    fn observe_sites(&mut self, view: &State, now: Mono) -> Vec<SiteObservation> {
+    fn sites(&self, view: &State) -> Vec<SiteObservation> {
         let core = self.core;
         let read =
             |namespace: &str, route: &HttpRoute| stack_reports::certificate(core, view, namespace, route);
-        let before = std::mem::take(&mut self.sites);
-        let mut all = SiteObservation::all(view, core.clock.now(), &read);
-        for site in &mut all {
-            let key = (site.namespace.clone(), site.subject.clone(), site.problem.is_some());
-            let since = before.get(&key).copied().unwrap_or(now);
-            site.unchanged_for = now.since(since);
-            self.sites.insert(key, since);
-        }
-        all
+        SiteObservation::all(view, core.clock.now(), &read)
     }
 
-    fn observe_stacks(&mut self, view: &State, now: Mono) -> Vec<StackObservation> {
-        let before = std::mem::take(&mut self.stacks);
-        let mut all: Vec<_> = stack_reports::all(self.core, view).map(StackObservation::from).collect();
-        for stack in &mut all {
-            let key = (stack.namespace.clone(), stack.name.clone(), stack.problem.is_some());
-            let since = before.get(&key).copied().unwrap_or(now);
-            stack.unchanged_for = now.since(since);
-            self.stacks.insert(key, since);
-        }
-        all
+    fn stacks(&self, view: &State) -> Vec<StackObservation> {
+        stack_reports::all(self.core, view).map(StackObservation::from).collect()
     }
 }
 
 async fn ask(core: &Core, member: &MemberStatus) -> Option<(RaftId, Checkup)> {
-    let channel = core.security.dialer(Profile::Api, &core.api_address(&member.name)).ok()?.connect_lazy();
-    let mut client = NotificationServiceClient::new(channel);
-    let call = client.get_manager_checkup(GetManagerCheckupRequest {});
-    let response = tokio::time::timeout(CHECKUP_TIMEOUT, call).await.ok()?.ok()?.into_inner();
-    // The address may be that of a load balancer.
-    let is_own = response.meta.as_ref().is_some_and(|meta| meta.manager == member.name);
-    is_own.then(|| (member.id, checkup(response)))
+    Some((member.id, checkup(webhook::checkup::ask(core, &member.name).await?)))
 }
 
 fn checkup(response: GetManagerCheckupResponse) -> Checkup {

@@ -35,7 +35,7 @@ pub(crate) fn add_webhook(cluster: &mut Cluster) {
 }
 
 /// Commits one pass, and returns it as lines of `+kind subject: message` and `-kind subject: message`.
-fn pass_with(cluster: &mut Cluster, seen: Observations) -> Vec<String> {
+pub(crate) fn pass_with(cluster: &mut Cluster, seen: Observations) -> Vec<String> {
     let transitions = transitions(&cluster.lab.state, &Observations { now: cluster.lab.now, ..seen });
     let lines = transitions.iter().map(|one| {
         let alert = one.alert.as_ref().unwrap();
@@ -288,7 +288,7 @@ fn overlay(nodes: u32) -> Cluster {
 }
 
 fn report_tunnels(cluster: &mut Cluster, node: u32, peers: &[u32], large_only: bool) {
-    let tunnel_faults = peers.iter().map(|&peer| TunnelFault { peer, large_only }).collect();
+    let tunnel_faults = peers.iter().map(|&peer| TunnelFault { peer, large_only, lossy: false }).collect();
     let peer = NetworkPeer { node, tunnel_faults, ..Default::default() };
     cluster.lab.done(network_operation::Action::Announce(peer).into()).unwrap();
 }
@@ -315,7 +315,7 @@ fn a_node_that_all_peers_report_is_one_alert() {
 fn a_tunnel_between_address_families_names_that_cause() {
     let mut cluster = overlay(2);
     for (node, address) in [(0, "10.0.0.1"), (1, "fd00::2")] {
-        let tunnel_faults = vec![TunnelFault { peer: 1 - node, large_only: false }];
+        let tunnel_faults = vec![TunnelFault { peer: 1 - node, large_only: false, lossy: false }];
         let peer = NetworkPeer { node, address: address.into(), tunnel_faults, ..Default::default() };
         cluster.lab.done(network_operation::Action::Announce(peer).into()).unwrap();
     }
@@ -363,7 +363,7 @@ fn a_certificate_is_announced_before_and_at_its_expiry() {
 
 /// A pass of a leader that has seen the stack like this for `seconds`.
 fn pass_with_stack(cluster: &mut Cluster, seconds: u64) -> Vec<String> {
-    let stack = StackObservation { unchanged_for: Duration::from_secs(seconds), ..report(cluster).into() };
+    let stack = StackObservation { lasted: Duration::from_secs(seconds), ..report(cluster).into() };
     pass_with(cluster, Observations { stacks: vec![stack], ..Observations::default() })
 }
 
@@ -390,7 +390,7 @@ fn pass_with_sites(cluster: &mut Cluster, seconds: u64) -> Vec<String> {
     let mut sites =
         SiteObservation::all(&cluster.lab.state, cluster.lab.now, &|_, _| SecretCertificate::Locked);
     for one in &mut sites {
-        one.unchanged_for = Duration::from_secs(seconds);
+        one.lasted = Duration::from_secs(seconds);
     }
     pass_with(cluster, Observations { sites, ..Observations::default() })
 }

@@ -12,7 +12,8 @@ use crate::{
 };
 
 fn announce(s: &mut Scenario, node: u32, failing: &[u32]) {
-    let tunnel_faults = failing.iter().map(|&peer| TunnelFault { peer, large_only: false }).collect();
+    let tunnel_faults =
+        failing.iter().map(|&peer| TunnelFault { peer, large_only: false, lossy: false }).collect();
     let address = format!("10.0.0.{}", node + 1);
     s.run(Action::Announce(NetworkPeer { node, address, tunnel_faults, ..Default::default() }), 0);
 }
@@ -72,4 +73,22 @@ fn only_a_minority_that_most_nodes_cannot_reach_is_cut_off() {
     assert_eq!(cut_off(&s), [], "no tunnel works");
     announce(&mut s, 1, &[]);
     assert_eq!(cut_off(&s), [], "one pair fails");
+}
+
+#[test]
+fn a_task_leaves_a_node_that_is_cut_off_only_for_one_that_is_not() {
+    let mut s = with_n1_cut_off();
+    announce(&mut s, 1, &[]);
+    s.run(drain("n1", None), 0);
+    s.run(drain("n2", None), 5);
+    let before = s.ids();
+    announce(&mut s, 0, &[1, 2]);
+    s.wait(60);
+    assert_eq!(s.ids(), before);
+
+    let mut s = with_n1_cut_off();
+    announce(&mut s, 1, &[]);
+    announce(&mut s, 0, &[1, 2]);
+    s.wait(60);
+    assert!(s.nodes() == [1] || s.nodes() == [2], "{:?}", s.nodes());
 }

@@ -42,7 +42,8 @@ fn an_update_takes_exactly_its_configured_waits() {
 
 #[test]
 fn a_bad_version_is_rolled_back_without_touching_the_other_slots() {
-    for (image, reason) in [("missing", "failed"), ("crash", "failed"), ("unready", "within 5m: HTTP 503")] {
+    for (image, reason) in [("missing", "failed"), ("crash", "failed"), ("unready", "is unhealthy: HTTP 503")]
+    {
         for (order, canary, fewest) in [("", "", 3), ("start-first", "", 4), ("", "1", 4)] {
             let mut s = Scenario::new(2, service(4));
             let before = s.ids();
@@ -100,7 +101,7 @@ fn a_crash_after_min_healthy_fails_a_running_deployment_unless_tolerated() {
 fn continuing_and_superseding_stay_within_the_budget() {
     let mut s = Scenario::new(2, service(4));
     s.run(apply(release(service(4), "crash", |u| u.on_failure = "continue".into())), 100);
-    s.run(apply(with_image(service(4), "unready")), 100);
+    s.run(apply(release(service(4), "unready", |u| u.on_failure = "continue".into())), 100);
     s.run(apply(with_image(service(4), "app:2")), 40);
     assert_eq!(
         (s.status(3), s.status(4), s.deployment(4).from_version, s.fewest),

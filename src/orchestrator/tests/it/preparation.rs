@@ -122,9 +122,10 @@ fn a_failed_preparation_fails_the_deployment_and_stops_nothing() {
 }
 
 #[test]
-fn other_nodes_are_tried_unless_the_registry_limits_the_rate() {
+fn other_nodes_are_tried_unless_the_registry_limits_the_rate_or_hangs() {
     let throttled = Some(PreparationFailure { throttled: true, ..Default::default() });
-    for (failure, expected) in [(missing(), 3), (throttled, 1)] {
+    let stalled = Some(PreparationFailure { stalled: true, ..Default::default() });
+    for (failure, expected) in [(missing(), 3), (throttled, 1), (stalled, 1)] {
         let (mut cluster, job) = running(5, service(1));
         cluster.submit(pausing(service(1), "app:2"));
         cluster.converge();

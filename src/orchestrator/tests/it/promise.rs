@@ -307,7 +307,7 @@ fn a_manager_that_is_down_counts_for_a_first_promise_and_may_have_its_device() {
 }
 
 #[test]
-fn only_a_lasting_change_of_the_promise_is_recorded_and_notified() {
+fn only_a_lasting_breach_of_the_promise_is_recorded_and_it_ends_at_once() {
     let (mut cluster, _) = Cluster::with(2, promising(service(2)));
     add_webhook(&mut cluster);
     let mut seen = watch::Watch::default();
@@ -335,10 +335,7 @@ fn only_a_lasting_change_of_the_promise_is_recorded_and_notified() {
     has(&alert, "+promise-broken stack shop: ");
     has(&alert, "would not survive the loss of n0");
     has(&summary(&cluster), "Degraded survival/");
-    for status in [NodeStatus::Ready, NodeStatus::Down] {
-        assert_eq!(spend(&mut cluster, status, 1), (0, String::new()));
-    }
-    let (writes, alert) = spend(&mut cluster, NodeStatus::Ready, 10);
+    let (writes, alert) = spend(&mut cluster, NodeStatus::Ready, 1);
     assert_eq!(writes, 1);
     has(&alert, "-promise-broken stack shop: ");
     assert_eq!(summary(&cluster), "Healthy");

@@ -133,6 +133,7 @@ impl Scenario {
                 self.broken_copy.filter(|_| is_first_copy).map_or_else(|| self.image(task), str::to_owned);
             let state = match (image.as_str(), uptime) {
                 _ if !task.is_live() => TaskState::Shutdown,
+                _ if task.status.unknown => continue,
                 ("missing", _) => TaskState::Rejected,
                 ("crash", Some(8..)) => TaskState::Failed,
                 (_, None) => TaskState::Running,

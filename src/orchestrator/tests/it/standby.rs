@@ -25,7 +25,7 @@ use crate::{
 const PROTECTED: &str = "Standby@n1 web.data.0@n0";
 
 /// A single instance whose copy may go to any node.
-fn automatic() -> JobSpec {
+pub(crate) fn automatic() -> JobSpec {
     with_node("")
 }
 
@@ -36,7 +36,7 @@ fn with_node(node: &str) -> JobSpec {
 }
 
 /// The job on n0, a complete copy on n1, and an idle n2.
-fn protected(spec: JobSpec) -> Scenario {
+pub(crate) fn protected(spec: JobSpec) -> Scenario {
     let mut s = running(spec);
     add_webhook(&mut s.cluster);
     lead(&mut s, 5);
@@ -44,7 +44,7 @@ fn protected(spec: JobSpec) -> Scenario {
     s
 }
 
-fn lead_with(s: &mut Scenario, seconds: u64, fault: Fault<'_>) {
+pub(crate) fn lead_with(s: &mut Scenario, seconds: u64, fault: Fault<'_>) {
     (0..seconds).for_each(|_| lead_once_with(s, fault));
 }
 
@@ -87,7 +87,7 @@ fn is_final(s: &Scenario) -> bool {
 }
 
 /// The notifications of promotions so far.
-fn promotions(s: &Scenario) -> Vec<String> {
+pub(crate) fn promotions(s: &Scenario) -> Vec<String> {
     let events = state(s).list::<pb::AlertEvent>("").filter(|event| !event.resolved);
     let alerts = events.filter_map(|event| event.alert.clone());
     alerts.filter(|alert| alert.kind == "volume-promoted").map(|alert| alert.message).collect()

@@ -72,6 +72,8 @@ pub enum Obstacle {
         /// How long it may take.
         patience: Duration,
     },
+    /// The node's engine may be restarting, or its agent is still sending the last changes.
+    AwaitsHandover,
     /// An older copy on the same node goes first.
     AwaitsRoom,
 }
@@ -90,6 +92,7 @@ impl Obstacle {
             | Self::AwaitsFence(_)
             | Self::AwaitsReplaceAfter(_)
             | Self::AwaitsReboot { .. }
+            | Self::AwaitsHandover
             | Self::AwaitsRoom => true,
         }
     }
@@ -142,6 +145,7 @@ impl fmt::Display for Obstacle {
                     "{node} was shut down without sending its last changes, so it gets {patience} to return"
                 )
             }
+            Self::AwaitsHandover => f.write_str("waiting for its node to send the last changes"),
             Self::AwaitsRoom => f.write_str("another copy on its node needs the room"),
         }
     }

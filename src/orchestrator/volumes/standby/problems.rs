@@ -41,6 +41,8 @@ pub enum Reason {
     Lost,
     /// All files of a volume have vanished under a running task.
     Emptied,
+    /// The file system of a volume no longer accepts writes.
+    DiskFailed,
 }
 
 impl Reason {
@@ -55,6 +57,7 @@ impl Reason {
             Self::Limited => "limited",
             Self::Lost => "lost",
             Self::Emptied => "emptied",
+            Self::DiskFailed => "disk-failed",
         }
     }
 }
@@ -126,11 +129,18 @@ impl Protected<'_, '_> {
     }
 }
 
-/// Says that the data of a volume is gone.
+/// Says that the data of a volume is gone, or can no longer be written.
 #[must_use]
 pub fn of_lost(record: &VolumeRecord) -> Option<(Reason, String)> {
-    let (node, report) = record.nodes.iter().find(|(_, report)| report.lost)?;
-    Some((Reason::Lost, with_reason(&format!("its data has vanished on {node}"), &report.error)))
+    let (node, report) = record.nodes.iter().find(|(_, report)| report.lost || report.disk_failed)?;
+    Some(if report.lost {
+        (Reason::Lost, with_reason(&format!("its data has vanished on {node}"), &report.error))
+    } else {
+        (
+            Reason::DiskFailed,
+            format!("its disk has failed on {node}: {} ({})", standby::DISK_FAILED, report.path),
+        )
+    })
 }
 
 /// Says that a volume of a group was emptied. Without a copy or a backup to go back to, that is the application's affair.

@@ -34,17 +34,23 @@ impl<'a> Protected<'a, '_> {
         }
     }
 
-    /// `None` unless the group's node or data is lost, and the options ask for a promotion.
+    /// Whether the options let the copy take over without a user.
+    pub(super) fn is_automatic(&self) -> bool {
+        promotion_limit(&self.options).is_some()
+    }
+
+    /// `None` unless the group's node, engine or data is lost, and the options ask for a promotion.
     pub(super) fn judge_failover(&self, at: Moment) -> Option<Result<(), Obstacle>> {
         promotion_limit(&self.options)?;
         let home = volume::node(self.view, self.group.node()?)?;
         match standby::automatic_cause(self.view, self.group)? {
             Cause::NodeDown => Some(self.judge_lost_node(home, at)),
             // The node is up and stops the tasks, for which their successors wait.
-            Cause::DataLost => {
+            Cause::DataLost | Cause::DiskFailed => {
                 let set = standby::promotable(self.view, self.group, first_name(self.group));
                 Some(set.map_err(Obstacle::NoUsableCopy).and_then(|set| self.judge_set(&set, Some(at.now))))
             }
+            Cause::EngineLost => self.judge_lost_engine(home, at),
             Cause::Emptied | Cause::User | Cause::Unspecified => None,
         }
     }
@@ -111,7 +117,7 @@ impl<'a> Protected<'a, '_> {
     }
 
     /// Whether a set is worth promoting. It lacks the writes up to `failed_at`, unless that is `None`.
-    fn judge_set(&self, set: &Set<'_>, failed_at: Option<Timestamp>) -> Result<(), Obstacle> {
+    pub(super) fn judge_set(&self, set: &Set<'_>, failed_at: Option<Timestamp>) -> Result<(), Obstacle> {
         let (view, group) = (self.view, self.group);
         if let Some(name) = set.lacks(group) {
             return Err(Obstacle::LacksVolume(name.to_owned()));

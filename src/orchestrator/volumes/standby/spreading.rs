@@ -66,14 +66,16 @@ impl<'a> Protected<'a, '_> {
                 && !transfers::of_namespace(view, self.namespace).any(|one| self.is_held_up_by(one, at))
                 && destination::obstacle(view, self.group, node).is_none()
         };
-        (is_stable && is_possible()).then(|| {
-            Next::Propose(Box::new(Action::StartMove(MoveStart {
-                namespace: self.namespace.to_owned(),
-                name: first_name(self.group).to_owned(),
-                node: set.node().to_owned(),
-                limit_rate: self.options.limit_rate,
-            })))
-        })
+        (is_stable && is_possible()).then(|| self.move_onto(set, self.options.limit_rate))
+    }
+
+    pub(super) fn move_onto(&self, set: &Set<'_>, limit_rate: u64) -> Next<'a> {
+        Next::Propose(Box::new(Action::StartMove(MoveStart {
+            namespace: self.namespace.to_owned(),
+            name: first_name(self.group).to_owned(),
+            node: set.node().to_owned(),
+            limit_rate,
+        })))
     }
 
     /// All groups decide on the same view, so only the last replica that gains by a move makes one.

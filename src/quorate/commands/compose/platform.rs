@@ -43,6 +43,7 @@ fn described(node: &api::Node) -> Option<Node> {
         drain: None,
         manager: node.role == "manager",
         status_since: Timestamp::EPOCH,
+        runtime_lost_at: None,
         created: Revision(0),
         changed: Revision(0),
     })

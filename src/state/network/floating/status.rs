@@ -39,12 +39,21 @@ impl State {
         self.network_peer(node.id)?.floating.iter().any(is_moving).then_some(deadline)
     }
 
-    fn live_reports(&self, address: &str) -> Vec<(&Node, &FloatingReport)> {
+    fn reports_of(&self, address: &str, status: NodeStatus) -> Vec<(&Node, &FloatingReport)> {
         let reports = self.list::<NetworkPeer>("").filter_map(|peer| {
             let report = peer.floating.iter().find(|report| report.address == address)?;
             Some((&**self.node(NodeId(peer.node))?, report))
         });
-        reports.filter(|(node, _)| node.status == NodeStatus::Ready).collect()
+        reports.filter(|(node, _)| node.status == status).collect()
+    }
+
+    fn live_reports(&self, address: &str) -> Vec<(&Node, &FloatingReport)> {
+        self.reports_of(address, NodeStatus::Ready)
+    }
+
+    /// A node that is down may have lost only its agent. It still holds the address while a ready standby leaves that alone.
+    fn lost_holder(&self, address: &str) -> Option<(&Node, &FloatingReport)> {
+        self.latest_holder(&self.reports_of(address, NodeStatus::Down))
     }
 
     fn floating_status(&self, floating: &FloatingAddress) -> FloatingAddressStatus {
@@ -66,6 +75,8 @@ impl State {
                 status.warnings.push(format!("node {}: {}", node.name, report.problem));
             }
         }
+        let holder =
+            holder.or_else(|| self.lost_holder(&floating.address).filter(|_| !status.standbys.is_empty()));
         status.holder = holder.map(|(node, _)| node.name.to_string()).unwrap_or_default();
         status.problem = match (holder, status.warnings.first()) {
             (Some((_, report)), _) if report.problem.is_empty() => String::new(),

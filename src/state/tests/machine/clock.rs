@@ -254,7 +254,8 @@ fn random_clusters() -> impl Iterator<Item = Lab> {
 /// Fails for a stored time that was added without a line in `clock/rewrite.rs`.
 #[test]
 fn a_rewind_leaves_no_time_in_the_future() {
-    let exempt = [pb::AuditRecord::KIND, pb::AuditRefusal::KIND, pb::BatchRun::KIND];
+    let exempt =
+        [pb::AuditRecord::KIND, pb::AuditRefusal::KIND, pb::BatchRun::KIND, pb::IncidentRecord::KIND];
     let old_millis = START.saturating_sub(YEAR).as_millis()..START.saturating_add(YEAR).as_millis();
     for mut lab in random_clusters() {
         set_back(&mut lab, YEAR * 10);

@@ -1,12 +1,14 @@
 //! Puts a copy in a volume's place.
 
 use quorate_model::{
-    NodeStatus, Task, TaskState, TaskStatus,
+    NodeStatus, RuntimeKind, Task, TaskState, TaskStatus,
     volume::{MAX_NAME, check_name},
 };
 use quorate_proto::{agent::NodeVolume, common::CopyRole};
 
-use super::{discard, emptied::is_emptied, is_lost, original, promotable, shutdown, summary};
+use super::{
+    discard, emptied::is_emptied, has_failed_disk, is_lost, original, promotable, shutdown, summary,
+};
 use crate::{
     ErrorKind, Rejection, State,
     apply::{Transaction, task},
@@ -29,8 +31,13 @@ pub fn automatic_cause<'a>(state: &'a State, group: &Group<'a>) -> Option<Promot
         Some(PromotionCause::NodeDown)
     } else if group.volumes.iter().any(|record| is_lost(record)) {
         Some(PromotionCause::DataLost)
+    } else if group.volumes.iter().any(|record| has_failed_disk(record)) {
+        Some(PromotionCause::DiskFailed)
+    } else if group.volumes.iter().any(|record| is_emptied(record)) {
+        Some(PromotionCause::Emptied)
     } else {
-        group.volumes.iter().any(|record| is_emptied(record)).then_some(PromotionCause::Emptied)
+        let has_lost_engine = state.has_outcomes() && home.has_lost_runtime(RuntimeKind::Docker);
+        has_lost_engine.then_some(PromotionCause::EngineLost)
     }
 }
 
@@ -68,7 +75,11 @@ pub fn plan<'a>(
         return Err(stale());
     }
     let is_available = group.volumes.iter().all(|member| unavailable(state, member).is_none());
-    let doubt = if is_available && set.emptied_ms().is_none() {
+    let is_half_dead = matches!(
+        automatic_cause(state, &group),
+        Some(PromotionCause::DiskFailed | PromotionCause::EngineLost)
+    );
+    let doubt = if is_available && !is_half_dead && set.emptied_ms().is_none() {
         Some(format!("volume {name} is available, and quorate volume move would lose no writes"))
     } else if let Some(other) = set.lacks(&group) {
         Some(format!("the tasks also mount volume {other}, which has no standby copy"))
@@ -203,12 +214,15 @@ fn end_halted_tasks(tx: &mut Transaction<'_>, namespace: &str, name: &str) {
 /// Records and notifies a promotion in its own log entry, so that none can go unreported.
 fn announce(tx: &mut Transaction<'_>, namespace: &str, name: &str, promotion: Promotion) {
     let Some(record) = tx.state.volume(namespace, name).cloned() else { return };
+    let replaced = tx.state.volume(namespace, &promotion.kept);
+    let former_node = replaced.and_then(VolumeRecord::home).unwrap_or_default().to_owned();
     notification::fire(
         tx,
         AlertKind::VolumePromoted,
         namespace,
         &format!("volume {name}"),
         &promotion.message,
+        &former_node,
     );
     tx.put(VolumeRecord { promotion: Some(promotion), ..record });
 }

@@ -14,6 +14,7 @@ const PATHS = {
   Volumes: "M2.5 4c0-3 11-3 11 0s-11 3-11 0v8c0 3 11 3 11 0V4",
   Secrets: "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2M8 10v1",
   Quotas: "M8 2a6 6 0 1 0 0 12A6 6 0 0 0 8 2v6h6",
+  Incidents: "M8 2l6.5 11.5h-13zM8 6.5v3M8 11v1",
   Audit: "M3 1.5h10v13H3zM5.5 5h5M5.5 8h5M5.5 11h3",
 };
 

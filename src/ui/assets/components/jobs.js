@@ -1,7 +1,7 @@
 // Jobs as a table.
 
 import { isBatch, isTemplate, jobStatus, jobType, severity } from "../data/status.js";
-import { objects, tasksForStatus, tasksOf } from "../data/store.js";
+import { jobVerdicts, objects } from "../data/store.js";
 import { h } from "../lib/dom.js";
 import { fullName, natural, shortName } from "../lib/format.js";
 import { ago, badge, cli, href, jobLink, meter } from "./basics.js";
@@ -13,8 +13,8 @@ import { listing } from "./table.js";
 /** The jobs with their status, the worst first. @returns {Loadable<JobRow[]>} */
 export function jobRows() {
   const { data, error } = objects("job");
-  const tasks = tasksForStatus(data ?? []);
-  const rows = data?.map((job) => ({ job, ...jobStatus(job, tasksOf(tasks, job)) }));
+  const verdicts = jobVerdicts().data;
+  const rows = data?.map((job) => ({ job, ...jobStatus(job, verdicts) }));
   return {
     data: rows?.sort((a, b) => severity(a) - severity(b) || natural(shortName(a.job), shortName(b.job))),
     error,

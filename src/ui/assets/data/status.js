@@ -1,7 +1,7 @@
 // What the state of a task, job, deployment or node means to a user, and why it is so.
 
 import { memoize } from "../lib/collections.js";
-import { count, taskName, word } from "../lib/format.js";
+import { count, fullName, word } from "../lib/format.js";
 
 const FAILED = ["failed", "rejected", "orphaned"];
 const ENDED = new Set(
@@ -78,10 +78,6 @@ const unreadyCount = ({ counts: { pending = 0, starting = 0, unready = 0, unknow
 /** How many of a job's tasks have not ended. @param {Job} job */
 export const activeCount = (job) => unreadyCount(job) + (job.counts.ready ?? 0) + (job.counts.stopping ?? 0);
 
-/** Whether `jobStatus` needs the job's tasks. @param {Job} job */
-export const hasUnreadyTasks = (job) =>
-  Boolean(unreadyCount(job) || job.counts.givenUp || job.counts.crashLooping || job.status === "JOB_STATUS_FAILED");
-
 /** @param {Task[]} tasks */
 const oldestFirst = (tasks) => tasks.toSorted((a, b) => Date.parse(a.createTime) - Date.parse(b.createTime));
 
@@ -91,53 +87,40 @@ export const failingTask = (tasks) =>
     (task) => task.node && !task.couldNotStart && ["failed", "restarting", "unhealthy"].includes(taskStatus(task).word),
   );
 
-/** How many replicas have exited with 0, and are not restarted. They count as given up. @param {Task[]} tasks */
-function finishedCount(tasks) {
-  const newest = new Map(oldestFirst(tasks).map((task) => [task.slot ?? 0, task]));
-  return [...newest.values()].filter((task) => task.state === "TASK_STATE_COMPLETE").length;
+/** The word for a job that is degraded or down, where its cause has one. @type {Record<string, Status>} */
+const BY_REASON = {
+  "deployment-failed": status("deployment failed", "bad"),
+  "rolled-back": status("rolled back", "warn"),
+};
+
+/** @param {Job} job @param {JobHealth} judged */
+function faultStatus({ counts }, { health, reason = "" }) {
+  if (health === "STACK_HEALTH_DOWN")
+    return reason === "unplaceable" && !counts.ready ? status("pending", "warn") : status("failing", "bad");
+  return BY_REASON[reason] ?? status("degraded", "warn");
 }
 
-/** @param {Task[]} tasks */
-function lastFailure(tasks) {
-  const last = oldestFirst(tasks).findLast((task) => !isActive(task) && taskStatus(task).tone === "bad");
-  return last && `${taskName(last)} failed: ${taskReason(last)}`;
-}
-
-/** @type {(job: Job, tasks: Task[]) => Status & {why?: string}} */
-export function jobStatus(job, tasks) {
+/**
+ * Puts the cluster's verdict into words.
+ * @param {Job} job
+ * @param {Map<string, JobHealth>} [verdicts] Those on jobs that are not healthy. Unset until they are known.
+ * @returns {Status & {why?: string}}
+ */
+export function jobStatus(job, verdicts) {
   const { counts, deployment } = job;
-  if (job.status === "JOB_STATUS_FAILED") return { ...status("failed", "bad"), why: lastFailure(tasks) };
-  if (job.status !== "JOB_STATUS_ACTIVE") return status(word(job.status), "idle");
-  const givenUp = (counts.givenUp ?? 0) - (isBatch(job) ? 0 : finishedCount(tasks));
-  // Its deployment fails if it exits early, as a Compose service that only prepares something does.
-  if (counts.givenUp && givenUp <= 0 && !activeCount(job)) return status("exited", "idle");
-  const rollout = deployment && deploymentStatus(deployment);
-  if (rollout?.tone === "bad") return { ...status("deployment failed", "bad"), why: deployment?.reason };
-  if (givenUp > 0)
-    return { ...status("failing", "bad"), why: lastFailure(tasks) ?? `${count(givenUp, "replica")} gave up` };
-  if (counts.crashLooping)
-    return { ...status("failing", "bad"), why: `${count(counts.crashLooping, "replica")} crashed repeatedly` };
-  // A lost task stays until its node returns, but stops mattering once it is replaced.
-  const troubled = tasks.filter(
-    (task) => isActive(task) && severity(taskStatus(task)) < 2 && !(task.nodeDown && job.settled),
-  );
-  if (troubled.length) {
-    const [task] = troubled;
-    const own = `${taskName(task)} is ${[taskStatus(task).word, taskReason(task)].filter(Boolean).join(": ")}`;
-    const why = (taskStatus(task).tone === "warn" && !task.placementFailure && lastFailure(tasks)) || own;
-    const overall = counts.ready
-      ? status("degraded", "warn")
-      : task.placementFailure
-        ? status("pending", "warn")
-        : status("failing", "bad");
-    return { ...overall, why: troubled.length > 1 ? `${why} (and ${troubled.length - 1} more)` : why };
-  }
-  if (rollout && severity(rollout) < 3) return { ...rollout, why: deploymentReason(deployment) };
-  if (deployment?.automatic)
-    return { ...status("rolled back", "warn"), why: `version ${deployment.rollbackOf} failed` };
+  const judged = verdicts?.get(fullName(job));
+  const why = judged?.message;
+  if (job.status === "JOB_STATUS_FAILED") return { ...status("failed", "bad"), why };
+  if (job.status !== "JOB_STATUS_ACTIVE" || !verdicts) return status(word(job.status), "idle");
   if (isTemplate(job)) return status("active", "good");
+  if (judged && ["STACK_HEALTH_DOWN", "STACK_HEALTH_DEGRADED"].includes(judged.health))
+    return { ...faultStatus(job, judged), why };
+  if (judged?.verdict === "SERVICE_VERDICT_COMPLETED") return status("exited", "idle");
+  if (judged?.verdict === "SERVICE_VERDICT_PAUSED") return status("paused", "idle");
+  const rollout = deployment && deploymentStatus(deployment);
+  if (rollout && ["busy", "warn"].includes(rollout.tone)) return { ...rollout, why: deploymentReason(deployment) };
   if (isBatch(job)) return status("running", "busy");
-  if (!job.settled) return status("updating", "busy");
+  if (!job.settled || judged?.health === "STACK_HEALTH_PROGRESSING") return { ...status("updating", "busy"), why };
   return counts.desired ? status("healthy", "good") : status("no tasks", "idle");
 }
 

@@ -3,9 +3,9 @@
 import { groupBy, memoize, sum } from "../lib/collections.js";
 import { fullName } from "../lib/format.js";
 import { redraw, retain } from "../lib/render.js";
-import { STALE, follow, list } from "./api.js";
+import { STALE, follow, list, query } from "./api.js";
 import { can, namespace } from "./session.js";
-import { activeCount, hasUnreadyTasks } from "./status.js";
+import { activeCount } from "./status.js";
 import { ApiError } from "./transport.js";
 
 /** @typedef {{job: Job, task: Task, node: ClusterNode}} Objects */
@@ -104,8 +104,17 @@ const tasksByJob = memoize((/** @type {Task[]} */ tasks) => groupBy(tasks, (task
 /** @param {Loadable<Task[]>} source @param {Named} job */
 export const tasksOf = ({ data }, job) => (data && tasksByJob(data).get(fullName(job))) ?? [];
 
-/** The tasks that explain the status of these jobs. Healthy jobs need none. @type {(jobs: Job[]) => Loadable<Task[]>} */
-export const tasksForStatus = (jobs) => (jobs.some(hasUnreadyTasks) ? objects("task") : { data: [] });
+const byJob = memoize(
+  (/** @type {Responses["StackService/ListJobHealth"]} */ { jobs = [] }) =>
+    new Map(jobs.map((one) => [fullName(one), one])),
+);
+
+/** The cluster's verdicts on the jobs that are not healthy. @param {Named} [only] @returns {Loadable<Map<string, JobHealth>>} */
+export function jobVerdicts(only) {
+  const request = { namespace: only?.namespace ?? namespace(), name: only?.name, ...STALE };
+  const { data, error } = query("StackService/ListJobHealth", request);
+  return { data: data && byJob(data), error };
+}
 
 /** Nodes with their reservations and warnings, which only a listing updates. @returns {Loadable<ClusterNode[]>} */
 export function listedNodes() {

@@ -36,7 +36,7 @@ import {
   jobStatus,
   jobType,
 } from "../data/status.js";
-import { objects, someTasks, tasksOf } from "../data/store.js";
+import { jobVerdicts, objects, someTasks, tasksOf } from "../data/store.js";
 import { groupBy } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
 import { count, fullName, natural, taskName } from "../lib/format.js";
@@ -150,7 +150,7 @@ export const jobPage = (namespace, name, tab = "") =>
     const job = jobs.find((one) => one.namespace === namespace && one.name === name);
     if (!job) return notFound(`Job ${name}`);
     const tasks = tasksOf(taskSource(job), job);
-    const status = jobStatus(job, tasks);
+    const status = jobStatus(job, jobVerdicts(job).data);
     const tabs = isTemplate(job) ? TEMPLATE_TABS : TABS;
     const current = Object.keys(tabs).find((title) => title.toLowerCase() === tab) ?? "Summary";
     // Watches do not carry these.

@@ -14,7 +14,7 @@ import { namespace } from "../data/session.js";
 import { listSources } from "../data/sources.js";
 import { listStacks } from "../data/stacks.js";
 import { activeCount, nodeStatus, severity } from "../data/status.js";
-import { listedNodes, objects, tasksForStatus } from "../data/store.js";
+import { jobVerdicts, listedNodes, objects } from "../data/store.js";
 import { usages } from "../data/usage.js";
 import { sum } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
@@ -137,7 +137,7 @@ function attention(jobs) {
     );
   }
   if (nodes?.length === 0) return noNodes();
-  return loaded(jobs.data ? tasksForStatus(objects("job").data ?? []) : { error: jobs.error }, () =>
+  return loaded(jobs.data ? jobVerdicts() : { error: jobs.error }, () =>
     h(
       "p.padded.wrap",
       {},

@@ -178,6 +178,7 @@ fn settled(replicas: &Replicas<'_>) -> Option<Finding> {
 /// Another node does not help a task that waits for its data.
 fn placement_remedy(task: &Task) -> &'static str {
     let reasons = task.placement_failure.iter().flat_map(|failure| &failure.reasons);
+    let is_pressed = reasons.clone().any(|one| one.filter == Filter::Pressure.as_str());
     let of_volumes = reasons.filter(|one| one.filter == Filter::Volume.as_str());
     match of_volumes.filter_map(|one| VolumeCause::of(&one.detail)).min() {
         Some(VolumeCause::RestoreFailed) => {
@@ -190,6 +191,7 @@ fn placement_remedy(task: &Task) -> &'static str {
         }
         Some(VolumeCause::HomeRemoved) => "let the node with its data join again, or restore a backup",
         Some(VolumeCause::Elsewhere) => "let the node with its data take the task, or move the data",
+        None if is_pressed => "free disk space or memory on that node",
         None => "add a node or ask for less",
     }
 }

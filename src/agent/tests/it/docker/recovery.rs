@@ -163,9 +163,10 @@ async fn tasks_survive_an_engine_outage() {
     let before = conn.reaches(1, TaskState::Running).await;
     // The container keeps running, as with live-restore.
     switch.send_replace(Engine::Dead);
-    conn.status(1, |status| status.unknown).await;
+    let during = conn.status(1, |status| !status.reason.is_empty()).await;
+    assert_eq!((during.unknown, during.running_since), (false, before.running_since));
     switch.send_replace(Engine::Up);
-    let after = conn.status(1, |status| !status.unknown).await;
+    let after = conn.status(1, |status| status.reason.is_empty()).await;
     assert_eq!((after.running_since, after.restarts, after.reason.as_str()), (before.running_since, 0, ""));
     switch.send_replace(Engine::Dead);
     // A task that comes meanwhile waits, and says for what.
@@ -183,7 +184,7 @@ async fn tasks_survive_an_engine_outage() {
 }
 
 #[tokio::test]
-async fn a_hung_engine_is_withdrawn_and_its_tasks_are_given_up_and_later_stopped() {
+async fn a_hung_engine_is_withdrawn_and_its_tasks_run_on_until_they_are_stopped() {
     let cluster = Cluster::new();
     let manager = Manager::start().await;
     let dir = tempfile::tempdir().unwrap();
@@ -210,10 +211,12 @@ async fn a_hung_engine_is_withdrawn_and_its_tasks_are_given_up_and_later_stopped
         }
     };
     assert_eq!(facts.conditions["runtime-unavailable"], "the docker runtime does not respond");
-    let failed = conn.reaches(1, TaskState::Failed).await;
-    assert_eq!(failed.reason, "the docker runtime does not respond; given up after 1s");
     conn.reaches(2, TaskState::Rejected).await;
-    switch.send_replace(Engine::Up);
+    assert_eq!(docker(&["inspect", "--format", "{{.State.Status}}", &id]), "running");
+    let mut stopped = task(1);
+    stopped.desired_state = TaskState::Shutdown.number().into();
+    conn.increment(vec![stopped], Vec::new()).await;
+    conn.reaches(1, TaskState::Shutdown).await;
     until("its stop", || {
         (docker(&["inspect", "--format", "{{.State.Status}}", &id]) == "exited").then_some(())
     })

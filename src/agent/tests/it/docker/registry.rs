@@ -75,6 +75,7 @@ async fn a_password_works_from_a_file_a_secret_and_a_helper() {
     work.secrets.registry = RegistrySecret::new(format!("ann:{PASSWORD}").as_bytes());
     runtime.pull(&work).await.unwrap();
     let order = quorate_wire::agent::ResolveOrder {
+        login_at: String::new(),
         image: image.clone(),
         fresh: true,
         registry_secret: format!("ann:{PASSWORD}").into(),

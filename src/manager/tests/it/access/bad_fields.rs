@@ -58,6 +58,7 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
     match (method, field) {
         // A filter that matches nothing.
         ("ListAuditEvents", "namespace") => Vec::new(),
+        ("ListJobHealth", "name") => malformed,
         ("ListVolumeTransfers", "id") | ("ListVolumeDeletions", "volume" | "stack") => malformed,
         ("RevokeToken", "name") | (_, "id") => all(&["0123456789abcdef"], NotFound),
         ("CreateNetwork" | "CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => {

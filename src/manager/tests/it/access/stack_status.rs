@@ -30,6 +30,11 @@ async fn a_caller_sees_the_health_but_only_the_details_that_it_may_read() {
     let rules = json!([{"verbs": ["read"], "resources": ["job"]}]);
     admin.ok("ApplyPolicy", json!({"policy": {"name": "jobs", "rules": rules}})).await;
     let user = Api::user(&cluster, 0, "dev", &["jobs"]).await;
+    let jobs = user.ok("ListJobHealth", json!({})).await["jobs"].take();
+    assert_eq!(
+        (&jobs[0]["health"], &jobs[0]["message"]),
+        (&json!("STACK_HEALTH_DOWN"), &json!("unplaceable"))
+    );
     for (method, request) in [("GetStack", json!({"name": "shop"})), ("ListStacks", json!({}))] {
         let text = user.ok(method, request).await.to_string();
         assert!(text.contains("STACK_HEALTH_DOWN") && text.contains("read task"), "{text}");

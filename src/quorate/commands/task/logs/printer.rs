@@ -51,6 +51,7 @@ impl Pauses {
                 fresh.then(|| format!("waiting: {}", notice.text))
             }
             LogNoticeKind::Resumed => self.over(&notice.task),
+            LogNoticeKind::Omitted => Some(format!("note: {}", notice.text)),
             LogNoticeKind::Unspecified => {
                 let word = format!("{}: {}", notice.task, notice.text);
                 let over = if notice.ended { self.over(&notice.task) } else { None };
@@ -123,11 +124,11 @@ impl<'a> LogPrinter<'a> {
     }
 
     pub(super) fn notice(&mut self, notice: &LogNotice) {
+        let reports_missing_output =
+            matches!(notice.kind(), LogNoticeKind::Unspecified | LogNoticeKind::Omitted);
         match self.pauses.note(notice) {
-            // These report missing output, which `--quiet` must not hide.
-            Some(words) if self.context.global.quiet && notice.kind() == LogNoticeKind::Unspecified => {
-                say(&words)
-            }
+            // `--quiet` must not hide that output is missing.
+            Some(words) if self.context.global.quiet && reports_missing_output => say(&words),
             Some(words) => self.say(&words),
             None => {}
         }

@@ -99,6 +99,9 @@ impl<'a> Log<'a> {
                 }
                 // Following tries again, and reports what persists.
                 LogEvent::Notice(notice) if notice.ended && self.will_follow => {}
+                // Whoever follows is looking at the present.
+                LogEvent::Notice(notice)
+                    if notice.kind() == quorate_wire::api::LogNoticeKind::Omitted && self.will_follow => {}
                 LogEvent::Notice(notice) => {
                     // Without `--follow`, a final notice means that the log could not be read.
                     self.unread += u32::from(notice.ended && !self.request.follow);

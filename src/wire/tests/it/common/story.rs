@@ -130,6 +130,8 @@ pub(crate) fn seen(state: TaskState, seq: u64) -> TaskStatus {
         unknown: false,
         suspension: Default::default(),
         control_done: 0,
+        open_ports: Default::default(),
+        is_closing: false,
         containers: Default::default(),
         state,
         seq,

@@ -273,6 +273,8 @@ fn task_status(states: &[TaskState]) -> impl Strategy<Value = TaskStatus> + use<
                 unknown: checks.1,
                 suspension: i32::from(checks.1).try_into().unwrap(),
                 control_done: if checks.1 { restarts } else { 0 },
+                open_ports: quorate_model::port::OpenPorts(if checks.1 { restarts } else { 0 }),
+                is_closing: checks.1,
                 containers: vec![Default::default(); usize::from(checks.1)].into(),
             }
         },
@@ -448,6 +450,7 @@ fn node() -> impl Strategy<Value = Node> {
             drain: admin.1,
             manager: admin.2,
             status_since,
+            runtime_lost_at: eligible.then_some(status_since),
             created: Revision(revisions.0),
             changed: Revision(revisions.1),
         },

@@ -61,6 +61,7 @@ def every_page(cluster: Cluster, tab: Tab) -> None:
         ("services", "shop.test"),
         ("volumes", "uploads"),
         ("secrets", "db-password"),
+        ("incidents", "default/job mailer"),
         ("audit", "CreateSecret"),
     ):
         tab.go(path)

@@ -25,8 +25,6 @@ def deploy_web(cluster: Cluster, tag: str, flags: str = "-d") -> None:
         resources=RESOURCES,
         update={"canary": 1, **QUICK},
         migrate=QUICK,
-        ports={"http": {"container": 8080}},
-        routes=[{"host": "shop.test", "port": "http"}],
     )
 
 
@@ -54,5 +52,15 @@ def populate(cluster: Cluster) -> None:
     cluster.submit("mailer", "-d", image="mailer:3", env={"FAKE_FAIL_PULL": "manifest for mailer:3 not found"})
     cluster.submit("trainer", "-d", image="trainer:1", resources={"reserve": {"memory": "4TiB"}})
     cluster.submit("wiki", namespace="team", image="wiki:2", migrate=QUICK)
-    cluster.submit("shop-api", stack="shop", image="shop/api:2.1", replicas=4, resources=RESOURCES, migrate=QUICK)
+    # No gateway reaches simulated tasks, so the job with the route is failing.
+    cluster.submit(
+        "shop-api",
+        stack="shop",
+        image="shop/api:2.1",
+        replicas=4,
+        resources=RESOURCES,
+        migrate=QUICK,
+        ports={"http": {"container": 8080}},
+        routes=[{"host": "shop.test", "port": "http"}],
+    )
     deploy_web(cluster, "1.4", flags="")

@@ -22,6 +22,8 @@ use crate::survival::{self, Inputs, Scope};
 pub const PATIENCE: Duration = Duration::from_secs(30);
 /// The same while the cluster is closing every gap by itself.
 pub const PENDING_PATIENCE: Duration = Duration::from_secs(15 * 60);
+/// The same if the recorded gap has closed, and the status would go on naming it.
+const CORRECTION_PATIENCE: Duration = Duration::from_secs(5);
 /// Bounds a log entry. The next pass continues.
 const MAX_CHANGES: usize = 100;
 
@@ -86,7 +88,11 @@ impl Watch {
                 *streaks = Streaks::default();
                 continue;
             }
-            let patience = if recorded.is_some() { PATIENCE } else { PENDING_PATIENCE };
+            let patience = match recorded {
+                Some(recorded) if has_closed(recorded, report) => CORRECTION_PATIENCE,
+                Some(_) => PATIENCE,
+                None => PENDING_PATIENCE,
+            };
             let is_overdue = lasted(&mut streaks.is_open) >= patience;
             if is_overdue
                 || (report.promise() == SurvivalVerdict::Fails && lasted(&mut streaks.fails) >= PATIENCE)
@@ -98,6 +104,10 @@ impl Watch {
         changes.ended.truncate(MAX_CHANGES);
         changes
     }
+}
+
+fn has_closed(recorded: &BrokenPromise, report: &SurvivalReport) -> bool {
+    !report.gaps.iter().any(|gap| gap.kind == recorded.reason && gap.service == recorded.service)
 }
 
 fn is_current(recorded: &BrokenPromise, report: &SurvivalReport) -> bool {

@@ -144,7 +144,7 @@ impl Query {
 
     /// What a request for a job's past output does not get, each with the task that it is said of.
     pub(super) fn omissions(&self, view: &State, sources: &[Source]) -> Vec<(TaskId, String)> {
-        // A request without a range is about the present, and one that resumes has been told.
+        // A request without a range is about the present, and one that resumes has had the notice.
         let asks_for_past = self.since.is_some() || self.include_ended;
         let Some(job) = self.job(view).filter(|_| asks_for_past && !self.follow && self.resume.is_empty())
         else {

@@ -32,13 +32,13 @@ struct Loss {
     /// Set once this manager has begun to announce it.
     alert: Option<Alert>,
     /// The names of the webhooks that have heard of it, and not of its end.
-    told: BTreeSet<String>,
+    notified: BTreeSet<String>,
 }
 
 pub(crate) async fn run(core: Core) -> Result<(), Infallible> {
     let mut leadership = core.node.leadership();
     while leadership.wait_for(|now| now.leader.is_none()).await.is_ok() {
-        let mut loss = Loss { revision: 0, alert: None, told: BTreeSet::new() };
+        let mut loss = Loss { revision: 0, alert: None, notified: BTreeSet::new() };
         let announce = async {
             core.clock.sleep(PATIENCE).await;
             loop {
@@ -65,8 +65,8 @@ impl Loss {
         }
         let Some(alert) = &self.alert else { return };
         for webhook in webhooks.iter().filter(|webhook| queue::wants(webhook, alert)) {
-            if !self.told.contains(name_of(webhook)) && self.send(core, webhook, alert, false).await {
-                self.told.insert(name_of(webhook).to_owned());
+            if !self.notified.contains(name_of(webhook)) && self.send(core, webhook, alert, false).await {
+                self.notified.insert(name_of(webhook).to_owned());
             }
         }
     }
@@ -75,16 +75,16 @@ impl Loss {
         let Some(alert) = self.alert.take() else { return };
         let alert = Alert { message: "the cluster has a leader again".to_owned(), ..alert };
         for _ in 0..RECOVERY_ATTEMPTS {
-            for name in std::mem::take(&mut self.told) {
+            for name in std::mem::take(&mut self.notified) {
                 let webhook = core.node.view().get::<Webhook>(&name).cloned();
                 if let Some(webhook) = webhook
                     && !self.send(core, &webhook, &alert, true).await
                 {
-                    self.told.insert(name);
+                    self.notified.insert(name);
                 }
             }
             // The next loss matters more than the end of this one.
-            if self.told.is_empty() || core.node.leadership().borrow().leader.is_none() {
+            if self.notified.is_empty() || core.node.leadership().borrow().leader.is_none() {
                 return;
             }
             core.clock.sleep(RETRY).await;

@@ -51,8 +51,8 @@ http {
 PORTS = {"http": (80, 81), "https": (443, 444)}
 
 
-def rate(scheme: str, port: int, connections: int, seconds: int, host: str = "site.test") -> float:
-    url = f"{scheme}://{address('m1')}:{port}/"
+def rate(scheme: str, port: int, connections: int, seconds: int, host: str = "site.test", machine: str = "m1") -> float:
+    url = f"{scheme}://{address(machine)}:{port}/"
     printed = run("wrk", "-t1", f"-c{connections}", f"-d{seconds}s", f"-HHost: {host}", url)
     expect("Non-2xx" not in printed and "Socket errors" not in printed, f"requests failed:\n{printed}")
     requests = float(re.findall(r"Requests/sec:\s+(\S+)", printed)[0])

@@ -52,9 +52,9 @@ def spawn_outside(log: str, *words: str | Path) -> subprocess.Popen[bytes]:
     return process
 
 
-def enroll(host: str, *words: str) -> None:
+def enroll(host: str, *words: str, executable: str = "quorate") -> None:
     """Runs `cluster init` or `cluster join` on a host of an empty bed, and waits until its node is ready."""
-    pid = spawn(host, host, "quorate", "cluster", *words, "--foreground", "--advertise", address(host))
+    pid = spawn(host, host, executable, "cluster", *words, "--foreground", "--advertise", address(host))
     (BED / f"{host}.pid").write_text(str(pid))
     until(f"{host} to be ready", lambda: " is ready as " in (BED / f"{host}.log").read_text())
 

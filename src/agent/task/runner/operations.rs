@@ -131,12 +131,15 @@ impl Runner {
         if !Box::pin(self.connect_console(&work)).await {
             return;
         }
+        // Before the look at the lease, because it waits for the disk.
+        let earlier_pid = Box::pin(self.forget_process()).await;
         if self.core.lease.is_lapsed(self.id) == Some(true) {
-            return;
+            return self.recall_process(earlier_pid);
         }
         self.volume_run = self.core.begin_run(&work);
         let part = self.start.as_ref().map(|start| start.begin("start"));
         let seen = self.send_start(&work).await;
+        self.recall_process(earlier_pid);
         if let Some(run) = &self.volume_run {
             run.note_start();
         }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_model::group::Role;
-use quorate_runtime::Observed;
 use quorate_runtime::docker::ContainerProcess;
+use quorate_runtime::{Observed, within};
 
 use super::Runner;
+use crate::task::ledger::Change;
 use crate::task::step::{Outage, Presence};
 
 /// How long a task's calls may fail, although the runtime passes its probes, before that counts as an outage.
@@ -15,6 +16,9 @@ pub(super) const OUTAGE_AFTER: Duration = Duration::from_secs(5);
 
 /// How long a poststop container waits for the runtime. The successor of its task waits as long.
 const POSTSTOP_GRACE: Duration = Duration::from_secs(10);
+
+/// How long a slow disk may hold up a restart.
+const WRITE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// What is known about a container without a look at the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -79,6 +83,32 @@ impl Runner {
         let contents = self.core.ledger.read();
         let record = contents.tasks.get(&self.id)?.record_of(&self.unit.container);
         Some(ContainerProcess { container_id: Arc::clone(&record.status.instance), pid: record.pid? })
+    }
+
+    /// Call it before a start is sent. An agent that restarts while a hung runtime has the request would otherwise take the
+    /// end of the last run for proof that the container stays down. Returns the process of that run.
+    pub(super) async fn forget_process(&mut self) -> Option<u32> {
+        let (earlier, change) = self.record_pid(None);
+        if earlier.is_some() {
+            within(&self.core.clock, WRITE_PATIENCE, self.core.ledger.durable(change)).await;
+        }
+        earlier
+    }
+
+    /// Undoes [`Self::forget_process`], unless a start is pending.
+    pub(super) fn recall_process(&self, earlier: Option<u32>) {
+        if earlier.is_some() && self.last_known != LastKnown::StartPending {
+            self.record_pid(earlier);
+        }
+    }
+
+    /// Returns the process that was recorded before.
+    fn record_pid(&self, pid: Option<u32>) -> (Option<u32>, Change) {
+        self.core.ledger.change_if(|contents| {
+            let record = contents.tasks.get_mut(&self.id).map(|entry| entry.record_mut(&self.unit.container));
+            let earlier = record.and_then(|record| std::mem::replace(&mut record.pid, pid));
+            (earlier, earlier != pid)
+        })
     }
 
     /// An agent that starts during an outage gets no inspection, but must not copy the volumes as if nothing wrote them.

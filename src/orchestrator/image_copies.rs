@@ -119,9 +119,11 @@ fn is_keepable(view: &State, job: &Job, container: &ContainerSpec) -> bool {
     if container.image_id().is_some() && (is_upload || container.pull != ImagePull::Never) {
         return true;
     }
+    // Its registry may only have been slow, or away, when the tag should have got its digest.
+    let is_pulled = container.image_tag().is_some();
     // After the promise is withdrawn, a task may still run from a copy that no registry could replace.
     let was_copied = || copies::of(view, &job.namespace, container).next().is_some();
-    container.copy_id().is_some() && (is_promising(job) || was_copied())
+    container.copy_id().is_some() && (is_pulled || is_promising(job) || was_copied())
 }
 
 fn is_promising(job: &Job) -> bool {

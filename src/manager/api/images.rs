@@ -10,9 +10,9 @@ use quorate_model::{
     image::{CHUNK_BYTES, PREFIX, check_blobs, namespace_of, platform_named_in},
 };
 use quorate_state::{
-    ErrorKind, Rejection, State,
+    ErrorKind, Rejection, Resource as _, State, Stored,
     image::platforms::new_platforms,
-    pb::{ImageOperation, ImageRecord, volume_operation::Action},
+    pb::{ImageCopy, ImageOperation, ImageRecord, volume_operation::Action},
 };
 use quorate_wire::{
     api::{
@@ -26,7 +26,6 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
 
-use self::rows::Row;
 use crate::{
     access,
     api::{
@@ -199,9 +198,10 @@ impl ImageApi {
         let after = page.key(|key| Some(key.to_owned()))?;
         let pages = self.router.pages();
         let view = pages.view(page, request.read.as_ref()).await?;
-        let unpinned = rows::unpinned_tags(&view, &namespace);
-        let rest = rows::after(&view, &prefix, &unpinned, after.as_deref());
-        let (copies, next_page_token) = pages.cut(&view, rest, page, Row::key, |row| row.describe(&view));
+        let rest =
+            view.scan(ImageCopy::KIND, &prefix, after.as_deref()).filter_map(Stored::downcast::<ImageCopy>);
+        let (copies, next_page_token) =
+            pages.cut(&view, rest, page, ImageCopy::key, |copy| rows::describe(&view, copy));
         Ok(pb::ListImageCopiesResponse { meta: Some(self.core.meta(&view)), copies, next_page_token })
     }
 

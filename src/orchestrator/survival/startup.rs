@@ -46,6 +46,11 @@ fn with_images(spec: &JobSpec) -> impl Iterator<Item = &ContainerSpec> {
         .filter(|container: &&ContainerSpec| container.runtime == RuntimeKind::Docker)
 }
 
+/// Whether the image is copied only for the sake of a promise.
+fn is_only_local(container: &ContainerSpec) -> bool {
+    container.image_id().is_none() && container.image_tag().is_none()
+}
+
 /// A task that is about to start on a node after a loss.
 pub(super) struct Start<'a> {
     pub(super) before: &'a State,
@@ -74,7 +79,7 @@ impl Start<'_> {
             Some(copy) => {
                 Gap::fatal(Kind::Image, format!("{message}: {}", copy.problem), "see quorate image ls")
             }
-            None if container.image_id().is_none() && !self.spec.survives_node_loss() => {
+            None if is_only_local(container) && !self.spec.survives_node_loss() => {
                 Gap::fatal(Kind::Image, message, format!("load it on every machine, or {ADD_PROMISE}"))
             }
             None => Gap::fatal(Kind::Image, message, "see quorate image ls"),

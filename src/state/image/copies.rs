@@ -49,7 +49,8 @@ pub fn holders_of_all(state: &State, spec: &JobSpec) -> BTreeSet<NodeId> {
         of(state, &spec.namespace, container).filter_map(|copy| Some(holder(state, copy)?.id)).collect()
     };
     let is_recorded = |container: &ContainerSpec| {
-        container.image_id().is_some() || (spec.survives_node_loss() && container.copy_id().is_some())
+        let is_promised = spec.survives_node_loss() && container.copy_id().is_some();
+        container.image_id().is_some() || container.image_tag().is_some() || is_promised
     };
     let recorded = spec.containers.values().filter(|container| is_recorded(container));
     recorded.map(|container| holders(container)).reduce(|all, next| &all & &next).unwrap_or_default()

@@ -8,7 +8,6 @@ use quorate_wire::{
 };
 
 use crate::{
-    cluster::channel,
     relays::Stage,
     writes::{apply, service},
 };
@@ -48,13 +47,6 @@ async fn answer_for(stage: &mut Stage, image: &str, digest: Option<String>) {
     let _ended = relay.heard().await;
 }
 
-async fn images_without_copies(stage: &Stage) -> Vec<String> {
-    let address = stage.cluster.members[0].addresses.api.to_string();
-    let mut images = api::image_service_client::ImageServiceClient::new(channel(&address));
-    let listed = images.list_image_copies(api::ListImageCopiesRequest::default()).await.unwrap().into_inner();
-    listed.copies.into_iter().filter(|copy| copy.node.is_empty()).map(|copy| copy.image).collect()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_image_is_pinned_when_a_node_knows_it_and_a_retry_is_still_the_same_request() {
     let mut stage = Stage::set(1, 0).await;
@@ -72,10 +64,8 @@ async fn an_image_is_pinned_when_a_node_knows_it_and_a_retry_is_still_the_same_r
     let (none, warnings) = pinned(jobs.apply_job(image(1)).await.unwrap().into_inner());
     assert_eq!(none, "", "a retry looks nothing up");
     assert!(warnings[0].contains("shop:1 is not pinned"), "and says again what is wrong: {warnings:?}");
-    assert_eq!(images_without_copies(&stage).await, ["shop:1"]);
     let (second, ()) = tokio::join!(jobs.apply_job(image(2)), answer(&mut stage, Some(digest("b"))));
     assert_eq!(pinned(second.unwrap().into_inner()), (digest("b"), vec![]));
-    assert_eq!(images_without_copies(&stage).await, [""; 0]);
     let third = jobs.apply_job(image(3)).await.unwrap().into_inner();
     assert_eq!(pinned(third).0, digest("b"), "nobody is asked again for the same reference");
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate_model::{JobId, JobSpec, NodeId, NodeStatus};
+use quorate_model::{ImagePull, JobId, JobSpec, NodeId, NodeStatus};
 use quorate_orchestrator::{image_copies::plan, volumes::destination};
 use quorate_state::{
     image::copies::sources,
@@ -89,6 +89,18 @@ fn a_failover_goes_to_the_spare_which_then_gets_a_spare_of_its_own() {
     assert_eq!(cluster.live(job)[&0].node, Some(spare));
     let next = wanted(&cluster, 1);
     assert!(next.len() == 2 && next.contains(&spare) && !next.contains(&host), "{next:?}");
+}
+
+#[test]
+fn a_tag_without_a_digest_gets_a_spare_unless_it_is_never_pulled() {
+    for (pull, copies) in [(ImagePull::default(), 2), (ImagePull::Never, 0)] {
+        let mut cluster = Cluster::preparing(5);
+        let mut spec = release(service(1), "app:1", |_| {});
+        spec.containers.values_mut().for_each(|container| container.pull = pull);
+        cluster.submit(spec);
+        cluster.converge();
+        assert_eq!(plan(&cluster.lab.state, cluster.lab.now).wanted.len(), copies, "{pull:?}");
+    }
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_model::{
-    HealthState, JobKind, JobSpec, Name, NodeId, NodeStatus, Port, RestartCondition, TaskHealth, TaskStatus,
-    Volume, VolumeOptions,
+    HealthState, ImagePull, JobKind, JobSpec, Name, NodeId, NodeStatus, Port, RestartCondition, TaskHealth,
+    TaskStatus, Volume, VolumeOptions,
     options::{Dependency, Route, StandbyOptions},
 };
 use quorate_orchestrator::{
@@ -340,9 +340,11 @@ fn replicas_on_one_machine_are_pending_only_if_the_cluster_spreads_them() {
 }
 
 #[test]
-fn an_image_without_a_digest_must_be_found_on_another_node() {
+fn a_local_image_must_be_found_on_another_node() {
     let mut s = machines();
-    s.run(apply(in_shop(service(1))), 10);
+    let mut spec = in_shop(service(1));
+    spec.containers.values_mut().for_each(|container| container.pull = ImagePull::Never);
+    s.run(apply(spec), 10);
     expect(&check(&s), "Fails Fatal:image:web@n0");
     let found_images =
         unrecorded_images(state(&s), EVERYTHING).into_keys().map(|image| (image, NodeId(2))).collect();

@@ -28,7 +28,7 @@ impl Actor {
     pub fn display_name(&self) -> Arc<str> {
         match self {
             Self::User(principal) => principal.clone(),
-            Self::Manager(name) => format!("manager {name}").into(),
+            Self::Manager(name) => quorate_model::recorded::authors::manager(name).into(),
             Self::Agent(name) => format!("agent {name}").into(),
         }
     }

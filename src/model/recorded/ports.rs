@@ -1,4 +1,13 @@
-//! The warnings in which a node says that it could not open a port.
+//! What a node says about its ports and its gateway.
+
+/// Why a node is unfit for a floating address, although the tasks may be at fault.
+pub const REACHES_NO_TASK: &str = "its gateway cannot connect to any task that visitors ask for";
+
+/// Whether the problem of a floating address is [`REACHES_NO_TASK`].
+#[must_use]
+pub fn is_about_tasks(problem: &str) -> bool {
+    problem.ends_with(REACHES_NO_TASK)
+}
 
 /// A port that a node does not listen on, although it should.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

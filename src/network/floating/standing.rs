@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_base::Mono;
-use quorate_model::recorded::ports::ClosedPort;
+use quorate_model::recorded::ports::{ClosedPort, REACHES_NO_TASK};
 
 use crate::{Desired, Fault, Status};
 
@@ -114,7 +114,7 @@ pub(super) fn gateway_fault(desired: &Desired, status: &Status) -> Option<String
     }
     // No other node could do worse. Tasks that are reached and fail would do so for every node.
     if status.traffic.reaches_no_task {
-        return Some("its gateway cannot connect to any task that visitors ask for".to_owned());
+        return Some(REACHES_NO_TASK.to_owned());
     }
     // A single certificate can be missing because it is not issued yet, which is no fault of this node.
     let awaits_secrets = desired.tls.is_none() && !desired.has_gateway_secrets();

@@ -1,5 +1,6 @@
 //! Floating addresses that do not serve, or that could not move.
 
+use quorate_model::recorded::ports::is_about_tasks;
 use quorate_state::access::Permission;
 use quorate_wire::api::FloatingAddressStatus;
 
@@ -20,13 +21,33 @@ pub(crate) fn of_address(status: &FloatingAddressStatus) -> Option<Condition> {
     } else {
         (Severity::Down, "not-served", status.problem.clone())
     };
+    // The alert of the site covers tasks that accept no connection.
+    let is_quiet = !status.holder.is_empty() && is_about_tasks(&message);
     let condition =
         Condition::new(severity, reason, subject(status), message, "see quorate gateway address ls");
-    Some(condition.of_kind("address").needs(Permission::ReadNetwork))
+    Some(Condition { is_quiet, ..condition }.of_kind("address").needs(Permission::ReadNetwork))
 }
 
 /// What the condition of an address means for a route. Its visitors may come by another address, so it is not down.
 pub(super) fn for_routes(of_address: &Condition) -> Option<Condition> {
     (of_address.severity == Severity::Down)
         .then(|| Condition { severity: Severity::Degraded, ..of_address.clone() }.quiet())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::recorded::ports::REACHES_NO_TASK;
+
+    use super::*;
+
+    #[test]
+    fn a_hung_service_raises_no_alert_for_the_address() {
+        for (cause, alerts) in [(REACHES_NO_TASK, false), ("its tunnels to most other nodes fail", true)] {
+            let problem = format!("node n1 holds it, but {cause}");
+            let condition =
+                of_address(&FloatingAddressStatus { problem, holder: "n1".into(), ..Default::default() })
+                    .unwrap();
+            assert_eq!(condition.deserves_alert(), alerts, "{cause}");
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_model::{
     Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState, dependency::cycle_through,
-    options::Dependency, task::HealthState,
+    options::Dependency, recorded::dependencies::awaited, task::HealthState,
 };
 
 use crate::{
@@ -121,7 +121,7 @@ impl State {
     #[must_use]
     pub fn unmet_dependencies(&self, job: &Job) -> Vec<String> {
         if let Some(run) = self.awaited_run(job) {
-            return vec![format!("{} to stop", run.name)];
+            return vec![awaited(&run.name, "stop")];
         }
         let spec = job.spec().filter(|spec| has_dependencies(job) && !spec.is_template());
         let Some(spec) = spec.filter(|spec| job.status.wants_tasks() && !self.has_started(job, spec)) else {
@@ -131,8 +131,8 @@ impl State {
             return Vec::new();
         }
         let skipped = self.skipped_dependencies(job, spec);
-        let awaited = spec.job_options.depends_on.iter().filter(|one| !skipped.contains(&one.job));
-        awaited.filter_map(|one| self.unmet(job, one)).collect()
+        let required = spec.job_options.depends_on.iter().filter(|one| !skipped.contains(&one.job));
+        required.filter_map(|one| self.unmet(job, one)).collect()
     }
 
     /// The dependencies that the job's current run or update was asked not to wait for.
@@ -198,7 +198,7 @@ impl State {
             "healthy" => "be healthy",
             _ => "be running",
         };
-        Some(format!("{name} to {goal}{note}"))
+        Some(awaited(name, format_args!("{goal}{note}")))
     }
 
     /// Whether a job is active, and nothing has gone wrong with its newest version.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_model::recorded::dependencies::awaited_job;
+
 use super::{reason, replicas::Replicas};
 use crate::api::start::needs_only_a_start;
 use crate::common::Dependency;
@@ -29,14 +31,13 @@ pub(super) fn follow(all: &[Replicas<'_>], statuses: &mut [StackServiceStatus]) 
     }
 }
 
-/// The required dependencies that are not met. Each entry of `waiting_for` begins with the name of a job.
+/// The required dependencies that are not met.
 fn awaited(job: &Job) -> impl Iterator<Item = &Dependency> {
     let options = job.spec.iter().flat_map(|spec| &spec.job_options);
-    options.flat_map(|options| &options.depends_on).filter(|dependency| !dependency.optional).filter(
-        |dependency| {
-            job.waiting_for.iter().any(|text| text.split(' ').next() == Some(dependency.job.as_str()))
-        },
-    )
+    options
+        .flat_map(|options| &options.depends_on)
+        .filter(|dependency| !dependency.optional)
+        .filter(|dependency| job.waiting_for.iter().any(|entry| awaited_job(entry) == dependency.job))
 }
 
 fn fate(dependency: &Dependency, other: Option<&StackServiceStatus>) -> ServiceVerdict {

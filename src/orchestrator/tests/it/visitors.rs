@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use quorate_model::{TaskStatus, port::OpenPorts};
 use quorate_state::pb::{NetworkPeer, network_operation::Action};
-use quorate_wire::{agent::endpoint, common::TrafficFault};
+use quorate_wire::{
+    agent::{self, endpoint},
+    common::TrafficFault,
+};
 
 use crate::{
     conditions::{site, summary},
@@ -52,5 +55,24 @@ fn only_a_task_with_a_long_grace_period_lingers_and_only_until_it_closes() {
         assert_eq!(seen(&s), Some((false, lingers)));
         s.cluster.tell(old.id, TaskStatus { is_closing: true, ..open });
         assert_eq!(seen(&s), Some((false, false)));
+    }
+}
+
+#[test]
+fn an_update_must_keep_a_published_port_only_if_the_old_task_has_used_it() {
+    let unused = OpenPorts::default().after_wait();
+    for (open_ports, kept, patience_ms) in [(OpenPorts::default().with(0), 1, 120_000), (unused, 0, 0)] {
+        let mut s = site(|_| {});
+        let mut spec = (**s.cluster.lab.state.job(s.job).unwrap().spec().unwrap()).clone();
+        spec.job_options.routes.clear();
+        s.run(apply(spec.clone()), 30);
+        let old = s.ready().remove(0);
+        s.cluster.tell(old.id, TaskStatus { open_ports, ..old.status });
+        s.cluster.run(apply(release(spec, "web:2", |_| {})));
+        s.cluster.settle();
+        let state = &s.cluster.lab.state;
+        let new = state.tasks_of(s.job).max_by_key(|task| task.id).unwrap();
+        let awaited = agent::bindings(state, new, state.spec_of(new).unwrap()).awaited_ports.unwrap();
+        assert_eq!((awaited.required.len(), awaited.kept.len(), awaited.patience_ms), (0, kept, patience_ms));
     }
 }

@@ -180,6 +180,17 @@ pub fn services(
     verdict::services(&observed, since_revision, now)
 }
 
+/// The same for one job, whether or not it is in a stack.
+#[must_use]
+pub fn verdict_on_job(
+    view: &State,
+    job: &Job,
+    since_revision: u64,
+    now: Timestamp,
+) -> Option<StackServiceStatus> {
+    verdict::of_job(observation::of(view, job, now), since_revision, now)
+}
+
 /// The status of a stack. `None` if it has neither a service nor a running operation.
 #[must_use]
 pub fn report(view: &State, namespace: &Name, name: &str, inputs: Inputs<'_>) -> Option<Report> {

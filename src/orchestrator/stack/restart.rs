@@ -12,8 +12,8 @@ use quorate_wire::api::outcome::MAX_FAILURES;
 
 use super::survey::{Next, Survey, has_begun, task_failure, task_name};
 
-/// How long a restarted container must stay up. One that crashes on start is briefly running too.
-const STABLE: Duration = Duration::from_secs(2);
+/// How long a restarted container is watched before the next one's turn, as a deployment would for its `minHealthy`.
+const WATCH: Duration = Duration::from_secs(2);
 
 pub(super) fn next(survey: &Survey<'_>, step: &IntentStep) -> Next {
     if !has_begun(step) {
@@ -131,7 +131,7 @@ fn judge(survey: &Survey<'_>, step: &IntentStep, task: &Task) -> Progress {
         return if is_unhealthy { Progress::Failed("it is unhealthy") } else { Progress::Pending };
     }
     let observed_since = Timestamp::from_millis(before.up_ms).max(survey.leading_since);
-    if survey.now.since(observed_since) >= STABLE { Progress::Done } else { Progress::Pending }
+    if survey.now.since(observed_since) >= WATCH { Progress::Done } else { Progress::Pending }
 }
 
 fn request(survey: &Survey<'_>, step: &IntentStep, task: &Task, run: &Run) -> Progress {

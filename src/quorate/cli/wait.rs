@@ -13,7 +13,8 @@ use std::time::Duration;
 use quorate_base::Mono;
 use quorate_client::ClientError;
 use quorate_wire::api::{
-    DeploymentStatus, GetJobRequest, Job, ListTasksRequest, ObjectKind, TaskState, WatchRequest,
+    DeploymentStatus, GetJobRequest, Job, ListJobHealthRequest, ListTasksRequest, ObjectKind,
+    StackServiceStatus, TaskState, WatchRequest,
 };
 use quorate_wire::common;
 use quorate_wire::status::Reason;
@@ -40,6 +41,8 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const WATCHED_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval for re-evaluating the last observation, since some verdicts depend on time.
 const EVALUATE_INTERVAL: Duration = Duration::from_millis(500);
+/// Polling interval while the tasks must only stay up, which no event announces.
+const VERIFY_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of tasks to fetch. The job's counts still cover all tasks.
 const MAX_TASKS: u32 = 1000;
 
@@ -81,7 +84,15 @@ enum Seen {
     /// No manager responded, or it has not applied the write yet.
     Nothing,
     Gone,
-    Observation(Box<Observation>),
+    Observation(Box<Judged>),
+}
+
+/// A job with the cluster's verdict on it.
+#[derive(PartialEq)]
+struct Judged {
+    observed: Observation,
+    /// `None` from an older manager.
+    status: Option<StackServiceStatus>,
 }
 
 /// Runs `work` until Ctrl-C. A single listener covers all of it, so no signal is lost between await points.
@@ -122,9 +133,10 @@ async fn watch(
     let mut pause = MIN_POLL_INTERVAL;
     let mut last = None;
     let mut pulls = Pulls::new(context.clock.monotonic());
+    let mut since_revision = waiting.revision;
     loop {
         // Read first: the goal may already be met.
-        let seen = poll(context, waiting, &mut feed, display).await?;
+        let seen = poll(context, waiting, &mut feed, display, &mut since_revision).await?;
         let polled = context.clock.monotonic();
         let has_response = !matches!(seen, Seen::Nothing);
         match seen {
@@ -136,18 +148,18 @@ async fn watch(
                 ));
             }
             Seen::Nothing => {}
-            Seen::Observation(observed) if let Some(note) = follower.refreshed(&observed) => {
+            Seen::Observation(judged) if let Some(note) = follower.refreshed(&judged.observed) => {
                 display.note(context, &note);
-                return Ok(Some(observed.job));
+                return Ok(Some(judged.observed.job));
             }
-            Seen::Observation(observed) => {
-                Box::pin(follower.observe(context, &observed, display)).await?;
-                pause = if last.as_ref() == Some(&observed) {
+            Seen::Observation(judged) => {
+                Box::pin(follower.observe(context, &judged.observed, display)).await?;
+                pause = if last.as_ref() == Some(&judged) {
                     (pause * 3 / 2).min(MAX_POLL_INTERVAL)
                 } else {
                     MIN_POLL_INTERVAL
                 };
-                last = Some(observed);
+                last = Some(judged);
             }
         }
         // Some verdicts depend on time, so the last observation is evaluated until the next read is due.
@@ -155,23 +167,27 @@ async fn watch(
         while !is_read_due {
             let now = context.clock.monotonic();
             let mut rest = waiting.deadline.get().since(now);
-            if let Some(observed) = &last {
+            // No event would repeat a read that failed, so that one is retried soon.
+            let can_rely_on_watch = feed.is_active() && has_response;
+            let mut interval = if can_rely_on_watch { WATCHED_POLL_INTERVAL } else { pause };
+            if let Some(judged) = &last {
                 if display.has_details() {
-                    pulls.ask(context, observed).await;
+                    pulls.ask(context, &judged.observed).await;
                 }
-                match show(context, waiting, display, &mut judge, (observed, &pulls))? {
+                match show(context, waiting, display, &mut judge, (judged, &pulls))? {
                     // Confirm success with a fresh read.
                     Step::Done if now.since(polled) >= MIN_POLL_INTERVAL => break,
-                    Step::Done => return Ok(last.map(|observed| observed.job)),
+                    Step::Done => return Ok(last.map(|judged| judged.observed.job)),
                     Step::After(delay) => rest = rest.min(delay),
+                    Step::Verify(delay) => {
+                        rest = rest.min(delay);
+                        interval = interval.min(VERIFY_INTERVAL);
+                    }
                 }
             }
             if now >= waiting.deadline.get() {
-                return Err(timed_out(context, waiting, last.as_deref()));
+                return Err(timed_out(context, waiting, last.as_ref().map(|judged| &judged.observed)));
             }
-            // No event would repeat a read that failed, so that one is retried soon.
-            let can_rely_on_watch = feed.is_active() && has_response;
-            let interval = if can_rely_on_watch { WATCHED_POLL_INTERVAL } else { pause };
             let next = polled.saturating_add(interval);
             is_read_due = now >= next;
             rest = rest.min(next.since(now)).max(Duration::from_millis(1));
@@ -197,6 +213,8 @@ enum Step {
     Done,
     /// Evaluate again after this delay.
     After(Duration),
+    /// The same, and ask the cluster again soon.
+    Verify(Duration),
 }
 
 /// Displays and evaluates an observation.
@@ -205,17 +223,17 @@ fn show(
     waiting: &Waiting<'_>,
     display: &mut Display,
     judge: &mut Judge,
-    (observed, pulls): (&Observation, &Pulls),
+    (Judged { observed, status }, pulls): (&Judged, &Pulls),
 ) -> Result<Step, Failure> {
     let now = context.clock.monotonic();
-    let verdict = judge.judge(observed, now);
-    let verifying = matches!(verdict, Verdict::Verifying(_));
+    let verdict = judge.judge(observed, status.as_ref(), now);
+    let verifying = verdict == Verdict::Verifying;
     let delay = display
         .show(context, &pulls.within(observed), verifying, now.since(waiting.start))
         .min(EVALUATE_INTERVAL);
     match verdict {
         Verdict::Pending => Ok(Step::After(delay)),
-        Verdict::Verifying(left) => Ok(Step::After(delay.min(left))),
+        Verdict::Verifying => Ok(Step::Verify(delay)),
         Verdict::Done => Ok(Step::Done),
         Verdict::Failed => Err(failed(waiting, observed, context.now())),
         Verdict::Stopped => {
@@ -236,16 +254,34 @@ fn watch_request(waiting: &Waiting<'_>) -> WatchRequest {
     }
 }
 
+/// Failures up to `since_revision` do not count. If it is 0, this read sets it.
 async fn poll(
     context: &Context,
     waiting: &Waiting<'_>,
     feed: &mut Feed,
     display: &mut Display,
+    since_revision: &mut u64,
 ) -> Result<Seen, Failure> {
     let JobKey { namespace, name } = waiting.key;
     // Stale reads keep working during elections; the revision shows whether they include the write.
     let min = waiting.revision.max(feed.revision());
     let read = stale().map(|read| common::ReadOptions { min_revision: feed.revision(), ..read });
+    // The verdict comes first, so that a job that is reported as healthy is never shown as it was before.
+    let request = ListJobHealthRequest {
+        namespace: namespace.clone(),
+        name: name.clone(),
+        read: read.clone(),
+        since_revision: *since_revision,
+    };
+    let verdict = match context.client.list_job_health(request).await {
+        Ok(response) if response.meta.as_ref().is_none_or(|meta| meta.applied_revision < min) => {
+            return Ok(Seen::Nothing);
+        }
+        Ok(response) => Some(response),
+        Err(error) if is_from_older_manager(&error) => None,
+        Err(ClientError::Deadline { .. } | ClientError::Unreachable { .. }) => return Ok(Seen::Nothing),
+        Err(error) => return Err(error.into()),
+    };
     let request = GetJobRequest { namespace: namespace.clone(), name: name.clone(), read: read.clone() };
     let job = match context.client.get_job(request).await {
         Ok(response) => response,
@@ -286,7 +322,16 @@ async fn poll(
     if leader_will_end_it && context.global.timeout.is_none() {
         waiting.deadline.set(context.clock.monotonic().saturating_add(context.wait_timeout()));
     }
-    Ok(Seen::Observation(Box::new(observed)))
+    if *since_revision == 0 {
+        *since_revision = meta.applied_revision;
+    }
+    let status = verdict.map(|response| response.status.unwrap_or_default());
+    let has_changed_since = status.as_ref().is_some_and(|status| status.version != observed.job.version);
+    Ok(if has_changed_since {
+        Seen::Nothing
+    } else {
+        Seen::Observation(Box::new(Judged { observed, status }))
+    })
 }
 
 /// Confirms with a linearizable read that the job does not exist.

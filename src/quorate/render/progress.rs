@@ -88,11 +88,6 @@ impl Observation {
         self.job.counts.is_some_and(|counts| counts.given_up > 0)
     }
 
-    /// Whether the job wants tasks now.
-    pub(crate) fn wants_tasks(&self) -> bool {
-        self.job.counts.is_some_and(|counts| counts.desired > 0)
-    }
-
     /// The last task of each empty slot, if it failed.
     pub(crate) fn missing(&self) -> Vec<&Task> {
         last_of_idle_slots(&self.tasks).into_iter().filter(|task| ended_badly(task)).collect()

@@ -70,6 +70,12 @@ pub fn services(jobs: &[(Job, Vec<Task>)], since_revision: u64, now: Timestamp) 
     statuses
 }
 
+/// The status of one job, apart from the other services of its stack.
+#[must_use]
+pub fn of_job(observed: (Job, Vec<Task>), since_revision: u64, now: Timestamp) -> Option<StackServiceStatus> {
+    services(&[observed], since_revision, now).into_iter().find(|status| status.container.is_empty())
+}
+
 /// The stretch of history that a verdict covers.
 #[derive(Clone, Copy)]
 struct Window {

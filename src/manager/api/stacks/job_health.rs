@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use quorate_model::{Job, JobStatus};
-use quorate_orchestrator::conditions::Report;
+use quorate_orchestrator::conditions::{Report, verdict_on_job};
 use quorate_state::State;
 use quorate_wire::{
     api::{self as pb, StackHealth, namespace},
@@ -26,16 +26,22 @@ pub(super) async fn list(
     let namespace = (!request.namespace.is_empty()).then(|| namespace(&request.namespace)).transpose()?;
     let name = (!request.name.is_empty()).then(|| name("name", &request.name)).transpose()?;
     let view = core.view(request.read.as_ref()).await?;
+    let named =
+        namespace.as_ref().zip(name.as_ref()).and_then(|(namespace, name)| view.job_named(namespace, name));
     let is_listed = |job: &&Job| {
         let is_asked_for = namespace.as_ref().is_none_or(|namespace| job.namespace == *namespace)
             && name.as_ref().is_none_or(|name| job.name == *name);
         is_asked_for && matches!(job.status, JobStatus::Active | JobStatus::Failed)
     };
     let judge_all = || {
-        let jobs = view.jobs().map(AsRef::as_ref).filter(is_listed);
-        jobs.filter_map(|job| unless_healthy(core, &view, job)).collect::<Vec<_>>()
+        let candidates = if named.is_some() { Vec::from_iter(named) } else { view.jobs().collect() };
+        let jobs = candidates.into_iter().map(AsRef::as_ref).filter(is_listed);
+        let jobs: Vec<_> = jobs.filter_map(|job| unless_healthy(core, &view, job)).collect();
+        (jobs, named.and_then(|job| verdict_on_job(&view, job, request.since_revision, core.clock.now())))
     };
-    let mut jobs = scans::LISTINGS.run(stack_reports::are_large(&view), judge_all).await;
+    let is_large =
+        named.map_or_else(|| stack_reports::are_large(&view), |job| scans::are_large(&view, [job.id]));
+    let (mut jobs, status) = scans::LISTINGS.run(is_large, judge_all).await;
     jobs.sort_by_key(|job| {
         Reverse((job.health() == StackHealth::Down, job.health() == StackHealth::Degraded))
     });
@@ -43,7 +49,7 @@ pub(super) async fn list(
     jobs.truncate(MAX_JOBS);
     let meta = Some(core.meta(&view));
     scans::release(view);
-    Ok(pb::ListJobHealthResponse { meta, jobs, omitted_jobs })
+    Ok(pb::ListJobHealthResponse { meta, jobs, omitted_jobs, status })
 }
 
 fn unless_healthy(core: &Core, view: &State, job: &Job) -> Option<pb::JobHealth> {

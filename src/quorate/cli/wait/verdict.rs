@@ -1,19 +1,20 @@
-//! Decides when a wait is over, from the observed states alone.
+//! Decides when a wait is over. The cluster says whether a service is well; this adds the command's goal and its patience.
 
 use std::time::Duration;
 
-use quorate_base::Mono;
-use quorate_model::update::OnFailure;
-use quorate_wire::api::{DeploymentStatus, JobStatus, TaskCounts, TaskState};
+use quorate_base::{Mono, Timestamp};
+use quorate_wire::api::verdict::{self, reason};
+use quorate_wire::api::{
+    DeploymentStatus, JobStatus, ServiceVerdict, StackServiceStatus, TaskCounts, TaskState,
+};
+use quorate_wire::common::timestamp;
 
 use super::Goal;
-use crate::render::deployment::policy;
 use crate::render::job::completions;
 use crate::render::progress::Observation;
-use crate::render::task::is_restarting;
 
-/// How long a service's tasks must stay up. A task that crashes on start is briefly running too.
-pub(crate) const STABLE: Duration = Duration::from_secs(1);
+/// How long a job that cannot become healthy must look the same before the wait ends. The leader may be about to act.
+const SETTLING: Duration = Duration::from_secs(1);
 /// How long to wait for unplaceable tasks when nothing else is changing. Long enough for a node to join or
 /// report freed capacity.
 pub(crate) const UNPLACEABLE: Duration = Duration::from_secs(10);
@@ -23,8 +24,8 @@ pub(crate) const UNPLACEABLE: Duration = Duration::from_secs(10);
 pub(crate) enum Verdict {
     /// The job is still converging.
     Pending,
-    /// The job has converged and must remain stable for this long.
-    Verifying(Duration),
+    /// The job has its tasks, and they must stay up for a moment.
+    Verifying,
     /// The job has converged, or its canaries await promotion.
     Done,
     /// The job failed.
@@ -73,22 +74,29 @@ pub(crate) struct Judge {
     last: Option<(Fingerprint, Mono)>,
     /// Whether the job was active when first observed.
     was_active: Option<bool>,
-    /// Whether an unfinished update was observed.
-    saw_update: bool,
+    /// The revision of the job when it was first observed.
+    first_revision: Option<u64>,
 }
 
 impl Judge {
     pub(crate) const fn new(goal: Goal) -> Self {
-        Self { goal, last: None, was_active: None, saw_update: false }
+        Self { goal, last: None, was_active: None, first_revision: None }
     }
 
-    /// Evaluates an observation made at `now`. The first rule that applies decides.
-    pub(crate) fn judge(&mut self, observed: &Observation, now: Mono) -> Verdict {
+    /// Evaluates an observation made at `now`, and the cluster's verdict on it. The first rule that applies decides.
+    pub(crate) fn judge(
+        &mut self,
+        observed: &Observation,
+        status: Option<&StackServiceStatus>,
+        now: Mono,
+    ) -> Verdict {
         let job = &observed.job;
         let is_active = job.status() == JobStatus::Active;
         let unchanged_for = self.track_changes(observed, now);
         let was_active = *self.was_active.get_or_insert(is_active);
-        self.saw_update |= observed.update().is_some();
+        let first_revision = *self.first_revision.get_or_insert(job.revision);
+        let status =
+            &status.cloned().unwrap_or_else(|| derive_status(observed, first_revision, unchanged_for));
 
         // A purge is over only when the job can no longer be observed.
         if self.goal == Goal::Purged {
@@ -101,20 +109,14 @@ impl Judge {
         if job.status() == JobStatus::Stopped && was_active {
             return Verdict::Stopped;
         }
-        // These come before convergence, which such a job may never reach.
-        let awaits_promotion = self.followed_status(observed) == Some(DeploymentStatus::AwaitingPromotion);
-        if awaits_promotion || self.update_tolerated_failures(observed) {
-            return Verdict::Done;
-        }
-        let is_service = completions(job).is_none();
-        if is_active && is_service && self.has_reached_goal(observed) {
-            return self.verify_service(observed, unchanged_for);
-        }
         // A batch or a stopped job has no tasks that must stay up.
-        if job.converged {
-            return Verdict::Done;
+        let is_service = is_active && completions(job).is_none();
+        let of_service = is_service.then(|| self.judge_service(observed, status, unchanged_for));
+        match of_service {
+            Some(Some(verdict)) => verdict,
+            None if job.converged => Verdict::Done,
+            Some(None) | None => judge_unconverged(observed, status, unchanged_for),
         }
-        judge_unconverged(observed, unchanged_for)
     }
 
     /// Records the observation, and returns for how long the job has looked the same.
@@ -128,51 +130,64 @@ impl Judge {
         now.since(since)
     }
 
-    /// The status of the job's deployment, if its outcome decides this wait.
-    fn followed_status(&self, observed: &Observation) -> Option<DeploymentStatus> {
+    /// `None` if the service has not reached the goal.
+    fn judge_service(
+        &self,
+        observed: &Observation,
+        status: &StackServiceStatus,
+        unchanged_for: Duration,
+    ) -> Option<Verdict> {
+        use ServiceVerdict::{Completed, Failed, Healthy, Paused, Progressing, Started, Stopped};
+        let job = &observed.job;
+        let has_its_tasks = job.converged || job.settled;
         let followed = observed.deployment().filter(|_| self.goal.follows_deployment());
-        followed.map(|deployment| deployment.status())
-    }
-
-    /// Whether an update that this wait saw has succeeded although replicas failed. Those may never become ready.
-    fn update_tolerated_failures(&self, observed: &Observation) -> bool {
-        let Some(deployment) = observed.deployment() else { return false };
-        self.saw_update && deployment.status() == DeploymentStatus::Successful && deployment.failed > 0
-    }
-
-    fn has_reached_goal(&self, observed: &Observation) -> bool {
-        let is_scaled = self.goal == Goal::Scaled && is_scaled_while_blocked(observed);
-        observed.job.converged || observed.job.settled || is_scaled
-    }
-
-    /// Decides whether a service that has reached its goal has also stayed there for long enough.
-    fn verify_service(&self, observed: &Observation, unchanged_for: Duration) -> Verdict {
-        // A container that restarts in place leaves its task running, and so its job converged.
-        if observed.job.converged && observed.tasks.iter().any(is_restarting) {
-            return Verdict::Pending;
+        let followed = followed.map(|deployment| deployment.status());
+        // An update keeps a job from being healthy, but not from being scaled.
+        let is_scaled_beside_update = self.goal == Goal::Scaled
+            && observed.update().is_some()
+            && (job.settled || is_scaled_while_blocked(observed));
+        match status.verdict() {
+            // The leader watches a new job for longer, to catch a program that fails after its first check.
+            Healthy if followed == Some(DeploymentStatus::Running) => Some(Verdict::Verifying),
+            Healthy => Some(Verdict::Done),
+            _ if followed == Some(DeploymentStatus::AwaitingPromotion) => Some(Verdict::Done),
+            // The follower of the deployment reports a rollback as the command's failure.
+            Failed if has_its_tasks && status.reason == reason::ROLLED_BACK => Some(Verdict::Done),
+            Completed | Paused | Stopped if has_its_tasks => Some(Verdict::Done),
+            _ if is_scaled_beside_update && unchanged_for >= SETTLING => Some(Verdict::Done),
+            _ if is_scaled_beside_update => Some(Verdict::Verifying),
+            Progressing | Started if has_its_tasks && status.reason.is_empty() => Some(Verdict::Verifying),
+            _ => None,
         }
-        if !observed.wants_tasks() {
-            return Verdict::Done;
-        }
-        if unchanged_for < STABLE {
-            return Verdict::Verifying(STABLE - unchanged_for);
-        }
-        // The leader watches a new job for longer, to catch a program that fails after a moment.
-        if self.followed_status(observed) == Some(DeploymentStatus::Running) {
-            return Verdict::Verifying(STABLE);
-        }
-        Verdict::Done
     }
 }
 
+/// The cluster's rules, for a manager that does not apply them. The nodes' clocks may differ from this one, so the tasks
+/// count as up for as long as they were seen so.
+fn derive_status(observed: &Observation, since_revision: u64, unchanged_for: Duration) -> StackServiceStatus {
+    let mut tasks = observed.tasks.clone();
+    for since in tasks.iter_mut().filter_map(|task| task.running_since.as_mut()) {
+        *since = timestamp(Timestamp::EPOCH);
+    }
+    let now = Timestamp::EPOCH.saturating_add(unchanged_for);
+    verdict::of_job((observed.job.clone(), tasks), since_revision, now).unwrap_or_default()
+}
+
 /// Decides whether waiting can still help a job that has not converged.
-fn judge_unconverged(observed: &Observation, unchanged_for: Duration) -> Verdict {
-    if is_progressing(observed) || leader_will_act(observed) {
+fn judge_unconverged(
+    observed: &Observation,
+    status: &StackServiceStatus,
+    unchanged_for: Duration,
+) -> Verdict {
+    // The policy of an update decides what becomes of replicas that have exhausted their retries.
+    let is_left_to_update = observed.gave_up()
+        && observed.update().is_some_and(|update| update.status() == DeploymentStatus::Running);
+    if is_progressing(observed) || status.updating || is_left_to_update {
         return Verdict::Pending;
     }
     // Exhausted retries outweigh a lack of room, because no new node would fix them.
     if observed.gave_up() {
-        return if unchanged_for >= STABLE { Verdict::GivenUp } else { Verdict::Pending };
+        return if unchanged_for >= SETTLING { Verdict::GivenUp } else { Verdict::Pending };
     }
     if observed.lacks_room() && unchanged_for >= UNPLACEABLE {
         return Verdict::Unplaced;
@@ -194,19 +209,6 @@ fn is_scaled_while_blocked(observed: &Observation) -> bool {
     has_no_surplus && has_every_replica
 }
 
-/// Whether a running update is going to act without any task changing first.
-fn leader_will_act(observed: &Observation) -> bool {
-    let Some(update) = observed.update().filter(|update| update.status() == DeploymentStatus::Running) else {
-        return false;
-    };
-    let running = observed.job.counts.map_or(0, |counts| counts.running);
-    let is_within_min_healthy = running > update.healthy && !update.unplaceable;
-    let rolls_back_at_deadline =
-        policy(&observed.job).is_some_and(|policy| policy.on_failure == OnFailure::Rollback);
-    // The update's own policy decides what becomes of replicas that have exhausted their retries.
-    is_within_min_healthy || rolls_back_at_deadline || observed.gave_up()
-}
-
 /// Whether any task is making progress.
 fn is_progressing(observed: &Observation) -> bool {
     let counts = observed.job.counts.unwrap_or_default();
@@ -220,7 +222,7 @@ mod tests {
     use super::*;
     use crate::render::job::tests::service;
     use crate::render::task::tests::task;
-    use quorate_base::{Clock, Timestamp};
+    use quorate_base::Clock;
     use quorate_wire::api::{Job, PlacementFailure, Task};
 
     fn observed(counts: TaskCounts, tasks: Vec<Task>) -> Observation {
@@ -241,38 +243,37 @@ mod tests {
         let mut judge = Judge::new(Goal::Settled);
         seen.iter()
             .map(|(millis, observed)| {
-                judge.judge(observed, start.saturating_add(Duration::from_millis(*millis)))
+                judge.judge(observed, None, start.saturating_add(Duration::from_millis(*millis)))
             })
             .collect()
     }
 
     #[test]
-    fn a_stable_service_is_done() {
-        let settled = observed(two(2), up());
-        let left = |millis| Verdict::Verifying(Duration::from_millis(millis));
-        let seen = verdicts(&[(0, &settled), (400, &settled), (1000, &settled)]);
-        assert_eq!(seen, [left(1000), left(600), Verdict::Done]);
+    fn the_cluster_decides_whether_a_converged_service_is_done() {
+        let now = Clock::manual(Timestamp::EPOCH).monotonic();
+        for (verdict, reason, expected) in [
+            (ServiceVerdict::Healthy, "", Verdict::Done),
+            (ServiceVerdict::Started, "", Verdict::Verifying),
+            (ServiceVerdict::Started, reason::RESTARTING, Verdict::Pending),
+            (ServiceVerdict::Failed, reason::UNHEALTHY, Verdict::Pending),
+            (ServiceVerdict::Failed, reason::ROLLED_BACK, Verdict::Done),
+        ] {
+            let status =
+                StackServiceStatus { verdict: verdict.into(), reason: reason.into(), ..Default::default() };
+            let found = Judge::new(Goal::Settled).judge(&observed(two(2), up()), Some(&status), now);
+            assert_eq!(found, expected, "{verdict:?} {reason}");
+        }
     }
 
     #[test]
-    fn task_changes_reset_the_stability_window() {
+    fn a_container_that_restarts_in_place_keeps_the_wait_open() {
         let settled = observed(two(2), up());
-        let mut restarted = settled.clone();
-        restarted.tasks[1].restarts = 1;
-        let mut failed = settled.clone();
-        failed.job.counts = Some(TaskCounts { failed: 1, ..two(2) });
-        for after in [&restarted, &failed] {
-            let seen = verdicts(&[(0, &settled), (900, after), (1100, after), (1900, after)]);
-            assert!(matches!(seen[2], Verdict::Verifying(_)), "{seen:?}");
-            assert_eq!(seen[3], Verdict::Done);
-        }
         let mut restarting = settled.clone();
         restarting.tasks[1].running_since = None;
-        let one = observed(two(1), vec![task(1, 0, TaskState::Running), task(2, 1, TaskState::Starting)]);
-        for after in [&restarting, &one] {
-            let seen = verdicts(&[(0, &settled), (900, after), (60_000, after)]);
-            assert_eq!(seen[1..], [Verdict::Pending, Verdict::Pending]);
-        }
+        restarting.tasks[1].restarts = 1;
+        let seen =
+            verdicts(&[(0, &restarting), (60_000, &restarting), (60_001, &settled), (60_501, &settled)]);
+        assert_eq!(seen, [Verdict::Pending, Verdict::Pending, Verdict::Verifying, Verdict::Done]);
     }
 
     #[test]

@@ -13,6 +13,17 @@ use crate::support::{Fake, WRITTEN, group, job};
 /// For a wait that is meant to time out. It also limits the calls before it, which must succeed on a busy machine.
 const GIVE_UP_AFTER: &str = "5s";
 
+/// A task that must be seen to stay up.
+fn just_started() -> Task {
+    let running = TaskState::Running.into();
+    Task {
+        state: running,
+        desired_state: running,
+        running_since: Some(Default::default()),
+        ..Task::default()
+    }
+}
+
 fn file(dir: &tempfile::TempDir) -> String {
     let path = dir.path().join("web.yaml");
     std::fs::write(&path, "apiVersion: quorate/v1\nname: web\nreplicas: 2\nimage: web:1\n").unwrap();
@@ -24,6 +35,7 @@ async fn run_waits_for_a_view_that_includes_its_write_and_has_converged() {
     let group = group();
     let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
+    lock(&fake.state).tasks = vec![just_started()];
     // The first view predates the write and must be ignored.
     fake.respond_with([Ok((WRITTEN - 1, job(2, 2))), Ok((WRITTEN, job(1, 2))), Ok((WRITTEN + 1, job(2, 2)))]);
     let (code, out, err) = fake.quorate(&["run", &file(&dir)]).await;
@@ -305,13 +317,14 @@ async fn waiting_uses_the_watch_and_reports_leader_changes() {
     let group = group();
     let fake = Fake::start(&group).await;
     lock(&fake.state).watch = told("m2");
+    lock(&fake.state).tasks = vec![just_started()];
     fake.respond_with([Ok((WRITTEN, job(2, 2)))]);
     let (code, _, err) = fake.quorate(&["job", "wait", "web", "--timeout", "30s"]).await;
     assert_eq!(code, 0, "{err}");
     assert!(err.contains(" leader m1 → m2, continuing\n"), "{err}");
-    // One linearizable read, then reads at the start, when the watch begins, and to confirm.
+    // One linearizable read, then reads at the start, when the watch begins, and while the task must stay up.
     let reads = lock(&fake.state).reads.len();
-    assert!((3..=6).contains(&reads), "{reads}");
+    assert!((3..=8).contains(&reads), "{reads}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

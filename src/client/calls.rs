@@ -330,6 +330,7 @@ calls! {
     Write pause_stack(PauseStackRequest) -> PauseStackResponse, StackServiceClient;
     /// Resumes paused services of a stack. An empty `request_id` is filled in.
     Write unpause_stack(UnpauseStackRequest) -> UnpauseStackResponse, StackServiceClient;
+    Write cancel_stack(CancelStackRequest) -> CancelStackResponse, StackServiceClient;
     /// Removes a stack, or some of its services. An empty `request_id` is filled in.
     Write remove_stack(RemoveStackRequest) -> RemoveStackResponse, StackServiceClient;
     /// Removes stopped services of a stack. An empty `request_id` is filled in.

@@ -163,6 +163,7 @@ responses!(
     ScaleStackResponse,
     PauseStackResponse,
     UnpauseStackResponse,
+    CancelStackResponse,
     RemoveStackResponse,
     RemoveStackServicesResponse,
     GetStackOperationResponse,

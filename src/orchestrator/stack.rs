@@ -6,6 +6,7 @@
 mod deletion;
 mod planning;
 mod restart;
+mod rollback;
 mod selection;
 mod signal;
 mod start;
@@ -84,6 +85,7 @@ fn next(survey: &mut Survey<'_>, step: &IntentStep) -> Next {
         | Action::RetryDeployment
         | Action::Scale => start::next(survey, step),
         Action::Restart => restart::next(survey, step),
+        Action::RollBack => rollback::next(survey, step),
         Action::Signal => signal::next(survey, step),
         Action::DeleteSecret | Action::DeleteConfig | Action::DeleteNetwork | Action::DeleteVolume => {
             deletion::next(survey, step)

@@ -31,8 +31,8 @@ impl Operation {
             Area::Network(operation) => crate::network::since(operation),
             Area::Acme(operation) => crate::acme::since(operation),
             Area::Notification(operation) => crate::notification::since(operation),
+            Area::Intent(operation) => crate::stack_intent::since(operation),
             Area::Clock(_)
-            | Area::Intent(_)
             | Area::Device(_)
             | Area::Dns(_)
             | Area::Control(_)

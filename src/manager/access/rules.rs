@@ -166,6 +166,8 @@ rules! { |c, r|
             .detail(r.services.join(" ")).dry_run(r.validate_only);
         Once UnpauseStack(UnpauseStackRequest) => c.object(&r.namespace, &r.name).needs(WriteTask).needs(ReadJob)
             .detail(r.services.join(" ")).dry_run(r.validate_only);
+        Once CancelStack(CancelStackRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).needs(ReadJob)
+            .dry_run(r.validate_only);
         Once RemoveStack(RemoveStackRequest) => remove_stack(c, r);
         Once RemoveStackServices(RemoveStackServicesRequest) => remove_stack_services(c, &r);
         No GetStackOperation(GetStackOperationRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);

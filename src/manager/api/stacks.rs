@@ -168,6 +168,13 @@ impl StackService for JobApi {
         operations::serve(self, request).await
     }
 
+    async fn cancel_stack(
+        &self,
+        request: Request<pb::CancelStackRequest>,
+    ) -> Result<Response<pb::CancelStackResponse>, Status> {
+        operations::serve(self, request).await
+    }
+
     async fn remove_stack(
         &self,
         request: Request<pb::RemoveStackRequest>,

@@ -1,5 +1,6 @@
 //! Turns a request into the steps of an intent.
 
+mod cancel;
 mod starts;
 mod stops;
 
@@ -49,6 +50,8 @@ pub enum Verb {
     },
     Pause,
     Unpause,
+    /// Calls off the running operations and updates of the whole stack.
+    Cancel,
     /// Carries out a removal plan, whose waves have the names of jobs.
     Down {
         waves: Vec<Vec<String>>,
@@ -105,6 +108,7 @@ pub fn plan(view: &State, request: &Request) -> Result<IntentRecord, Refusal> {
         Verb::Kill { signal } => draft.kill(names, signal)?,
         Verb::Pause => draft.freeze(names, IntentAction::Pause).map(|()| IntentKind::Pause)?,
         Verb::Unpause => draft.freeze(names, IntentAction::Unpause).map(|()| IntentKind::Unpause)?,
+        Verb::Cancel => draft.cancel()?,
         Verb::Start { no_deps } => draft.start(names, *no_deps)?,
         Verb::Restart { no_deps } => draft.restart(names, *no_deps)?,
         Verb::Scale { replicas, no_deps } => draft.scale(replicas, *no_deps)?,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_model::{
     Job, JobId, JobKind, JobSpec, JobVersion, Task, TaskState,
+    recorded::authors,
     task::{MAX_REASON, cut},
     update::OnFailure,
 };
@@ -33,8 +34,7 @@ pub fn deployment_key(namespace: &str, job: &str, version: u32) -> String {
 /// Whether the leader, rather than a user, started this deployment to undo another.
 #[must_use]
 pub fn is_automatic_rollback(deployment: &Deployment) -> bool {
-    // The author is an `Actor::display_name`, whose wording is fixed.
-    deployment.rollback_of > 0 && deployment.author.starts_with("manager ")
+    deployment.rollback_of > 0 && authors::is_manager(&deployment.author)
 }
 
 impl Resource for Deployment {
@@ -54,6 +54,12 @@ impl State {
         let end = [job.namespace.as_str(), "/", job.name.as_str(), "/~"].concat();
         let (key, latest) = self.resources.get(&Deployment::KIND)?.get_prev(end.as_str())?;
         latest.downcast().filter(|_| key.starts_with(&end[..end.len() - 1]))
+    }
+
+    /// Why a deployment cannot be rolled back. `None` if it can.
+    #[must_use]
+    pub fn rollback_obstacle(&self, job: &Job, deployment: &Deployment) -> Option<String> {
+        rollback_spec(self, job, deployment).err()
     }
 
     /// The policy for replacing the job's tasks with those of `spec`, which differs during a rollback.

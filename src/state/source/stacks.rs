@@ -198,10 +198,15 @@ impl Intervention {
     }
 
     fn of_intent(intent: &StackIntent) -> Option<Self> {
-        (intent.kind() == IntentKind::Down && intent.whole_stack).then(|| Self {
+        let action = match intent.kind() {
+            IntentKind::Down if intent.whole_stack => "took the stack down",
+            IntentKind::Cancel if !intent.steps.is_empty() => "cancelled an update",
+            _ => return None,
+        };
+        Some(Self {
             namespace: intent.namespace.clone(),
             stack: intent.stack.clone(),
-            action: "took the stack down".to_owned(),
+            action: action.to_owned(),
         })
     }
 

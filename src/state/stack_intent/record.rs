@@ -78,6 +78,6 @@ fn check_plan(
 
 /// Whether a step needs no decision of the leader to begin.
 fn is_immediate(action: IntentAction) -> bool {
-    use IntentAction::{AwaitStart, Pause, Purge, Rerun, Resume, Scale, Stop, Unpause};
-    matches!(action, Stop | Purge | AwaitStart | Resume | Rerun | Scale | Pause | Unpause)
+    use IntentAction::{AwaitStart, Pause, Purge, Rerun, Resume, RollBack, Scale, Stop, Unpause};
+    matches!(action, Stop | Purge | AwaitStart | Resume | Rerun | Scale | Pause | Unpause | RollBack)
 }

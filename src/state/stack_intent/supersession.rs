@@ -58,6 +58,16 @@ pub(crate) fn yield_to_edit(tx: &mut Transaction<'_>, job: JobId) {
     Claim { kind, stack, jobs, steps: None, description }.enforce(tx, job.namespace.as_str());
 }
 
+/// Whether `cancel` ends a step. Most steps make their only write when they begin, and then just await its effect.
+#[must_use]
+pub fn is_cancellable(intent: &StackIntent, step: &IntentStep) -> bool {
+    let is_gradual = step.action() == IntentAction::Restart;
+    let has_writes_left = step.phase() == IntentPhase::Unspecified || (is_gradual && !has_ended(step));
+    // An `up` that has stopped a service to renew its volumes must start it again.
+    let ends_an_outage = intent.kind() == IntentKind::Up && step.action() == IntentAction::Resume;
+    has_writes_left && !ends_an_outage
+}
+
 /// Whether an operation can go on for a service beside a later one.
 fn is_compatible(earlier: IntentKind, later: IntentKind) -> bool {
     use IntentKind::{Down, Kill, Pause, Remove, Restart, Scale, Signal, Start, Stop, Unpause, Up};
@@ -79,6 +89,12 @@ impl Claim<'_> {
     fn enforce(&self, tx: &mut Transaction<'_>, namespace: &str) {
         let before = tx.state.clone();
         for earlier in before.list::<StackIntent>(&format!("{RUNNING}{namespace}/")) {
+            if self.kind == IntentKind::Cancel {
+                self.abandon(tx, earlier, |step| {
+                    earlier.stack == self.stack && is_cancellable(earlier, step)
+                });
+                continue;
+            }
             let conflicts = !is_compatible(earlier.kind(), self.kind);
             let cancels_deletions = self.cancels_deletions(earlier);
             self.abandon(tx, earlier, |step| {

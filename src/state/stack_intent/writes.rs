@@ -138,11 +138,11 @@ pub(super) fn begin(
             task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &exited, tx.events)?;
         }
         Action::RetryDeployment if has_failed_deployment(tx.state, &job, step.version) => {
-            let verb = pb::RolloutVerb::Resume.into();
-            roll_out(
-                tx,
-                Rollout::Control(pb::RolloutControl { namespace, job: name, version: step.version, verb }),
-            )?;
+            control_deployment(tx, &job, step, pb::RolloutVerb::Resume)?;
+        }
+        // Otherwise the rollback has begun already.
+        Action::RollBack if tx.state.deployment(&job).is_some_and(|one| one.version == step.version) => {
+            control_deployment(tx, &job, step, pb::RolloutVerb::Rollback)?;
         }
         _ => {}
     }
@@ -231,6 +231,21 @@ fn has_failed_deployment(state: &State, job: &Job, version: u32) -> bool {
     state
         .deployment(job)
         .is_some_and(|one| one.version == version && one.status() == pb::DeploymentStatus::Failed)
+}
+
+fn control_deployment(
+    tx: &mut Transaction<'_>,
+    job: &Job,
+    step: &IntentStep,
+    verb: pb::RolloutVerb,
+) -> Result<(), Rejection> {
+    let control = pb::RolloutControl {
+        namespace: job.namespace.to_string(),
+        job: job.name.to_string(),
+        version: step.version,
+        verb: verb.into(),
+    };
+    roll_out(tx, Rollout::Control(control))
 }
 
 fn roll_out(tx: &mut Transaction<'_>, kind: Rollout) -> Result<(), Rejection> {

@@ -389,6 +389,60 @@ fn only_an_up_that_works_prunes() {
 }
 
 #[test]
+fn cancel_rolls_back_an_update_that_is_stuck_and_keeps_the_old_tasks() {
+    let mut shop = Shop::of([service("web", 2, &[]), service("db", 1, &[])]);
+    let ids = |shop: &Shop| shop.tasks("web").iter().map(|task| task.id).collect::<Vec<_>>();
+    let before = ids(&shop);
+    shop.0.submit(release(service("web", 2, &[]), "app:2", |update| update.order = "start-first".to_owned()));
+    shop.lead(1);
+    assert_eq!(shop.succeed(Verb::Cancel, &[]).services, ["web"]);
+    assert_eq!(ids(&shop), before);
+    assert_eq!(shop.succeed(Verb::Cancel, &[]).services, [""; 0]);
+}
+
+#[test]
+fn cancel_spares_what_a_down_or_a_restart_has_not_reached() {
+    let mut shop = Shop::new();
+    let restart = shop.ask(RESTART, &["web"]);
+    shop.lead(1);
+    assert_eq!(shop.succeed(Verb::Cancel, &[]).services, ["web"]);
+    shop.finish(restart, IntentState::Superseded);
+    assert_eq!(shop.restarts_asked("web"), [1, 0]);
+
+    let removal = shop.ask(down(&["data"]), &[]);
+    let cancel = shop.succeed(Verb::Cancel, &[]);
+    assert_eq!(cancel.services, ["api", "db"]);
+    assert_eq!(
+        cancel.warnings,
+        ["service web is being removed already", "this calls off the deletion of volume data"]
+    );
+    shop.finish(removal, IntentState::Superseded);
+    assert_eq!((shop.active().as_str(), shop.has_volume()), ("api db", true));
+}
+
+#[test]
+fn cancel_leaves_no_service_stopped_that_an_up_was_renewing() {
+    let mut shop = Shop::new();
+    let db = vec!["db".parse().unwrap()];
+    let deletions = Deletions { volumes: vec!["data".to_owned()], ..Default::default() };
+    let renewal =
+        FollowUp { jobs: db.clone(), renewed_jobs: db, start: true, deletions, ..Default::default() };
+    let up = shop.record(shop.plan_follow_up(&renewal).unwrap());
+    shop.succeed(Verb::Cancel, &[]);
+    shop.finish(up, IntentState::Superseded);
+    assert_eq!((shop.active().as_str(), shop.has_volume()), ("api db web", true));
+}
+
+#[test]
+fn cancel_says_that_a_start_goes_on() {
+    let mut shop = Shop::of([service("web", 1, &[])]);
+    shop.succeed(Verb::Stop, &[]);
+    shop.ask(START, &[]);
+    let cancel = shop.succeed(Verb::Cancel, &[]);
+    assert!(cancel.services.is_empty() && cancel.warnings[0].contains("web is left as it is"), "{cancel:?}");
+}
+
+#[test]
 fn starting_does_not_spread_an_update_that_was_interrupted() {
     let mut shop = Shop::of([service("web", 3, &[])]);
     shop.0.submit(release(service("web", 4, &[]), "app:2", |update| update.parallelism = "1".to_owned()));

@@ -21,7 +21,7 @@ pub(super) use self::report::check_operation;
 pub(super) use self::step::Goal;
 use super::deployed::Stack;
 use super::older;
-use super::progress::{HINT, POLL};
+use super::progress::{CANCEL_HINT, HINT, POLL};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -81,7 +81,8 @@ pub(super) async fn run(context: &Context, stack: &Stack, follow: Follow) -> Res
     tokio::select! {
         outcome = Box::pin(wait.run()) => outcome,
         Ok(()) = tokio::signal::ctrl_c() => {
-            Err(Failure::new(exit::INTERRUPTED, "stopped waiting; the operation continues").hint(HINT))
+            let failure = Failure::new(exit::INTERRUPTED, "stopped waiting; the operation continues");
+            Err(failure.hint(HINT).hint(CANCEL_HINT))
         }
     }
 }
@@ -236,5 +237,5 @@ fn timed_out(operation: &StackOperation, limit: Duration) -> Failure {
         waiting_for => waiting_for.join(" and "),
     };
     let message = format!("waited {} for {what}; the operation continues", format_duration(limit));
-    Failure::new(exit::UNAVAILABLE, message).hint(HINT)
+    Failure::new(exit::UNAVAILABLE, message).hint(HINT).hint(CANCEL_HINT)
 }

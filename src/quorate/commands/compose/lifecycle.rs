@@ -1,5 +1,6 @@
 //! The commands that stop, start, scale and await the services of a deployed stack.
 
+mod cancel;
 pub(super) mod exits;
 mod kill;
 pub(super) mod operation;
@@ -36,6 +37,8 @@ pub(super) enum LifecycleCommand {
     Pause(pause::PauseArgs),
     /// Resume paused services
     Unpause(pause::PauseArgs),
+    /// Call off a running command, and roll back the updates that are under way
+    Cancel(cancel::CancelArgs),
     /// Remove stopped services
     Rm(rm::RmArgs),
     /// Set the number of replicas of services
@@ -75,6 +78,7 @@ pub(super) fn dispatch(
         LifecycleCommand::Kill(args) => run!(kill, args),
         LifecycleCommand::Pause(args) => run!(pause, args, Action::Pause),
         LifecycleCommand::Unpause(args) => run!(pause, args, Action::Unpause),
+        LifecycleCommand::Cancel(args) => run!(cancel, args),
         LifecycleCommand::Rm(args) => run!(rm, args),
         LifecycleCommand::Scale(args) => run!(scale, args),
         LifecycleCommand::Wait(args) => run!(wait, args),

@@ -8,6 +8,7 @@ use crate::cli::wait::poll;
 pub(super) use crate::cli::wait::poll::POLL;
 
 pub(super) const HINT: &str = "quorate compose ps    check progress";
+pub(super) const CANCEL_HINT: &str = "quorate compose cancel    call it off";
 
 /// [`poll::until`], with the hint that suits every stack.
 pub(super) async fn until<T>(

@@ -11,7 +11,10 @@ use quorate_state::{
 };
 use quorate_wire::{api as pb, status::ApiError};
 
-use crate::{access::authorize_step, api::JobApi};
+use crate::{
+    access::{authorize_step, check_spec},
+    api::JobApi,
+};
 
 /// Authorizes a request that has only a namespace and a name.
 macro_rules! as_call {
@@ -62,7 +65,7 @@ fn check_job(
         Action::Resume => as_call!(view, "JobService/RevertJob", RevertJobRequest, intent, step)?,
         Action::Rerun => as_call!(view, "JobService/RestartJob", RestartJobRequest, intent, step)?,
         Action::Scale => as_call!(view, "JobService/ScaleJob", ScaleJobRequest, intent, step)?,
-        Action::RetryDeployment => {
+        Action::RetryDeployment | Action::RollBack => {
             let namespace = intent.namespace.clone();
             let request =
                 pb::ControlDeploymentRequest { namespace, job: step.name.clone(), ..Default::default() };
@@ -76,6 +79,11 @@ fn check_job(
         _ => None,
     };
     restored.map_or(Ok(()), |spec| api.admit(view, spec))?;
+    let undone =
+        view.deployment(job).filter(|one| step.action() == Action::RollBack && one.version == step.version);
+    if let Some(spec) = undone.and_then(|update| job.specs.get(&JobVersion(update.from_version))) {
+        check_spec(view, spec)?;
+    }
     let orders_tasks = match step.action() {
         Action::Refill | Action::Restart | Action::Signal | Action::Pause | Action::Unpause => true,
         Action::Stop | Action::Purge => !intent.signal.is_empty() || intent.grace_ms.is_some(),

@@ -153,6 +153,7 @@ operations! {
     scale_stack(ScaleStackRequest) -> ScaleStackResponse;
     pause_stack(PauseStackRequest) -> PauseStackResponse;
     unpause_stack(UnpauseStackRequest) -> UnpauseStackResponse;
+    cancel_stack(CancelStackRequest) -> CancelStackResponse;
     remove_stack(RemoveStackRequest) -> RemoveStackResponse;
     remove_stack_services(RemoveStackServicesRequest) -> RemoveStackServicesResponse;
 }
@@ -193,6 +194,10 @@ fn pause_stack(sent: &pb::PauseStackRequest, _: &State, subject: &Subject) -> Re
 
 fn unpause_stack(sent: &pb::UnpauseStackRequest, _: &State, subject: &Subject) -> Resolved {
     subject.request(&sent.services, None, Verb::Unpause)
+}
+
+fn cancel_stack(_: &pb::CancelStackRequest, _: &State, subject: &Subject) -> Resolved {
+    subject.request(&[], None, Verb::Cancel)
 }
 
 fn remove_stack(sent: &pb::RemoveStackRequest, view: &State, subject: &Subject) -> Resolved {

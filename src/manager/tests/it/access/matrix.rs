@@ -67,7 +67,7 @@ const EXPECTED: &[(Level, &str)] = &[
     (Submitter, "ApplyJob PlanJob ScaleJob RevertJob RestartJob DeleteJob ControlDeployment"),
     (Submitter, "PlanStack ApplyStack RollbackStack"),
     (Reader, "PlanStackRemoval ListStackRevisions GetStackRevision"),
-    (Submitter, "StopStack StartStack RestartStack KillStack ScaleStack PauseStack UnpauseStack"),
+    (Submitter, "StopStack StartStack RestartStack KillStack ScaleStack PauseStack UnpauseStack CancelStack"),
     (Submitter, "RemoveStack RemoveStackServices"),
     (Reader, "GetStackOperation ListStackBackups"),
     (Owner, "BackupStack RestoreStack"),

@@ -8,6 +8,7 @@ use quorate_wire::common::duration;
 use serde_json::json;
 
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::print;
 use crate::commands::compose::deployed::Stack;
@@ -23,6 +24,7 @@ pub(crate) enum Action {
     Scale { replicas: BTreeMap<String, u32>, no_deps: bool },
     Pause,
     Unpause,
+    Cancel,
     Remove { stop: bool, volumes: bool },
 }
 
@@ -46,7 +48,7 @@ impl Request<'_> {
     /// Returns the operation once it has succeeded.
     pub(crate) async fn carry_out(&self, context: &Context) -> Result<StackOperation, Failure> {
         // To the managers, an empty list would mean every service.
-        if self.services.is_empty() {
+        if self.services.is_empty() && !matches!(self.action, Action::Cancel) {
             return Ok(StackOperation::default());
         }
         let operation = Box::pin(self.send(context)).await?;
@@ -105,6 +107,7 @@ impl Request<'_> {
             }
             Action::Pause => send!(pause_stack, PauseStackRequest { services }),
             Action::Unpause => send!(unpause_stack, UnpauseStackRequest { services }),
+            Action::Cancel => send!(cancel_stack, CancelStackRequest {}),
             Action::Remove { stop, volumes } => {
                 // A dry run has chosen the services, and one may have been started during the prompt.
                 let require_stopped = !stop && !self.dry_run;
@@ -115,6 +118,11 @@ impl Request<'_> {
             }
         };
         match sent {
+            Err(error) if older::is_too_old(&error) && matches!(self.action, Action::Cancel) => {
+                let hint = "quorate deployment rollback JOB    undo the update of one service";
+                Err(Failure::new(exit::ERROR, "compose cancel needs all managers to run 0.5.0 or later")
+                    .hint(hint))
+            }
             Ok(operation) => Ok(operation.unwrap_or_default()),
             Err(error) if older::is_too_old(&error) && !older::is_current(context, self.stack).await? => {
                 Err(older::refusal("this command"))
@@ -135,6 +143,7 @@ impl Request<'_> {
             Action::Scale { .. } => ("scale", "scaled"),
             Action::Pause => ("pause", "paused"),
             Action::Unpause => ("unpause", "unpaused"),
+            Action::Cancel => ("cancel", "cancelled"),
             Action::Remove { .. } => ("remove", "removed"),
         };
         // The operation of `scale` also lists the dependencies that it starts.
@@ -144,10 +153,15 @@ impl Request<'_> {
             return services.iter().try_for_each(|service| print(service));
         }
         let document = json!({"stack": stack.to_string(), "services": services, "dryRun": dry_run});
+        let is_cancel = matches!(self.action, Action::Cancel);
+        let object = if is_cancel { "the change of " } else { "" };
         context.written(&document, "", || match (services.join(", "), dry_run) {
+            (names, _) if names.is_empty() && is_cancel && !operation.warnings.is_empty() => {
+                format!("stack {stack}: no service is affected")
+            }
             (names, _) if names.is_empty() => format!("stack {stack}: nothing to {infinitive}"),
-            (names, true) => format!("stack {stack}: would {infinitive} {names}"),
-            (names, false) => format!("stack {stack}: {past} {names}"),
+            (names, true) => format!("stack {stack}: would {infinitive} {object}{names}"),
+            (names, false) => format!("stack {stack}: {past} {object}{names}"),
         })
     }
 }

@@ -33,7 +33,7 @@ impl<'a> Traffic<'a> {
         let (reason, failing, what) = if fault.silent > 0 {
             ("no-response", fault.silent, "no response")
         } else {
-            ("error-responses", fault.erring, "only errors (5xx)")
+            ("error-responses", fault.erring, "repeated errors (5xx)")
         };
         let message =
             format!("the gateway on {node} gets {what} from {failing} of {} ready tasks", fault.tasks);

@@ -99,6 +99,13 @@ impl Observation {
         keeps_failing(&self.job, &self.tasks) && self.unplaced().is_empty()
     }
 
+    /// The running task that has changed last, of those that were restarted in place without a request.
+    pub(crate) fn last_restarted(&self) -> Option<&Task> {
+        let restarted =
+            self.tasks.iter().filter(|task| !is_ended(task) && task.restarts > task.restarts_asked);
+        restarted.max_by_key(|task| task.revision)
+    }
+
     /// The most recently failed task, not counting versions before the latest deployment.
     pub(crate) fn last_failure(&self) -> Option<&Task> {
         let since = self.deployment().map_or(0, |deployment| deployment.version);

@@ -12,13 +12,20 @@ use crate::stack::selection::{Refusal, Target};
 
 impl Draft<'_> {
     pub(super) fn cancel(&mut self) -> Result<IntentKind, Refusal> {
+        let view = self.view;
+        let targets = self.services.select(&[])?;
+        let is_operating =
+            view.running_intents_of(self.namespace.as_str(), &self.intent.stack).next().is_some();
+        // With a mistyped name, the user must not believe that a `down` was called off.
+        if targets.is_empty() && !is_operating {
+            return Err(Refusal::NotDeployed);
+        }
         let mut services = BTreeSet::new();
-        for target in self.services.select(&[])?.values() {
+        for target in targets.values() {
             if self.roll_back(target) {
                 services.extend(target.services());
             }
         }
-        let view = self.view;
         let mut warnings = BTreeSet::new();
         for intent in view.running_intents_of(self.namespace.as_str(), &self.intent.stack) {
             for step in intent.steps.iter().filter(|step| !has_ended(step)) {
@@ -65,6 +72,9 @@ fn warning(intent: &StackIntent, step: &IntentStep) -> Option<String> {
         (IntentAction::DeleteVolume, false) => format!("volume {name} is deleted already"),
         (action, true) if is_deletion(action) && !is_up => format!("this calls off the deletion of {name}"),
         (action, _) if is_deletion(action) => return None,
+        (IntentAction::Restart, true) if step.baseline.is_some() => {
+            format!("one replica of service {service} has its order already, and restarts")
+        }
         (_, true) | (IntentAction::RollBack | IntentAction::AwaitStart, false) => return None,
         (IntentAction::Purge, false) => format!("service {service} is being removed already"),
         (IntentAction::Resume, false) if is_up => format!("service {service} starts with its new version"),

@@ -405,7 +405,8 @@ fn cancel_spares_what_a_down_or_a_restart_has_not_reached() {
     let mut shop = Shop::new();
     let restart = shop.ask(RESTART, &["web"]);
     shop.lead(1);
-    assert_eq!(shop.succeed(Verb::Cancel, &[]).services, ["web"]);
+    let cancel = shop.succeed(Verb::Cancel, &[]);
+    assert_eq!(cancel.warnings, ["one replica of service web has its order already, and restarts"]);
     shop.finish(restart, IntentState::Superseded);
     assert_eq!(shop.restarts_asked("web"), [1, 0]);
 
@@ -435,6 +436,7 @@ fn cancel_leaves_no_service_stopped_that_an_up_was_renewing() {
 
 #[test]
 fn cancel_says_that_a_start_goes_on() {
+    assert_eq!(Shop::of([]).plan(Verb::Cancel, &[]), Err(Refusal::NotDeployed));
     let mut shop = Shop::of([service("web", 1, &[])]);
     shop.succeed(Verb::Stop, &[]);
     shop.ask(START, &[]);

@@ -63,7 +63,7 @@ pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&
     let unplaced = observed.unplaced();
     let mut failure = if waiting.goal == Goal::Purged {
         Failure::new(exit::UNAVAILABLE, format!("job {key} has not been purged yet; the operation continues"))
-    } else if observed.job.converged && unplaced.is_empty() {
+    } else if observed.job.converged && unplaced.is_empty() && !observed.keeps_failing() {
         let message = format!(
             "job {key} is running, but its tasks have not stayed up long enough yet; the operation continues"
         );
@@ -92,6 +92,9 @@ pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&
     if let Some(failed) = observed.last_failure() {
         let last = format!("last failure: {} {}", name(failed), summary(failed, now));
         failure = failure.detail(last).hint(logs(failed));
+    } else if let Some(crashed) = observed.last_restarted().filter(|_| observed.keeps_failing()) {
+        let restarts = crashed.restarts;
+        failure = failure.detail(format!("restarts of {}: {restarts}", name(crashed))).hint(logs(crashed));
     }
     failure = failure.hint(format!("quorate ps {key} -a    list all tasks"));
     if observed.lacks_room() { failure.hint("quorate node ls    check available capacity") } else { failure }

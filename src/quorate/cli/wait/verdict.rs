@@ -76,11 +76,13 @@ pub(crate) struct Judge {
     was_active: Option<bool>,
     /// The revision of the job when it was first observed.
     first_revision: Option<u64>,
+    /// Whether a running deployment was observed. Its outcome then outweighs earlier crashes.
+    saw_deployment: bool,
 }
 
 impl Judge {
     pub(crate) const fn new(goal: Goal) -> Self {
-        Self { goal, last: None, was_active: None, first_revision: None }
+        Self { goal, last: None, was_active: None, first_revision: None, saw_deployment: false }
     }
 
     /// Evaluates an observation made at `now`, and the cluster's verdict on it. The first rule that applies decides.
@@ -95,6 +97,8 @@ impl Judge {
         let unchanged_for = self.track_changes(observed, now);
         let was_active = *self.was_active.get_or_insert(is_active);
         let first_revision = *self.first_revision.get_or_insert(job.revision);
+        self.saw_deployment |=
+            observed.deployment().is_some_and(|one| one.status() == DeploymentStatus::Running);
         let status =
             &status.cloned().unwrap_or_else(|| derive_status(observed, first_revision, unchanged_for));
 
@@ -146,9 +150,12 @@ impl Judge {
         let is_scaled_beside_update = self.goal == Goal::Scaled
             && observed.update().is_some()
             && (job.settled || is_scaled_while_blocked(observed));
+        let is_crash_looping = job.counts.is_some_and(|counts| counts.crash_looping > 0);
         match status.verdict() {
             // The leader watches a new job for longer, to catch a program that fails after its first check.
             Healthy if followed == Some(DeploymentStatus::Running) => Some(Verdict::Verifying),
+            // A replica in a crash loop is up now and then.
+            Healthy if is_crash_looping && !self.saw_deployment => None,
             Healthy => Some(Verdict::Done),
             _ if followed == Some(DeploymentStatus::AwaitingPromotion) => Some(Verdict::Done),
             // The follower of the deployment reports a rollback as the command's failure.
@@ -274,6 +281,13 @@ mod tests {
         let seen =
             verdicts(&[(0, &restarting), (60_000, &restarting), (60_001, &settled), (60_501, &settled)]);
         assert_eq!(seen, [Verdict::Pending, Verdict::Pending, Verdict::Verifying, Verdict::Done]);
+    }
+
+    #[test]
+    fn a_job_is_not_done_between_two_crashes() {
+        let mut looping = observed(TaskCounts { crash_looping: 1, ..two(2) }, up());
+        looping.job.converged = true;
+        assert_eq!(verdicts(&[(0, &looping), (5000, &looping)])[1], Verdict::Pending);
     }
 
     #[test]

@@ -219,7 +219,8 @@ fn stalled(replicas: &Replicas<'_>) -> Option<Finding> {
         successors.all(|other| other.node.is_empty() && !other.reason.is_empty())
     };
     let task = replicas.unknown().filter(is_awaited)?;
-    let remedy = format!("bring the node back; see quorate node inspect {}", task.node);
+    let action = if task.node_down { "bring the node back" } else { "start or repair its engine" };
+    let remedy = format!("{action}; see quorate node inspect {}", task.node);
     Some(Finding::new(Stalled, describe_task(task)).because(reason::NODE_DOWN, remedy).shown_by(&task.id))
 }
 

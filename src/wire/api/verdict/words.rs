@@ -131,7 +131,7 @@ pub(super) fn describe_task(task: &Task) -> String {
         _ if task.placement_failure.is_some() => "cannot be placed".to_owned(),
         _ if is_restarting(task) => "is restarting".to_owned(),
         _ if task.health() == TaskHealth::Unhealthy => "is unhealthy".to_owned(),
-        _ if task.health() == TaskHealth::Starting => "is waiting for its health check".to_owned(),
+        _ if task.health() == TaskHealth::Starting => "is not ready yet".to_owned(),
         TaskState::New | TaskState::Pending => "is pending".to_owned(),
         _ => "is starting".to_owned(),
     };

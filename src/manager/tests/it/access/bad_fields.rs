@@ -105,7 +105,7 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         ("PlanStackRemoval", "stack") => required,
         // An operation on a stack that does not exist has nothing to do.
         ("StopStack" | "RestartStack" | "KillStack" | "PauseStack" | "UnpauseStack", "name")
-        | ("CancelStack" | "RemoveStack" | "RemoveStackServices", "name") => required,
+        | ("RemoveStack" | "RemoveStackServices", "name") => required,
         ("RestoreStack", "choice") => vec![(json!({"cluster": long}), InvalidArgument)],
         ("RestoreStack" | "ListStackBackups", "spec") => vec![(json!({"name": "other"}), InvalidArgument)],
         ("KillStack", "signal") => malformed,

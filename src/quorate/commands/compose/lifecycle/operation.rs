@@ -157,7 +157,7 @@ impl Request<'_> {
         let object = if is_cancel { "the change of " } else { "" };
         context.written(&document, "", || match (services.join(", "), dry_run) {
             (names, _) if names.is_empty() && is_cancel && !operation.warnings.is_empty() => {
-                format!("stack {stack}: no service is affected")
+                format!("stack {stack}: the warnings say what is called off, and what goes on")
             }
             (names, _) if names.is_empty() => format!("stack {stack}: nothing to {infinitive}"),
             (names, true) => format!("stack {stack}: would {infinitive} {object}{names}"),

@@ -39,7 +39,7 @@ class Cluster:
             "environment": {"RELEASE": str(time.monotonic_ns())},
             "healthcheck": health_check,
             "deploy": {"replicas": replicas, "update_config": {"monitor": "1s"}},
-            "x-quorate": {"routes": [{"host": "site.test", "tls": {"secret": "site", "allowHttp": True}}]},
+            "x-quorate": {"routes": [{"path": "/", "tls": {"secret": "site", "allowHttp": True}}]},
         }
         file = BED / f"{self.host}.json"
         file.write_text(json.dumps({"name": "site", "services": {"web": service}}))

@@ -170,7 +170,8 @@ def recreate_during_outage() -> None:
 
 def losses() -> None:
     receiver = Receiver(host=OUTSIDE)
-    quorate("notify", "set", "ops", receiver.url, "--group-wait", "1s")
+    # Without the filter, a broken promise is only an effect of the lost machine.
+    quorate("notify", "set", "ops", receiver.url, "--group-wait", "1s", "--kinds", "promise-broken")
     stack = deploy_unprotected()
     stack.write("first")
     toggle_line(stack, "first")

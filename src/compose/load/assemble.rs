@@ -38,18 +38,20 @@ impl<'a> Assembler<'a> {
         let mut project = Node::default();
         for mut document in documents {
             self.prepare(&mut document, directory);
-            for include in document.remove("include").unwrap_or_default().items() {
-                if let Some(included) = self.include(include) {
-                    merge::group(&mut project, included, "");
-                }
-            }
+            let includes = document.remove("include").unwrap_or_default();
+            let included: Vec<Node> = includes.items().iter().filter_map(|one| self.include(one)).collect();
             let extending =
                 document.at("services").entries().filter(|(_, service)| service.get("extends").is_some());
             let extended: Vec<(String, Node)> = extending
-                .filter_map(|(name, service)| Some((name.to_owned(), self.extend(&document, service)?)))
+                .filter_map(|(name, service)| {
+                    Some((name.to_owned(), self.extend(&document, &included, service)?))
+                })
                 .collect();
             for (name, service) in extended {
                 *document.slot("services").slot(&name) = service;
+            }
+            for part in included {
+                merge::group(&mut project, part, "");
             }
             merge::group(&mut project, document, "");
             merge::drop_tags(&mut project);
@@ -126,23 +128,25 @@ impl<'a> Assembler<'a> {
         Some(project).filter(Node::is_map)
     }
 
-    /// A service of `document`, merged over what it extends.
-    fn extend(&mut self, document: &Node, service: &Node) -> Option<Node> {
+    /// A service of `document`, merged over what it extends. The document's own services hide those that it has `included`.
+    fn extend(&mut self, document: &Node, included: &[Node], service: &Node) -> Option<Node> {
         let mut own = self.report.afford(service, service.weight()).then(|| service.clone())?;
         let Some(extends) = own.remove("extends").filter(Node::is_map) else { return Some(own) };
         let other = match extends.get("file") {
             Some(file) => Some(self.base_file(file)?),
             None => None,
         };
+        let included = if other.is_some() { &[] } else { included };
         let document = other.as_deref().unwrap_or(document);
         let name = extends.at("service").text();
-        let Some(base) = document.at("services").entry(name) else {
+        let mut parts = std::iter::once(document).chain(included.iter().rev());
+        let Some(base) = parts.find_map(|part| part.at("services").entry(name)) else {
             self.report.error(&extends, format!("there is no service {name:?} to extend"));
             return None;
         };
         let file = base.origin.at.as_ref().map_or("", |(source, _)| &source.name);
         self.chain = self.longer_chain(&extends, format!("{name} in {file}"))?;
-        let base = self.extend(document, base);
+        let base = self.extend(document, included, base);
         self.chain.pop();
         let mut base = base?;
         merge::drop_tags(&mut base);

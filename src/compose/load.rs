@@ -6,6 +6,7 @@ mod defaults;
 pub(crate) mod discover;
 mod dotenv;
 mod env_file;
+mod extension;
 mod interpolate;
 pub(crate) mod merge;
 pub(crate) mod scalar;

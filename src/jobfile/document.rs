@@ -17,8 +17,8 @@ mod yaml;
 pub use problem::{Problem, Problems};
 pub use report::Report;
 pub use source::{Format, Source};
-pub use suggest::did_you_mean;
 pub(crate) use suggest::fold;
+pub use suggest::{did_you_mean, edit_distance};
 pub use syntax_hint::explain as syntax_hint;
 pub use tree::{Entry, Node, Span, Value, locate};
 

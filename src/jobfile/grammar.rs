@@ -2,6 +2,7 @@
 
 mod constraint;
 mod options;
+mod paths;
 mod table;
 mod unknown;
 

@@ -27,3 +27,9 @@ pub use variables::Variables;
 pub fn is_container_field(key: &str) -> bool {
     grammar::CONTAINER.key(key).is_some()
 }
+
+/// Whether `path` leads to a field of a job, a container or a volume. An item of a list is `""`.
+#[must_use]
+pub fn is_field(path: &[&str]) -> bool {
+    [&grammar::ROOT, &grammar::CONTAINER, &grammar::VOLUME].iter().any(|mapping| mapping.has_path(path))
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_jobfile::document::{Format, Problems, Source};
-use quorate_jobfile::{LoadOptions, is_container_field, load_sources};
+use quorate_jobfile::{LoadOptions, is_container_field, is_field, load_sources};
 use quorate_model::{Name, RestartCondition};
 
 use super::{
@@ -125,18 +125,29 @@ fn add_sidecar<'a>(cx: &mut Context<'a>, host: &mut Draft<'a>, name: &'a str) {
 
 /// Applies the `x-quorate` of `owner`. Mappings merge, null removes a field, and other values replace it.
 pub(super) fn extend(cx: &mut Context<'_>, target: &mut Node, owner: &Node) {
-    fn drop_nulls(node: &mut Node) {
-        node.retain(&|_, child| !child.is_null());
-        node.children_mut().into_iter().for_each(drop_nulls);
-    }
     let Some(fields) = owner.get("x-quorate") else { return };
     if !fields.is_map() {
-        cx.report.error(fields, "expected a mapping of fields; `quorate help spec` lists them");
+        let message =
+            "expected a mapping of fields, each written as FIELD: VALUE; `quorate help spec` lists them";
+        cx.report.error(fields, message);
     } else if cx.report.afford(fields, fields.weight()) {
         merge::deep(target, fields.clone());
-        drop_nulls(target);
+        drop_nulls(target, &[]);
         // A setting of the conversion, and no job field.
         target.remove(machine::ONE_MACHINE);
+    }
+}
+
+/// Removes the fields that are null. An unknown key stays for validation to report, because YAML reads a mistyped entry
+/// such as `{survive:node-loss}` as a key without a value.
+fn drop_nulls(node: &mut Node, path: &[&str]) {
+    node.retain(&|key, child| !(child.is_null() && is_field(&[path, &[key]].concat())));
+    if node.is_list() {
+        let path = [path, &[""]].concat();
+        node.children_mut().into_iter().for_each(|item| drop_nulls(item, &path));
+    }
+    for (key, child) in node.entries_mut() {
+        drop_nulls(child, &[path, &[key]].concat());
     }
 }
 

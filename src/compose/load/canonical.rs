@@ -6,7 +6,7 @@ use quorate_base::format_duration;
 use quorate_jobfile::document::did_you_mean;
 use quorate_model::options::format::file_mode;
 
-use super::{scalar, short};
+use super::{extension, scalar, short};
 use crate::files::{is_url, join};
 use crate::keys::{self, Key, Shape};
 use crate::report::Report;
@@ -30,7 +30,7 @@ impl Canonical<'_> {
         } else if !node.is_map() {
             return self.report.error(node, "expected a mapping");
         }
-        node.retain(&|name, _| !name.starts_with("x-") || name == "x-quorate");
+        node.retain(&|name, value| !extension::is_foreign(name, value));
         // The older spelling `external: {name: NAME}`.
         if let Some(name) = node.get("external.name").cloned() {
             node.set("external", name.with(true));
@@ -246,6 +246,9 @@ fn hosts(node: &mut Node, report: &mut Report) -> Result<(), String> {
 }
 
 fn unknown(prefix: &str, name: &str) -> String {
+    if let Some(advice) = extension::advice_on_key(prefix, name) {
+        return format!("unknown key; {advice}");
+    }
     match did_you_mean(name, keys::names(prefix)) {
         _ if name.contains(|c: char| c.is_whitespace() && !c.is_ascii()) => {
             "unknown key: it has a non-ASCII space; replace that with a plain one".to_owned()
@@ -254,6 +257,9 @@ fn unknown(prefix: &str, name: &str) -> String {
             "this is not a Compose file: submit a job file with `quorate run`".to_owned()
         }
         Some(known) => format!("unknown key; did you mean {known:?}?"),
-        None => "unknown key: check its indentation, or start it with x- to have it ignored".to_owned(),
+        None => match extension::advice_on_field(prefix, name) {
+            Some(advice) => format!("unknown key: {advice}"),
+            None => "unknown key: check its indentation, or start it with x- to have it ignored".to_owned(),
+        },
     }
 }

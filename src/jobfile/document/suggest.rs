@@ -4,18 +4,23 @@
 ///
 /// A third of the letters, and at least one, may differ. Swapping adjacent letters counts as one edit.
 pub fn did_you_mean<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // Edit distance takes quadratic time.
-    const MAX_WORD_BYTES: usize = 128;
-    if word.len() > MAX_WORD_BYTES {
-        return None;
-    }
-    let folded = fold(word);
     known
         .into_iter()
-        .map(|candidate| (strsim::osa_distance(&folded, &fold(candidate)), candidate))
+        .map(|candidate| (edit_distance(word, candidate), candidate))
         .filter(|(distance, candidate)| *distance <= (candidate.len() / 3).max(1))
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
+}
+
+/// The number of typing errors between two words, apart from case, hyphens and underscores.
+#[must_use]
+pub fn edit_distance(word: &str, known: &str) -> usize {
+    // It takes quadratic time.
+    const MAX_WORD_BYTES: usize = 128;
+    if word.len() > MAX_WORD_BYTES {
+        return usize::MAX;
+    }
+    strsim::osa_distance(&fold(word), &fold(known))
 }
 
 /// Makes camelCase, snake_case and kebab-case compare equal.

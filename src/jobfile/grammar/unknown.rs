@@ -1,7 +1,7 @@
 //! Explains an unknown key: a typo, another tool's name, or the wrong nesting.
 
 use super::options::EXPAND_VARIABLES;
-use super::{Key, Mapping, sections};
+use super::{Key, Mapping, Type, sections};
 use crate::document::fields::join;
 use crate::document::{did_you_mean, fold};
 
@@ -30,6 +30,7 @@ impl Mapping {
         let own: Vec<&str> = self.keys.iter().map(|key| key.name).collect();
         let hint = exact
             .or_else(|| HINTS.iter().find(|(key, _)| fold(key) == folded).map(|(_, hint)| (*hint).to_owned()))
+            .or_else(|| self.mistyped_entry(name).as_deref().map(suggest))
             .or_else(|| did_you_mean(name, own.iter().copied()).map(suggest))
             .or_else(|| elsewhere(&folded))
             .or_else(|| {
@@ -41,6 +42,21 @@ impl Mapping {
                 _ => "run `quorate help spec` to list the fields".to_owned(),
             });
         format!("unknown field {full:?}; {hint}")
+    }
+
+    /// The `KEY: VALUE` that was meant. Within braces, YAML reads `KEY:VALUE`, `KEY=VALUE` and `KEY VALUE` as one key, and
+    /// `KEY, VALUE` as two.
+    fn mistyped_entry(&self, text: &str) -> Option<String> {
+        const SEPARATORS: [char; 3] = [':', '=', ' '];
+        if let Some((name, value)) = text.split_once(SEPARATORS) {
+            let name = did_you_mean(name, self.keys.iter().map(|key| key.name))?;
+            let value = value.trim_start_matches(SEPARATORS);
+            return (!value.is_empty()).then(|| format!("{name}: {value}"));
+        }
+        let accepts = |key: &&Key| matches!(&key.ty, Type::Choice(choices) if choices.values.contains(&text));
+        let candidates: Vec<&Key> = self.keys.iter().filter(accepts).collect();
+        let [key] = candidates[..] else { return None };
+        Some(format!("{}: {text}", key.name))
     }
 }
 

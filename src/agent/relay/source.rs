@@ -13,6 +13,7 @@ mod report;
 mod repository;
 mod run_dir;
 mod sandbox;
+mod switch;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -20,8 +21,10 @@ mod worker;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use quorate_base::sync::lock;
 use quorate_wire::agent::relay_request::Body;
 use quorate_wire::agent::{FoundCommit, GitRemote, SourceDeployment, SourceFault, SourceOrder};
 
@@ -31,7 +34,8 @@ use crate::config::DockerConfig;
 use failure::Failure;
 use git::Git;
 use report::Report;
-use run_dir::RunDir;
+use run_dir::{RunDir, sandbox_user};
+use switch::Switch;
 use tree::Limits;
 use worker::Worker;
 
@@ -49,6 +53,8 @@ pub(crate) struct Sources {
     docker_socket: Option<PathBuf>,
     limits: Limits,
     poll_timeout: Duration,
+    /// The way that has worked last. Only a root agent changes it.
+    switch: Mutex<Switch>,
 }
 
 impl Sources {
@@ -64,6 +70,7 @@ impl Sources {
             docker_socket: docker.and_then(quorate_runtime::docker::local_socket),
             limits: Limits::STATED,
             poll_timeout: POLL_TIMEOUT,
+            switch: Mutex::default(),
         }
     }
 
@@ -77,10 +84,26 @@ impl Sources {
         Ok(outbound.send(Body::Source(report.finish(result))).await?)
     }
 
+    /// A security profile can be loaded at any time, so the node is probed after a failure rather than at the start.
     async fn carry_out(&self, order: &SourceOrder, report: &Report) -> Result<(), Failure> {
+        let switch = *lock(&self.switch);
+        let result = Box::pin(self.attempt(order, report, switch)).await;
+        let is_node_at_fault = result.as_ref().is_err_and(|failure| failure.fault == SourceFault::Node);
+        let needs_other_way = is_node_at_fault
+            && sandbox_user().is_some()
+            && !sandbox::starts(&self.dir, switch).await
+            && sandbox::starts(&self.dir, switch.other()).await;
+        if !needs_other_way {
+            return result;
+        }
+        *lock(&self.switch) = switch.other();
+        Box::pin(self.attempt(order, report, switch.other())).await
+    }
+
+    async fn attempt(&self, order: &SourceOrder, report: &Report, switch: Switch) -> Result<(), Failure> {
         let remote = order.remote.as_ref().ok_or_else(|| Failure::forge("the source has no repository"))?;
         admit(remote).await?;
-        let dir = RunDir::create(&self.dir)?;
+        let dir = RunDir::create(&self.dir, switch)?;
         let git = Git::new(&dir, remote)?;
         let Some(deployment) = &order.deployment else {
             let resolved = tokio::time::timeout(self.poll_timeout, Box::pin(repository::resolve(&git))).await;
@@ -114,7 +137,9 @@ impl Sources {
         let submodules = repository::check_out(git, commit, self.limits).await?;
         let root = git.dir.checkout();
         let project = deployment.path.clone();
-        let prepared = quorate_base::tasks::compute(move || checkout::prepare(&root, &project, &submodules));
+        let owner = git.dir.apparent_root();
+        let prepared =
+            quorate_base::tasks::compute(move || checkout::prepare(&root, &project, &submodules, owner));
         for warning in prepared.await.map_err(std::io::Error::other)?? {
             report.log(&warning);
         }

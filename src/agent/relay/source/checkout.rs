@@ -6,8 +6,6 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
-use nix::unistd::{getegid, geteuid};
-
 use super::failure::Failure;
 
 const LFS_HEADER: &[u8] = b"version https://git-lfs.github.com/spec/v1";
@@ -15,12 +13,18 @@ const MAX_LFS_POINTER_BYTES: u64 = 1024;
 const MAX_WARNINGS: usize = 20;
 
 /// Refuses submodules and LFS pointers in the project. Those elsewhere are removed, and named in the returned warnings.
-pub(super) fn prepare(root: &Path, project: &str, submodules: &[PathBuf]) -> Result<Vec<String>, Failure> {
+/// The files get the user and group of `owner`.
+pub(super) fn prepare(
+    root: &Path,
+    project: &str,
+    submodules: &[PathBuf],
+    owner: (u32, u32),
+) -> Result<Vec<String>, Failure> {
     let project = root.join(project);
     // The worker reports a path that is missing or leaves the repository.
     let project = project.canonicalize().ok().filter(|real| real.starts_with(root)).unwrap_or(project);
     let mut warnings = Vec::new();
-    for (path, kind) in normalize_tree(root, submodules)? {
+    for (path, kind) in normalize_tree(root, submodules, owner)? {
         let name = path.strip_prefix(root).unwrap_or(&path).display();
         if path.starts_with(&project) || project.starts_with(&path) {
             return Err(Failure::commit(format!(
@@ -36,14 +40,18 @@ pub(super) fn prepare(root: &Path, project: &str, submodules: &[PathBuf]) -> Res
 }
 
 /// Returns the placeholders that it has met, and what each is. It follows no link.
-fn normalize_tree(root: &Path, submodules: &[PathBuf]) -> io::Result<BTreeMap<PathBuf, &'static str>> {
+fn normalize_tree(
+    root: &Path,
+    submodules: &[PathBuf],
+    owner: (u32, u32),
+) -> io::Result<BTreeMap<PathBuf, &'static str>> {
     let submodules: std::collections::BTreeSet<PathBuf> =
         submodules.iter().map(|path| root.join(path)).collect();
     let mut placeholders = BTreeMap::new();
     let mut pending = vec![root.to_owned()];
     while let Some(path) = pending.pop() {
         let metadata = path.symlink_metadata()?;
-        normalize(&path, &metadata)?;
+        normalize(&path, &metadata, owner)?;
         if submodules.contains(&path) {
             placeholders.insert(path, "a submodule");
         } else if metadata.is_dir() {
@@ -58,9 +66,8 @@ fn normalize_tree(root: &Path, submodules: &[PathBuf]) -> io::Result<BTreeMap<Pa
 }
 
 /// Owners and modes are part of a job's files, and could be inherited from the data directory's group or ACL.
-fn normalize(path: &Path, metadata: &Metadata) -> io::Result<()> {
-    let group = if geteuid().is_root() { 0 } else { getegid().as_raw() };
-    lchown(path, Some(geteuid().as_raw()), Some(group))?;
+fn normalize(path: &Path, metadata: &Metadata, (user, group): (u32, u32)) -> io::Result<()> {
+    lchown(path, Some(user), Some(group))?;
     if metadata.is_symlink() {
         return Ok(());
     }

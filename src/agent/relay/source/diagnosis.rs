@@ -16,6 +16,21 @@ const UNRESOLVED: &str = "the forge's host name cannot be resolved: check the UR
 const UNREACHABLE: &str =
     "cannot connect to the forge: check the URL, that the forge is up, and that nodes can reach it";
 
+/// How the errors of the programs that set up a sandbox begin.
+const SANDBOX_PROGRAMS: [&str; 5] = ["bwrap: ", "setpriv: ", "unshare: ", "mount: ", "sandbox: "];
+/// Parts of those errors, and the remedy. The first match counts.
+const SANDBOX_PROBLEMS: &[(&[&str], &str)] = &[
+    (&["Unknown option"], "install bubblewrap 0.5 or later"),
+    (
+        &["setpriv: "],
+        "a security profile forbids changing the user in it, so allow bwrap to create user namespaces, and install unshare and mount",
+    ),
+    (
+        &["namespace", "uid map"],
+        "run the agent as root outside a container, or allow bwrap to create user namespaces, as AppArmor's profile bwrap-userns-restrict does",
+    ),
+];
+
 /// Parts of errors in lower case, and what they mean. The first match counts.
 const FORGE_PROBLEMS: &[(&[&str], &str)] = &[
     (
@@ -59,12 +74,8 @@ pub(super) fn of_node(output: &Output) -> Option<Failure> {
         return None;
     }
     own_lines(&output.errors).find_map(|line| {
-        if ["bwrap: ", "setpriv: ", "sandbox: "].iter().any(|program| line.starts_with(program)) {
-            let words: Vec<&str> = line.split(' ').filter(|word| !word.contains("/source-")).collect();
-            Some(Failure::node(format!(
-                "cannot start a sandbox ({}): install bubblewrap 0.5 or later, and run the agent as root or allow user namespaces",
-                words.join(" ")
-            )))
+        if SANDBOX_PROGRAMS.iter().any(|program| line.starts_with(program)) {
+            Some(of_sandbox(line))
         } else if line.ends_with("No space left on device") || line.ends_with("Disk quota exceeded") {
             Some(Failure::node("the disk is full: free some space in the agent's data directory"))
         } else if line.contains("error while loading shared libraries") {
@@ -76,6 +87,16 @@ pub(super) fn of_node(output: &Output) -> Option<Failure> {
             None
         }
     })
+}
+
+fn of_sandbox(line: &str) -> Failure {
+    let known = SANDBOX_PROBLEMS.iter().find(|(signs, _)| signs.iter().any(|sign| line.contains(sign)));
+    let remedy = known.map_or(
+        "check that bwrap works on the node, and look for denials in the kernel's log",
+        |(_, remedy)| remedy,
+    );
+    let words: Vec<&str> = line.split(' ').filter(|word| !word.contains("/source-")).collect();
+    Failure::node(format!("cannot start a sandbox ({}): {remedy}", words.join(" ")))
 }
 
 pub(super) fn of_forge(errors: &str) -> Failure {
@@ -138,6 +159,19 @@ mod tests {
             ("fatal: unable to access 'x': server certificate verification failed.", "--git-ca"),
         ] {
             assert!(of_forge(errors).message.contains(remedy), "{errors}");
+        }
+    }
+
+    #[test]
+    fn a_sandbox_that_does_not_start_names_its_own_remedy() {
+        for (line, remedy) in [
+            ("bwrap: Unknown option --perms", "bubblewrap 0.5"),
+            ("setpriv: setresuid failed: Operation not permitted", "security profile"),
+            ("bwrap: setting up uid map: Permission denied", "bwrap-userns-restrict"),
+            ("mount: /tmp: permission denied.", "kernel's log"),
+        ] {
+            let failure = of_node(&Output { errors: line.to_owned(), ..Output::default() }).unwrap();
+            assert!(failure.message.contains(remedy), "{failure:?}");
         }
     }
 

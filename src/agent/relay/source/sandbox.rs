@@ -1,13 +1,15 @@
 //! Builds the bubblewrap command that confines a program. The sandbox shares only the node's network.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use tokio::process::Command;
 
 use super::failure::Failure;
+use super::process;
 use super::run_dir::{RunDir, sandbox_user};
+use super::switch::{Staged, Switch, setpriv_arguments};
 
 /// Where sandboxes see the commit's files. It is constant, because paths can end up in jobs.
 pub(super) const CHECKOUT: &str = "/checkout";
@@ -42,7 +44,11 @@ const BLOCK_BYTES: u64 = 512;
 
 pub(super) struct Sandbox<'a> {
     dir: &'a RunDir,
+    /// The launcher, with the environment.
     command: Command,
+    /// Those of bubblewrap.
+    options: Vec<OsString>,
+    staged: Staged,
     /// The group that may use Docker's socket.
     group: Option<u32>,
 }
@@ -52,16 +58,16 @@ impl<'a> Sandbox<'a> {
         let mut command = Command::new("/bin/sh");
         command.env_clear().current_dir("/").args(["-c", LAUNCHER, "sandbox"]);
         command.arg(require("nice", "coreutils")?).args(["-n", "10"]);
-        command.arg(require("bwrap", "bubblewrap")?).args(ISOLATION.split_whitespace());
         command
             .env("PATH", format!("{BIN}:/usr/local/bin:/usr/bin:/bin"))
             .env("HOME", "/tmp")
             .env("LC_ALL", "C");
-        let mut sandbox = Self { dir, command, group: None };
+        let options = ISOLATION.split_whitespace().map(OsString::from).collect();
+        let mut sandbox = Self { dir, command, options, staged: Staged::default(), group: None };
         for path in PROGRAM_DIRS.split_whitespace().chain(SYSTEM_FILES.split_whitespace()) {
             sandbox.show(Path::new(path));
         }
-        let user = sandbox_user().unwrap_or(0);
+        let user = sandbox_user().filter(|_| dir.switch() == Switch::Inside).unwrap_or(0);
         // ssh refuses to run as a user without an entry.
         sandbox.read_only(
             &dir.file("passwd", &format!("source:x:{user}:{user}::/tmp:/bin/sh\n"))?,
@@ -78,11 +84,11 @@ impl<'a> Sandbox<'a> {
     }
 
     pub(super) fn read_only(&mut self, source: &Path, target: impl AsRef<Path>) {
-        self.add("--ro-bind", source.as_os_str(), target.as_ref());
+        self.bind("--ro-bind", source, target.as_ref());
     }
 
     pub(super) fn writable(&mut self, source: &Path, target: &str) {
-        self.add("--bind", source.as_os_str(), Path::new(target));
+        self.bind("--bind", source, Path::new(target));
     }
 
     /// Writing a larger file fails with "File too large".
@@ -114,7 +120,8 @@ impl<'a> Sandbox<'a> {
         }
         // A file that was deleted can be copied, but not mounted.
         self.command.env("EXECUTABLE", path);
-        self.command.args(["--perms", "0555", "--file", "3"]).arg(Path::new(BIN).join(name));
+        self.push(["--perms", "0555", "--file", "3"]);
+        self.push([Path::new(BIN).join(name)]);
     }
 
     pub(super) fn docker(&mut self, socket: &Path) {
@@ -128,20 +135,32 @@ impl<'a> Sandbox<'a> {
     /// The command, to which the program's arguments can be added.
     pub(super) fn command(mut self, program: &str) -> Result<Command, Failure> {
         const LAST: [&str; 5] = ["--remount-ro", "/", "--chdir", "/", "--"];
-        if let Some(user) = sandbox_user() {
-            // Even without capabilities, user 0 owns the kernel's settings and the device files.
-            self.program(&require("setpriv", "util-linux")?)?;
-            for capability in ["CAP_SETUID", "CAP_SETGID", "CAP_SETPCAP"] {
-                self.command.args(["--cap-add", capability]);
+        // The files of the sandbox's user then seem to be root's, as they are on other nodes.
+        const USER_NAMESPACE: [&str; 5] = ["--unshare-user", "--uid", "0", "--gid", "0"];
+        let bwrap = require("bwrap", "bubblewrap")?;
+        // Even without capabilities, user 0 owns the kernel's settings and the device files.
+        match (sandbox_user(), self.dir.switch()) {
+            (Some(user), Switch::Inside) => {
+                self.program(&require("setpriv", "util-linux")?)?;
+                for capability in ["CAP_SETUID", "CAP_SETGID", "CAP_SETPCAP"] {
+                    self.push(["--cap-add", capability]);
+                }
+                self.push(LAST);
+                self.push(["setpriv"]);
+                self.push(setpriv_arguments(user, self.group));
             }
-            self.command.args(LAST).args(["setpriv", "--inh-caps=-all", "--bounding-set=-all"]);
-            self.command.arg(format!("--reuid={user}")).arg(format!("--regid={user}"));
-            self.command.arg(format!("--groups={}", self.group.unwrap_or(user)));
-        } else {
-            // The agent's files then seem to be root's, as they are on other nodes.
-            self.command.args(["--unshare-user", "--uid", "0", "--gid", "0"]).args(LAST);
+            (Some(user), Switch::Before) => {
+                self.command.args(std::mem::take(&mut self.staged).command_line(self.dir)?);
+                self.command.arg(require("setpriv", "util-linux")?).args(setpriv_arguments(user, self.group));
+                self.push(USER_NAMESPACE);
+                self.push(LAST);
+            }
+            (None, _) => {
+                self.push(USER_NAMESPACE);
+                self.push(LAST);
+            }
         }
-        self.command.arg(program);
+        self.command.arg(bwrap).args(self.options).arg(program);
         Ok(self.command)
     }
 
@@ -154,13 +173,32 @@ impl<'a> Sandbox<'a> {
         }
     }
 
+    fn bind(&mut self, option: &str, source: &Path, target: &Path) {
+        let source = match self.dir.switch() {
+            Switch::Inside => source.to_owned(),
+            Switch::Before => self.staged.reach(source),
+        };
+        self.add(option, source.as_os_str(), target);
+    }
+
     fn add(&mut self, option: &str, source: &OsStr, target: &Path) {
         // The parents that bubblewrap creates for a mount are closed to other users.
         if let Some(parent) = target.parent() {
-            self.command.arg("--dir").arg(parent);
+            self.push([OsStr::new("--dir"), parent.as_os_str()]);
         }
-        self.command.arg(option).arg(source).arg(target);
+        self.push([OsStr::new(option), source, target.as_os_str()]);
     }
+
+    fn push(&mut self, options: impl IntoIterator<Item = impl Into<OsString>>) {
+        self.options.extend(options.into_iter().map(Into::into));
+    }
+}
+
+/// Whether the node lets a sandbox start in this way. `parent` gets its files.
+pub(super) async fn starts(parent: &Path, switch: Switch) -> bool {
+    let Ok(dir) = RunDir::create(parent, switch) else { return false };
+    let Ok(command) = Sandbox::new(&dir).and_then(|sandbox| sandbox.command("true")) else { return false };
+    Box::pin(process::capture(command)).await.is_ok_and(|output| output.succeeded())
 }
 
 /// Looks for a program on the agent's `PATH`.

@@ -150,6 +150,13 @@ async fn only_a_force_push_counts_as_rewritten() {
 
 #[tokio::test]
 async fn the_worker_sees_the_files_as_committed_and_nothing_of_the_node() {
+    check_the_workers_view(Switch::Inside).await;
+    if sandbox_user().is_some() {
+        check_the_workers_view(Switch::Before).await;
+    }
+}
+
+async fn check_the_workers_view(switch: Switch) {
     let forge = Forge::start().await;
     forge.commit("app/a", "$Id$\n");
     let commit = forge.commit(".gitattributes", "* ident eol=crlf");
@@ -164,6 +171,7 @@ async fn the_worker_sees_the_files_as_committed_and_nothing_of_the_node() {
     let socket = node.dir.path().join("socket");
     fs::write(&socket, "").unwrap();
     node.sources.docker_socket = Some(socket);
+    node.sources.switch = Mutex::new(switch);
     let expected = format!("Fetching commit {commit}\n755 0:0\n644 0:0\n5\nCapEff: 0000000000000000\n");
     assert_eq!(node.deploy(&forge, run_of(&commit)).await.log, expected);
     let building = node.deploy(&forge, SourceDeployment { allow_build: true, ..run_of(&commit) }).await;
@@ -171,6 +179,7 @@ async fn the_worker_sees_the_files_as_committed_and_nothing_of_the_node() {
         building.log,
         format!("{expected}sees /run/docker.sock\nDOCKER_HOST=unix:///run/docker.sock\n")
     );
+    assert_eq!(*lock(&node.sources.switch), switch);
 }
 
 #[tokio::test]

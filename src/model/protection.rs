@@ -20,7 +20,6 @@ const DEFAULT_PAUSE: Duration = Duration::from_secs(10);
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(600);
 const DEFAULT_HOOK_TIMEOUT: Duration = Duration::from_secs(600);
-const DEFAULT_VERIFY_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// Each update of a standby copy is a write to the Raft log.
 pub(crate) const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_TARGET_BYTES: usize = 1024;
@@ -38,10 +37,10 @@ pub fn hook_timeout(options: &BackupOptions) -> Duration {
     duration(&options.hook_timeout).unwrap_or(DEFAULT_HOOK_TIMEOUT)
 }
 
-/// How long one backup that was read back spares the next ones that.
+/// How often a backup is read back in full. If `None`, the repository is checked in daily shares instead.
 #[must_use]
-pub fn verify_every(options: &BackupOptions) -> Duration {
-    duration(&options.verify_every).unwrap_or(DEFAULT_VERIFY_EVERY)
+pub fn verify_every(options: &BackupOptions) -> Option<Duration> {
+    duration(&options.verify_every)
 }
 
 /// Whether backups are made without a request.

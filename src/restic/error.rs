@@ -8,8 +8,15 @@ const DENIED: &[&str] = &["access denied", "access key", "signature", "forbidden
 const READ_ONLY: &[&str] = &["read-only file system", "permission denied", "operation not permitted"];
 const UNREACHABLE: &[&str] =
     &["connection refused", "no such host", "no route to host", "unreachable", "timeout"];
-const DAMAGED: &[&str] =
-    &["ciphertext", "not found in", "does not exist", "no such file", "invalid data", "damaged"];
+const DAMAGED: &[&str] = &[
+    "ciphertext",
+    "not found in",
+    "does not exist",
+    "no such file",
+    "invalid data",
+    "damaged",
+    "contains errors",
+];
 
 /// A failure of restic.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -303,6 +303,28 @@ impl Repository {
         Ok(())
     }
 
+    /// Checks the repository's structure, and reads one of `count` shares of its data. `number` counts from 1.
+    ///
+    /// # Errors
+    /// Something is missing or damaged, or the repository keeps changing.
+    pub async fn check_share(&self, number: u32, count: u32) -> Result<(), Error> {
+        let command = || {
+            let mut command = self.command("check", true);
+            // Its own lock is exclusive, and would have to wait for the backups of all other volumes.
+            command.arg("--no-lock").arg(format!("--read-data-subset={number}/{count}"));
+            // Otherwise it downloads the directories of every snapshot.
+            command.args(self.cache.is_some().then_some("--with-cache"));
+            command
+        };
+        for _ in 0..REPEATS {
+            match self.run(command(), discard).await {
+                Err(error) if error.kind == ErrorKind::Locked => {}
+                result => return result,
+            }
+        }
+        self.run(command(), discard).await
+    }
+
     /// Frees the space of removed snapshots.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! When backups are due.
 
 pub mod checks;
+pub mod shares;
 
 use std::time::Duration;
 
@@ -117,11 +118,11 @@ impl History {
         is_wanted && (has_ticked || is_retried)
     }
 
-    /// Whether a new backup to `location` is read back.
+    /// Whether a new backup to `location` is read back in full. The first one is, and the first after a failure.
     #[must_use]
     pub fn needs_verification(&self, options: &BackupOptions, location: &str, now: Timestamp) -> bool {
         let verified = self.status.verify_time.as_ref().filter(|_| self.status.location == location);
-        verified.is_none_or(|at| now.since(moment(at)) >= verify_every(options))
+        verified.is_none_or(|at| verify_every(options).is_some_and(|every| now.since(moment(at)) >= every))
     }
 
     /// Whether applying the retention also frees the space.

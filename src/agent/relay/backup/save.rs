@@ -58,12 +58,17 @@ impl Relays {
         let began = paused.began;
         let mut result = paused.into_result(clock);
         let time = clock.now().saturating_sub(Duration::from_millis(result.age_ms));
+        // After the pause, which the changes made during a long check would lengthen.
+        let checking = async { Ok(Box::pin(check_share(&repository, save, progress)).await) };
+        let doubt = link.attend(progress, checking).await?;
+        // Equal data is stored once, so this backup may depend on what is damaged.
+        let save = &BackupSave { verify: save.verify || doubt.is_some(), ..save.clone() };
         let upload = upload(&repository, save, &staging, (time, &result.emptied), progress);
         let id = link.attend(progress, Box::pin(upload)).await?;
         result.age_ms = clock.monotonic().since(began).as_millis() as u64;
         result.snapshots.push(BackupSnapshot { id, ..BackupSnapshot::default() });
         result.verified = save.verify;
-        result.warnings.extend(warning);
+        result.warnings.extend(warning.into_iter().chain(doubt));
         Ok(result)
     }
 
@@ -103,6 +108,14 @@ impl Relays {
         let pause = save.pause.clone().unwrap_or_default();
         self.volumes()?.while_paused(&names, &pause, staging).await
     }
+}
+
+/// Reads the share of the repository that is due, if any. Returns a warning if that fails.
+async fn check_share(repository: &Repository, save: &BackupSave, progress: &Progress) -> Option<String> {
+    let share = save.share.as_ref()?;
+    progress.begin("checking the repository", 0);
+    let error = repository.check_share(share.number, share.count).await.err()?;
+    Some(format!("this backup is intact, but older ones may not be: {error}"))
 }
 
 /// Returns the ID of the snapshot, which shows `time`. `emptied` has the volumes that had lost their files by then.

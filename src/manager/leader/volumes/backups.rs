@@ -6,10 +6,11 @@ pub(super) mod locks;
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
+use quorate_base::sync::lock;
 use quorate_model::{
     ClusterVersion, Task,
     options::BackupOptions,
-    protection::{hook_timeout, is_scheduled},
+    protection::{hook_timeout, is_scheduled, verify_every},
 };
 use quorate_orchestrator::volumes::{
     backups::History,
@@ -218,10 +219,19 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
     let mut order = order(&duty.view(), transfer, &options, init)?;
     let history = History::of(&transfers::group(&duty.view(), transfer));
     order.verify = transfer.verify || history.needs_verification(&options, &location, duty.moment().now);
+    if !order.verify && verify_every(&options).is_none() {
+        let now = duty.moment().now;
+        order.share = lock(&duty.shares).take(&location, now);
+    }
+    let has_share = order.share.is_some();
     let verified = order.verify;
     let staged = order.keep_staging;
     let action = backup_order::Action::Save(order);
-    let result = Box::pin(locks::order(duty, node, (namespace, &options), action, progress)).await?;
+    let result = Box::pin(locks::order(duty, node, (namespace, &options), action, progress)).await;
+    if has_share && result.is_err() {
+        lock(&duty.shares).give_back(&location);
+    }
+    let result = result?;
     let time_ms = duty.moment().now.as_millis().saturating_sub(result.age_ms);
     let id = result.snapshots.into_iter().next().map(|snapshot| snapshot.id).unwrap_or_default();
     info!(namespace, transfer = transfer.id, backup = id, "uploaded a backup");
@@ -240,6 +250,8 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
         };
         read.await.map_err(unreadable)?;
     }
+    // An agent also reads a backup back if it has found damage in its share.
+    let verified = verified || result.verified;
     let mut saved = SavedBackup { id, time_ms, location, verified, staged, ..SavedBackup::default() };
     let view = duty.view();
     if view.has_stacks() {
@@ -302,6 +314,7 @@ fn order(
         init,
         keep_staging: is_scheduled(options),
         verify: false,
+        share: None,
     })
 }
 

@@ -10,7 +10,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_base::{TaskGroup, TaskKind, sync::lock};
 use quorate_model::Term;
-use quorate_orchestrator::volumes::Moment;
+use quorate_orchestrator::volumes::{Moment, backups::shares::Rotation};
 use quorate_state::{
     State,
     pb::{SavedBackup, TransferStep, TransferStepKind, volume_operation::Action},
@@ -44,6 +44,7 @@ pub(super) struct Duty {
     group: TaskGroup,
     running: Mutex<BTreeSet<String>>,
     pub(super) permits: Permits,
+    pub(super) shares: Mutex<Rotation>,
     repositories: Mutex<BTreeMap<String, Arc<RwLock<()>>>>,
     standby_copies: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
@@ -57,6 +58,7 @@ impl Duty {
             group: group.clone(),
             running: Mutex::default(),
             permits: Permits::default(),
+            shares: Mutex::default(),
             repositories: Mutex::default(),
             standby_copies: Mutex::default(),
         }

@@ -97,7 +97,7 @@ struct BackupFlags {
     /// Fail a backup rather than pause a task for longer [default: 10s]
     #[arg(long, value_name = "TIME")]
     max_pause: Option<String>,
-    /// Read a new backup back in full unless one was within this time [default: 24h]
+    /// Read a new backup back in full unless one was within this time [default: read a 31st of the repository each day]
     #[arg(long, value_name = "TIME")]
     verify_every: Option<String>,
     /// Maximum bytes per second to and from the target, such as 10MiB

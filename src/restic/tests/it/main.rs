@@ -3,7 +3,7 @@
 #![cfg(test)]
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -85,6 +85,26 @@ async fn a_snapshot_that_cannot_be_read_back_stays_unverified() {
 }
 
 #[tokio::test]
+async fn a_damaged_pack_is_found_by_its_share_alone() {
+    let temp = tempfile::tempdir().unwrap();
+    let target = temp.path().join("repository");
+    let repository = repository(&target, "secret");
+    repository.open_for_writing(true).await.unwrap();
+    fs::create_dir(temp.path().join("db")).unwrap();
+    // Incompressible enough to make its pack larger than that of the directories.
+    fs::copy("/bin/sh", temp.path().join("db/rows")).unwrap();
+    let names = ["db".to_owned()];
+    let save = Save { directory: temp.path(), names: &names, tags: &names, time: days_ago(1), lock: None };
+    repository.save(&save, &|_, _| {}).await.unwrap();
+    repository.check_share(1, 1).await.unwrap();
+
+    damage_pack(&packs(&target).max_by_key(|pack| pack.metadata().unwrap().len()).unwrap());
+    let first = repository.check_share(1, 2).await;
+    let second = repository.check_share(2, 2).await;
+    assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
+}
+
+#[tokio::test]
 async fn only_the_locks_of_dead_runs_are_removed() {
     let temp = tempfile::tempdir().unwrap();
     let repository = repository(temp.path(), "secret");
@@ -115,14 +135,20 @@ fn days_ago(count: u64) -> Timestamp {
     Timestamp::from_millis(Clock::system().now().as_millis() - count * 86_400_000)
 }
 
+fn packs(target: &Path) -> impl Iterator<Item = PathBuf> {
+    let directories = fs::read_dir(target.join("data")).unwrap();
+    directories.flat_map(|dir| fs::read_dir(dir.unwrap().path()).unwrap()).map(|pack| pack.unwrap().path())
+}
+
 /// Inverts every byte of the data of a repository.
 fn damage(target: &Path) {
-    for pack in
-        fs::read_dir(target.join("data")).unwrap().flat_map(|dir| fs::read_dir(dir.unwrap().path()).unwrap())
-    {
-        let path = pack.unwrap().path();
-        let damaged: Vec<u8> = fs::read(&path).unwrap().into_iter().map(|byte| !byte).collect();
-        fs::remove_file(&path).unwrap();
-        fs::write(path, damaged).unwrap();
+    for pack in Vec::from_iter(packs(target)) {
+        damage_pack(&pack);
     }
+}
+
+fn damage_pack(path: &Path) {
+    let damaged: Vec<u8> = fs::read(path).unwrap().into_iter().map(|byte| !byte).collect();
+    fs::remove_file(path).unwrap();
+    fs::write(path, damaged).unwrap();
 }

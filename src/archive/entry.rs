@@ -7,10 +7,16 @@ use rustix::fs::{FileType, Timespec};
 
 pub(crate) const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 pub(crate) const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";
-/// Never copied: the label belongs to the policy of the host.
-pub(crate) const SELINUX_LABEL: &[u8] = b"security.selinux";
+const SELINUX_LABEL: &[u8] = b"security.selinux";
 
 pub(crate) type Xattrs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// Whether an extended attribute is copied. An SELinux label belongs to the policy of the host. Apart from POSIX ACLs, a
+/// `system` attribute such as `system.nfs4_acl` exists on only one kind of file system, which lists it for every file.
+pub(crate) fn is_portable(key: &[u8]) -> bool {
+    let is_of_file_system = key.starts_with(b"system.") && key != ACCESS_ACL && key != DEFAULT_ACL;
+    key != SELINUX_LABEL && !is_of_file_system
+}
 
 pub(crate) struct Entry {
     pub(crate) name: Vec<u8>,
@@ -70,5 +76,20 @@ impl Layout {
             let offsets = extent.clone().step_by(limit);
             offsets.map(move |offset| (offset, (extent.end - offset).min(limit as u64) as usize))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attributes_of_the_host_or_the_file_system_are_not_copied() {
+        for key in ["security.selinux", "system.nfs4_acl", "system.cifs_acl"] {
+            assert!(!is_portable(key.as_bytes()), "{key}");
+        }
+        for key in ["user.a", "security.capability", "system.posix_acl_access", "system.posix_acl_default"] {
+            assert!(is_portable(key.as_bytes()), "{key}");
+        }
     }
 }

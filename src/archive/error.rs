@@ -57,7 +57,9 @@ impl Error {
         let (kind, advice) = match Errno::from_io_error(&error) {
             Some(Errno::NOENT) => (ErrorKind::NotFound, "; check the path"),
             Some(Errno::NOSPC | Errno::DQUOT) => (ErrorKind::NoSpace, "; free some space and try again"),
-            Some(Errno::ACCESS | Errno::PERM) => (ErrorKind::Conflict, "; check the permissions"),
+            Some(Errno::ACCESS | Errno::PERM) => {
+                (ErrorKind::Conflict, "; check the permissions (NFS needs no_root_squash)")
+            }
             Some(Errno::ROFS) => (ErrorKind::Conflict, "; choose a writable destination"),
             Some(
                 Errno::NOTDIR | Errno::ISDIR | Errno::EXIST | Errno::LOOP | Errno::XDEV | Errno::NAMETOOLONG,

@@ -4,6 +4,7 @@ use rustix::fs::{Gid, Timespec, Uid};
 use rustix::io::Errno;
 
 use super::record::{Entry, Xattr};
+use crate::entry::is_portable;
 use crate::error::{Context, Error, Result, quote};
 use crate::node::{Node, Status};
 use crate::pack::xattrs;
@@ -45,7 +46,8 @@ pub(super) fn write(node: &Node, entry: &Entry, path: &[u8], buffer: &mut [u8]) 
 
     let mut found = xattrs::read(node, path, buffer, &mut Report::default())?;
     for Xattr { name, value } in &entry.xattrs {
-        if found.remove(name).as_ref() != Some(value) {
+        // An older sender lists more.
+        if is_portable(name) && found.remove(name).as_ref() != Some(value) {
             node.set_xattr(name, value).context(&format!("set the attribute {} of", quote(name)), path)?;
         }
     }

@@ -2,7 +2,7 @@
 
 use rustix::io::Errno;
 
-use crate::entry::{SELINUX_LABEL, Xattrs};
+use crate::entry::{Xattrs, is_portable};
 use crate::error::{Context, Result, quote};
 use crate::format::MAX_METADATA_SIZE;
 use crate::node::Node;
@@ -17,7 +17,7 @@ pub(crate) fn read(node: &Node, name: &[u8], buffer: &mut [u8], report: &mut Rep
     let keys = buffer[..length].to_vec();
     let mut xattrs = Xattrs::new();
     let mut total_size = 0;
-    for key in keys.split(|&byte| byte == 0).filter(|&key| !key.is_empty() && key != SELINUX_LABEL) {
+    for key in keys.split(|&byte| byte == 0).filter(|&key| !key.is_empty() && is_portable(key)) {
         let length = match node.get_xattr(key, buffer) {
             // Only macOS allows values larger than the buffer.
             Err(Errno::RANGE) => {

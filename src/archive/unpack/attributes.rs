@@ -4,7 +4,7 @@ use rustix::fs::{Gid, Uid};
 use rustix::io::Errno;
 
 use super::session::Session;
-use crate::entry::{ACCESS_ACL, Attributes, SELINUX_LABEL, Xattrs};
+use crate::entry::{ACCESS_ACL, Attributes, Xattrs, is_portable};
 use crate::error::{Context, Error, ErrorKind, Result, quote};
 use crate::node::{Node, Status};
 
@@ -38,7 +38,7 @@ pub(super) fn apply(node: &Node, attributes: &Attributes, path: &[u8], session: 
         }
     }
     for (key, value) in &attributes.xattrs {
-        if key != ACCESS_ACL && key != SELINUX_LABEL {
+        if key != ACCESS_ACL && is_portable(key) {
             set_xattr(node, key, value, path, session)?;
         }
     }

@@ -46,7 +46,8 @@ impl Proof {
     #[must_use]
     pub fn from_header(name: &str, value: &[u8]) -> Option<Self> {
         let digits = match name {
-            SIGNATURE_HEADER => value.strip_prefix(SIGNATURE_PREFIX.as_bytes())?,
+            // Bitbucket uses the name under which GitHub also sends a SHA-1 signature. The prefix rules that one out.
+            SIGNATURE_HEADER | "x-hub-signature" => value.strip_prefix(SIGNATURE_PREFIX.as_bytes())?,
             "x-gitea-signature" | "x-forgejo-signature" => value,
             "x-gitlab-token" => return Some(Self::Token(value.to_vec())),
             _ => return None,
@@ -81,6 +82,7 @@ mod tests {
         assert_eq!(sign("secret", b"{}"), prefixed);
         for (name, value) in [
             ("x-hub-signature-256", prefixed.as_str()),
+            ("x-hub-signature", prefixed.as_str()),
             ("x-gitea-signature", TAG),
             ("x-forgejo-signature", TAG),
             ("x-gitlab-token", "secret"),
@@ -89,6 +91,11 @@ mod tests {
             assert!(!accepts(name, value, "secreT", "{}"), "{name}");
             assert!((0..value.len()).all(|end| !accepts(name, &value[..end], "secret", "{}")), "{name}");
         }
+    }
+
+    #[test]
+    fn a_sha1_signature_does_not_hide_the_other_headers() {
+        assert!(Proof::from_header("x-hub-signature", b"sha1=00").is_none());
     }
 
     #[test]

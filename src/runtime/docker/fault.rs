@@ -161,7 +161,8 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
     }
     // The containerd store drops the registry's error code, and passes on only its message.
     let is_rate_limit = has(&["toomanyrequests", "too many requests", "http 429"])
-        || has(&["rate limit", "rate-limit", "rate exceeded", "pull limit", "quota exceeded", "retry-after"]);
+        || has(&["rate limit", "rate-limit", "rate exceeded", "retry-after"])
+        || has(&["pull limit", "limit exceeded", "quota exceeded"]);
     if status == 429 || is_rate_limit {
         return Fault::throttled(format!(
             "image {image}: {}; a login or a mirror may raise it: {text}",
@@ -248,6 +249,7 @@ mod tests {
                 "rate limit is reached",
             ),
             ("error from registry: Rate exceeded", Throttled, "rate limit"),
+            ("error from registry: Data limit exceeded", Throttled, "rate limit"),
             ("error from registry: under maintenance", Transient, "refused the pull"),
             ("no matching manifest for linux/arm64 in the manifest list entries", Permanent, "platform"),
             ("no match for platform in manifest: not found", Permanent, "not built for"),

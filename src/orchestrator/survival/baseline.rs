@@ -177,7 +177,8 @@ impl<'a> Baseline<'a> {
         }
         let unready = view.tasks_of(job.id).filter(|task| !view.is_ready(task));
         let Some(task) = unready.max_by_key(|task: &&Arc<Task>| (task.is_live(), task.id)) else {
-            return of_tasks("it has no task".to_owned());
+            return placement::of_excluded(view, service.spec)
+                .unwrap_or_else(|| of_tasks("it has no task".to_owned()));
         };
         let home = task.node.or(view.pinned_node(task)).and_then(|node| view.node(node));
         match home {

@@ -1,6 +1,10 @@
 //! Turns the scheduler's explanations into gaps.
 
-use quorate_model::{Explanation, Filter, Reason, Task, recorded::placement::ConstraintCause};
+use std::collections::BTreeSet;
+
+use quorate_model::{
+    Explanation, Filter, JobSpec, Reason, Task, explain::abbreviate, recorded::placement::ConstraintCause,
+};
 use quorate_state::State;
 
 use super::gap::{Gap, Kind};
@@ -14,6 +18,22 @@ pub(super) fn of_pending(view: &State, task: &Task) -> Gap {
         Some(why) => of_explanation(why),
         None => Gap::fatal(Kind::Tasks, crate::pending_reason(view, task), "see quorate task explain"),
     }
+}
+
+/// A global job gets no task at all if its constraints exclude every node, so the scheduler explains nothing.
+pub(super) fn of_excluded(view: &State, spec: &JobSpec) -> Option<Gap> {
+    if !spec.kind.is_global() {
+        return None;
+    }
+    let nodes = view.nodes().filter(|node| node.takes_tasks());
+    let violated: Option<BTreeSet<String>> =
+        nodes.map(|node| spec.placement.violated_by(node).map(ToString::to_string)).collect();
+    let violated = Vec::from_iter(violated?);
+    if violated.is_empty() {
+        return Some(no_machine());
+    }
+    let message = format!("no eligible node satisfies {}", abbreviate(&violated));
+    Some(Gap::fatal(Kind::Constraint, message, RELAX_RULES))
 }
 
 /// The obstacle of the nodes that came closest to fitting.

@@ -170,6 +170,7 @@ fn each_kind_of_gap_is_named_with_its_cause() {
         (publishing("", service(1)), "Fails Fatal:entry:web@n0", "host mode"),
         (only_on("n1", service(2)), "Fails Fatal:constraint:web@n1", "node.name == n1"),
         (only_on("n1", global()), "Fails Fatal:constraint:web@n1", "global"),
+        (only_on("n9", global()), "Fails Fatal:constraint:web@", "satisfies node.name == n9"),
         (only_on("n1", promised(database(1, 1))), "Fails Fatal:constraint:web@n1", "node.name == n1"),
         (nightly, "Fails Fatal:capacity:web@n1", "next runs"),
         (database(1, 1), "Fails Fatal:data:web@n0", "web.data.0 is on one machine only"),

@@ -1,9 +1,11 @@
 //! `compose down`
 
+use std::collections::BTreeSet;
+
 use clap::{ArgAction, Args};
 use quorate_wire::api::removal::is_known_directory;
-use quorate_wire::api::{RemoveStackRequest, RemovedObject, StackOperation, Volume};
-use quorate_wire::common::duration;
+use quorate_wire::api::{ListVolumesRequest, RemoveStackRequest, RemovedObject, StackOperation, Volume};
+use quorate_wire::common::{CopyRole, duration};
 use serde_json::json;
 
 use super::deployed::Stack;
@@ -14,8 +16,10 @@ use super::{no_meaning, older};
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
-use crate::cli::with_client;
+use crate::cli::{pages, with_client};
+use crate::commands::job::warn;
 use crate::render::stack::volume_location;
+use crate::render::words::printable;
 
 const EXAMPLES: &str = "\
 Stops each service before those that it depends on. External networks, volumes, secrets and configs are never removed.
@@ -107,9 +111,51 @@ pub(super) async fn remove(context: &Context, stack: &Stack, args: DownArgs) -> 
         () => "removed",
     };
     let kept: Vec<&Volume> = operation.kept_volumes.iter().filter_map(|kept| kept.volume.as_ref()).collect();
-    let document = json!({"removed": operation.removed, "keptVolumes": kept});
-    context.written(&document, &stack.to_string(), || describe(stack, outcome, &operation))?;
+    let copies = kept_copies(context, stack, &operation).await;
+    let document = json!({"removed": operation.removed, "keptVolumes": kept, "keptCopies": copies});
+    context.written(&document, &stack.to_string(), || describe(stack, outcome, &operation, &copies))?;
     checked
+}
+
+/// The data that a failover or a restore has set aside. It belongs to no stack, so no flag deletes it.
+async fn kept_copies(context: &Context, stack: &Stack, operation: &StackOperation) -> Vec<Volume> {
+    let originals = volume_names(operation);
+    if originals.is_empty() {
+        return Vec::new();
+    }
+    let request = ListVolumesRequest { namespace: stack.namespace.clone(), ..Default::default() };
+    match pages::volumes(context, request).await {
+        Ok(all) => all.volumes.into_iter().filter(|volume| is_kept_copy_of(volume, &originals)).collect(),
+        Err(_) => {
+            warn(&context.global, "cannot look for kept copies of the volumes: see quorate volume ls");
+            Vec::new()
+        }
+    }
+}
+
+/// The volumes that the stack had, whether they are removed or kept.
+fn volume_names(operation: &StackOperation) -> BTreeSet<&str> {
+    let removed = operation.removed.iter().filter(|one| one.kind == "volume").map(|one| one.name.as_str());
+    let kept = operation.kept_volumes.iter().filter_map(|kept| Some(kept.volume.as_ref()?.name.as_str()));
+    removed.chain(kept).collect()
+}
+
+fn is_kept_copy_of(volume: &Volume, originals: &BTreeSet<&str>) -> bool {
+    volume
+        .copy
+        .as_ref()
+        .is_some_and(|of| of.role() == CopyRole::Kept && originals.contains(of.volume.as_str()))
+}
+
+fn copy_line(copy: &Volume) -> String {
+    let Volume { namespace, name, node, .. } = copy;
+    let original = match &copy.copy {
+        Some(of) if copy.location.is_empty() => &of.volume,
+        _ => &copy.location,
+    };
+    printable(&format!(
+        "kept an earlier copy of {original} on {node}; remove it with quorate volume rm {namespace}/{name}"
+    ))
 }
 
 pub(super) fn removed_line(RemovedObject { kind, name }: &RemovedObject) -> String {
@@ -118,7 +164,7 @@ pub(super) fn removed_line(RemovedObject { kind, name }: &RemovedObject) -> Stri
     format!("- {kind:<7}  {name}{remark}")
 }
 
-fn describe(stack: &Stack, outcome: &str, operation: &StackOperation) -> String {
+fn describe(stack: &Stack, outcome: &str, operation: &StackOperation, copies: &[Volume]) -> String {
     let mut lines = vec![format!("stack {stack}: {outcome}")];
     lines.extend(operation.removed.iter().map(removed_line));
     lines.extend(operation.kept_volumes.iter().filter_map(|kept| {
@@ -139,5 +185,34 @@ fn describe(stack: &Stack, outcome: &str, operation: &StackOperation) -> String 
             operation.omitted_kept_volumes
         ));
     }
+    lines.extend(copies.iter().map(copy_line));
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::common::CopyOf;
+
+    use super::*;
+
+    #[test]
+    fn only_the_kept_copies_of_the_stacks_volumes_are_named() {
+        let removed = vec![RemovedObject { kind: "volume".into(), name: "shop_data".into() }];
+        let operation = StackOperation { removed, ..Default::default() };
+        let copy = |of: &str, role: CopyRole| Volume {
+            namespace: "default".into(),
+            name: "0a1b".into(),
+            node: "n1".into(),
+            copy: Some(CopyOf { volume: of.into(), role: role.into(), set: 1 }),
+            ..Default::default()
+        };
+        let originals = volume_names(&operation);
+        assert!(is_kept_copy_of(&copy("shop_data", CopyRole::Kept), &originals));
+        assert!(!is_kept_copy_of(&copy("shop_data", CopyRole::Standby), &originals));
+        assert!(!is_kept_copy_of(&copy("blog_data", CopyRole::Kept), &originals));
+        assert_eq!(
+            copy_line(&copy("shop_data", CopyRole::Kept)),
+            "kept an earlier copy of shop_data on n1; remove it with quorate volume rm default/0a1b"
+        );
+    }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod filter;
 mod firewall;
+pub(crate) mod floating;
 pub(crate) mod forwarding;
 pub(crate) mod needs;
 pub(crate) mod remedy;
@@ -178,6 +179,7 @@ pub async fn running(dir: &Path, desired: &Desired, restart: &str) -> Vec<Check>
     let addresses = desired.map.peers.values().map(|peer| (peer.name.as_str(), peer.address.as_str()));
     let exposure = desired.map.settings().encryption_warning(addresses);
     checks.extend(exposure.map(|warning| Check::new("encryption", Err(warning)).optional()));
+    checks.extend(floating::checks(desired));
     if status.gateway.is_some() {
         let port = desired.settings().tunnel_port;
         let peers = desired.map.peers.values().filter(|peer| peer.name != desired.node.name);

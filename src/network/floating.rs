@@ -12,6 +12,7 @@ mod interfaces;
 mod keepalived;
 mod member;
 mod probe;
+mod reach;
 pub(crate) mod rival;
 mod standing;
 
@@ -100,17 +101,19 @@ async fn step(
     let now = Clock::system().monotonic();
     let mut reports = Vec::new();
     for election in &elections {
-        let around = Surroundings {
-            election,
-            node: &desired.node,
-            interfaces,
-            gateway_fault: gateway_fault.as_deref(),
-            now,
-        };
+        let around =
+            Surroundings { election, desired, interfaces, gateway_fault: gateway_fault.as_deref(), now };
         let member = members.entry(election.address).or_insert_with(|| Member::adopt(election.address, now));
         reports.extend(member.step(&around).await);
     }
-    status.send_if_modified(|status| std::mem::replace(&mut status.floating, reports) != status.floating);
+    let checks = members.iter().filter_map(|(address, member)| Some((*address, member.reach.result()?)));
+    let checks = BTreeMap::from_iter(checks);
+    status.send_if_modified(|status| {
+        let has_changed = status.floating != reports || status.floating_checks != checks;
+        status.floating = reports;
+        status.floating_checks = checks;
+        has_changed
+    });
 }
 
 /// Stops every keepalived of this node, and takes the addresses off the host. No daemon may be supervising them.

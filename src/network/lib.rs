@@ -30,4 +30,4 @@ mod tests;
 pub use gateway_limits::GatewayLimits;
 pub use map::Map;
 pub use plane::DataPlane;
-pub use state::{Config, Desired, Fault, Faults, Node, Status, parse_range};
+pub use state::{Config, Desired, Fault, Faults, FloatingCheck, Node, Status, parse_range};

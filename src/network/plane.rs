@@ -189,6 +189,7 @@ impl DataPlane {
             next.accepts_changes = status.accepts_changes;
             next.draining.clone_from(&status.draining);
             next.floating.clone_from(&status.floating);
+            next.floating_checks.clone_from(&status.floating_checks);
             next.traffic.clone_from(&status.traffic);
             next.log_changes(status);
             std::mem::replace(status, next) != *status

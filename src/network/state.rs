@@ -165,6 +165,15 @@ pub enum Fault {
 /// The failing tunnels, by node ID.
 pub type Faults = BTreeMap<u32, Fault>;
 
+/// The result of trying a floating address that another node holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingCheck {
+    /// The holder's own address.
+    pub holder: IpAddr,
+    /// Whether only that one responded.
+    pub unreachable: bool,
+}
+
 /// What a data plane has put into effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -203,9 +212,26 @@ pub struct Status {
     pub traffic: Traffic,
     /// The node's part in each floating address.
     pub floating: Vec<FloatingReport>,
+    /// By floating address. They are kept apart, because an agent that was rolled back refuses a report with new fields.
+    pub floating_checks: BTreeMap<IpAddr, FloatingCheck>,
 }
 
 impl Status {
+    /// The reports to announce, each with the result of its check.
+    #[must_use]
+    pub fn floating_reports(&self) -> Vec<FloatingReport> {
+        let complete = |report: &FloatingReport| {
+            let address = report.address.parse::<IpAddr>().ok();
+            let check = address.and_then(|address| self.floating_checks.get(&address));
+            FloatingReport {
+                checked_holder: check.map(|check| check.holder.to_string()).unwrap_or_default(),
+                unreachable: check.is_some_and(|check| check.unreachable),
+                ..report.clone()
+            }
+        };
+        self.floating.iter().map(complete).collect()
+    }
+
     /// Logs the faults that `before` did not have.
     pub(crate) fn log_changes(&self, before: &Self) {
         match &self.problem {

@@ -21,6 +21,7 @@ pub mod codec;
 mod deployment;
 mod exposure;
 pub mod fields;
+pub mod floating;
 pub mod footprint;
 pub mod htpasswd;
 mod impls;

@@ -33,5 +33,5 @@ pub mod status;
 #[cfg(feature = "state")]
 pub mod store;
 
-pub use quorate_proto::{PUBLIC_DESCRIPTORS, Restricted, ca, codec, footprint, mask, raft};
+pub use quorate_proto::{PUBLIC_DESCRIPTORS, Restricted, ca, codec, floating, footprint, mask, raft};
 pub use status::{ApiError, Reason, Retry};

@@ -11,9 +11,9 @@ from e2e.entry import site
 from e2e.entry.site import FLOATING, MAX_OUTAGE, NAME, PUBLISHED_PORT, holders, reported, until_settled
 from e2e.entry.visitors import fetch, plain, visiting
 from e2e.half_failures.hosts import NETWORK_LOCK, boot, data_directory, dropping, node_pid, power_off
-from e2e.harness.bed import BED, HOSTS, OUTSIDE, address, has_exited, kill, run, spawn, start, until
+from e2e.harness.bed import BED, HOSTS, OUTSIDE, TIMEOUT, address, has_exited, kill, run, spawn, start, until
 from e2e.harness.checks import Failure, exit_on_failure, expect, expect_equal, passed
-from e2e.harness.cli import attempt, quorate, until_healthy
+from e2e.harness.cli import attempt, cli, quorate, until_healthy
 from e2e.harness.commands import run_command
 from e2e.harness.wait import Wait
 
@@ -95,6 +95,7 @@ def set_up() -> None:
         added = add(f" {FLOATING}/24")
         expect_equal("the first visit", fetch(ROUTE, NAME), "")
         expect("node n2: keepalived was not found" in added, added)
+        expect("another node has reached it" in added, added)
         [holder] = holders()
     expect_equal("the holder after n2 has joined in", until_settled(), holder)
     expect(reported()["routerId"] != OWNERS_ROUTER_ID, "the cluster took the router ID of another keepalived")
@@ -215,6 +216,24 @@ def one_way_vrrp() -> None:
     passed("the address leaves a drained node whose firewall lets VRRP out but not in")
 
 
+def filtering_network() -> None:
+    """Like a cloud's network, it passes VRRP but not the address."""
+    floating = "10.0.0.101"
+    with ExitStack() as filters:
+        for host in HOSTS:
+            run("on", host, "iptables", "-t", "raw", "-I", "PREROUTING", "-i", "eth0", "-d", floating, "-j", "DROP")
+            filters.callback(run, "on", host, "iptables", "-t", "raw", "-D", "PREROUTING", "1")
+        error = add(floating, fails=True)
+        expect("cannot reach it" in error and "DNS records" in error, error)
+        [holder] = holders(floating)
+        status = run_command([*cli(), "status"], TIMEOUT).output
+        expect(floating in status, status)
+    until("another node to reach it", lambda: reported(floating).get("reachedBy"))
+    expect_equal("the holder", until_settled(floating), holder)
+    remove(floating)
+    passed(f"an address that the network drops is no success, and does not move: {error.splitlines()[0]}")
+
+
 def ipv6() -> None:
     floating = "fd00::100"
     run("ip", "address", "add", "fd00::fe/64", "dev", "bed", "nodad")
@@ -299,7 +318,20 @@ def tear_down() -> None:
     passed("rm stops the cluster's keepalived, and no other")
 
 
-STEPS = [drains, restarts, shutdown, crashes, stale_map, no_quorum, blocked_vrrp, one_way_vrrp, ipv6, provider, removal]
+STEPS = [
+    drains,
+    restarts,
+    shutdown,
+    crashes,
+    stale_map,
+    no_quorum,
+    blocked_vrrp,
+    one_way_vrrp,
+    filtering_network,
+    ipv6,
+    provider,
+    removal,
+]
 
 
 def main() -> None:

@@ -184,6 +184,7 @@ impl Feed {
             lossy: fault == Fault::Lossy,
         });
         let tunnel_faults = faults.collect();
+        let floating = status.floating_reports();
         let announcement =
             (status.applied.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
                 address: status.address.map(|address| address.to_string()).unwrap_or_default(),
@@ -194,7 +195,7 @@ impl Feed {
                 control_addresses: status.control_addresses.iter().map(ToString::to_string).collect(),
                 tunnel_faults,
                 traffic_faults: status.traffic.faults,
-                floating: status.floating,
+                floating,
             });
         let applied =
             status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.head.epoch);

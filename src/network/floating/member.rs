@@ -12,10 +12,11 @@ use super::hook::Hook;
 use super::interfaces::{Interfaces, Placement, check_programs};
 use super::keepalived::Keepalived;
 use super::probe::{Audience, Findings, Probe};
+use super::reach::Reach;
 use super::rival::{Fitness, Rival};
 use super::standing::{Facts, Standing, Tracker};
 use super::{config, handover};
-use crate::Node;
+use crate::Desired;
 use crate::host::uplink::source_towards;
 use crate::plan::floating::Election;
 
@@ -29,7 +30,7 @@ const SILENT_TICKS: u32 = 60;
 /// The input of one step.
 pub(super) struct Surroundings<'s> {
     pub(super) election: &'s Election,
-    pub(super) node: &'s Node,
+    pub(super) desired: &'s Desired,
     pub(super) interfaces: &'s Interfaces,
     pub(super) gateway_fault: Option<&'s str>,
     pub(super) now: Mono,
@@ -57,6 +58,7 @@ pub(super) struct Member {
     probe: Option<Probe>,
     rest_ticks: u32,
     rival: Rival,
+    pub(super) reach: Reach,
     logged_problem: String,
 }
 
@@ -77,6 +79,7 @@ impl Member {
             probe: None,
             rest_ticks: 0,
             rival: Rival::default(),
+            reach: Reach::default(),
             logged_problem: String::new(),
         }
     }
@@ -95,6 +98,8 @@ impl Member {
                     && self.standing.current == Some(Standing::Serving)
                     && !around.election.is_leaving
                     && report.problem.is_empty();
+                let holder = around.election.other_holder().filter(|_| !self.holds);
+                self.reach.step(address, holder.map(|holder| holder.source), around.desired, around.now);
             }
             unable => {
                 self.keepalived.remove().await;
@@ -111,12 +116,16 @@ impl Member {
     }
 
     fn place(&self, around: &Surroundings<'_>) -> Option<Result<Placement, String>> {
-        let Surroundings { election, node, interfaces, .. } = around;
+        let Surroundings { election, desired, interfaces, .. } = around;
         if election.is_full() && !self.holds {
             return None;
         }
-        let placed =
-            interfaces.place(election.address, election.is_providers, election.data_address, &node.config)?;
+        let placed = interfaces.place(
+            election.address,
+            election.is_providers,
+            election.data_address,
+            &desired.node.config,
+        )?;
         if !self.keepalived.is_configured() && is_local(election.address) {
             return Some(Err(
                 "something else has put the address on this machine: remove it there".to_owned()
@@ -185,14 +194,14 @@ impl Member {
     /// Starts keepalived once that cannot make a second holder.
     async fn join(&mut self, around: &Surroundings<'_>, placement: &Placement) -> Result<(), String> {
         let election = around.election;
-        check_programs(&around.node.config)?;
+        check_programs(&around.desired.node.config)?;
         let Some(findings) = self.probe(around, placement)? else { return Ok(()) };
         let hears_holder = findings.router_ids.contains(&election.router_id);
         let unheard_holder = findings.user.or_else(|| reported_rival(around)).filter(|_| !hears_holder);
         self.rival.record(unheard_holder, hears_holder);
         // Only a current map tells whether a provider's address is free, and still the cluster's.
         let can_tell =
-            if election.is_providers { around.node.has_leaders_map } else { placement.has_carrier };
+            if election.is_providers { around.desired.node.has_leaders_map } else { placement.has_carrier };
         if hears_holder || (can_tell && !self.rival.is_present()) {
             self.set_priority(around).await?;
             self.keepalived.configure(&config::render(election, placement))?;
@@ -209,10 +218,10 @@ impl Member {
         let facts = Facts {
             holds: self.holds,
             is_broken: around.gateway_fault.is_some() || self.hook.problem().is_some(),
-            is_stopping: around.node.is_stopping,
+            is_stopping: around.desired.node.is_stopping,
             // The holder chooses the moment of the move, so that it can prepare for it.
             is_drained: election.is_leaving && (has_successor || !self.holds),
-            has_leader: around.node.has_leaders_map,
+            has_leader: around.desired.node.has_leaders_map,
         };
         let before = self.standing.current;
         let standing = self.standing.update(facts, around.now);
@@ -262,7 +271,7 @@ impl Member {
         let has_lost_member = std::mem::replace(&mut self.down_members, down) < down;
         let has_lost_rival = self.rival.take_departure();
         let is_contested = self.keepalived.take_contest() || has_lost_member || has_lost_rival;
-        self.hook.step(around.node, election.address, self.holds, is_contested, around.now)
+        self.hook.step(&around.desired.node, election.address, self.holds, is_contested, around.now)
     }
 
     fn problem(&self, around: &Surroundings<'_>, placement: &Placement) -> Option<String> {
@@ -285,7 +294,7 @@ impl Member {
 
 /// The other holder of a provider's address, according to a current map.
 fn reported_rival(around: &Surroundings<'_>) -> Option<String> {
-    let relies_on_map = around.election.is_providers && around.node.has_leaders_map;
+    let relies_on_map = around.election.is_providers && around.desired.node.has_leaders_map;
     around
         .election
         .other_holder()

@@ -3,6 +3,7 @@ use quorate_proto::common::{FloatingAddress, FloatingReport};
 
 use super::{sample, topology};
 use crate::Desired;
+use crate::doctor::{self, Outcome};
 use crate::floating::rival::{Fitness, Rival};
 use crate::plan::floating::{api_proxies, elections};
 use crate::plan::ports::Ports;
@@ -117,5 +118,27 @@ fn the_departure_of_a_rival_is_noticed_once_and_not_in_an_ordinary_move() {
         rival.record(None, false);
         assert_eq!(rival.take_departure(), is_noticed);
         assert!(!rival.take_departure());
+    }
+}
+
+#[test]
+fn the_doctor_passes_only_an_address_that_another_node_has_reached() {
+    for (is_checked, unreachable, is_providers, expected) in [
+        (true, false, false, Outcome::Ok),
+        (true, true, false, Outcome::Failed),
+        (true, true, true, Outcome::Warning),
+        (false, false, false, Outcome::Warning),
+    ] {
+        let desired = floating(|map| {
+            map.floating_addresses[0].provider = is_providers;
+            let holder = &mut map.peers.get_mut(&1).unwrap().floating[0];
+            holder.holds = true;
+            let checked_holder = if is_checked { holder.source.clone() } else { String::new() };
+            let standby = &mut map.peers.get_mut(&2).unwrap().floating[0];
+            standby.checked_holder = checked_holder;
+            standby.unreachable = unreachable;
+        });
+        let check = doctor::floating::checks(&desired).remove(0);
+        assert_eq!(check.result, expected, "{}", check.detail);
     }
 }

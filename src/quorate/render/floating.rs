@@ -2,6 +2,7 @@
 
 use quorate_base::Timestamp;
 use quorate_wire::api::FloatingAddressStatus;
+use quorate_wire::floating::UNCHECKED;
 
 use super::table::{Align, Column, Keep, Layout, column, draw};
 use super::words::{or_none, printable};
@@ -31,13 +32,23 @@ pub(crate) fn table(
     }
     let mut parts = vec![draw(COLUMNS, all, layout, now)?];
     for one in all {
-        let notes = [&one.problem].into_iter().chain(&one.warnings).filter(|note| !note.is_empty());
+        let notes = [one.problem.as_str()].into_iter().chain(warnings(one)).filter(|note| !note.is_empty());
         parts.extend(notes.map(|note| format!("{}: {}", one.address, printable(note))));
     }
     Ok(parts.join("\n\n"))
 }
 
-/// Where a new address is, and what limits its failover.
+fn warnings(status: &FloatingAddressStatus) -> impl Iterator<Item = &str> {
+    let is_unproven = status.problem.is_empty() && status.reached_by.is_empty();
+    let unproven = match (is_unproven, status.provider) {
+        (false, _) => None,
+        (true, false) => Some(UNCHECKED),
+        (true, true) => Some("no other node has reached it"),
+    };
+    status.warnings.iter().map(String::as_str).chain(unproven)
+}
+
+/// Where a new address is, whether it is reachable, and what limits its failover.
 pub(crate) fn added(status: &FloatingAddressStatus) -> String {
     let served =
         if status.no_api { "routes and published ports" } else { "routes, published ports and the API" };
@@ -47,6 +58,22 @@ pub(crate) fn added(status: &FloatingAddressStatus) -> String {
     } else {
         format!("standing by: {}", status.standbys.join(", "))
     });
-    lines.extend(status.warnings.iter().map(|warning| format!("warning: {}", printable(warning))));
+    if !status.reached_by.is_empty() {
+        lines.push("another node has reached it".to_owned());
+    }
+    lines.extend(warnings(status).map(|warning| format!("warning: {}", printable(warning))));
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_nobody_has_reached_gets_a_warning() {
+        let alone = FloatingAddressStatus { holder: "n1".into(), ..Default::default() };
+        assert!(added(&alone).contains("warning: no other node could check it"));
+        let reached = FloatingAddressStatus { reached_by: vec!["n2".into()], ..alone };
+        assert!(added(&reached).ends_with("another node has reached it"));
+    }
 }

@@ -92,7 +92,10 @@ impl State {
     pub(super) fn bounded_floating_reports(&self, reports: &[FloatingReport]) -> Vec<FloatingReport> {
         let bounded = |floating: &FloatingAddress| {
             let report = reports.iter().find(|report| report.address == floating.address)?;
+            let checked_holder = parse(&report.checked_holder).ok().filter(|_| self.has_outcomes());
             Some(FloatingReport {
+                checked_holder: checked_holder.map(|holder| holder.to_string()).unwrap_or_default(),
+                unreachable: report.unreachable && checked_holder.is_some(),
                 source: parse(&report.source).map(|source| source.to_string()).unwrap_or_default(),
                 problem: cut(&report.problem, MAX_REASON).to_owned(),
                 ..report.clone()

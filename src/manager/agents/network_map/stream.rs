@@ -210,7 +210,8 @@ impl NodeStream {
             self.view()?.network_peer(self.node.id).is_some_and(|stored| stored.problem != peer.problem);
         let awaits_upgrade = !view.has_safeguards()
             || peer.keeps_client_addresses != announced.keeps_client_addresses
-            || (!view.has_outcomes() && !announced.traffic_faults.is_empty());
+            || (!view.has_outcomes() && !announced.traffic_faults.is_empty())
+            || (!view.has_outcomes() && peer.floating != announced.floating);
         self.deferred = (is_refused || has_unstored_faults || awaits_upgrade).then_some(announced);
         Ok(())
     }

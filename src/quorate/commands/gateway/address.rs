@@ -1,5 +1,6 @@
 //! `gateway address`
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -36,10 +37,12 @@ Examples:
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a problem or a slow standby may take to pass.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
+/// How long the other nodes get to try the address once it has a holder. They need 8 s to find it unreachable.
+const CHECK_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AddressCommand {
-    /// Add a floating address, and wait until a node holds it
+    /// Add a floating address, and wait until a node holds it and another reaches it
     #[command(after_help = ADD_EXAMPLES)]
     Add(AddArgs),
     /// List the floating addresses and their nodes
@@ -105,17 +108,25 @@ async fn add(context: &Context, args: AddArgs) -> Result<(), Failure> {
     context.written(&status, address, || floating::added(&status))
 }
 
-/// Waits until the address is served and can fail over, or until that is no longer to be expected.
+/// Waits until the address is served, reached and can fail over, or until that is no longer to be expected.
 async fn settled(context: &Context, address: &str) -> Result<FloatingAddressStatus, Failure> {
     let began = context.clock.monotonic();
+    let held_since = OnceLock::new();
     let check = async || {
         let found = list(context).await?.addresses.into_iter().find(|one| one.address == address);
-        let is_late = context.clock.monotonic().since(began) >= SETTLE_TIME;
+        let now = context.clock.monotonic();
+        let is_late = now.since(began) >= SETTLE_TIME;
         Ok(found.filter(|status| {
             let works = status.problem.is_empty() && status.starting.is_empty();
             let has_candidates = !status.standbys.is_empty() || !status.starting.is_empty();
             let is_electing = status.holder.is_empty() && has_candidates;
-            works || (is_late && !is_electing)
+            // A node that cannot hold the address shows as a warning, and still checks it.
+            let has_other_nodes = has_candidates || !status.warnings.is_empty();
+            let is_checking = has_other_nodes
+                && status.problem.is_empty()
+                && status.reached_by.is_empty()
+                && now.since(*held_since.get_or_init(|| now)) < CHECK_TIME;
+            !is_checking && (works || (is_late && !is_electing))
         }))
     };
     let limit = context.wait_timeout().min(ELECTION_TIMEOUT);

@@ -7,6 +7,7 @@ use quorate_model::{Node, NodeId, NodeStatus};
 use quorate_proto::{
     api::FloatingAddressStatus,
     common::{FloatingAddress, FloatingReport},
+    floating::Reachability,
 };
 
 use crate::{Resource as _, State, network::peers::node_key, pb::NetworkPeer};
@@ -78,8 +79,15 @@ impl State {
         let holder =
             holder.or_else(|| self.lost_holder(&floating.address).filter(|_| !status.standbys.is_empty()));
         status.holder = holder.map(|(node, _)| node.name.to_string()).unwrap_or_default();
+        let checks = reports.iter().map(|(node, report)| (node.name.as_str(), *report));
+        let reach = holder.map(|(_, report)| Reachability::of(report, checks)).unwrap_or_default();
         status.problem = match (holder, status.warnings.first()) {
-            (Some((_, report)), _) if report.problem.is_empty() => String::new(),
+            (Some((node, report)), _) if report.problem.is_empty() => {
+                let problem = reach.problem(floating);
+                problem
+                    .map(|problem| format!("node {} holds it, but {problem}", node.name))
+                    .unwrap_or_default()
+            }
             (Some((node, report)), _) => format!("node {} holds it, but {}", node.name, report.problem),
             (None, Some(cause)) => format!("no node holds it; {cause}"),
             (None, None) if !reports.is_empty() => "no node holds it yet".to_owned(),
@@ -88,6 +96,8 @@ impl State {
             }
             (None, None) => "no node holds it: no ready node is on its subnet".to_owned(),
         };
+        status.warnings.extend(reach.warning(floating));
+        status.reached_by = reach.reached_by;
         status
     }
 

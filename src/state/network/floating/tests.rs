@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_model::{Drain, Node, NodeStatus, Resources};
+use quorate_model::{ClusterVersion, Drain, Node, NodeStatus, Resources};
 
 use super::*;
 use crate::{Command, lab::Lab, pb::network_operation::Action};
@@ -17,7 +17,10 @@ fn configure(mode: &str) -> Command {
 
 /// The first node holds the address, and the second stands by.
 fn cluster() -> (Lab, [NodeId; 2]) {
-    let mut lab = Lab::newest();
+    cluster_in(Lab::newest())
+}
+
+fn cluster_in(mut lab: Lab) -> (Lab, [NodeId; 2]) {
     lab.done(configure("overlay")).unwrap();
     lab.done(add(ADDRESS, 200)).unwrap();
     let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
@@ -35,9 +38,48 @@ fn report(lab: &mut Lab, node: NodeId, holds: bool, problem: &str) {
         holds,
         ready: problem.is_empty(),
         problem: problem.into(),
+        ..Default::default()
     };
     let peer = NetworkPeer { node: node.0, address, floating: vec![report], ..Default::default() };
     lab.done(Action::Announce(peer).into()).unwrap();
+}
+
+fn report_check(lab: &mut Lab, node: NodeId, holder: NodeId, unreachable: bool) {
+    let mut peer = lab.state.network_peer(node).unwrap().clone();
+    peer.floating[0].checked_holder = format!("192.0.2.{}", holder.0);
+    peer.floating[0].unreachable = unreachable;
+    lab.done(Action::Announce(peer).into()).unwrap();
+}
+
+#[test]
+fn an_address_is_judged_by_the_checks_of_its_current_holder() {
+    let (mut lab, [first, second]) = cluster();
+    let third = lab.node(3, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();
+    report(&mut lab, third, false, "");
+    let status = |lab: &Lab| lab.state.floating_statuses().remove(0);
+    assert!(status(&lab).reached_by.is_empty());
+
+    report_check(&mut lab, second, first, true);
+    assert!(status(&lab).problem.contains("use DNS records"), "{:?}", status(&lab));
+    assert_eq!(status(&lab).standbys.len(), 2, "the result takes no part in the election");
+
+    report_check(&mut lab, third, first, false);
+    assert_eq!(status(&lab).problem, "");
+    assert_eq!(status(&lab).reached_by, [lab.state.node(third).unwrap().name.to_string()]);
+    assert!(status(&lab).warnings[0].contains("cannot reach it, although"));
+
+    report(&mut lab, second, true, "");
+    assert!(status(&lab).reached_by.is_empty(), "the address has moved");
+}
+
+#[test]
+fn a_check_is_not_stored_before_version_5() {
+    let mut lab = Lab::new();
+    lab.apply(Command::RaiseVersion { version: ClusterVersion::V4 });
+    let (mut lab, [first, second]) = cluster_in(lab);
+    let before = lab.state.network_peer(second).cloned();
+    report_check(&mut lab, second, first, true);
+    assert_eq!(lab.state.network_peer(second).cloned(), before);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod credentials;
 mod exchange;
 mod hosted;
+mod limits;
 pub mod ownership;
 mod propagation;
 mod providers;
@@ -10,6 +11,7 @@ mod record;
 mod rfc2136;
 mod zone;
 
+pub use limits::Limits;
 pub use providers::Provider;
 pub use record::Change;
 pub use zone::Zone;

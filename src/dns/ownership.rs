@@ -68,8 +68,8 @@ impl Conflict {
         );
         match self {
             Self::Alias(target) => format!(
-                "{host} has a CNAME record for {target:.253} that the cluster does not own: delete it, or keep it with \
-                 {command} --exclude '{host}'"
+                "{host} has a CNAME record for {target:.253} that the cluster does not own: delete it and run \
+                 {command}, or keep it with --exclude '{host}'"
             ),
             Self::Cluster(id) => {
                 format!("{host} has records that another cluster owns ({id:.64}): {choices}")

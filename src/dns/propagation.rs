@@ -9,7 +9,7 @@ use std::{
 
 use futures::future::join_all;
 use hickory_proto::rr::RecordType;
-use quorate_base::Clock;
+use quorate_base::{Backoff, Clock};
 
 use crate::{
     exchange::{self, DNS_PORT, question},
@@ -17,16 +17,29 @@ use crate::{
     rfc2136::Primary,
 };
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time for a server that responds without the record.
-pub(crate) const MAX_WAIT: Duration = Duration::from_secs(180);
+const POLLS: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_secs(4));
+/// The time for a server that responds without the record, unless its provider is known to be slower.
+pub(crate) const USUAL_WAIT: Duration = Duration::from_secs(180);
 /// The time for a server that cannot be asked.
 const BLIND_WAIT: Duration = Duration::from_secs(30);
 /// A provider's address stands for many machines, of which only the nearest was asked.
 const ANYCAST_WAIT: Duration = Duration::from_secs(10);
 const MAX_SERVERS: usize = 16;
 
-pub(crate) async fn wait(backend: &Backend, origin: &str, name: &str, value: &str) {
+/// Returns within `limit`.
+pub(crate) async fn wait(backend: &Backend, origin: &str, name: &str, value: &str, limit: Duration) {
+    let wait = async {
+        let is_confirmed = wait_for_all(backend, origin, name, value).await;
+        // Nothing tells when a slow provider is done, so it gets all of its time.
+        if !is_confirmed && limit > USUAL_WAIT {
+            std::future::pending::<()>().await;
+        }
+    };
+    let _seen_or_not = tokio::time::timeout(limit, wait).await;
+}
+
+/// Returns whether any server was seen with the record.
+async fn wait_for_all(backend: &Backend, origin: &str, name: &str, value: &str) -> bool {
     let (servers, margin) = match backend {
         Backend::Rfc2136(primary) => (secondaries(primary, origin).await, Duration::ZERO),
         Backend::Hosted(_) => match delegation(origin).await {
@@ -35,25 +48,29 @@ pub(crate) async fn wait(backend: &Backend, origin: &str, name: &str, value: &st
         },
     };
     let waits = Vec::from_iter(servers.iter().map(|server| wait_for(server, name, value)));
-    join_all(waits).await;
+    let seen = join_all(waits).await;
     Clock::system().sleep(margin).await;
+    seen.contains(&true)
 }
 
-async fn wait_for(server: &str, name: &str, value: &str) {
-    let Ok(request) = question(name, RecordType::TXT) else { return };
+async fn wait_for(server: &str, name: &str, value: &str) -> bool {
+    let Ok(request) = question(name, RecordType::TXT) else { return false };
     let clock = Clock::system();
     let mut last_heard = clock.monotonic();
+    let mut polls = 0;
     while clock.monotonic().since(last_heard) < BLIND_WAIT {
         if let Ok((response, _)) = exchange::send(server, &request).await
             && response.metadata.authoritative
         {
             if exchange::values(&response).iter().any(|found| found == value) {
-                return;
+                return true;
             }
             last_heard = clock.monotonic();
         }
-        clock.sleep(POLL_INTERVAL).await;
+        clock.sleep(POLLS.nominal(polls)).await;
+        polls += 1;
     }
+    false
 }
 
 /// The zone's other name servers, as HOST:PORT. The primary knows the addresses of those within its zones.

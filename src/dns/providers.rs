@@ -1,5 +1,7 @@
 //! The providers, and the variables that each needs.
 
+use std::time::Duration;
+
 use dns_update::{
     DnsUpdater,
     providers::{
@@ -10,7 +12,7 @@ use dns_update::{
     },
 };
 
-use crate::{Error, credentials::Credentials, hosted::Api, rfc2136::Primary};
+use crate::{Error, Limits, credentials::Credentials, hosted::Api, propagation, rfc2136::Primary};
 
 pub(crate) enum Backend {
     Rfc2136(Primary),
@@ -26,40 +28,56 @@ pub struct Provider {
     pub name: &'static str,
     /// A short TTL that it accepts, in seconds.
     pub default_ttl: u32,
+    /// How much may be asked of it.
+    pub limits: Limits,
+    /// How long its name servers may take to serve a new record.
+    pub(crate) propagation: Duration,
     pub(crate) open: Open,
 }
 
 const fn provider(name: &'static str, default_ttl: u32, open: Open) -> Provider {
-    Provider { name, default_ttl, open }
+    Provider { name, default_ttl, limits: Limits::HOSTED, propagation: propagation::USUAL_WAIT, open }
 }
 
 const PROVIDERS: &[Provider] = &[
-    provider("rfc2136", 30, |c| Primary::new(c).map(Backend::Rfc2136)),
+    provider("rfc2136", 30, |c| Primary::new(c).map(Backend::Rfc2136)).limited(Limits::OWN_SERVER),
     provider("azuredns", 30, azure),
-    provider("cloudflare", 60, |c| hosted(DnsUpdater::new_cloudflare(c.get("CF_DNS_API_TOKEN")?, None))),
-    provider("desec", 3600, |c| hosted(DnsUpdater::new_desec(c.get("DESEC_TOKEN")?, None))),
+    provider("cloudflare", 60, |c| Api::cloudflare(&c.get("CF_DNS_API_TOKEN")?).map(Backend::Hosted)),
+    provider("desec", 3600, |c| hosted(DnsUpdater::new_desec(c.get("DESEC_TOKEN")?, None)))
+        .limited(Limits::DESEC),
     provider("digitalocean", 30, |c| hosted(DnsUpdater::new_digitalocean(c.get("DO_AUTH_TOKEN")?, None))),
     provider("gandiv5", 300, |c| {
         hosted(DnsUpdater::new_gandiv5(c.get("GANDIV5_PERSONAL_ACCESS_TOKEN")?, None))
-    }),
+    })
+    .slow(20),
     provider("gcloud", 30, google),
     provider("godaddy", 600, |c| {
         hosted(DnsUpdater::new_godaddy(c.get("GODADDY_API_KEY")?, c.get("GODADDY_API_SECRET")?, None))
     }),
     provider("hetzner", 60, |c| hosted(DnsUpdater::new_hetzner(c.get("HETZNER_API_TOKEN")?, None))),
-    provider("ionos", 300, |c| hosted(DnsUpdater::new_ionos(c.get("IONOS_API_KEY")?, None))),
+    provider("ionos", 300, |c| hosted(DnsUpdater::new_ionos(c.get("IONOS_API_KEY")?, None))).slow(15),
     provider("linode", 300, |c| hosted(DnsUpdater::new_linode(c.get("LINODE_TOKEN")?, None))),
     provider("ovh", 60, ovh),
-    provider("pdns", 30, powerdns),
+    provider("pdns", 30, powerdns).limited(Limits::OWN_SERVER),
     provider("porkbun", 600, |c| {
         hosted(DnsUpdater::new_porkbun(c.get("PORKBUN_API_KEY")?, c.get("PORKBUN_SECRET_API_KEY")?, None))
-    }),
+    })
+    .slow(10),
     provider("route53", 30, route53),
     provider("scaleway", 60, |c| hosted(DnsUpdater::new_scaleway(c.get("SCW_SECRET_KEY")?, None))),
     provider("vultr", 120, |c| hosted(DnsUpdater::new_vultr(c.get("VULTR_API_KEY")?, None))),
 ];
 
 impl Provider {
+    const fn limited(self, limits: Limits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// For name servers that are known to lag by up to this long.
+    const fn slow(self, minutes: u64) -> Self {
+        Self { propagation: Duration::from_mins(minutes), ..self }
+    }
+
     /// Finds a provider. Matching is case-insensitive.
     ///
     /// # Errors
@@ -92,14 +110,14 @@ fn google(credentials: &Credentials) -> Result<Backend, Error> {
     let key: serde_json::Value = serde_json::from_str(credentials.text()).unwrap_or_default();
     let project = key.get("project_id").and_then(serde_json::Value::as_str);
     let project = project.ok_or_else(|| Error::of("must be the JSON key of a service account"))?;
-    hosted(DnsUpdater::new_google_cloud_dns(GoogleCloudDnsConfig {
+    Ok(Backend::Hosted(Api::google(GoogleCloudDnsConfig {
         service_account_json: credentials.text().to_owned(),
         project_id: project.to_owned(),
         managed_zone: None,
         private_zone: false,
         impersonate_service_account: None,
         request_timeout: None,
-    }))
+    })))
 }
 
 fn ovh(credentials: &Credentials) -> Result<Backend, Error> {
@@ -124,7 +142,7 @@ fn powerdns(credentials: &Credentials) -> Result<Backend, Error> {
 }
 
 fn route53(credentials: &Credentials) -> Result<Backend, Error> {
-    hosted(DnsUpdater::new_route53(Route53Config {
+    Ok(Backend::Hosted(Api::route53(Route53Config {
         access_key_id: credentials.get("AWS_ACCESS_KEY_ID")?,
         secret_access_key: credentials.get("AWS_SECRET_ACCESS_KEY")?,
         session_token: credentials.optional("AWS_SESSION_TOKEN")?,
@@ -132,7 +150,7 @@ fn route53(credentials: &Credentials) -> Result<Backend, Error> {
         region: None,
         private_zone_only: None,
         endpoint: None,
-    }))
+    })))
 }
 
 #[cfg(test)]
@@ -147,6 +165,9 @@ mod tests {
             let name = provider.name;
             let row = manual.lines().find(|line| line.starts_with(&format!("| `{name}` |"))).expect(name);
             assert!(row.ends_with(&format!("| {} s |", provider.default_ttl)), "{row}");
+            let minutes = provider.propagation.as_secs() / 60;
+            let is_slow = provider.propagation > propagation::USUAL_WAIT;
+            assert_eq!(row.contains(&format!("up to {minutes} minutes")), is_slow, "{row}");
             let line = |variable: &str| match variable {
                 "OVH_ENDPOINT" => format!("{variable}=ovh-eu\n"),
                 "PDNS_API_URL" => format!("{variable}=http://127.0.0.1:9\n"),

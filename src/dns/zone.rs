@@ -24,14 +24,12 @@ const PROBE: &str = "quorate-check";
 pub struct Zone {
     origin: String,
     ttl: u32,
+    max_propagation: Duration,
     backend: Backend,
     credentials: Credentials,
 }
 
 impl Zone {
-    /// The longest that [`Self::await_challenge`] takes.
-    pub const MAX_PROPAGATION: Duration = propagation::MAX_WAIT;
-
     /// Prepares to write records with `ttl` in the zone named `origin`. Sends nothing.
     ///
     /// # Errors
@@ -39,7 +37,19 @@ impl Zone {
     pub fn open(provider: &Provider, credentials: &str, origin: &str, ttl: u32) -> Result<Self, Error> {
         let credentials = Credentials::new(credentials);
         let backend = (provider.open)(&credentials).map_err(|error| credentials.redact(error))?;
-        Ok(Self { origin: origin.to_owned(), ttl, backend, credentials })
+        Ok(Self {
+            origin: origin.to_owned(),
+            ttl,
+            max_propagation: provider.propagation,
+            backend,
+            credentials,
+        })
+    }
+
+    /// The longest that [`Self::await_challenge`] takes.
+    #[must_use]
+    pub const fn max_propagation(&self) -> Duration {
+        self.max_propagation
     }
 
     /// Adds and removes a challenge for `domain`, which even a key that is limited to challenges may do.
@@ -90,7 +100,7 @@ impl Zone {
     pub async fn apply(&self, change: &Change) -> Result<(), Error> {
         let request = match &self.backend {
             Backend::Rfc2136(primary) => primary.apply(&self.origin, change, self.ttl).boxed(),
-            Backend::Hosted(api) => api.apply(&self.origin, change, self.ttl).boxed(),
+            Backend::Hosted(api) => api.apply(&self.origin, change, self.ttl),
         };
         self.guarded(request).await
     }
@@ -125,8 +135,7 @@ impl Zone {
     /// Waits until the zone's name servers have a challenge, as far as that can be seen from here.
     pub async fn await_challenge(&self, host: &str, value: &str) {
         let name = challenge(host, value).name;
-        let wait = propagation::wait(&self.backend, &self.origin, &name, value).boxed();
-        let _seen_or_not = tokio::time::timeout(Self::MAX_PROPAGATION, wait).await;
+        propagation::wait(&self.backend, &self.origin, &name, value, self.max_propagation).boxed().await;
     }
 
     /// Removes the value of a challenge, if it is there.
@@ -148,7 +157,9 @@ impl Zone {
     /// Bounds a request, and keeps secrets out of its error.
     async fn guarded<T>(&self, request: BoxFuture<'_, Result<T, Error>>) -> Result<T, Error> {
         let result = tokio::time::timeout(TIMEOUT, request).await;
-        let result = result.map_err(|_| Error::of("the provider did not respond in time"))?;
+        // dns-update waits out a refusal for too many requests, so that one ends here as well.
+        let result =
+            result.map_err(|_| Error::of("the provider did not respond in time, or is limiting requests"))?;
         result.map_err(|error| self.credentials.redact(error))
     }
 }

@@ -15,7 +15,6 @@ use std::{
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use instant_acme::{Account, ChallengeType};
 use quorate_base::{TaskGroup, TaskKind};
-use quorate_dns::Zone;
 use quorate_model::Term;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
@@ -206,10 +205,12 @@ impl Duty {
     ) -> Result<AcmeIssued, Failure> {
         let host = order.host.as_str();
         let proof = self.attempt(self.choose_proof(order, key).boxed()).await?;
-        let (kind, limit, context) = match proof {
+        let (kind, limit, context) = match &proof {
             Proof::Http => (ChallengeType::Http01, TIMEOUT, ""),
             Proof::HttpFallback => (ChallengeType::Http01, TIMEOUT, "by HTTP-01, after DNS-01 had failed: "),
-            Proof::Dns { .. } => (ChallengeType::Dns01, TIMEOUT + Zone::MAX_PROPAGATION, "by DNS-01: "),
+            Proof::Dns { client, .. } => {
+                (ChallengeType::Dns01, TIMEOUT + client.max_propagation(), "by DNS-01: ")
+            }
         };
         let publish = |challenge| self.publish(settings, host, &proof, challenge).boxed();
         let previous = self.core.node.view().get::<AcmeCertificate>(host).and_then(|one| one.issued.clone());

@@ -23,7 +23,7 @@ use tracing::{info, warn};
 
 use self::{
     plan::{Step, Work},
-    schedule::Schedule,
+    schedule::{Outcome, Schedule},
 };
 use crate::{
     core::{Core, outbound},
@@ -68,16 +68,18 @@ impl Duty {
                 Some(one) = running.next() => Some(one),
                 () = changed => None,
             };
-            while let Some((host, succeeded)) = ended {
-                schedule.finish(&host, succeeded, clock.monotonic());
+            while let Some((host, outcome)) = ended {
+                schedule.finish(&host, outcome, clock.monotonic());
                 ended = running.next().now_or_never().flatten();
             }
         }
     }
 
-    /// Does the work and records its result. Returns the host, and whether it is as it should be.
-    async fn attempt(&self, work: Work) -> (String, bool) {
+    /// Does the work and records its result. Returns the host, and how the attempt ended.
+    async fn attempt(&self, work: Work) -> (String, Outcome) {
         let host = work.stored.host.clone();
+        let sends_requests =
+            matches!(work.step, Step::Publish | Step::Remove) && self.client(&work.stored.zone).is_ok();
         let result = match work.step {
             Step::Publish => self.publish(&work).await.map(Some),
             Step::Keep => Err(NO_GATEWAY.to_owned()),
@@ -87,11 +89,19 @@ impl Duty {
         let failed = |error: String| {
             Some(DnsHost { error: outbound::one_line(&error), conflict: false, ..work.stored.clone() })
         };
-        let succeeded = match result.unwrap_or_else(failed) {
-            Some(record) => self.report(&record).await.is_ok() && record.error.is_empty(),
-            None => self.submit(Action::Forget(host.clone())).await.is_ok(),
+        let record = result.unwrap_or_else(failed);
+        let stored = match &record {
+            Some(record) => self.report(record).await,
+            None => self.submit(Action::Forget(host.clone())).await,
         };
-        (host, succeeded)
+        let outcome = match (stored, record) {
+            (Ok(()), None) => Outcome::Done,
+            // Only others can end a conflict, so audits recheck it.
+            (Ok(()), Some(record)) if record.error.is_empty() || record.conflict => Outcome::Done,
+            _ if sends_requests => Outcome::Failed,
+            _ => Outcome::NotSent,
+        };
+        (host, outcome)
     }
 
     async fn publish(&self, work: &Work) -> Result<DnsHost, String> {

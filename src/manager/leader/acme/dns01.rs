@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use quorate_base::{Mono, sync::lock};
+use quorate_base::{Backoff, Mono, sync::lock};
 use quorate_dns::Zone;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
@@ -19,8 +19,8 @@ use tracing::warn;
 use super::{Duty, Error, INTERVAL, Order};
 use crate::keys;
 
-/// The pause after a record could not be removed from a zone.
-const SWEEP_RETRY: Duration = Duration::from_secs(60);
+/// The pause after a record could not be removed from a zone. Each attempt counts towards the provider's limits.
+const SWEEP_RETRIES: Backoff = Backoff::doubling(Duration::from_mins(1), Duration::from_hours(1));
 
 /// How an order proves control of its name.
 pub(super) enum Proof {
@@ -87,18 +87,20 @@ impl Duty {
     /// Removes the records of ended orders, including those of earlier leaders, until it is dropped.
     pub(super) async fn sweep_records(&self) {
         let clock = &self.core.clock;
-        let mut paused_zones = BTreeMap::<String, Mono>::new();
+        // By zone: how many attempts have failed since it last had no challenge, and when the next is due.
+        let mut retries = BTreeMap::<String, (u32, Mono)>::new();
         loop {
             clock.sleep(INTERVAL).await;
-            paused_zones.retain(|_, until| *until > clock.monotonic());
             let stored = Vec::from_iter(self.core.node.view().list::<DnsChallenge>("").cloned());
+            retries.retain(|zone, _| stored.iter().any(|challenge| challenge.zone == *zone));
             for challenge in stored {
-                if !paused_zones.contains_key(&challenge.zone)
+                let (failures, due) = retries.get(&challenge.zone).copied().unwrap_or((0, clock.monotonic()));
+                if due <= clock.monotonic()
                     && let Err(error) = self.sweep_record(&challenge).boxed().await
                 {
                     warn!(host = challenge.host, %error, "cannot remove a DNS challenge; retrying");
-                    paused_zones
-                        .insert(challenge.zone.clone(), clock.monotonic().saturating_add(SWEEP_RETRY));
+                    let due = clock.monotonic().saturating_add(SWEEP_RETRIES.nominal(failures));
+                    retries.insert(challenge.zone.clone(), (failures.saturating_add(1), due));
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use quorate_base::Timestamp;
-use quorate_dns::ownership::Goal;
+use quorate_dns::{Limits, Provider, ownership::Goal};
 use quorate_state::{
     State, dns,
     pb::{DnsHost, DnsZone},
@@ -29,6 +29,8 @@ pub(super) struct Work {
     /// For a new host, only its name and zone.
     pub(super) stored: DnsHost,
     pub(super) zone_revision: u64,
+    pub(super) provider: String,
+    pub(super) limits: Limits,
     pub(super) ttl_seconds: u32,
     pub(super) node_addresses: Arc<BTreeSet<IpAddr>>,
 }
@@ -94,6 +96,8 @@ pub(super) fn plan(view: &State, now: Timestamp) -> Vec<Work> {
                 ..stored.cloned().unwrap_or_default()
             },
             zone_revision: dns::zone_revision(view, &zone.name),
+            provider: zone.provider.clone(),
+            limits: Provider::named(&zone.provider).map_or(Limits::HOSTED, |provider| provider.limits),
             ttl_seconds: zone.ttl_seconds,
             node_addresses: node_addresses.clone(),
         });

@@ -1,5 +1,5 @@
 //! Decides which hosts are worked on now: changes at once, failures after a back-off, and the rest in a slow rotation
-//! that finds edits by others and stays within providers' rate limits.
+//! that finds edits by others. The number of requests grows with the number of hosts only when something changes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,19 +7,29 @@ use quorate_base::{Backoff, Mono};
 
 use super::plan::{Step, Work};
 
-const MAX_RUNNING_PER_ZONE: usize = 16;
-const RETRIES: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(30));
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+/// For attempts that cost the provider nothing.
+const LOCAL_RETRIES: Backoff = Backoff::doubling(FIRST_RETRY, Duration::from_secs(30));
 /// The minimum time between two audits of one host.
 const HOST_AUDIT_INTERVAL: Duration = Duration::from_secs(30);
-/// The minimum time between two audits in one zone.
-const ZONE_AUDIT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// Nothing is left that the cluster can do.
+    Done,
+    /// The provider may be down, or limiting requests.
+    Failed,
+    /// It failed before any request to the provider.
+    NotSent,
+}
 
 #[derive(Debug)]
 struct Entry {
     work: Work,
     due: Mono,
-    /// Whether the last attempt, or else the state, says that the work is done.
-    is_settled: bool,
+    /// How the last attempt at this goal ended, or `Done` if the state says so.
+    last: Option<Outcome>,
     is_running: bool,
     failures: u32,
 }
@@ -29,7 +39,7 @@ impl Entry {
         // A route that is removed and deployed again keeps its records, since resolvers also cache their absence.
         let grace_seconds = if work.step == Step::Remove { work.ttl_seconds } else { 0 };
         let due = now.saturating_add(Duration::from_secs(grace_seconds.into()));
-        Self { work, due, is_settled, is_running: false, failures: 0 }
+        Self { work, due, last: is_settled.then_some(Outcome::Done), is_running: false, failures: 0 }
     }
 
     fn has_goal_of(&self, work: &Work) -> bool {
@@ -38,17 +48,30 @@ impl Entry {
             && self.work.zone_revision == work.zone_revision
     }
 
-    /// A conflict can last for good, so it is rechecked at the pace of audits.
     fn is_audit(&self) -> bool {
-        self.is_settled || (self.failures > 0 && self.work.stored.conflict)
+        self.last == Some(Outcome::Done)
     }
+
+    fn is_retry(&self) -> bool {
+        self.last == Some(Outcome::Failed)
+    }
+}
+
+/// The back-off of a zone. Its failed hosts take turns, one at a time, until a change or a retry succeeds.
+#[derive(Debug)]
+struct Outage {
+    retries: u32,
+    /// `None` while a retry runs.
+    next_retry: Option<Mono>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     hosts: BTreeMap<String, Entry>,
-    /// By zone.
+    /// By provider.
     next_audit: BTreeMap<String, Mono>,
+    /// By zone.
+    outages: BTreeMap<String, Outage>,
 }
 
 impl Schedule {
@@ -70,12 +93,27 @@ impl Schedule {
         let mut started = Vec::new();
         for entry in due {
             let zone = &entry.work.stored.zone;
+            let limits = entry.work.limits;
             let count = running.entry(zone.clone()).or_default();
-            if *count >= MAX_RUNNING_PER_ZONE || (entry.is_audit() && self.next_audit.contains_key(zone)) {
+            if *count >= limits.concurrency {
                 continue;
             }
             if entry.is_audit() {
-                self.next_audit.insert(zone.clone(), now.saturating_add(ZONE_AUDIT_INTERVAL));
+                if self.next_audit.contains_key(&entry.work.provider) {
+                    continue;
+                }
+                self.next_audit
+                    .insert(entry.work.provider.clone(), now.saturating_add(limits.audit_interval));
+            } else if let Some(outage) = self.outages.get_mut(zone) {
+                if entry.is_retry() {
+                    if outage.next_retry.take_if(|at| *at <= now).is_none() {
+                        continue;
+                    }
+                    outage.retries = outage.retries.saturating_add(1);
+                } else if entry.last.is_none() {
+                    // A failover must not inherit the long pauses of a host that fails for good.
+                    outage.retries = 0;
+                }
             }
             *count += 1;
             entry.is_running = true;
@@ -84,12 +122,26 @@ impl Schedule {
         started
     }
 
-    pub(super) fn finish(&mut self, host: &str, succeeded: bool, now: Mono) {
+    pub(super) fn finish(&mut self, host: &str, outcome: Outcome, now: Mono) {
         let Some(entry) = self.hosts.get_mut(host) else { return };
-        let pause = if succeeded { HOST_AUDIT_INTERVAL } else { RETRIES.nominal(entry.failures) };
+        let zone = &entry.work.stored.zone;
+        let limits = entry.work.limits;
+        if outcome == Outcome::Failed {
+            let outage = self.outages.entry(zone.clone()).or_insert(Outage { retries: 0, next_retry: None });
+            let pause = Backoff::doubling(FIRST_RETRY, limits.max_retry_interval).nominal(outage.retries);
+            outage.next_retry = Some(now.saturating_add(pause));
+        } else if entry.is_retry() || (entry.last.is_none() && outcome == Outcome::Done) {
+            // An audit proves too little: a provider that refuses writes still allows reads.
+            self.outages.remove(zone);
+        }
+        let pause = match outcome {
+            Outcome::Done => HOST_AUDIT_INTERVAL.max(limits.audit_interval),
+            Outcome::Failed => FIRST_RETRY,
+            Outcome::NotSent => LOCAL_RETRIES.nominal(entry.failures),
+        };
         entry.due = now.saturating_add(pause);
-        entry.failures = if succeeded { 0 } else { entry.failures.saturating_add(1) };
-        entry.is_settled = succeeded;
+        entry.failures = if outcome == Outcome::Done { 0 } else { entry.failures.saturating_add(1) };
+        entry.last = Some(outcome);
         entry.is_running = false;
     }
 
@@ -117,6 +169,7 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use quorate_base::Clock;
+    use quorate_dns::Limits;
     use quorate_state::pb::DnsHost;
 
     use super::*;
@@ -130,6 +183,8 @@ mod tests {
             wanted: [std::net::IpAddr::from([192, 0, 2, wanted])].into(),
             stored: DnsHost { host: host.into(), zone, addresses, ttl_seconds: 30, ..Default::default() },
             zone_revision: 1,
+            provider: "rfc2136".into(),
+            limits: Limits::OWN_SERVER,
             ttl_seconds: 30,
             node_addresses: Default::default(),
         }
@@ -158,9 +213,67 @@ mod tests {
         let now = Clock::system().monotonic();
         assert_eq!(started(&mut schedule, &[work("a.z", 2)], now), ["a.z"]);
         assert!(started(&mut schedule, &[work("a.z", 1)], now).is_empty());
-        schedule.finish("a.z", false, now);
+        schedule.finish("a.z", Outcome::Failed, now);
         assert!(started(&mut schedule, &[work("a.z", 2)], now).is_empty());
         assert_eq!(started(&mut schedule, &[work("a.z", 1)], now), ["a.z"]);
+    }
+
+    fn at_desec(host: &str, wanted: u8) -> Work {
+        Work { provider: "desec".into(), limits: Limits::DESEC, ..work(host, wanted) }
+    }
+
+    /// Runs the plan for a day in which every attempt ends at once. Returns the number of attempts, and the time.
+    fn run_a_day(schedule: &mut Schedule, plan: &[Work], outcome: Outcome) -> (usize, Mono) {
+        let mut now = Clock::system().monotonic();
+        let mut attempts = 0;
+        for _ in 0..24 * 60 {
+            now = now.saturating_add(Duration::from_mins(1));
+            for host in started(schedule, plan, now) {
+                schedule.finish(&host, outcome, now);
+                attempts += 1;
+            }
+        }
+        (attempts, now)
+    }
+
+    #[test]
+    fn idle_zones_share_a_few_audits_and_a_change_does_not_wait() {
+        let mut schedule = Schedule::default();
+        let mut plan = Vec::from_iter((0..50).map(|i| at_desec(&format!("h{i}.zone{}", i % 5), 1)));
+        let (attempts, now) = run_a_day(&mut schedule, &plan, Outcome::Done);
+        assert_eq!(attempts, 48);
+        plan[7] = at_desec("h7.zone2", 2);
+        assert_eq!(started(&mut schedule, &plan, now), ["h7.zone2"]);
+    }
+
+    #[test]
+    fn a_failing_zone_backs_off_as_a_whole_and_recovers_with_one_success() {
+        let mut schedule = Schedule::default();
+        let plan = Vec::from_iter((0..50).map(|i| at_desec(&format!("h{i}.z"), 2)));
+        let (attempts, now) = run_a_day(&mut schedule, &plan, Outcome::Failed);
+        assert!((140..200).contains(&attempts), "{attempts}");
+
+        let later = now.saturating_add(Limits::DESEC.max_retry_interval);
+        let [first] = started(&mut schedule, &plan, later).try_into().unwrap();
+        schedule.finish(&first, Outcome::Done, later);
+        assert_eq!(started(&mut schedule, &plan, later).len(), Limits::DESEC.concurrency);
+    }
+
+    #[test]
+    fn a_failover_is_retried_soon_beside_a_host_that_fails_for_good() {
+        let mut schedule = Schedule::default();
+        let mut plan = vec![at_desec("refused.z", 2)];
+        let (_, now) = run_a_day(&mut schedule, &plan, Outcome::Failed);
+        plan.push(at_desec("shop.z", 2));
+        let mut attempts = 0;
+        for second in 0..10 {
+            let now = now.saturating_add(Duration::from_secs(second));
+            for host in started(&mut schedule, &plan, now) {
+                schedule.finish(&host, Outcome::Failed, now);
+                attempts += usize::from(host == "shop.z");
+            }
+        }
+        assert!(attempts >= 2, "{attempts}");
     }
 
     #[test]
@@ -168,7 +281,7 @@ mod tests {
         let mut schedule = Schedule::default();
         let now = Clock::system().monotonic();
         let mut plan = Vec::from_iter((0..100).map(|i| work(&format!("h{i}.stuck"), 2)));
-        assert_eq!(started(&mut schedule, &plan, now).len(), MAX_RUNNING_PER_ZONE);
+        assert_eq!(started(&mut schedule, &plan, now).len(), Limits::OWN_SERVER.concurrency);
         plan.push(work("a.z", 2));
         assert_eq!(started(&mut schedule, &plan, now), ["a.z"]);
     }

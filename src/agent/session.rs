@@ -433,6 +433,9 @@ impl Session {
                 .conditions
                 .insert(NodeCondition::RuntimeUnavailable, cut(&problem, MAX_CONDITION).to_owned());
         }
+        if self.core.runtimes.all().any(|runtime| runtime.discards_memory_limits()) {
+            facts.capabilities.insert(quorate_model::capability::NO_MEMORY_LIMITS.to_owned());
+        }
         if self.worker.halting().borrow().is_some() {
             facts.conditions.insert(NodeCondition::ShuttingDown, "its machine is shutting down".to_owned());
         }

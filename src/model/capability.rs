@@ -19,6 +19,13 @@ pub const ENGINE_OUTAGE: &str = "engine-outage";
 /// The agent reads the Git repositories of sources, and deploys their commits.
 pub const SOURCES: &str = "sources";
 
+/// The node's engine discards memory limits, because the kernel has no memory controller. It is stated in this sense because
+/// older agents say nothing.
+pub const NO_MEMORY_LIMITS: &str = "no-memory-limits";
+/// What to do about [`NO_MEMORY_LIMITS`].
+pub const MEMORY_LIMITS_REMEDY: &str =
+    "boot the machine with cgroup_enable=memory (on Raspberry Pi OS, add it to /boot/firmware/cmdline.txt)";
+
 /// Not of an agent, but of a cluster: its tasks are on an overlay, whose addresses the engines do not know.
 pub const OVERLAY: &str = "overlay";
 

@@ -14,12 +14,14 @@ pub(crate) mod floating;
 pub(crate) mod gateways;
 mod image_updates;
 mod images;
+mod limits;
 mod machine;
 mod observation;
 mod ports;
 pub mod routes;
 mod sites;
 mod standby;
+mod succession;
 mod survival;
 mod tasks;
 mod traffic;
@@ -57,6 +59,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("port", ports::check),
     ("proxy", machine::proxies),
     ("placement", machine::groups),
+    ("limit", limits::check),
     ("image", images::check),
     ("image-update", image_updates::check),
     ("backup", backups::check),
@@ -175,6 +178,19 @@ pub fn services(
     since_revision: u64,
     now: Timestamp,
 ) -> Vec<StackServiceStatus> {
+    let mut statuses = own_verdicts(view, namespace, stack, since_revision, now);
+    succession::annotate(view, namespace, &mut statuses);
+    statuses
+}
+
+/// The same by their own tasks alone, whatever they have yet to take over.
+pub(crate) fn own_verdicts(
+    view: &State,
+    namespace: &Name,
+    stack: &str,
+    since_revision: u64,
+    now: Timestamp,
+) -> Vec<StackServiceStatus> {
     let observed: Vec<_> =
         observation::jobs(view, namespace, stack).map(|job| observation::of(view, job, now)).collect();
     verdict::services(&observed, since_revision, now)
@@ -212,7 +228,12 @@ pub fn report_on_job(view: &State, job: &Job, inputs: Inputs<'_>) -> Report {
 fn judge<'a>(view: &'a State, subject: &Subject<'a>, inputs: Inputs<'a>) -> Report {
     let Subject { namespace, name, jobs, is_operating, checks } = *subject;
     let observed: Vec<_> = jobs.iter().map(|job| observation::of(view, job, inputs.now)).collect();
-    let verdicts = verdict::services(&observed, 0, inputs.now);
+    let verdicts_since = |revision| {
+        let mut statuses = verdict::services(&observed, revision, inputs.now);
+        succession::annotate(view, namespace, &mut statuses);
+        statuses
+    };
+    let verdicts = verdicts_since(0);
     let groups = with_bare_jobs(groups::of_jobs(view, namespace.as_str(), jobs), jobs);
     let (groups_without_data, volumes) = groups.into_iter().partition(|group| group.volumes.is_empty());
 
@@ -246,7 +267,7 @@ fn judge<'a>(view: &'a State, subject: &Subject<'a>, inputs: Inputs<'a>) -> Repo
     status.set_health(health(&stack, &conditions, is_operating));
     status.services = match inputs.since_revision {
         0 => verdicts,
-        revision => verdict::services(&observed, revision, inputs.now),
+        revision => verdicts_since(revision),
     };
     Report { status, conditions }
 }

@@ -234,6 +234,11 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         Box::pin(async { Err(streams::unsupported("this runtime has no images")) })
     }
 
+    /// Whether containers run without their memory limits, as of the last probe.
+    fn discards_memory_limits(&self) -> bool {
+        false
+    }
+
     /// The runtime's own data directories, to monitor for disk pressure.
     fn data_roots(&self) -> Vec<PathBuf> {
         Vec::new()

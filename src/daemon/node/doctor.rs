@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_agent::config::DockerConfig;
 use quorate_base::Clock;
+use quorate_model::capability::MEMORY_LIMITS_REMEDY;
 use quorate_network::doctor::{self, Check, ControlPort, Outcome};
 use quorate_network::{Desired, daemon};
 use quorate_pki::{LocalRoute, Membership, Role};
@@ -22,6 +23,8 @@ use crate::error::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(100);
+const SNAP: &str = "this engine is Docker's snap, which cannot mount Quorate's volumes, secrets and project files: \
+    replace it with the package docker.io or docker-ce, and copy its volumes first, because snap remove deletes them";
 
 /// Runs every check that applies to the machine. Changes nothing.
 pub async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Error> {
@@ -67,7 +70,7 @@ pub async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Error> {
         None => Some(DockerConfig::default()),
     };
     if let Some(docker) = docker {
-        checks.push(Check::new("docker", engine(docker).await));
+        checks.extend(engine(docker).await);
     }
     if let Some(desired) = overlay {
         checks.extend(doctor::prerequisites(&desired.settings()).await);
@@ -80,15 +83,25 @@ pub async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Error> {
     Ok(checks)
 }
 
-/// What keeps traffic from a node that was just set up.
+/// What keeps tasks or traffic from a node that was just set up.
 pub async fn obstacles_after_setup(dir: &NodeDir) -> Vec<Check> {
     let Ok(config) = dir.config(&LogArgs::default()) else { return Vec::new() };
+    let mut checks = Box::pin(traffic_obstacles(dir, &config)).await;
+    if let Some(docker) = config.agent.config.runtimes.docker.filter(|_| !config.manager.dedicated) {
+        if is_snap(&DockerRuntime::new(docker, Clock::system())).await {
+            checks.push(Check::new("docker", Err(SNAP.to_owned())));
+        }
+    }
+    checks
+}
+
+async fn traffic_obstacles(dir: &NodeDir, config: &NodeConfig) -> Vec<Check> {
     let can_read_firewall = nix::unistd::geteuid().is_root();
     if !can_read_firewall || config.manager.config.agents.listen.ip().is_loopback() {
         return Vec::new();
     }
     let network_dir = dir.agent().join(daemon::DIRECTORY);
-    let control = control_ports(Some(&config), dir.membership().as_ref()).await;
+    let control = control_ports(Some(config), dir.membership().as_ref()).await;
     let assumed = (!config.manager.dedicated).then(default_overlay);
     // The cluster's settings arrive only after the node is ready. A host without obstacles is spared that wait.
     if obstacles(&network_dir, &control, assumed.as_ref()).await.is_empty() {
@@ -151,11 +164,26 @@ async fn resolve(address: &str) -> Option<IpAddr> {
     found.next().map(|address| address.ip())
 }
 
-async fn engine(config: DockerConfig) -> Result<String, String> {
+async fn engine(config: DockerConfig) -> Vec<Check> {
     let docker = DockerRuntime::new(config, Clock::system());
-    let probed =
-        tokio::time::timeout(TIMEOUT, docker.probe()).await.map_err(|_| "the engine does not respond")?;
-    probed.map(|version| format!("engine {version}")).map_err(|error| error.to_string())
+    let found = match tokio::time::timeout(TIMEOUT, docker.probe()).await {
+        Ok(Ok(_)) if is_snap(&docker).await => Err(SNAP.to_owned()),
+        Ok(probed) => probed.map(|version| format!("engine {version}")).map_err(|error| error.to_string()),
+        Err(_) => Err("the engine does not respond".to_owned()),
+    };
+    let mut checks = vec![Check::new("docker", found)];
+    if docker.discards_memory_limits() {
+        let problem = format!(
+            "the engine discards them, because the kernel has no memory controller: {MEMORY_LIMITS_REMEDY}"
+        );
+        checks.push(Check::new("memory limits", Err(problem)).optional());
+    }
+    checks
+}
+
+async fn is_snap(docker: &DockerRuntime) -> bool {
+    let directories = tokio::time::timeout(TIMEOUT, docker.directories()).await;
+    matches!(directories, Ok(Ok(all)) if all.iter().any(|directory| directory.starts_with("/var/snap")))
 }
 
 /// Connects to the ports that this node needs on each manager.

@@ -46,8 +46,12 @@ impl DockerRuntime {
         self.watchers.identify_holder(&work.unit, holder.as_ref().and_then(|holder| holder.id.clone()));
         let held_since = holder.as_ref().and_then(holder::run_of).map(|run| run.since);
         let connected = holder.as_ref().unwrap_or(&container);
-        let drift = (limits(&actual) != limits(&wanted))
-            .then_some("the container's resource limits differ from the job's");
+        let drift = if wanted.memory.is_some() && self.host().discards_memory_limits {
+            Some("its memory limit is discarded, because the node's kernel has no memory controller")
+        } else {
+            (limits(&actual) != limits(&wanted))
+                .then_some("the container's resource limits differ from the job's")
+        };
         let has_oom_kill = self.ooms.has(container.id.as_deref().unwrap_or_default())
             || container.state.as_ref().is_some_and(|state| state.oom_killed == Some(true));
         let lost_process = has_oom_kill

@@ -27,6 +27,10 @@ pub(super) struct Host {
     /// Whether containerd keeps the images.
     pub(super) has_containerd_store: bool,
     pub(super) has_cgroup_v2: bool,
+    /// Whether the engine reaches registries through another server.
+    pub(super) has_proxy_or_mirror: bool,
+    /// Whether the kernel lacks the memory controller.
+    pub(super) discards_memory_limits: bool,
     /// Whether containers keep running while the engine is down.
     pub(super) has_live_restore: bool,
     /// See [`super::gate::request::suits_engine`].
@@ -44,6 +48,10 @@ impl Host {
         let cgroup_parent = super::slice::default_parent(&info, &config);
         let major_version = info.server_version.as_deref().and_then(major_version);
         let supports_gate = super::gate::request::suits_engine(&info);
+        let has_proxy =
+            [&info.http_proxy, &info.https_proxy].into_iter().flatten().any(|url| !url.is_empty());
+        let mirrors = info.registry_config.as_ref().and_then(|registries| registries.mirrors.as_ref());
+        let has_proxy_or_mirror = has_proxy || mirrors.is_some_and(|mirrors| !mirrors.is_empty());
         let mut driver = info.driver_status.iter().flatten().flatten();
         let has_containerd_store = driver.any(|value| value.starts_with("io.containerd.snapshotter"));
         // A containerd that the engine starts itself keeps its data in the engine's directory. Older engines do not say.
@@ -62,7 +70,9 @@ impl Host {
             architecture,
             has_containerd_store,
             supports_gate,
+            has_proxy_or_mirror,
             cgroup_parent,
+            discards_memory_limits: info.memory_limit == Some(false),
             has_live_restore: info.live_restore_enabled == Some(true),
             has_cgroup_v2: info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_2),
         }
@@ -92,6 +102,15 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[test]
+    fn only_an_engine_that_says_so_discards_memory_limits() {
+        for (info, expected) in
+            [(json!({"MemoryLimit": false}), true), (json!({"MemoryLimit": true}), false), (json!({}), false)]
+        {
+            assert_eq!(Host::new(from_value(info).unwrap(), String::new()).discards_memory_limits, expected);
+        }
+    }
 
     #[test]
     fn the_configured_root_of_containerd_is_found() {

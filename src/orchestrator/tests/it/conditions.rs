@@ -350,3 +350,19 @@ fn one_bad_replica_among_hundreds_is_found() {
     let status = web(&s.cluster, 0);
     assert!(status.message.starts_with("replica 299 "), "{status:?}");
 }
+
+#[test]
+fn a_memory_limit_that_its_node_discards_is_a_warning() {
+    for (memory_bytes, is_reported) in [(0, false), (64 << 20, true)] {
+        let mut spec = in_shop(service(1));
+        for container in spec.containers.values_mut() {
+            container.limit.memory_bytes = memory_bytes;
+        }
+        let mut s = Scenario::new(1, spec);
+        assert!(!summary(&s.cluster).contains("limit/"));
+        crate::half_dead::report_facts(&mut s, |facts| {
+            facts.capabilities.insert(quorate_model::capability::NO_MEMORY_LIMITS.to_owned());
+        });
+        assert_eq!(summary(&s.cluster).contains("limit/no-memory-limit"), is_reported);
+    }
+}

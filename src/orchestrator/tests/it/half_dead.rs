@@ -25,7 +25,7 @@ pub(crate) fn lose_runtime(s: &mut Scenario) {
     });
 }
 
-fn report_facts(s: &mut Scenario, edit: impl FnOnce(&mut NodeFacts)) {
+pub(crate) fn report_facts(s: &mut Scenario, edit: impl FnOnce(&mut NodeFacts)) {
     let node = s.cluster.lab.state.node(NodeId(0)).unwrap().clone();
     let mut facts = node.facts.clone();
     edit(&mut facts);

@@ -30,6 +30,7 @@ mod layer;
 mod login_check;
 mod logs;
 mod lookup;
+mod manifest_head;
 mod mount_options;
 mod names;
 mod options;
@@ -114,6 +115,7 @@ pub struct DockerRuntime {
     configurations: copy::Configurations,
     access: access::Access,
     references: reference::Parser,
+    known_tags: lookup::KnownTags,
     /// The containers with an OOM event. If the engine records the exit first, its `OOMKilled` flag stays false.
     ooms: id_set::IdSet,
     stops: stops::Stops,
@@ -144,6 +146,7 @@ impl DockerRuntime {
             images: image::Images::default(),
             configurations: copy::Configurations::default(),
             access: access::Access::default(),
+            known_tags: lookup::KnownTags::default(),
             ooms: id_set::IdSet::default(),
             stops: stops::Stops::default(),
             names: names::Names::default(),
@@ -713,6 +716,10 @@ impl Runtime for DockerRuntime {
                 }
             })
         })
+    }
+
+    fn discards_memory_limits(&self) -> bool {
+        self.host().discards_memory_limits
     }
 
     fn data_roots(&self) -> Vec<PathBuf> {

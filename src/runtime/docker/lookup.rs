@@ -1,15 +1,17 @@
 //! Resolves image references to digests and platforms.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bollard::Docker;
 use bollard::models::{ImageInspect, OciPlatform};
+use quorate_base::sync::lock;
 use quorate_wire::agent::ResolveOrder;
 
-use super::DockerRuntime;
 use super::access::{Local, id_of};
 use super::fault::Operation;
+use super::{DockerRuntime, manifest_head};
 use crate::fault::Fault;
 use crate::observed::Resolved;
 use crate::secrets::RegistrySecret;
@@ -19,6 +21,27 @@ use crate::timeout::within;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A local image needs no registry, so an unreachable one must not use up the leader's time limit for resolving.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time for asking whether a tag has moved. The engine's lookup may follow, and both must fit in the leader's limit.
+const HEAD_TIMEOUT: Duration = Duration::from_millis(2500);
+const MAX_KNOWN_TAGS: usize = 256;
+
+/// What the engine has last resolved each reference to.
+#[derive(Debug, Default)]
+pub(super) struct KnownTags(Mutex<BTreeMap<String, Resolved>>);
+
+impl KnownTags {
+    /// A registry that `took` long has no time for a second request, so its tags are forgotten.
+    fn record(&self, image: &str, found: &Resolved, took: Duration) {
+        let mut known = lock(&self.0);
+        known.remove(image);
+        if known.len() >= MAX_KNOWN_TAGS {
+            known.pop_first();
+        }
+        if took <= HEAD_TIMEOUT {
+            known.insert(image.to_owned(), found.clone());
+        }
+    }
+}
 
 impl DockerRuntime {
     /// Resolves a reference from the local image if anyone may use it, or else from the registry. A `fresh` order skips the
@@ -31,7 +54,29 @@ impl DockerRuntime {
         {
             return Ok(Box::pin(self.resolve_local(&engine, order, &found, secret.as_ref())).await);
         }
-        self.ask_registry(&engine, &order.image, secret.as_ref()).await
+        if let Some(unmoved) = Box::pin(self.unmoved(&order.image, secret.as_ref())).await {
+            return Ok(unmoved);
+        }
+        let began = self.clock.monotonic();
+        let found = self.ask_registry(&engine, &order.image, secret.as_ref()).await?;
+        self.known_tags.record(&order.image, &found, self.clock.monotonic().since(began));
+        Ok(found)
+    }
+
+    /// The engine's last result, if the registry confirms its digest to this caller. That does not count as a pull.
+    async fn unmoved(&self, image: &str, secret: Option<&RegistrySecret>) -> Option<Resolved> {
+        let known = lock(&self.known_tags.0).get(image).cloned()?;
+        // The agent must not go where the engine would not.
+        if !self.is_local() || self.host().has_proxy_or_mirror {
+            return None;
+        }
+        let confirm = async {
+            let parsed = self.references.parse(image).await.ok()?;
+            let login = self.login(&parsed, secret).await.ok()?;
+            manifest_head::digest(&parsed, login.credentials.as_ref()).await
+        };
+        let digest = within(&self.clock, HEAD_TIMEOUT, confirm).await??;
+        (digest == known.digest).then_some(known)
     }
 
     /// The digest by which other nodes can pull a local image, which is empty if they cannot.

@@ -259,7 +259,7 @@ impl JobSpec {
         let Self {
             namespace: _,
             name: _,
-            kind: _,
+            kind,
             priority: _,
             labels: _,
             reschedule: _,
@@ -271,7 +271,8 @@ impl JobSpec {
             task_options,
             job_options: _,
         } = self;
-        *containers == other.containers
+        kind.same_type(other.kind)
+            && *containers == other.containers
             && *ports == other.ports
             && *volumes == other.volumes
             && *restart == other.restart

@@ -127,7 +127,7 @@ impl Passes {
         let mut outcome = reconcile(view, &tick);
         // A task that ended before this term, or before its job's update, is found only by a pass over its job.
         self.vacated = vacated::in_pass(view, &tick);
-        tick.jobs(view).for_each(|job| self.subscribe(job));
+        tick.jobs(view).for_each(|job| self.subscribe(view, job));
         for job in &selection.jobs {
             self.take_timer(*job);
         }
@@ -277,7 +277,7 @@ impl Passes {
         }
     }
 
-    fn subscribe(&mut self, job: &Job) {
+    fn subscribe(&mut self, view: &State, job: &Job) {
         let Some(spec) = job.spec() else { return };
         if spec.kind.is_global() || spec.auto_rebalance().is_some() || spec.placement_group().is_some() {
             self.global.insert(job.id);
@@ -288,6 +288,9 @@ impl Passes {
         }
         for rule in spec.required_rules().filter(|rule| rule.job != job.name) {
             self.dependents.entry((job.namespace.clone(), rule.job.to_string())).or_default().insert(job.id);
+        }
+        for rival in view.rivals(job) {
+            self.dependents.entry((job.namespace.clone(), rival.to_owned())).or_default().insert(job.id);
         }
         for dependency in &spec.job_options.depends_on {
             self.dependents

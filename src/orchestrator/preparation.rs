@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{JobSpec, JobVersion, NodeId, RuntimeKind, Task, TaskId};
+use quorate_model::{JobId, JobSpec, JobVersion, NodeId, RuntimeKind, Task, TaskId};
 use quorate_state::{
     Command, State,
     image::preparations::MAX_ATTEMPTS,
@@ -46,23 +46,33 @@ pub(crate) struct Successor<'a> {
 
 /// Whether the tasks of `spec` are prepared for.
 pub(crate) fn applies(view: &State, tick: &Tick<'_>, spec: &JobSpec) -> bool {
+    !tick.is_simulated && is_needed(view, spec)
+}
+
+/// The same outside a dry run.
+pub(crate) fn is_needed(view: &State, spec: &JobSpec) -> bool {
     let has_needs = spec.containers.values().any(|container| match container.runtime {
         RuntimeKind::Docker => true,
         RuntimeKind::Process | RuntimeKind::Fake => container.references().next().is_some(),
     });
-    has_needs && !tick.is_simulated && view.keeps_images() && view.nodes().any(|node| node.facts.prepares())
+    has_needs && view.keeps_images() && view.nodes().any(|node| node.facts.prepares())
 }
 
 /// How far the successor's node is. Failures before `since` are forgiven.
 pub(crate) fn check(view: &State, successor: Successor<'_>, since: Timestamp) -> Verdict {
+    check_for(view, successor.waiting.job, successor, since)
+}
+
+/// The same for a successor in `job`, which need not be the job of the task that it replaces.
+pub(crate) fn check_for(view: &State, job: JobId, successor: Successor<'_>, since: Timestamp) -> Verdict {
     let Successor { waiting, version, node } = successor;
     if !view.node(node).is_some_and(|node| node.facts.prepares()) {
         return Verdict::Ready;
     }
-    let record = view.preparation(waiting, version);
+    let record = view.preparation_of(job, waiting.slot, version);
     let begin = |failures| {
         Verdict::Begin(Preparation {
-            job: waiting.job.0,
+            job: job.0,
             slot: waiting.slot.0,
             version: version.0,
             node: node.0,
@@ -127,7 +137,7 @@ pub(crate) fn command(mut begin: Vec<Preparation>) -> Option<Command> {
 #[must_use]
 pub fn is_obsolete(view: &State, record: &Preparation, now: Timestamp) -> bool {
     let Some(waiting) = view.task(TaskId(record.task)) else { return true };
-    let Some(job) = view.job(waiting.job).filter(|job| job.status.wants_tasks()) else { return true };
+    let Some(job) = view.job(JobId(record.job)).filter(|job| job.status.wants_tasks()) else { return true };
     if !waiting.is_live() {
         // The result still leads the successor to its node, however long the old task takes to stop.
         let awaits_node = view.tasks_of_slot(job.id, waiting.slot).any(|task| task.is_unplaced());

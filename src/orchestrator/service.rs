@@ -11,11 +11,14 @@
 //! 5. `assess` judges the deployment, by its `progress` and the rules in `failure`.
 //! 6. `new_slots` opens the missing slots, and `rebalance` gets the budget if nothing else uses it.
 //!
+//! A `mode_change` whose new tasks cannot run beside the old ones goes before all of them.
+//!
 //! Read `context` before reordering a condition: one that depends on the time also sets the job's timer.
 
 mod assess;
 mod context;
 mod failure;
+mod mode_change;
 mod moves;
 mod new_slots;
 mod node_loss;
@@ -70,6 +73,9 @@ impl Reconciler for Service {
 
 /// The commands for one job, in the order in which they must be proposed.
 fn plan<'a>(context: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
+    if let Some(commands) = mode_change::plan(context) {
+        return commands;
+    }
     let tasks = slot::tasks(context.view, context.job.id);
     // Growing the list would hold two copies of it for a moment.
     let mut slots = Vec::with_capacity(tasks.len());

@@ -1,7 +1,7 @@
 //! Operations on stacks: [`plan`] turns a request into the steps of an intent, and [`reconcile`] advances them.
 //!
 //! It is not among the [reconcilers of jobs](crate::registry), which a dry run repeats and which visit only changed jobs.
-//! The leader runs it after each change, and every [`POLL`] while an intent is running.
+//! The leader runs it after each change, and every [`POLL`] while it [`has_work`].
 
 mod deletion;
 mod planning;
@@ -11,6 +11,7 @@ mod selection;
 mod signal;
 mod start;
 mod stop;
+mod succession;
 mod survey;
 
 use std::time::Duration;
@@ -18,7 +19,10 @@ use std::time::Duration;
 use quorate_base::time::Timestamp;
 use quorate_state::{
     Command, State,
-    pb::{IntentAction, IntentProgress, IntentStep, IntentUpdate, StackIntent, intent_operation::Action},
+    pb::{
+        IntentAction, IntentProgress, IntentStep, IntentUpdate, StackIntent, Succession,
+        intent_operation::Action,
+    },
     stack_intent::{MAX_MESSAGES, current_stage, has_ended},
 };
 
@@ -35,8 +39,14 @@ pub use self::{
 /// How often a running intent needs a pass although nothing has changed.
 pub const POLL: Duration = Duration::from_millis(250);
 
-/// The commands that advance the running intents. `leading_since` is when this leader began: agents may have been unable
-/// to report before.
+/// Whether an intent is running, or a job has yet to give way to another.
+#[must_use]
+pub fn has_work(view: &State) -> bool {
+    view.running_intents().next().is_some() || view.count::<Succession>() > 0
+}
+
+/// The commands that advance the running intents and the successions. `leading_since` is when this leader began: agents may
+/// have been unable to report before.
 #[must_use]
 pub fn reconcile(view: &State, now: Timestamp, leading_since: Timestamp) -> Vec<Command> {
     let advance = |intent| {
@@ -48,7 +58,7 @@ pub fn reconcile(view: &State, now: Timestamp, leading_since: Timestamp) -> Vec<
         let updates: Vec<IntentUpdate> = updates.collect();
         (!updates.is_empty()).then(|| progress(intent, updates))
     };
-    view.running_intents().filter_map(advance).collect()
+    view.running_intents().filter_map(advance).chain(succession::reconcile(view, now)).collect()
 }
 
 /// What an intent waits for, such as `web to stop`.

@@ -9,6 +9,6 @@ pub use dropped_routes::dropped_routes;
 pub use form::{choose_form, is_previous, is_released, keep_released};
 pub use request::{locate_violations, oversized_data, service_of, stack_spec, with_sources};
 pub use review::{
-    dropped_volumes, host_port_clashes, is_surveyed, missing_volume, missing_volume_reason, one_shots_due,
-    unencrypted_network,
+    SWAP_REMEDY, dropped_volumes, host_port_clashes, is_surveyed, missing_volume, missing_volume_reason,
+    one_shots_due, unencrypted_network,
 };

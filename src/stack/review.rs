@@ -13,6 +13,10 @@ use quorate_wire::common::NetworkSettings;
 
 use crate::{is_previous, is_released, service_of};
 
+/// The way out for services that wait for each other's host ports.
+pub const SWAP_REMEDY: &str = "to swap host ports on one node, stop one of the services with quorate compose stop SERVICE, and repeat up";
+const ORPHAN_REMEDY: &str = "if a service that is no longer in the file has it, add --remove-orphans";
+
 /// The error for an external volume that the cluster lacks. A node would otherwise create an empty one.
 #[must_use]
 pub fn missing_volume(volume: &quorate_compose::Volume) -> Problem {
@@ -82,7 +86,16 @@ pub fn host_port_clashes(project: &Project, plan: &PlanStackResponse) -> Vec<Pro
         };
         let clash = job.failures.iter().find(|failure| failure.reasons.iter().any(is_port));
         if !plan.changes.iter().any(|other| other.name != change.name && frees(other)) {
-            problems.extend(clash.map(|failure| service.problem("ports", &failure.summary)));
+            let others =
+                || plan.changes.iter().filter(|other| other.kind == "job" && other.name != change.name);
+            let has = |action: StackAction| others().any(|other| other.action() == action);
+            let may_swap = change.action() == StackAction::Update && has(StackAction::Update);
+            let remedies =
+                [may_swap.then_some(SWAP_REMEDY), has(StackAction::Orphan).then_some(ORPHAN_REMEDY)];
+            problems.extend(clash.map(|failure| {
+                let parts = [failure.summary.as_str()].into_iter().chain(remedies.into_iter().flatten());
+                service.problem("ports", &Vec::from_iter(parts).join("; "))
+            }));
         }
     }
     problems

@@ -4,7 +4,7 @@ mod announcement;
 mod attachment;
 mod attachment_table;
 mod authenticator;
-mod claims;
+pub(crate) mod claims;
 mod closed_ports;
 pub mod floating;
 mod gateways;

@@ -32,14 +32,14 @@ impl Operation {
             Area::Acme(operation) => crate::acme::since(operation),
             Area::Notification(operation) => crate::notification::since(operation),
             Area::Intent(operation) => crate::stack_intent::since(operation),
+            Area::Stack(operation) => crate::stack::since(operation),
             Area::Clock(_)
             | Area::Device(_)
             | Area::Dns(_)
             | Area::Control(_)
             | Area::Image(_)
             | Area::ImageUpdate(_)
-            | Area::Source(_)
-            | Area::Stack(_) => ClusterVersion::V4,
+            | Area::Source(_) => ClusterVersion::V4,
             _ => ClusterVersion::V2,
         }
     }

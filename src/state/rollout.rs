@@ -4,6 +4,7 @@ mod budget;
 mod canaries;
 pub(crate) mod dependencies;
 pub(crate) mod deployment;
+pub(crate) mod mode;
 mod node;
 mod overlap;
 pub(crate) mod rebalance;

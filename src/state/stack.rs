@@ -6,6 +6,7 @@ mod health;
 mod history;
 mod index;
 mod repin;
+pub mod succession;
 #[cfg(test)]
 mod tests;
 mod transfers;
@@ -26,12 +27,13 @@ use crate::{
     Command, ErrorKind, Receipt, Rejection, State,
     apply::Transaction,
     network::handover,
-    pb::{BrokenPromise, StackOperation, StackRevision, stack_operation::Action},
+    pb::{BrokenPromise, StackOperation, StackRevision, Succession, stack_operation::Action},
     resource::Kind,
     rollout::{dependencies, find_job},
 };
 
-pub(crate) const KINDS: &[Kind] = &[Kind::of::<StackRevision>(), Kind::of::<BrokenPromise>()];
+pub(crate) const KINDS: &[Kind] =
+    &[Kind::of::<StackRevision>(), Kind::of::<BrokenPromise>(), Kind::of::<Succession>()];
 
 impl State {
     /// Whether the cluster version allows stored stacks. The index of their jobs works at any version.
@@ -47,6 +49,14 @@ impl From<Action> for Command {
     }
 }
 
+/// The cluster version from which an operation may be proposed.
+pub(crate) fn since(operation: &StackOperation) -> ClusterVersion {
+    match &operation.action {
+        Some(Action::PlanSuccession(_) | Action::AdvanceSuccession(_)) => ClusterVersion::V5,
+        _ => ClusterVersion::V4,
+    }
+}
+
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &StackOperation) -> Result<Receipt, Rejection> {
     match &operation.action {
         Some(Action::Apply(change)) => apply::all_or_none(tx, change),
@@ -58,6 +68,8 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &StackOperation) -> Res
         }
         Some(Action::StartTransfers(start)) => transfers::start(tx, start),
         Some(Action::RecordPromises(changes)) => Ok(crate::promise::record(tx, changes)),
+        Some(Action::PlanSuccession(record)) => succession::replace(tx, record),
+        Some(Action::AdvanceSuccession(step)) => succession::advance(tx, step),
         None => Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
 }
@@ -79,6 +91,12 @@ pub(crate) fn summary(operation: &StackOperation) -> String {
         }
         Some(Action::RecordPromises(changes)) => {
             format!("record promises (broken: {}, ended: {})", changes.broken.len(), changes.ended.len())
+        }
+        Some(Action::PlanSuccession(record)) => {
+            format!("plan the succession of job {}/{}", record.namespace, record.job)
+        }
+        Some(Action::AdvanceSuccession(step)) => {
+            format!("advance the succession of job {}/{}", step.namespace, step.job)
         }
         None => String::new(),
     }

@@ -74,12 +74,12 @@ impl Duty {
         Ok(())
     }
 
-    /// Waits until an intent is running. `None` if the manager is stopping.
+    /// Waits until there is work. `None` if the manager is stopping.
     async fn next_view_with_work(&self) -> Option<State> {
         let mut applied = self.core.node.applied();
         loop {
             applied.mark_unchanged();
-            if self.core.node.view().running_intents().next().is_some() {
+            if stack::has_work(&self.core.node.view()) {
                 return Some(self.core.node.view());
             }
             applied.changed().await.ok()?;

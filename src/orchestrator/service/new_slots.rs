@@ -64,7 +64,10 @@ fn version(context: &Context<'_>, replicas: &[Replica<'_>]) -> Option<JobVersion
         && is_held_back
         && let Some(proven) = proven_version(context, deployment, replicas)
     {
-        return Some(proven);
+        // A version of another mode was not meant for these slots.
+        let has_same_mode =
+            context.job.specs.get(&proven).is_some_and(|spec| spec.kind.same_type(context.spec.kind));
+        return has_same_mode.then_some(proven);
     }
     (!context.awaits_dependency()).then_some(context.job.version)
 }

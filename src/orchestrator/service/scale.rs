@@ -15,7 +15,7 @@ pub(super) struct Roster<'a> {
     pub(super) kept: Cow<'a, [SlotTasks<'a>]>,
     /// To be closed now.
     pub(super) surplus: Vec<SlotTasks<'a>>,
-    /// Slots of a global job that only the constraints of its open deployment exclude. They are closed in turns.
+    /// Slots of a global job that only the constraints or the mode of its open deployment exclude. They are closed in turns.
     pub(super) leaving: Vec<SlotTasks<'a>>,
     /// The number of a global job's slots that wait for their node to return.
     pub(super) away: usize,
@@ -55,6 +55,7 @@ fn global_roster<'a>(context: &Context<'_>, slots: &[SlotTasks<'a>]) -> Roster<'
     for slot in slots.iter().copied().filter(is_open) {
         match context.view.node(NodeId(slot.id.0)) {
             Some(node) if context.view.hosts(context.job, node) => roster.kept.to_mut().push(slot),
+            _ if awaits_new_mode(context, &slot) => roster.leaving.push(slot),
             Some(node) if awaits_node(&slot, node) => roster.away += 1,
             Some(node) if is_excluded_by_update(context, &slot, node) && has_use(context, &slot) => {
                 roster.leaving.push(slot);
@@ -63,6 +64,12 @@ fn global_roster<'a>(context: &Context<'_>, slots: &[SlotTasks<'a>]) -> Roster<'
         }
     }
     roster
+}
+
+/// A replica from before the job became global serves until the tasks of all nodes do, although its slot is no node's.
+fn awaits_new_mode(context: &Context<'_>, slot: &SlotTasks<'_>) -> bool {
+    let is_updating = context.deployment.is_some_and(|deployment| !deployment.initial);
+    is_updating && slot.live().is_some_and(|task| context.view.is_of_earlier_mode(context.job, task))
 }
 
 /// The task of a down node can run nowhere else, so closing its slot would only restart it when the node returns. A drain is

@@ -23,7 +23,7 @@ pub(super) fn of(view: &State, source: &SourceRecord) -> Vec<String> {
     };
     let specs: Vec<JobSpec> = deployed.jobs.iter().filter_map(decode_spec).collect();
     let mut changes = Vec::new();
-    for job in view.stack_services(&namespace, &source.name) {
+    for job in view.stack_services(&namespace, &source.name).filter(|job| !view.is_retiring(job)) {
         let recorded = specs.iter().find(|spec| spec.name == job.name);
         let found = recorded.map_or_else(|| vec!["added".to_owned()], |spec| of_job(view, job, spec));
         changes.extend(found.iter().map(|change| format!("job {} was {change}", job.name)));

@@ -17,7 +17,8 @@ pub fn is_settling(view: &State, namespace: &Name, stack: &str) -> bool {
     let is_updating = |job: &Job| {
         view.deployment(job).is_some_and(|one| one.status() == DeploymentStatus::Running && !one.initial)
     };
-    view.stack_jobs(namespace, stack).any(|job| job.status == JobStatus::Purging || is_updating(job))
+    view.stack_jobs(namespace, stack)
+        .any(|job| job.status == JobStatus::Purging || view.is_retiring(job) || is_updating(job))
 }
 
 pub(super) fn next(survey: &mut Survey<'_>, step: &IntentStep) -> Next {

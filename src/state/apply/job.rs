@@ -9,7 +9,7 @@ use crate::{
     apply::{Edit, Transaction},
     network::service,
     rollout::{
-        dependencies, deployment,
+        dependencies, deployment, mode,
         version::{self, Cause},
     },
     tables::event,
@@ -58,14 +58,7 @@ fn store_job(
     let Some(stored) = old.spec().cloned() else {
         return Err(Rejection::Gone { what: "job version", id: u64::from(old.version.0) });
     };
-    if !stored.kind.same_type(spec.kind) {
-        return Err(Rejection::JobTypeChanged {
-            namespace: spec.namespace.clone(),
-            name: spec.name.clone(),
-            stored: stored.kind.as_str(),
-            sent: spec.kind.as_str(),
-        });
-    }
+    mode::check(state, &stored, spec)?;
     let ended = matches!(old.status, JobStatus::Complete | JobStatus::Failed);
     // Submitting what a rollback restored acknowledges the rollback, in a version that replaces nothing.
     let restored = state.deployment(&old).is_some_and(|d| d.rollback_of != 0 && d.version == old.version.0);
@@ -273,6 +266,7 @@ pub(super) fn forget(
     }
     deployment::prune(&mut Transaction { state, edit, events }, &old, 0);
     crate::rollout::rebalance::forget(&mut Transaction { state, edit, events }, old.id);
+    crate::stack::succession::forget(&mut Transaction { state, edit, events }, &old);
     service::forget(&mut Transaction { state, edit, events }, &old);
     crate::batch::forget(state, &old);
     dependencies::forget(state, &old);

@@ -36,9 +36,15 @@ impl State {
     /// The preparation for a task of `version` in the slot of `task`.
     #[must_use]
     pub fn preparation(&self, task: &Task, version: JobVersion) -> Option<&Preparation> {
+        self.preparation_of(task.job, task.slot, version)
+    }
+
+    /// The same for any slot.
+    #[must_use]
+    pub fn preparation_of(&self, job: JobId, slot: Slot, version: JobVersion) -> Option<&Preparation> {
         // Nearly every state has none, and the key costs an allocation.
         let has_any = self.count::<Preparation>() > 0;
-        has_any.then(|| self.get(&key(task.job, task.slot, version))).flatten()
+        has_any.then(|| self.get(&key(job, slot, version))).flatten()
     }
 
     /// Where the preparation for a pending task points.

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_model::{Job, JobId, JobStatus, JobVersion};
+use quorate_model::{Job, JobId, JobSpec, JobStatus, JobVersion};
 use quorate_proto::common::{HttpRoute, IngressPort, NetworkSettings};
 
 use crate::{
@@ -47,7 +47,7 @@ fn gateway_prefix(tls: bool) -> &'static str {
 }
 
 /// The parent domain comes first, so that the hosts that a wildcard matches share a prefix.
-pub(super) fn route_key(route: &HttpRoute) -> String {
+pub(crate) fn route_key(route: &HttpRoute) -> String {
     let (label, parent) = split_host(&route.host);
     format!("route/{parent}/{label}{}{}", route.path, route.qualifier())
 }
@@ -99,18 +99,22 @@ pub(super) struct Others<'a> {
     namespace: &'a str,
     /// The stack whose jobs hold only the host ports of their newest versions.
     stack: Option<&'a str>,
+    /// The job's name. A new job has no ID yet.
+    name: &'a str,
     /// Computed on first use: it takes a pass over all jobs, which only a new cluster-wide port needs.
     host_ports: OnceCell<BTreeMap<PortId, &'a Arc<Job>>>,
 }
 
 impl<'a> Others<'a> {
     pub(super) fn new(state: &'a State, namespace: &'a str, job: Option<JobId>) -> Self {
-        Self { state, job, namespace, stack: None, host_ports: OnceCell::new() }
+        Self { state, job, namespace, stack: None, name: "", host_ports: OnceCell::new() }
     }
 
-    /// Lets the job take the host ports that other jobs of its stack are giving up.
-    pub(super) fn within_stack(self, stack: &'a str) -> Self {
-        Self { stack: Some(stack).filter(|stack| !stack.is_empty() && self.state.has_stacks()), ..self }
+    /// Lets the job of `spec` ask for what other jobs of its stack are giving up.
+    pub(super) fn within_stack(self, spec: &'a JobSpec) -> Self {
+        let stack = Some(spec.job_options.stack.as_str());
+        let stack = stack.filter(|stack| !stack.is_empty() && self.state.has_stacks());
+        Self { stack, name: spec.name.as_str(), ..self }
     }
 
     /// The caller may have no right to know the jobs of other namespaces.
@@ -123,7 +127,21 @@ impl<'a> Others<'a> {
     }
 
     fn owner(&self, claim: &NetworkClaim) -> Option<&'a Arc<Job>> {
-        self.state.job(JobId(claim.job)).filter(|job| Some(job.id) != self.job)
+        self.state
+            .job(JobId(claim.job))
+            .filter(|job| Some(job.id) != self.job && !self.is_in_transit(claim, job))
+    }
+
+    /// Whether a succession moves the claim between its holder and this job. Only the holder serves it.
+    fn is_in_transit(&self, claim: &NetworkClaim, holder: &Job) -> bool {
+        let of_holder = self.state.succession(holder);
+        let is_incoming = of_holder
+            .and_then(|record| record.claims.get(&claim.key))
+            .is_some_and(|taker| taker == self.name);
+        let own = self.job.and_then(|id| self.state.succession(self.state.job(id)?));
+        let has_gone =
+            own.is_some_and(|record| record.successors.iter().any(|name| name == holder.name.as_str()));
+        holder.namespace.as_str() == self.namespace && (is_incoming || has_gone)
     }
 
     /// Who has the port as an ingress port.

@@ -60,7 +60,8 @@ fn add_ingress(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut Ser
     }
 }
 
-fn unused_parts(range: &IngressPort, used: &BTreeSet<PortId>) -> Vec<IngressPort> {
+/// The parts of a range without the `used` ports.
+pub(super) fn unused_parts(range: &IngressPort, used: &BTreeSet<PortId>) -> Vec<IngressPort> {
     let mut parts = Vec::<IngressPort>::new();
     for (port, _) in ports_of(range).filter(|id| !used.contains(id)) {
         match parts.last_mut().filter(|last| last.port + last.count == port) {

@@ -13,7 +13,7 @@ use quorate_proto::common::IngressPort;
 use super::{
     NETWORKING_OFF,
     claims::{self, Others, PortId, port_text, ports_of},
-    networks, replicas, retained, settings,
+    handover, networks, replicas, retained, settings,
 };
 use crate::{
     Rejection, Resource, State,
@@ -53,8 +53,7 @@ pub(crate) fn check(state: &State, spec: &JobSpec) -> Result<(), Rejection> {
         let job = state.job_named(&spec.namespace, &spec.name);
         let blank = ServiceRecord { joins_default: job.is_none(), ..Default::default() };
         let old = job.and_then(|job| state.service(job)).unwrap_or(&blank);
-        let others = Others::new(state, spec.namespace.as_str(), job.map(|job| job.id))
-            .within_stack(&spec.job_options.stack);
+        let others = Others::new(state, spec.namespace.as_str(), job.map(|job| job.id)).within_stack(spec);
         check_networks(state, spec, old, &mut out);
         check_ports(state, spec, old, &others, &mut out);
         check_routes(state, spec, &others, &mut out);
@@ -271,6 +270,7 @@ fn update(tx: &mut Transaction<'_>, job: &Job, old: &ServiceRecord) {
         if job.version > JobVersion(1) && state.deployment(job).is_some_and(|d| d.is_open() && !d.initial) {
             retained::add(state, spec, old, &mut new);
         }
+        handover::adjust(state, job, old, &mut new);
         replicas::carry_over(state, spec, old, &mut new);
     }
     if new == *old {

@@ -123,6 +123,19 @@ impl State {
         if let Some(run) = self.awaited_run(job) {
             return vec![awaited(&run.name, "stop")];
         }
+        // The live tasks of a service's earlier mode are ended by its deployment, which must not wait for that.
+        let blockers = self.blockers_of_mode(job);
+        if !blockers.is_empty() && !blockers.iter().any(|task| task.is_live()) && job.status.wants_tasks() {
+            return vec![awaited(&job.name, "stop in its earlier mode")];
+        }
+        let mut unmet = self.unmet_declared_dependencies(job);
+        unmet.extend(self.succession_waits(job));
+        unmet
+    }
+
+    /// Those of [`Self::unmet_dependencies`] that the job's spec names.
+    #[must_use]
+    pub fn unmet_declared_dependencies(&self, job: &Job) -> Vec<String> {
         let spec = job.spec().filter(|spec| has_dependencies(job) && !spec.is_template());
         let Some(spec) = spec.filter(|spec| job.status.wants_tasks() && !self.has_started(job, spec)) else {
             return Vec::new();

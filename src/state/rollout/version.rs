@@ -8,7 +8,7 @@ use quorate_model::{
 
 use super::{
     deployment::{self, Start},
-    find_job, overlap, refresh, stale_plan,
+    find_job, mode, overlap, refresh, stale_plan,
 };
 use crate::{
     Change, ErrorKind, Object, Receipt, Rejection, State,
@@ -109,25 +109,30 @@ pub(crate) fn submit(
         crate::network::service::check(tx.state, spec)?;
     }
     let all = matches!(cause, Cause::Redeploy(_));
-    if all || old.spec().is_none_or(|stored| !stored.satisfies(spec)) {
+    if keeps_type(old, spec) && (all || old.spec().is_none_or(|stored| !stored.satisfies(spec))) {
         overlap::check(tx.state, old, spec, all, has_canaries(old, spec, cause))?;
     }
     crate::quota::guard(tx, spec, |tx| Ok(commit(tx, old, spec, cause)))
 }
 
-/// A version that has proved itself needs no canaries.
+fn keeps_type(old: &Job, spec: &JobSpec) -> bool {
+    old.spec().is_none_or(|stored| stored.kind.same_type(spec.kind))
+}
+
+/// A version that has proved itself needs no canaries, and one of another type has no slots for them.
 fn has_canaries(old: &Job, spec: &JobSpec, cause: Cause<'_>) -> bool {
     let proven = match cause {
         Cause::Rollback { .. } => true,
         Cause::Revert(to) => old.version_info(to).is_some_and(|info| info.stable),
         Cause::Update | Cause::Scale | Cause::Redeploy(_) => false,
     };
-    !proven && spec.update_policy().has_canaries()
+    !proven && keeps_type(old, spec) && spec.update_policy().has_canaries()
 }
 
 pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, cause: Cause<'_>) -> Receipt {
     let version = old.version.next();
     let stored = old.spec().unwrap_or(spec);
+    let starts_afresh = mode::leave(tx, old, spec);
     let mut job = job::with_spec(tx.state, old, version, spec, tx.edit);
     let batch = spec.kind.is_batch();
     let stopped = old.status == JobStatus::Stopped;
@@ -142,11 +147,11 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
         || (ended && spec.kind != stored.kind)
         || (old.status == JobStatus::Failed && (constrained || spec.reschedule != stored.reschedule));
     if replaces {
-        let reusable = !batch && !matches!(cause, Cause::Redeploy(_));
+        let reusable = !batch && !starts_afresh && !matches!(cause, Cause::Redeploy(_));
         let alike = job.specs.range(..version).filter(|(_, other)| reusable && other.satisfies(spec));
         job.same_since = version;
         job.also_current = alike.map(|(version, _)| *version).collect();
-        if batch {
+        if batch || starts_afresh {
             job.succeeded = 0;
             job.failed = 0;
         }
@@ -193,7 +198,8 @@ fn start(state: &State, old: &Job, new: &Job, spec: &JobSpec, cause: Cause<'_>) 
     let earlier = state.deployment(old).map(stable_of).filter(|version| *version != 0).map(JobVersion);
     let tasks = || state.tasks_of(old.id);
     let serving = || tasks().filter(|t| state.is_available(t, false)).map(|t| t.version).min();
-    let from = is_stable(state, old).then_some(old.version).or(earlier).or_else(serving);
+    let was_batch = old.spec().is_some_and(|stored| stored.kind.is_batch());
+    let from = (!was_batch && is_stable(state, old)).then_some(old.version).or(earlier).or_else(serving);
     // A stopped job that was started again still has only its stopped tasks while it waits for a dependency.
     let has_yet_to_start = state.has_safeguards()
         && state.deployment(old).is_some_and(|latest| latest.initial && latest.is_open())

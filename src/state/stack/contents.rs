@@ -56,7 +56,7 @@ pub(super) fn changed_jobs(old: &[StackJob], new: &[StackJob]) -> Vec<String> {
     names
 }
 
-/// The stack as it is, in the form of a revision without a number.
+/// The stack as it is, in the form of a revision without a number. A job that only awaits its successors has no part in it.
 #[must_use]
 pub fn snapshot(state: &State, namespace: &Name, stack: &str) -> StackRevision {
     let mut revision = StackRevision {
@@ -66,7 +66,7 @@ pub fn snapshot(state: &State, namespace: &Name, stack: &str) -> StackRevision {
     };
     let mut uploads = BTreeSet::new();
     let mut networks = BTreeSet::new();
-    for job in state.stack_services(namespace, stack) {
+    for job in state.stack_services(namespace, stack).filter(|job| !state.is_retiring(job)) {
         let Some(spec) = job.spec() else { continue };
         revision.jobs.push(StackJob {
             name: job.name.to_string(),

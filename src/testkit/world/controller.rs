@@ -206,7 +206,7 @@ impl World {
         let Outcome { mut commands, wake_at, .. } = leader.passes.pass(&view, clock, &overdue);
         let leading_since = Timestamp::from_millis(clock.as_millis() - now.saturating_sub(leader.since));
         commands.extend(stack::reconcile(&view, clock, leading_since));
-        if view.running_intents().next().is_some() {
+        if stack::has_work(&view) {
             self.ask_pass(term, stack::POLL.as_millis() as u64);
         }
         self.counters.record_if(!suspected.is_empty(), Sometimes::NodesSuspected);

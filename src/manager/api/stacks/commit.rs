@@ -217,6 +217,7 @@ pub(super) fn changes_at(
         let action = match job.status {
             _ if job.created == revision => StackAction::Create,
             JobStatus::Purging if job.edited == revision => StackAction::Remove,
+            _ if view.is_retiring(job) => StackAction::Remove,
             _ if !is_requested(&job.name) => return None,
             _ if job.edited >= revision => StackAction::Update,
             _ => StackAction::Unchanged,

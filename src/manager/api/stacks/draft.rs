@@ -1,24 +1,24 @@
 //! Works out the writes that a stack needs, by trying them on a copy of the state.
 //!
 //! Each step sees the effect of the earlier ones, so the steps must be committed in the order in which they are tried:
-//! orphans, networks, secrets and configs, the ports and routes that change hands, and then the `jobs`.
+//! orphans and each `succession`, networks, secrets and configs, the ports and routes that change hands at once, and then
+//! the `jobs`.
 
 mod jobs;
 mod lifecycle;
 mod restart;
+mod succession;
 
 use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_base::time::Timestamp;
-use quorate_model::{
-    Job, JobSpec, JobStatus, Revision, network::DEFAULT_NETWORK, secret::DataKind, stack::STACK_LABEL,
-};
+use quorate_model::{Job, JobSpec, Revision, network::DEFAULT_NETWORK, secret::DataKind, stack::STACK_LABEL};
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Command, Receipt, Resource as _, State,
     pb::{
-        AuditContext, NetworkOperation, NetworkRecord, SecretWrite, network_operation,
+        AuditContext, NetworkOperation, NetworkRecord, SecretWrite, Succession, network_operation,
         secret_operation::Action,
     },
     secret::DataId,
@@ -80,7 +80,7 @@ impl Step {
     }
 }
 
-/// The steps of a stack, in order, and the state after them.
+/// The steps of a stack, in order, and the state after them and after the successions that they begin.
 pub(super) struct Draft<'a> {
     stack: &'a Stack,
     survey: &'a Survey,
@@ -99,29 +99,44 @@ impl<'a> Draft<'a> {
         survey: &'a Survey,
         now: Timestamp,
     ) -> Result<Self, ApiError> {
-        let mut draft = Self { stack, survey, key, now, state: view.clone(), steps: Vec::new() };
+        let preferred = succession::plan(stack, view, true);
+        let attempt = |planned: &[Succession]| {
+            let mut draft = Self { stack, survey, key, now, state: view.clone(), steps: Vec::new() };
+            draft.try_all(view, planned, &preferred).map(|()| draft)
+        };
+        attempt(&preferred).or_else(|error| {
+            // A job that goes on serving may be in the way, with its quota or with a port that the gateway needs.
+            let immediate = succession::plan(stack, view, false);
+            if immediate == preferred { Err(error) } else { attempt(&immediate) }
+        })
+    }
+
+    fn try_all(
+        &mut self,
+        view: &State,
+        planned: &[Succession],
+        preferred: &[Succession],
+    ) -> Result<(), ApiError> {
+        let stack = self.stack;
         let mut errors = Errors::default();
-        // Orphans go first, so that their successors can take their ports and host names.
-        let stored_jobs = view.stack_jobs(&stack.namespace, stack.name.as_str());
-        for job in stored_jobs.filter(|job| view.run(job.id).is_none() && is_orphan(stack, job)) {
-            let step = draft.try_orphan(job);
-            draft.record("removeOrphans", step, &mut errors);
-        }
+        // Orphans go first, so that their successors can ask for their ports and host names.
+        self.try_successions(view, planned, preferred, &mut errors);
         for (index, network) in stack.rest.networks.iter().enumerate() {
-            let step = draft.try_network(network);
-            draft.record(&stack.path("network", index, &network.name), step, &mut errors);
+            let step = self.try_network(network);
+            self.record(&stack.path("network", index, &network.name), step, &mut errors);
         }
         for (kind, index, data) in stack.data() {
-            let step = draft.try_data(kind, data);
-            draft.record(&stack.path(&kind.to_string(), index, &data.name), step, &mut errors);
+            let step = self.try_data(kind, data);
+            self.record(&stack.path(&kind.to_string(), index, &data.name), step, &mut errors);
         }
         // The jobs would only repeat these errors.
         errors.into_result(stack)?;
-        draft.try_jobs()?;
+        self.try_jobs()?;
         if view.has_stacks() {
-            draft.follow_dependencies(view)?;
+            self.follow_dependencies(view)?;
         }
-        Ok(draft)
+        self.warn_of_swapped_host_ports(view);
+        self.skip_transition()
     }
 
     /// Keeps a step, or its error under the `path` of its object, so that one response reports every object's error.
@@ -152,25 +167,6 @@ impl<'a> Draft<'a> {
         let seen = self.stack.seen.get(name).copied();
         let current = stored.map_or(Revision(0), |job| job.edited);
         seen.unwrap_or(current)
-    }
-
-    /// An orphan is only reported, unless the request asks to remove it.
-    fn try_orphan(&mut self, job: &Job) -> Result<Step, ApiError> {
-        if !self.stack.rest.remove_orphans {
-            return Ok(Step::new("job", job.name.as_str(), StackAction::Orphan));
-        }
-        let mut step = Step::new("job", job.name.as_str(), StackAction::Remove);
-        let namespace = job.namespace.clone();
-        let name = job.name.clone();
-        let request = pb::DeleteJobRequest {
-            namespace: namespace.to_string(),
-            name: name.to_string(),
-            ..Default::default()
-        };
-        step.audit = self.authorize("JobService/DeleteJob", request.encode_to_vec())?;
-        let expect = Some(self.expected_edit(name.as_str(), Some(job)));
-        self.run(&mut step, "purge", Command::DeleteJob { namespace, name, purge: true, expect })?;
-        Ok(step)
     }
 
     /// Creates a network. One that exists is never changed.
@@ -265,19 +261,4 @@ fn reuse_network(existing: &NetworkRecord, sent: &pb::CreateNetworkRequest) -> R
         step.change.warnings.push(warning.to_owned());
     }
     Ok(step)
-}
-
-/// Whether the stack no longer declares one of its jobs.
-fn is_orphan(stack: &Stack, job: &Job) -> bool {
-    let is_being_purged = job.status == JobStatus::Purging;
-    let is_submitted = || stack.job_names().any(|name| *name == job.name);
-    // The stack declares these too, but this request leaves them as they are.
-    let is_left_out = || stack.rest.other_jobs.iter().any(|name| name == job.name.as_str());
-    // `up` leaves a one-off task alone. As in Compose, removing orphans includes those that have ended.
-    if let Some(one_off) = job.spec().and_then(|spec| spec.task_options.one_off.as_ref()) {
-        let has_ended = !job.status.wants_tasks();
-        let is_asked = stack.rest.remove_orphans && !stack.is_rollback();
-        return is_asked && !is_being_purged && has_ended && !one_off.remove;
-    }
-    !is_being_purged && !is_submitted() && !is_left_out()
 }

@@ -1,6 +1,6 @@
 //! Warns of live routes that move to a job with no ready task.
 //!
-//! The old job cannot serve them meanwhile: it is either removed, or its next version may rely on the new job being in front.
+//! Below cluster version 5, nothing lets the old job serve them meanwhile.
 
 use quorate_model::{Job, JobSpec};
 use quorate_state::State;
@@ -9,7 +9,8 @@ use quorate_state::State;
 pub(super) fn warnings(before: &State, next: &JobSpec) -> Vec<String> {
     let wanted = next.http_routes();
     let is_ready = |job: &Job| before.tasks_of(job.id).any(|task| task.is_live() && task.status.is_ready());
-    if wanted.is_empty() || before.job_named(&next.namespace, &next.name).is_some_and(|job| is_ready(job)) {
+    let can_serve = || before.job_named(&next.namespace, &next.name).is_some_and(|job| is_ready(job));
+    if before.has_outcomes() || wanted.is_empty() || can_serve() {
         return Vec::new();
     }
     let mut warnings = Vec::new();
@@ -31,7 +32,7 @@ pub(super) fn warnings(before: &State, next: &JobSpec) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{JobKind, JobVersion, Port, Resources, Slot, TaskState};
+    use quorate_model::{ClusterVersion, JobKind, JobVersion, Port, Resources, Slot, TaskState};
     use quorate_state::{
         Command, NewTasks,
         lab::{self, Lab},
@@ -51,7 +52,8 @@ mod tests {
 
     #[test]
     fn only_a_served_route_that_moves_to_a_job_without_a_ready_task_is_warned_of() {
-        let mut lab = Lab::newest();
+        let mut lab = Lab::new();
+        lab.done(Command::RaiseVersion { version: ClusterVersion::V4 }).unwrap();
         let settings = NetworkSettings { mode: "overlay".into(), ..Default::default() };
         lab.done(Action::Configure(settings).into()).unwrap();
         let node = lab.node(1, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_base::{Mono, format_duration};
 use quorate_client::Client;
 use quorate_wire::api::{
-    ConditionSeverity, GetStackOperationRequest, GetStackRequest, StackHealth, StackOperation,
+    ConditionSeverity, GetStackOperationRequest, GetStackRequest, JobStatus, StackHealth, StackOperation,
     StackOperationState, StackServiceStatus, StackStatus,
 };
 use quorate_wire::common::duration;
@@ -188,6 +188,14 @@ impl Wait<'_> {
             jobs.retain(|job| {
                 self.follow.goal != Goal::Started || job.counts.is_none_or(|counts| counts.unknown == 0)
             });
+            // A job that stays until its successors are healthy is not awaited once they have failed.
+            let unchanged_for = self.context.clock.monotonic().since(self.changed_at);
+            let rows = step::rows(&self.status.services, self.follow.goal, unchanged_for);
+            let is_settled = self.running_operation().is_none() && step::is_over(&rows);
+            let has_succeeded = rows.iter().all(|(_, step)| *step == step::Step::Done);
+            if self.follow.goal == Goal::Started || (is_settled && !has_succeeded) {
+                jobs.retain(|job| job.status() == JobStatus::Purging);
+            }
             self.follow.removed.retain(|name| jobs.iter().any(|job| job.name == *name));
         }
         Ok(())

@@ -253,3 +253,36 @@ fn listing_variables_warns_of_a_file_that_cannot_be_decrypted() {
     assert!(out.contains("A=ENC["), "{out}");
     assert!(err.contains("warning:") && err.contains(".env"), "{err}");
 }
+
+#[test]
+fn a_renamed_service_on_the_same_volume_needs_the_old_one_removed() {
+    let home = Home::new();
+    let file = |name: &str| {
+        format!(
+            "name: shop\nservices: {{{name}: {{image: 'db:1', volumes: ['data:/d']}}}}\nvolumes: {{data: {{}}}}"
+        )
+    };
+    home.write("compose.yaml", &file("db"));
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(args));
+    ok("compose up -d");
+    home.write("compose.yaml", &file("postgres"));
+    home.fails(5, &dev.line("compose up -d"), "add --remove-orphans");
+    ok("compose up -d --remove-orphans");
+    assert_eq!(ok("job ls -q"), "default/shop-postgres\n");
+}
+
+#[test]
+fn a_service_changes_its_mode_in_one_up() {
+    let home = Home::new();
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(args));
+    for (version, mode) in (1..).zip(["replicated", "global", "replicated"]) {
+        home.write(
+            "compose.yaml",
+            &format!("name: shop\nservices: {{web: {{image: 'web:1', deploy: {{mode: {mode}}}}}}}"),
+        );
+        ok("compose up -d");
+        assert_eq!(ok("compose ps -o 'template={{job.version}}'"), format!("{version}\n"));
+    }
+}

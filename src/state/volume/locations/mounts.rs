@@ -22,7 +22,7 @@ pub struct Mounted {
 }
 
 /// Whether a container of the job mounts its volume `key` writable.
-pub(in crate::volume) fn is_written(spec: &JobSpec, key: &Name) -> bool {
+pub(crate) fn is_written(spec: &JobSpec, key: &Name) -> bool {
     let mut mounts = spec.containers.values().flat_map(|container| &container.mounts);
     mounts.any(|mount| mount.volume == *key && !mount.read_only)
 }

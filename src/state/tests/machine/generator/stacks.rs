@@ -6,7 +6,8 @@ use quorate_state::{
     Command,
     pb::{
         BackupStart, BrokenPromise, HeldVolume, PromiseChanges, RestoreHold, RestoreStart, RestoredVolume,
-        StackApply, StackHandover, StackSkip, StackTransfers, stack_operation::Action,
+        StackApply, StackHandover, StackSkip, StackTransfers, Succession, SuccessionAction, SuccessionStep,
+        stack_operation::Action,
     },
     stack::write_of,
 };
@@ -36,8 +37,33 @@ impl Generator<'_> {
         start
     }
 
+    fn succession(&mut self) -> Action {
+        let namespace = namespace();
+        let job = self.job_name();
+        if self.flag() {
+            let successors = vec![self.job_name()];
+            let waiters = if self.flag() { successors.clone() } else { Vec::new() };
+            return Action::PlanSuccession(Succession {
+                namespace,
+                job,
+                successors,
+                waiters,
+                ..Default::default()
+            });
+        }
+        let action = self.enum_value::<SuccessionAction>();
+        Action::AdvanceSuccession(SuccessionStep {
+            namespace,
+            job,
+            seen: u64::MAX,
+            action,
+            ..Default::default()
+        })
+    }
+
     pub(super) fn stack(&mut self) -> Action {
         match self.rng.below(5) {
+            0 if self.flag() => self.succession(),
             0 => {
                 Action::HandOver(StackHandover { job: self.job_id(), claims: vec!["ingress/80/tcp".into()] })
             }

@@ -87,10 +87,10 @@ pub async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Error> {
 pub async fn obstacles_after_setup(dir: &NodeDir) -> Vec<Check> {
     let Ok(config) = dir.config(&LogArgs::default()) else { return Vec::new() };
     let mut checks = Box::pin(traffic_obstacles(dir, &config)).await;
-    if let Some(docker) = config.agent.config.runtimes.docker.filter(|_| !config.manager.dedicated) {
-        if is_snap(&DockerRuntime::new(docker, Clock::system())).await {
-            checks.push(Check::new("docker", Err(SNAP.to_owned())));
-        }
+    if let Some(docker) = config.agent.config.runtimes.docker.filter(|_| !config.manager.dedicated)
+        && is_snap(&DockerRuntime::new(docker, Clock::system())).await
+    {
+        checks.push(Check::new("docker", Err(SNAP.to_owned())));
     }
     checks
 }

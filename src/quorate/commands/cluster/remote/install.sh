@@ -26,8 +26,30 @@ apt_get() {
 
 apt_install() {
     # An upgrade must leave the container engine alone. After a rollback, dpkg already lists the new version.
-    [ "$action" = install ] || set -- --no-install-recommends --no-remove --reinstall "$@"
-    apt_get install "$@" "$upload"
+    [ "$action" = install ] || set -- --no-install-recommends --reinstall "$@"
+    # Otherwise apt removes whatever conflicts with a recommendation.
+    apt_get install --no-remove "$@" "$upload"
+}
+
+# apt knows nothing of snaps, and would install a second engine beside this one.
+has_docker_snap() { [ -e /snap/bin/docker ] || [ -e /var/lib/snapd/snap/bin/docker ]; }
+
+install_with_recommendations() {
+    ! has_docker_snap && apt_install
+}
+
+# Installs the package, and then each of its recommendations that the machine can have.
+install_one_by_one() {
+    apt_install --no-install-recommends || refuse failed "$(tail -n 12 "$log")"
+    [ "$action" = install ] || return 0
+    dpkg-deb --field "$upload" Recommends | tr , '\n' | while read -r wanted; do
+        case $wanted in
+            '') continue ;;
+            docker*) ! has_docker_snap || continue ;;
+        esac
+        apt_get satisfy --no-remove "$wanted" </dev/null ||
+            echo "not installing $wanted, which conflicts with an installed package or is unavailable" >&2
+    done
 }
 
 read_version() {
@@ -51,11 +73,11 @@ install_deb() {
     built_for=$(dpkg-deb --field "$upload" Architecture)
     native=$(dpkg --print-architecture)
     [ "$built_for" = "$native" ] || refuse architecture "it is for $built_for, and the machine is $native"
-    apt_install && return
+    install_with_recommendations && return
     # A new machine has no package lists, and a power cut may have interrupted an earlier installation.
     DEBIAN_FRONTEND=noninteractive dpkg --force-confold --configure --pending >"$log" 2>&1 || true
     apt_get update || true
-    apt_install || refuse failed "$(tail -n 12 "$log")"
+    install_with_recommendations || install_one_by_one
 }
 
 check_tarball() {
@@ -70,14 +92,17 @@ install_tarball() {
     mkdir -p /usr/local/bin
     # The executable comes last, because its presence marks a complete installation.
     [ ! -d "$files/share" ] || tar -cf - -C "$files" share | tar -xf - --no-overwrite-dir -C /usr/local
-    # Only this file: flushing every file system would stall a running manager's log.
-    sync "$files/bin/quorate"
+    # Only this file: flushing every file system would stall a running manager's log. Without -d, the sync of uutils does that.
+    sync -d "$files/bin/quorate"
     mv -f "$files/bin/quorate" /usr/local/bin/quorate
-    sync /usr/local/bin
+    sync -d /usr/local/bin
 }
 
 umask 022
 rm -rf "$files"
+# The uploads of interrupted set-ups. On a node, they may be those of an upgrade that is in progress.
+[ "$action" != install ] ||
+    find "$(dirname "$work")" -maxdepth 1 -name 'quorate-upload.*' ! -path "$work" -exec rm -rf {} +
 [ "$(wc -c <"$upload")" -eq "$size" ] || refuse failed "the copy is incomplete"
 case $action-$kind in
     check-deb) check_deb ;;

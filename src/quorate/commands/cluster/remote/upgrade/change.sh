@@ -7,13 +7,14 @@ step=$3
 shift 3
 claim=/run/quorate-upgrade.claim
 
-# Replaces a file of the state directory with standard input, atomically and durably.
+# Replaces a file of the state directory with standard input, atomically and durably. Without -d, the sync of
+# uutils flushes every file system.
 store() {
     mkdir -p "$state"
     cat >"$state/$1.new"
-    sync "$state/$1.new"
+    sync -d "$state/$1.new"
     mv -f "$state/$1.new" "$state/$1"
-    sync "$state"
+    sync -d "$state"
 }
 
 # The latest run owns the machine. Unlike a lock, this leaves nothing to clear after a client has died.

@@ -15,7 +15,7 @@ fail() {
 
 put_back() {
     install -m 755 "$state/previous" "$executable.previous"
-    sync "$executable.previous"
+    sync -d "$executable.previous"
     mv -f "$executable.previous" "$executable"
     # Without its claim, an upgrade that is still running stops.
     rm -f "$state"/*.baseline /run/quorate-upgrade.claim

@@ -68,7 +68,7 @@ class Drill:
         with self.judged(f"{old}, with the primary, replaced under a new name"):
             self.lose(old)
             self.cluster.join("new")
-            self.cluster.quorate("node", "demote", old)
+            self.cluster.quorate("node", "demote", "--allow-even", old)
             self.cluster.quorate("node", "rm", old)
         # Now no commit succeeds without the new machine.
         self.unplug_and_return(self.cluster.primary())

@@ -64,7 +64,7 @@ pub(crate) enum NodeCommand {
     /// Make agents managers, without restarting their tasks
     Promote(role::RoleArgs),
     /// Make managers agents, without restarting their tasks
-    Demote(role::RoleArgs),
+    Demote(role::DemoteArgs),
     /// Run this machine's node until SIGTERM or SIGINT; its tasks keep running after it exits
     #[cfg(feature = "server")]
     Run(run::RunArgs),

@@ -3,21 +3,29 @@
 use clap::Args;
 use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{
-    CertificateRole, ListManagersRequest, Manager, ManagerRole, SetNodeRoleRequest, SetNodeRoleResponse,
+    CertificateRole, ListManagersRequest, Manager, ManagerRole, RemoveManagersRequest, SetNodeRoleRequest,
+    SetNodeRoleResponse,
 };
+use quorate_wire::status::Reason;
 
 use crate::cli::complete;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::print::say;
+use crate::cli::wait::has_reason;
 
 const EXAMPLES: &str = "\
 Examples:
   # Grow from one manager to three
-  quorate node promote n1 n2
-  # Take a manager out of the control plane; its tasks keep running
-  quorate node demote m1";
+  quorate node promote n1 n2";
+
+const DEMOTE_EXAMPLES: &str = "\
+Examples:
+  # Shrink from three managers to one; their tasks keep running
+  quorate node demote m2 m3
+  # Go on with two voters, which tolerate no failure
+  quorate node demote m3 --allow-even";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -28,6 +36,16 @@ pub(crate) struct RoleArgs {
     /// Return without waiting for the membership to change
     #[arg(short, long)]
     detach: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = DEMOTE_EXAMPLES)]
+pub(crate) struct DemoteArgs {
+    #[command(flatten)]
+    nodes: RoleArgs,
+    /// Allow an even number of voters; --yes does too
+    #[arg(long)]
+    allow_even: bool,
 }
 
 pub(crate) async fn promote(context: &Context, args: RoleArgs) -> Result<(), Failure> {
@@ -61,11 +79,16 @@ pub(crate) async fn promote(context: &Context, args: RoleArgs) -> Result<(), Fai
     Ok(())
 }
 
-pub(crate) async fn demote(context: &Context, args: RoleArgs) -> Result<(), Failure> {
+pub(crate) async fn demote(context: &Context, args: DemoteArgs) -> Result<(), Failure> {
+    let DemoteArgs { nodes: args, allow_even } = args;
     // Checked here too, so that no node is demoted if the last one would be refused.
     let before = managers(context).await?;
     if before.len() > 1 && before.iter().all(|manager| args.names.contains(&manager.name)) {
         return Err(Failure::new(exit::CONFLICT, "cannot demote all managers; promote another node first"));
+    }
+    if !allow_even && !context.global.yes {
+        let members = before.into_iter().map(|manager| manager.name);
+        require_odd_voters(context, members.filter(|name| args.names.contains(name)).collect()).await?;
     }
     for name in &args.names {
         let response = set_role(context, &args, name, CertificateRole::Agent).await?;
@@ -85,6 +108,16 @@ pub(crate) async fn demote(context: &Context, args: RoleArgs) -> Result<(), Fail
         }
     }
     Ok(())
+}
+
+/// Asks the leader whether `cluster remove` would refuse these managers for the number of voters that remain.
+async fn require_odd_voters(context: &Context, names: Vec<String>) -> Result<(), Failure> {
+    let request = RemoveManagersRequest { names, validate_only: true, ..RemoveManagersRequest::default() };
+    match context.client.remove_managers(request).await {
+        Err(refusal) if has_reason(&refusal, Reason::EvenVoters) => Err(refusal.into()),
+        // The demotion itself reports any other obstacle.
+        _ => Ok(()),
+    }
 }
 
 async fn set_role(

@@ -2,7 +2,7 @@
 //! regain a quorum. Whatever must be written is redirected to the leader.
 
 mod check;
-mod departure;
+pub(crate) mod departure;
 
 use std::time::Duration;
 

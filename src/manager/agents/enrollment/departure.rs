@@ -6,13 +6,19 @@
 use quorate_pki::{Certificate, PublicKey};
 use quorate_state::{
     Actor, State,
-    pb::{NodeLabel, rollout_operation::Kind},
+    pb::{CaNode, NodeLabel, rollout_operation::Kind},
     volume::node,
 };
 
 use crate::{core::Core, keys::ca::OPERATION_BYTES};
 
 const LABEL: &str = "quorate.left";
+
+/// Whether the node `name` has left and not joined again. It stopped its tasks before it gave up its key.
+pub(crate) fn has_left(view: &State, name: &str) -> bool {
+    let is_labeled = node(view, name).is_some_and(|node| node.labels.contains_key(LABEL));
+    is_labeled && view.get::<CaNode>(name).is_none()
+}
 
 /// Whether the node `name` left with the key of `certificate`.
 pub(super) fn is_returning(view: &State, name: &str, certificate: Option<&Certificate>) -> bool {

@@ -6,7 +6,7 @@ use quorate_base::Timestamp;
 use quorate_model::{Invalid, Node, protection::check_rate};
 use quorate_orchestrator::{DrainStep, DrainTask, drain_report};
 use quorate_state::{
-    Command, State,
+    Command, Request, State,
     dns::{PUBLIC_ADDRESS_LABEL, parse_addresses},
     pb::{NodeCordon, NodeDrain, NodeLabel, NodeRemove, NodeUndrain, rollout_operation::Kind},
 };
@@ -19,6 +19,7 @@ use quorate_wire::{
 use super::{NodeApi, not_found, volumes};
 use crate::{
     access::{can_see_task, can_see_volumes},
+    agents::enrollment::departure,
     api::common::{dry_run, replayed, written},
     request::{idempotency_key, invalid, name},
 };
@@ -40,9 +41,19 @@ impl NodeApi {
         request_id: &str,
         validate_only: bool,
     ) -> Result<Edited, ApiError> {
-        let node = name("name", node)?;
         let command = Command::from(kind);
         let idempotency = idempotency_key(request_id, &command)?;
+        self.write(node, command, idempotency, validate_only).await
+    }
+
+    async fn write(
+        &self,
+        node: &str,
+        command: Command,
+        idempotency: Option<Request>,
+        validate_only: bool,
+    ) -> Result<Edited, ApiError> {
+        let node = name("name", node)?;
         let view = self.core.view(None).await?;
         if replayed(&view, idempotency.as_ref()).is_none() {
             // Keeps oversized labels and messages out of the log.
@@ -113,9 +124,14 @@ impl NodeApi {
         &self,
         request: pb::RemoveNodeRequest,
     ) -> Result<pb::RemoveNodeResponse, ApiError> {
-        let kind = Kind::RemoveNode(NodeRemove { node: request.name.clone(), force: request.force });
+        let command =
+            |force| Command::from(Kind::RemoveNode(NodeRemove { node: request.name.clone(), force }));
+        // From what the caller sent, because a retry no longer finds the node.
+        let idempotency = idempotency_key(&request.request_id, &command(request.force))?;
+        let view = self.core.view(None).await?;
+        let force = request.force || departure::has_left(&view, &request.name);
         let (meta, _, revision) =
-            self.edit(&request.name, kind, &request.request_id, request.validate_only).await?;
+            self.write(&request.name, command(force), idempotency, request.validate_only).await?;
         Ok(pb::RemoveNodeResponse { meta, revision })
     }
 

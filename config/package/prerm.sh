@@ -1,23 +1,15 @@
 #!/bin/sh
-# Removal stops the daemons. An upgrade leaves them running.
+# Removal stops the daemons and their tasks, and takes their containers, devices and firewall rules off the machine. It
+# deletes no data. An upgrade touches nothing.
 set -e
 [ "$1" = remove ] || exit 0
 
-if [ -d /run/systemd/system ]; then
-    # Patterns match loaded units only.
-    systemctl stop quorate.service quorate-manager.service quorate-agent.service 'quorate-node-*.service' || true
-fi
+# A broken node must not make the package impossible to remove.
+/usr/bin/quorate cluster uninstall --step=deactivate >/dev/null ||
+    echo "warning: containers or network settings may remain. To remove them, fix the cause, reinstall and remove again." >&2
 
-# The network daemon outlives the service. The link leads to its directory, where the lock file has its process ID.
-pid=$(cat /run/quorate-network.owner/lock 2>/dev/null) || exit 0
-is_running() {
-    tr '\0' ' ' 2>/dev/null <"/proc/$pid/cmdline" | grep -q '^/usr/bin/quorate agent-shim --network '
-}
-is_running || exit 0
-kill "$pid" || true
-for _ in $(seq 50); do
-    is_running || break
-    sleep 0.1
+[ -d /run/systemd/system ] || exit 0
+for unit in /etc/systemd/system/quorate.service /etc/systemd/system/quorate-node-*.service \
+    /lib/systemd/system/quorate-agent.service /lib/systemd/system/quorate-manager.service; do
+    [ ! -e "$unit" ] || systemctl disable --now --quiet "${unit##*/}" || true
 done
-# Release the published ports. The rules that isolate the remaining containers stay.
-nft 'flush chain inet quorate published; flush set inet quorate closed_ports' || true

@@ -15,4 +15,4 @@ mod standalone;
 pub use error::{Error, ErrorKind};
 pub use process::Signals;
 pub use services::notify::Health;
-pub use standalone::{run_agent, run_fleet, run_manager};
+pub use standalone::{configured_agent, run_agent, run_fleet, run_manager};

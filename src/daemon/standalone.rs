@@ -1,5 +1,9 @@
 //! Runs a manager or agents by themselves, without a node's directory.
 
+use std::path::{Path, PathBuf};
+
+use quorate_agent::AgentConfig;
+use quorate_agent::config::Storage;
 use quorate_agent::fleet::{FakeFleet, FleetConfig};
 use quorate_base::Clock;
 use quorate_pki::Mode;
@@ -42,6 +46,17 @@ pub fn run_agent(args: &AgentRunArgs, mode: Option<Mode>) -> Result<(), Error> {
         services.serve(signals, None).await
     };
     runtime()?.block_on(traced("quorate-agent", name.as_str(), Box::pin(serve)))
+}
+
+/// The settings and the data directory of the agent that the machine's configuration file describes, if it has one.
+pub fn configured_agent() -> Result<Option<(AgentConfig, PathBuf)>, Error> {
+    if !Path::new(config::agent::DEFAULT_FILE).exists() {
+        return Ok(None);
+    }
+    let config =
+        config::agent::load(&AgentRunArgs::default(), config::environment(), None, shim_command()?)?.config;
+    let Storage::Directory(data_dir) = config.storage.clone() else { return Ok(None) };
+    Ok(Some((config, data_dir)))
 }
 
 /// Runs simulated agents until a signal. Their tasks end with them.

@@ -15,6 +15,7 @@ pub(crate) const TASK_SLICE: &str = "system-quorate_tasks.slice";
 /// How the name of a process task's scope begins.
 pub(crate) const SCOPE_PREFIX: &str = "quorate-task-";
 const UNIT_DIR: &str = "/run/systemd/system";
+const TARGET_SUFFIX: &str = "-engine.target";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default dependencies would stop the slice, and with it all tasks, as soon as a shutdown begins.
@@ -116,7 +117,7 @@ pub async fn prepare() {
 /// `After=docker.service` on the service would make its start wait for the engine too. A target between the two has the
 /// same effect on the order of stopping, and is started without waiting for anything.
 async fn order_shutdown(service: &str) -> io::Result<()> {
-    let target = format!("{}-engine.target", service.trim_end_matches(".service").replace('@', "-"));
+    let target = format!("{}{TARGET_SUFFIX}", service.trim_end_matches(".service").replace('@', "-"));
     let text = format!(
         "# Written by Quorate.\n\
          [Unit]\n\
@@ -126,6 +127,22 @@ async fn order_shutdown(service: &str) -> io::Result<()> {
     );
     write_unit(&target, &text).await?;
     systemctl(&["start", "--no-block", "--job-mode=ignore-dependencies", &target]).await
+}
+
+/// Stops and deletes the units that [`prepare`] has written for Quorate's services. No agent or task may be left.
+///
+/// # Errors
+/// systemd refuses, or a file cannot be deleted.
+pub async fn remove_units() -> io::Result<()> {
+    let Ok(entries) = fs::read_dir(UNIT_DIR) else { return Ok(()) };
+    for entry in entries.flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name == TASK_SLICE || (name.starts_with("quorate") && name.ends_with(TARGET_SUFFIX)) {
+            systemctl(&["stop", &name]).await?;
+            fs::remove_file(entry.path())?;
+        }
+    }
+    systemctl(&["daemon-reload"]).await
 }
 
 async fn write_unit(name: &str, text: &str) -> io::Result<()> {

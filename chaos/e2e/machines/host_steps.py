@@ -51,13 +51,17 @@ def journal(fleet: Fleet) -> None:
 
 def remove(fleet: Fleet) -> None:
     node = next(node for node in fleet.nodes if node.run(CONTAINERS))
-    containers = node.run(CONTAINERS)
     listeners = "ss --no-header --listening --tcp --numeric 'sport = :80'"
     expect(node.run(listeners), "nothing listens on port 80 before the removal")
     node.run("DEBIAN_FRONTEND=noninteractive apt-get remove -y quorate")
     expect(not node.run(listeners), "port 80 is still taken")
-    expect(node.run(CONTAINERS) == containers, "the removal stopped a container")
+    remains = node.run(
+        "docker ps --all --quiet --filter label=quorate.cluster; pgrep --list-name keepalived;"
+        " find /etc/systemd/system -path '*.wants/quorate*'; ip -oneline link | grep ' qr-';"
+        " nft list tables | grep quorate; iptables --list-rules | grep qr-; true"
+    )
+    expect(not remains, f"the removal left:\n{remains}")
     install_again(fleet, node)
-    node.run("systemctl start quorate")
+    node.run("systemctl enable --now quorate")
     fleet.await_healthy()
-    passed("`apt remove` frees port 80 and leaves the containers running; after reinstalling, the node returns")
+    passed("`apt remove` leaves no container, device or rule; after reinstalling, the node returns")

@@ -21,7 +21,7 @@ use super::tls::TlsSettings;
 use super::{LOG_KEYS, files, log, socket};
 
 /// Read when no file is given.
-const DEFAULT_FILE: &str = "/etc/quorate/agent.toml";
+pub(crate) const DEFAULT_FILE: &str = "/etc/quorate/agent.toml";
 
 pub(super) const SCHEMA: Schema = Schema {
     prefix: "QUORATE_AGENT_",

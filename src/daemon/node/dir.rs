@@ -104,6 +104,11 @@ impl NodeDir {
         quorate_pki::is_enrolled(&self.tls())
     }
 
+    /// Whether both configuration files exist. They are deleted after everything that depends on them.
+    pub fn is_configured(&self) -> bool {
+        [MANAGER_FILE, AGENT_FILE].iter().all(|name| self.0.join(name).exists())
+    }
+
     /// The cluster's root certificates in PEM, or an empty string.
     pub fn roots(&self) -> String {
         fs::read_to_string(self.tls().join("ca.pem")).unwrap_or_default()

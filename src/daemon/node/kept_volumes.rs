@@ -43,6 +43,16 @@ fn storage(config: &NodeConfig) -> Option<(&DockerConfig, &Path)> {
     Some((docker, docker.volumes_dir.as_deref()?))
 }
 
+/// The directory with the volume records of a node, or without `config` those that a former node has left.
+pub fn records_dir(dir: &NodeDir, config: Option<&NodeConfig>) -> PathBuf {
+    config.and_then(storage).map_or_else(|| dir.path().join(VOLUMES), |(_, records)| records.to_owned())
+}
+
+/// The name of the node that has left the volumes in `records`.
+pub fn former_name(records: &Path) -> Option<String> {
+    Origin::read(records).map(|origin| origin.node)
+}
+
 /// Fails if leaving would delete a volume along with the node's own files.
 pub fn check_before_leave(dir: &NodeDir, config: &NodeConfig) -> Result<(), Error> {
     let Some((_, records)) = storage(config) else { return Ok(()) };

@@ -14,7 +14,9 @@ use quorate_runtime::{Fault, Owner, Runtime};
 use crate::error::Error;
 use crate::process::group;
 
-/// Time limit for the graceful phase, and for the forced phase of each runtime.
+/// Time limit for the graceful phase, which otherwise ends with the longest grace period.
+const GRACE_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// Time limit for listing the tasks of a runtime, and for its forced phase.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The runtimes that may still have processes or containers of a node.
@@ -53,10 +55,11 @@ impl Leftovers {
     /// Gives every task its stop signal and grace period. Best effort.
     pub async fn stop(&self) {
         let stops = self.runtimes.iter().map(async |runtime| {
-            let units = runtime.list(&self.owner).await.unwrap_or_default();
+            let units = tokio::time::timeout(TIMEOUT, runtime.list(&self.owner)).await;
+            let units = units.ok().and_then(Result::ok).unwrap_or_default();
             join_all(units.iter().map(|unit| runtime.stop(unit, None))).await;
         });
-        let _ = tokio::time::timeout(TIMEOUT, join_all(stops)).await;
+        let _ = tokio::time::timeout(GRACE_LIMIT, join_all(stops)).await;
     }
 
     /// Kills and removes everything that belongs to the node.

@@ -16,10 +16,27 @@ use crate::error::Error;
 use crate::files;
 use text::{arguments, render};
 
+/// Where settings last until the next boot.
+const RUNTIME_DIR: &str = "/run/systemd/system";
+const AGENT_UNIT: &str = "quorate-agent.service";
+
 /// The directory for units, if systemd runs this machine and this user may add services.
 pub fn unit_dir() -> Option<PathBuf> {
     (nix::unistd::geteuid().is_root() && sd_notify::booted().unwrap_or(false))
         .then(|| "/etc/systemd/system".into())
+}
+
+/// The directories of the nodes whose units are in [`unit_dir`].
+pub fn installed_nodes() -> Vec<PathBuf> {
+    let entries = unit_dir().and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten();
+    let units = entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"quorate"));
+    units.filter_map(|unit| text::data_dir(&fs::read_to_string(unit.path()).ok()?)).collect()
+}
+
+/// The unit of an agent that is no part of a node, if it is installed and this user may control it.
+pub fn agent_unit() -> Option<Unit> {
+    let dirs = [unit_dir()?, "/lib/systemd/system".into()];
+    dirs.into_iter().map(|dir| dir.join(AGENT_UNIT)).find(|path| path.exists()).map(Unit)
 }
 
 /// Brings the unit that an earlier release installed up to date, if this process runs as that unit. No package can do
@@ -88,6 +105,19 @@ impl Unit {
     /// Stops the service. Its tasks keep running.
     pub fn stop(&self) -> Result<(), Error> {
         systemctl(&["stop", &self.name()])
+    }
+
+    /// Disables the service, and stops it with its tasks as a shutdown of the machine would.
+    pub fn shut_down(&self) -> Result<(), Error> {
+        // systemd would restart a daemon that got the signal from anybody else. It also finishes if this process is killed.
+        let drop_ins = Path::new(RUNTIME_DIR).join(format!("{}.d", self.name()));
+        let drop_in = drop_ins.join("shut-down.conf");
+        write(&drop_in, "[Service]\nKillSignal=SIGPWR\n")?;
+        let stopped =
+            systemctl(&["daemon-reload"]).and_then(|()| systemctl(&["disable", "--now", &self.name()]));
+        files::remove(&drop_in)?;
+        let _not_empty = fs::remove_dir(drop_ins);
+        stopped.and_then(|()| systemctl(&["daemon-reload"]))
     }
 
     /// Enables and starts the service.

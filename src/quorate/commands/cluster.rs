@@ -20,6 +20,7 @@ mod remote;
 pub(super) mod setup;
 mod status;
 mod token;
+mod uninstall;
 mod upgrade;
 
 use std::time::Duration;
@@ -44,6 +45,8 @@ pub(crate) enum ClusterCommand {
     /// Take this machine out of its cluster
     #[cfg(feature = "server")]
     Leave(leave::LeaveArgs),
+    /// Remove Quorate from this machine, or from those reached over SSH, and keep all data
+    Uninstall(uninstall::UninstallArgs),
     /// Manage join tokens
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -90,6 +93,9 @@ pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Join(args) => setup::join(&global, &args),
         #[cfg(feature = "server")]
         ClusterCommand::Leave(args) => crate::cli::runtime()?.block_on(leave::run(&global, &args)),
+        ClusterCommand::Uninstall(args) => {
+            crate::cli::runtime()?.block_on(Box::pin(uninstall::run(&global, &args)))
+        }
         ClusterCommand::Token(command) => with_client(global, command, token::run),
         ClusterCommand::Keyring(command) => keyring::dispatch(global, command),
         ClusterCommand::Status => with_client(global, (), async |context, ()| status::run(context).await),

@@ -1,11 +1,13 @@
 //! `cluster leave`
 
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use nix::sys::signal::{Signal, kill};
+use quorate_agent::AgentConfig;
 use quorate_daemon::config::flags::LogArgs;
-use quorate_daemon::node::dir::NodeDir;
+use quorate_daemon::node::dir::{NodeConfig, NodeDir};
 use quorate_daemon::node::kept_volumes;
 use quorate_daemon::node::leftovers::Leftovers;
 use quorate_daemon::node::systemd::Unit;
@@ -22,6 +24,7 @@ use crate::cli::print::{Printer, confirm, print, say};
 const EXAMPLES: &str = "\
 Stops the node and its tasks, and deletes its service, network, keys and state. Volumes and images are kept.
 Drain the node first, and remove its record afterwards with quorate node rm.
+quorate cluster uninstall does all of that, and also removes the program.
 
 Examples:
   # Take this machine out of its cluster
@@ -61,8 +64,8 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         });
     }
     kept_volumes::check_before_leave(&dir, &config)?;
-    let linked =
-        Contexts::load()?.contexts.values().any(|saved| saved.node_dir.as_deref() == Some(dir.path()));
+    // Fails now if the contexts could not be updated later.
+    Contexts::load()?;
     let what = if is_last { "the whole cluster's state" } else { "its data" };
     confirm(
         global,
@@ -73,28 +76,9 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
     )?;
 
     record.unit.map_or(Ok(()), |path| Unit(path).remove())?;
-    stop(&dir, global.timeout.unwrap_or(STOP_TIMEOUT)).await?;
-    let _lock = dir.lock()?;
-    let warn = |text: &str| say(&format!("warning: {text}"));
-    if let Some(leftovers) = Leftovers::of_agent(&config.agent.config, &dir.agent(), warn).await {
-        leftovers.stop().await;
-        leftovers.remove().await?;
-    }
-    kept_volumes::keep(&dir, &config, !is_last, |text| say(&format!("note: {text}"))).await?;
-    remove_network(&dir).await?;
-    let mut is_copy = false;
-    if !is_manager && dir.is_enrolled() {
-        match dir.revoke_key().await {
-            Ok(departure) => is_copy = departure == Departure::OfCopy,
-            Err(error) => warn(&format!("the cluster was not notified: {error}")),
-        }
-    }
-    if linked {
-        unlink_contexts(&dir)?;
-    }
-    dir.clear()?;
-    // The directory stays if the operator keeps other files there.
-    let _ = std::fs::remove_dir(dir.path());
+    stop(&dir, Signal::SIGINT, global.timeout.unwrap_or(STOP_TIMEOUT)).await?;
+    let how = Departing { cluster_goes_on: !is_last, revokes_key: !is_manager };
+    let is_copy = Box::pin(dismantle(&dir, &config, how)).await?;
     match global.output() {
         Output::Table | Output::Wide if is_last => {
             print(&format!("node {name} and its cluster were deleted"))
@@ -103,13 +87,52 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
             "this machine had a copy of node {name}, which was deleted; {name} stays in the cluster"
         )),
         Output::Table | Output::Wide if is_manager => print(&format!(
-            "node {name} has left\nIf the cluster still lists it: quorate node demote {name} && quorate node rm --force {name}"
+            "node {name} has left\nIf the cluster still lists it: quorate node demote --allow-even {name} && quorate node rm {name}"
         )),
         Output::Table | Output::Wide => {
-            print(&format!("node {name} has left\nTo free its name: quorate node rm --force {name}"))
+            print(&format!("node {name} has left\nTo free its name: quorate node rm {name}"))
         }
         _ => Printer::new(global).object(&serde_json::json!({ "name": name.as_str() }), name.as_str()),
     }
+}
+
+/// How a node leaves.
+#[derive(Clone, Copy)]
+pub(super) struct Departing {
+    pub(super) cluster_goes_on: bool,
+    pub(super) revokes_key: bool,
+}
+
+pub(super) fn warn(text: &str) {
+    say(&format!("warning: {text}"));
+}
+
+/// Removes everything of a stopped node but its volumes. Returns whether it was a copy of another machine's node.
+pub(super) async fn dismantle(dir: &NodeDir, config: &NodeConfig, how: Departing) -> Result<bool, Failure> {
+    let _lock = dir.lock()?;
+    remove_tasks(&config.agent.config, &dir.agent()).await?;
+    kept_volumes::keep(dir, config, how.cluster_goes_on, |text| say(&format!("note: {text}"))).await?;
+    remove_network(&dir.agent()).await?;
+    let mut is_copy = false;
+    if how.revokes_key && dir.is_enrolled() {
+        match dir.revoke_key().await {
+            Ok(departure) => is_copy = departure == Departure::OfCopy,
+            Err(error) => warn(&format!("the cluster was not notified: {error}")),
+        }
+    }
+    if Contexts::load()?.contexts.values().any(|saved| saved.node_dir.as_deref() == Some(dir.path())) {
+        unlink_contexts(dir)?;
+    }
+    dir.clear()?;
+    // The directory stays if the operator keeps other files there.
+    let _ = std::fs::remove_dir(dir.path());
+    Ok(is_copy)
+}
+
+pub(super) async fn remove_tasks(config: &AgentConfig, agent_dir: &Path) -> Result<(), Failure> {
+    let Some(leftovers) = Leftovers::of_agent(config, agent_dir, warn).await else { return Ok(()) };
+    leftovers.stop().await;
+    Ok(leftovers.remove().await?)
 }
 
 /// Lets the contexts that relied on the node keep the managers that it knew.
@@ -125,18 +148,18 @@ fn unlink_contexts(dir: &NodeDir) -> Result<(), Failure> {
     })
 }
 
-async fn remove_network(dir: &NodeDir) -> Result<(), Failure> {
+pub(super) async fn remove_network(agent_dir: &Path) -> Result<(), Failure> {
     use quorate_network::daemon;
-    Box::pin(daemon::remove(&dir.agent().join(daemon::DIRECTORY))).await.map_err(|error| {
+    Box::pin(daemon::remove(&agent_dir.join(daemon::DIRECTORY))).await.map_err(|error| {
         Failure::new(exit::ERROR, format!("cannot remove the node's network: {error}"))
             .hint("fix that and repeat this command")
     })
 }
 
 /// Stops a daemon that runs outside systemd.
-async fn stop(dir: &NodeDir, limit: Duration) -> Result<(), Failure> {
+pub(super) async fn stop(dir: &NodeDir, signal: Signal, limit: Duration) -> Result<(), Failure> {
     let Some(pid) = dir.owner().filter(|pid| pid.as_raw() > 0) else { return Ok(()) };
-    kill(pid, Signal::SIGINT)
+    kill(pid, signal)
         .map_err(|error| Failure::new(exit::ERROR, format!("cannot stop process {pid}: {error}")))?;
     let stopped = async {
         while dir.owner() == Some(pid) {

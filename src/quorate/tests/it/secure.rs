@@ -12,3 +12,4 @@ mod reachability;
 mod service;
 mod setup;
 mod survival;
+mod uninstall;

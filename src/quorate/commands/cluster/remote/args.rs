@@ -26,7 +26,7 @@ pub(crate) struct SshArgs {
     pub(super) forwarded: Vec<String>,
 }
 
-pub(super) fn destination(text: &str) -> Result<String, String> {
+pub(crate) fn destination(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_plain = |c: char| c.is_alphanumeric() || "@.-_:/[]%+".contains(c);
     let has_host = text.rsplit('@').next().is_some_and(|host| !host.is_empty() && !host.starts_with('-'));

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::checkup::{self, Needs};
 use super::machine::Machine;
-use super::route;
+use super::{route, unless_interrupted};
 use crate::cli::contexts_file::{self, Contexts, Saved, numbered};
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -16,6 +16,10 @@ use crate::cli::print::{Printer, print};
 use crate::commands::cluster::setup::{InitArgs, context_name, founded_as, parse_token, unlock_key_note};
 
 pub(crate) async fn run(global: &Global, destination: &str, args: &InitArgs) -> Result<(), Failure> {
+    unless_interrupted(Box::pin(set_up(global, destination, args))).await
+}
+
+async fn set_up(global: &Global, destination: &str, args: &InitArgs) -> Result<(), Failure> {
     let wanted = context_name(global)?;
     let mut network = args.network.change().unwrap_or_default();
     if network.mode.is_empty() {

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::checkup::{self, Needs};
 use super::machine::Machine;
-use super::route;
+use super::{route, unless_interrupted};
 use crate::cli::connection;
 use crate::cli::context::Context;
 use crate::cli::contexts_file::Contexts;
@@ -69,7 +69,7 @@ async fn with_token(
     let ports = args.addresses.iter().map(|address| vec![address.clone()]).collect();
     let invitation = Invitation { token, role, addresses: args.addresses.clone(), ports, network: None };
     let mut machine = Machine::examine(global, destination, &args.ssh, &args.setup).await?;
-    admit(&mut machine, args, &invitation).await
+    unless_interrupted(Box::pin(admit(&mut machine, args, &invitation))).await
 }
 
 async fn with_context(global: &Global, destination: &str, args: &JoinArgs) -> Result<Value, Failure> {
@@ -103,10 +103,7 @@ async fn with_context(global: &Global, destination: &str, args: &JoinArgs) -> Re
     addresses.retain(|address| !address.is_empty());
     let ports = managers.iter().map(|manager| ports_of(manager, role)).collect();
     let invitation = Invitation { token: created.token, role, addresses, ports, network };
-    let joined = tokio::select! {
-        joined = Box::pin(admit(&mut machine, args, &invitation)) => joined,
-        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(exit::INTERRUPTED, "interrupted; repeat this command to continue")),
-    };
+    let joined = unless_interrupted(Box::pin(admit(&mut machine, args, &invitation))).await;
     revoke(client, &id).await;
     let report = joined?;
     if role == Role::Manager {

@@ -160,6 +160,11 @@ impl<'a> Machine<'a> {
         self.facts.get("node").is_some()
     }
 
+    /// Whether it had Quorate when it was examined.
+    pub(super) fn had_quorate(&self) -> bool {
+        self.facts.get("installed").is_some()
+    }
+
     /// Reports progress on standard error.
     pub(super) fn announce(&self, step: &str) {
         announce(self.global, &format!("{}: {step}", self.host()));
@@ -201,6 +206,7 @@ impl<'a> Machine<'a> {
         let arguments = [action, package.kind.as_str(), path, &package.bytes.to_string()];
         let installed = self.run_in_turn(include_str!("install.sh"), &arguments).await?;
         if installed.succeeded {
+            installed.stderr.lines().for_each(|note| self.announce(note));
             return Ok(installed.stdout);
         }
         let (exit, hint) = match installed.stdout.trim() {
@@ -255,7 +261,7 @@ impl<'a> Machine<'a> {
 }
 
 /// Reports progress on standard error.
-pub(super) fn announce(global: &Global, step: &str) {
+pub(crate) fn announce(global: &Global, step: &str) {
     let shows_text = !matches!(global.progress, Progress::None | Progress::Json);
     if shows_text && !global.quiet {
         say(step);

@@ -23,8 +23,8 @@ use clap::{Args, ValueHint};
 
 use self::rollout::Rollout;
 use super::args::destination;
+use super::unless_interrupted;
 use crate::cli::context::Context;
-use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -66,14 +66,7 @@ pub(crate) struct RollingArgs {
 
 pub(crate) async fn run(context: &Context, args: RollingArgs) -> Result<(), Failure> {
     let mut rollout = Box::pin(Rollout::examine(context, &args)).await?;
-    let result = tokio::select! {
-        // Ctrl-C also ends ssh, which must not be reported as a lost connection.
-        biased;
-        Ok(()) = tokio::signal::ctrl_c() => {
-            Err(Failure::new(exit::INTERRUPTED, "interrupted; repeat this command to continue"))
-        }
-        result = Box::pin(rollout.run()) => result,
-    };
+    let result = unless_interrupted(Box::pin(rollout.run())).await;
     rollout.discard_uploads().await;
     match result {
         Ok(report) => {

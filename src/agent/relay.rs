@@ -20,6 +20,7 @@ mod mirror;
 mod port;
 mod pull;
 mod source;
+mod takeover;
 mod transfer;
 
 use std::convert::Infallible;
@@ -88,6 +89,7 @@ pub(crate) struct Relays {
     permits: Arc<Semaphore>,
     log_permits: Semaphore,
     transfer_permits: Semaphore,
+    suspended_imports: Arc<transfer::Suspended>,
     connection_permits: Arc<Semaphore>,
     source_permits: Arc<Semaphore>,
     sources: Sources,
@@ -159,6 +161,7 @@ impl Relays {
             permits,
             log_permits,
             transfer_permits,
+            suspended_imports: Arc::default(),
             connection_permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             source_permits: Arc::new(Semaphore::new(MAX_SOURCE_ORDERS)),
             sources,
@@ -356,12 +359,13 @@ impl Relays {
             }
             Order::Locate(order) => {
                 let found = match &self.core.volumes {
-                    Some(volumes) => volumes.locate(order.locations).await.map_err(|fault| failed(&fault))?,
-                    None => std::collections::BTreeMap::new(),
+                    Some(volumes) => Box::pin(volumes.locate(order)).await.map_err(|fault| failed(&fault))?,
+                    None => LocatedData::default(),
                 };
                 let free_bytes = self.core.files.as_ref().and_then(crate::files::Files::free_bytes);
-                Ok(outbound.send(relay_request::Body::Located(LocatedData { found, free_bytes })).await?)
+                Ok(outbound.send(relay_request::Body::Located(LocatedData { free_bytes, ..found })).await?)
             }
+            Order::Takeover(order) => Box::pin(self.take_over(order, outbound)).await,
             Order::CheckAddress(floating) => {
                 let checked = Box::pin(self.core.network.check_address(&floating)).await;
                 Ok(outbound.send(relay_request::Body::CheckedAddress(checked)).await?)

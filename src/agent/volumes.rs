@@ -23,8 +23,11 @@ mod offers;
 mod pause;
 pub(crate) mod restore;
 mod runs;
+mod shelter;
+mod sole_writer;
 pub(crate) mod staging;
 mod sync;
+mod takeover;
 mod transfers;
 mod witness;
 
@@ -60,7 +63,9 @@ pub use self::offers::check_classes;
 pub(crate) use self::pause::{Paused, Pauses};
 pub(crate) use self::runs::Run;
 use self::runs::Runs;
-pub(crate) use self::transfers::Opened;
+use self::shelter::Shelters;
+use self::takeover::Takeovers;
+pub(crate) use self::transfers::{Opened, is_filled};
 use crate::config::{AgentConfig, Storage};
 
 /// How long one attempt to start a task waits for the leader's order.
@@ -94,6 +99,8 @@ pub(crate) struct Volumes {
     reports_done: watch::Sender<u64>,
     manifests: Manifests,
     runs: Runs,
+    shelters: Shelters,
+    takeovers: Takeovers,
     pub(crate) pauses: Pauses,
     clock: Clock,
 }
@@ -160,6 +167,8 @@ impl Volumes {
             reports_done: watch::Sender::new(0),
             manifests: Manifests::default(),
             runs: Runs::default(),
+            shelters: Shelters::default(),
+            takeovers: Takeovers::load(&root),
             own_dirs,
             pauses: Pauses::default(),
             clock: clock.clone(),
@@ -386,7 +395,7 @@ impl Volumes {
             let examine =
                 move || journal::complete(&journals, &name, &data).map(|()| import::is_unfinished(&data));
             if blocking(turn, examine).await? {
-                return Err(Fault::unavailable(import::UNFINISHED));
+                return Err(Fault::unavailable(self.takeovers.why_unfinished(&held.volume)));
             }
         }
         Box::pin(self.examine(turn, held)).await?;
@@ -444,6 +453,8 @@ impl Volumes {
             }
         };
         if held.dir.is_empty() {
+            let link = PathBuf::from(&mount_point);
+            held.sheltered_path = blocking(turn, move || Ok(shelter::data_behind(&link))).await?;
             held.path = mount_point;
         }
         held.created = true;
@@ -460,7 +471,7 @@ impl Volumes {
         }
         let known = self.get(&name);
         match &known {
-            _ if volume.location.is_empty() => self.ask(Box::pin(self.engine.remove_volume(&name))).await?,
+            _ if volume.location.is_empty() => Box::pin(self.remove_from_engine(&turn, &name)).await?,
             Some(held) => Box::pin(self.release_location(&turn, held, volume.role())).await?,
             None => {}
         }

@@ -330,6 +330,9 @@ calls! {
     Write pause_stack(PauseStackRequest) -> PauseStackResponse, StackServiceClient;
     /// Resumes paused services of a stack. An empty `request_id` is filled in.
     Write unpause_stack(UnpauseStackRequest) -> UnpauseStackResponse, StackServiceClient;
+    /// Looks on the nodes for a project of Docker Compose that a stack would replace.
+    Ask get_stack_takeover(GetStackTakeoverRequest) -> GetStackTakeoverResponse, StackServiceClient;
+    /// Calls off a stack's running operations and updates. An empty `request_id` is filled in.
     Write cancel_stack(CancelStackRequest) -> CancelStackResponse, StackServiceClient;
     /// Removes a stack, or some of its services. An empty `request_id` is filled in.
     Write remove_stack(RemoveStackRequest) -> RemoveStackResponse, StackServiceClient;

@@ -17,6 +17,7 @@ mod response;
 mod set;
 mod snapshot;
 mod status;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -32,5 +33,6 @@ pub use port::PortConnection;
 pub use quorate_pki::access_token::TokenError;
 pub use snapshot::Saving;
 pub use status::{ManagerAnswer, ManagerResponse, Told};
+pub use takeover::TakeoverReports;
 pub use transfer::{Download, Downloaded, Upload};
 pub use watch::{Watch, WatchEvent};

@@ -164,6 +164,7 @@ responses!(
     PauseStackResponse,
     UnpauseStackResponse,
     CancelStackResponse,
+    GetStackTakeoverResponse,
     RemoveStackResponse,
     RemoveStackServicesResponse,
     GetStackOperationResponse,

@@ -46,13 +46,13 @@ pub struct Upload {
     responses: Responses<UploadFilesResponse>,
 }
 
-struct Responses<T> {
-    stream: Streaming<T>,
-    endpoint: String,
+pub(crate) struct Responses<T> {
+    pub(crate) stream: Streaming<T>,
+    pub(crate) endpoint: String,
 }
 
 impl<T> Responses<T> {
-    async fn next(&mut self) -> Result<T, ClientError> {
+    pub(crate) async fn next(&mut self) -> Result<T, ClientError> {
         match self.stream.message().await {
             Ok(Some(message)) => Ok(message),
             Ok(None) => Err(self.interrupted("the stream ended early")),

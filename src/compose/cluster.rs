@@ -49,7 +49,7 @@ pub struct Cluster {
     pub jobs: BTreeSet<String>,
     /// The names of the stack's volumes.
     pub volumes: BTreeSet<String>,
-    /// The project's paths that these volumes hold, as far as [`crate::SOURCE_LABEL`] tells.
+    /// The project's paths that these volumes hold, as far as [`crate::SOURCE_LABEL`] shows, and those that are to get a volume.
     pub volume_sources: BTreeSet<String>,
     /// The project's paths that deployed jobs mount writable from their nodes, as release 0.2.0 did with large directories.
     pub node_paths: BTreeSet<PathBuf>,

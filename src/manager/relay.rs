@@ -20,6 +20,7 @@ mod pin;
 mod port;
 pub(crate) mod pull;
 mod select;
+pub(crate) mod takeover;
 mod transfer;
 
 pub(crate) use pin::{Lookups, as_planned, drop_stale, image_fingerprints};

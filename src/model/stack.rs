@@ -9,6 +9,8 @@ use crate::{JobSpec, Name};
 pub const STACK_LABEL: &str = "quorate.stack";
 /// The label of a volume that says which of the project's paths it holds. Release 0.2.0 did not set it.
 pub const SOURCE_LABEL: &str = "quorate.source";
+/// The label of a volume whose path of the project holds data, and so is never sent as project files.
+pub const DATA_LABEL: &str = "quorate.data";
 /// The length of the hash that ends a derived name, before hexadecimal encoding.
 pub const HASH_BYTES: usize = 4;
 

@@ -28,6 +28,7 @@ mod impls;
 pub mod mask;
 mod network;
 pub mod route;
+mod takeover;
 mod volume;
 
 pub use generated::*;

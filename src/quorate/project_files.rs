@@ -1,6 +1,7 @@
 //! Reads the directories and files that a Compose project mounts, and uploads them to the managers.
 
 mod cache;
+pub(crate) mod data;
 mod pack;
 mod scan;
 mod send;
@@ -43,6 +44,11 @@ fn digest(bytes: &[u8]) -> String {
 }
 
 impl Tree {
+    /// One that delivers nothing and deletes nothing, like a directory that is missing.
+    pub(crate) fn nothing() -> Self {
+        Self { adds_only: true, ..Self::default() }
+    }
+
     /// The tag of its upload.
     pub(crate) fn tag(&self) -> String {
         quorate_model::files::tag(&self.entries, self.adds_only, digest)

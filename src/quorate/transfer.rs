@@ -1,6 +1,7 @@
 //! Moves a tar archive from a source to a sink, each of which is on this machine or in the cluster.
 
 mod meter;
+mod resumable;
 mod sink;
 mod source;
 mod worker;
@@ -12,6 +13,7 @@ use quorate_wire::common::TransferSummary;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::meter::Meter;
+pub(crate) use self::resumable::fill_volume;
 pub(crate) use self::sink::Sink;
 pub(crate) use self::source::Source;
 use crate::cli::context::Context;

@@ -193,6 +193,7 @@ pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
         Some(
             Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::SyncFences(_) | Action::Accept(_),
         ) => ClusterVersion::V4,
+        Some(Action::Create(create)) if create.image.is_some() => ClusterVersion::V5,
         Some(Action::RebuildReplica(_) | Action::ReleaseStranded(_)) => ClusterVersion::V4,
         Some(Action::Locate(locate)) if locate.written || !locate.stack.is_empty() => ClusterVersion::V4,
         Some(Action::StartBackup(start)) if start.scheduled => ClusterVersion::V4,

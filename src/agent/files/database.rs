@@ -10,7 +10,7 @@ use quorate_runtime::docker::SQLITE_SUFFIXES;
 use super::tree::{Tree, ancestors, join};
 
 /// A directory that has all the names of one of these lists is a database.
-const MARKERS: [&[&str]; 8] = [
+pub(crate) const MARKERS: [&[&str]; 8] = [
     // PostgreSQL
     &["PG_VERSION"],
     // MySQL and MariaDB

@@ -2,6 +2,7 @@
 //!
 //! A thread works on the files and owns their [`Tree`]. It ends by itself once its pipe is closed.
 
+mod resume;
 mod tree;
 
 use std::io::Write as _;
@@ -15,6 +16,7 @@ use quorate_wire::common::TransferSummary;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::task::{JoinHandle, spawn_blocking};
 
+pub(super) use self::resume::Suspended;
 use self::tree::Tree;
 use super::link::Link;
 use super::{Ended, MAX_TRANSFERS, Relays};
@@ -29,7 +31,12 @@ impl Relays {
         })?;
         let copied = match (order.kind(), &order.place) {
             (TransferKind::Import, Some(place @ Place::Volume(name))) => {
-                let copied = self.copy(&order, place, &mut link).await;
+                let copied = if order.resumable {
+                    Box::pin(self.import_resumably(&order, name, &mut link)).await
+                } else {
+                    self.suspended_imports.discard(name).await;
+                    self.copy(&order, place, &mut link).await
+                };
                 self.volumes()?.after_import(name).await;
                 copied
             }
@@ -64,7 +71,7 @@ impl Relays {
             return Err(ApiError::new(Reason::WrongState, text).into());
         }
         let path = tree.path.clone();
-        let opened = TransferOpened { compose_project: tree.compose_project.clone() };
+        let opened = TransferOpened { compose_project: tree.compose_project.clone(), ..Default::default() };
         link.outbound.send(relay_request::Body::Opened(opened)).await?;
         let copied = match order.kind() {
             TransferKind::Download => download(tree, order.path.clone(), link).await,

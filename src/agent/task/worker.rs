@@ -117,6 +117,7 @@ impl Worker {
     pub(crate) fn follow_version(&self, version: u32) {
         self.core.runtimes.follow_version(version);
         self.core.lease.follow_version(version);
+        self.core.volumes.iter().for_each(|volumes| volumes.follow_version(version));
         if self.version.fetch_max(version, Relaxed) >= version {
             return;
         }

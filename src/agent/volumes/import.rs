@@ -19,7 +19,7 @@ use super::mounts::has_entries;
 pub(super) const UNFINISHED: &str =
     "its import has not finished: unless that is still running, import again or delete the volume";
 
-fn staging_area(data: &Path) -> PathBuf {
+pub(super) fn staging_area(data: &Path) -> PathBuf {
     data.with_file_name("quorate-import")
 }
 
@@ -71,7 +71,7 @@ fn prepare(data: &Path, area: &Path, staged: &Path) -> io::Result<Root> {
     Root::open(staged)
 }
 
-fn commit(data: &Path, area: &Path, staged: &Path) -> io::Result<()> {
+pub(super) fn commit(data: &Path, area: &Path, staged: &Path) -> io::Result<()> {
     fs::rename(staged, data)?;
     // The data must be in place on disk before the sign of its absence goes.
     durable::sync_parent(data)?;

@@ -73,6 +73,9 @@ pub(super) struct Held {
     /// As in [`VolumeStatus`].
     #[prost(bool, tag = "21")]
     pub(super) disk_failed: bool,
+    /// Where `path` leads while the data is out of the reach of `docker system prune`.
+    #[prost(string, tag = "22")]
+    pub(super) sheltered_path: String,
 }
 
 impl Held {
@@ -84,7 +87,8 @@ impl Held {
     pub(super) fn data_dir(&self) -> Option<PathBuf> {
         let is_plain = self.driver == "local" && self.options.is_empty();
         let is_known = !self.path.is_empty();
-        (is_known && (is_plain || self.disk().is_some())).then(|| PathBuf::from(&self.path))
+        let path = if self.sheltered_path.is_empty() { &self.path } else { &self.sheltered_path };
+        (is_known && (is_plain || self.disk().is_some())).then(|| PathBuf::from(path))
     }
 
     /// A directory that is deleted with the volume, and lies outside its file system if it has one.

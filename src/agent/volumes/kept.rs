@@ -7,6 +7,7 @@ use quorate_base::Clock;
 use quorate_runtime::docker::DockerRuntime;
 
 use super::inventory::{self, Held};
+use super::shelter;
 use crate::config::DockerConfig;
 
 /// A volume that a node has a record of.
@@ -38,8 +39,12 @@ pub async fn release(dir: &Path, docker: DockerConfig) {
     let engine =
         DockerRuntime::new(DockerConfig { volumes_dir: Some(dir.to_owned()), ..docker }, Clock::system());
     for held in inventory::load(dir) {
-        let Some(disk) = held.disk() else { continue };
         let volume = held.volume.engine_name();
+        // It becomes an ordinary volume of the engine, which its owner can remove.
+        if let Err(error) = shelter::leave(held.path.as_ref()) {
+            tracing::warn!(volume, %error, "cannot return the volume's data to the engine's directory");
+        }
+        let Some(disk) = held.disk() else { continue };
         // The engine's volume only points at the directory.
         let removed = engine.remove_volume(&volume).await.map_err(io::Error::other);
         if let Err(error) = disk.unmount().and(removed) {

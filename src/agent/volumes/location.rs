@@ -220,14 +220,20 @@ impl Volumes {
 
     /// Refuses a path that belongs to the system, to Quorate or to the engine, or that contains one of their directories.
     async fn require_copyable(&self, turn: &Turn, site: &Site) -> Result<(), Fault> {
-        let Site::Path(path) = site else { return Ok(()) };
+        match site {
+            Site::Path(path) => self.require_copyable_path(turn, path).await,
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn require_copyable_path(&self, turn: &Turn, path: &Path) -> Result<(), Fault> {
         let shown = path.display();
         if is_system_path(&path.to_string_lossy()) {
             return Err(Fault::permanent(format!("{shown} is a system path, which is never copied")));
         }
         let mut protected = self.engine.directories().await?;
         protected.extend(self.own_dirs.iter().cloned());
-        let data = path.clone();
+        let data = path.to_owned();
         let find = move || {
             let mut resolved = protected.iter().map(|directory| resolve(directory));
             Ok(resolved.find(|directory| directory.starts_with(&data) || data.starts_with(directory)))

@@ -1,5 +1,6 @@
 //! Notices that the data of a local volume has vanished, and whether a task may have deleted it.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::{Turn, Volumes, blocking};
 /// The time between two looks at each volume.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A machine cleans these by itself.
-const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
+pub(super) const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
 impl Held {
     /// The data that can vanish. Tasks on other nodes write shared volumes, and the system cleans its own paths.
@@ -64,7 +65,8 @@ impl Held {
             let is_in_engine = self.dir.is_empty() && !self.volume.location.starts_with('/');
             if let Some(data) = self.data_dir().filter(|_| is_in_engine) {
                 // The engine does not repair a volume whose directory is gone.
-                let _usually_not_needed = std::fs::create_dir(data);
+                let create = if self.sheltered_path.is_empty() { fs::create_dir } else { fs::create_dir_all };
+                let _usually_not_needed = create(data);
             }
         }
         self.forget_content();
@@ -89,6 +91,7 @@ impl Volumes {
                 if let Some(turn) = self.try_turn(name) {
                     Box::pin(self.check_disk(&turn, name)).await;
                     Box::pin(self.review(&turn, name)).await;
+                    Box::pin(self.shelter(&turn, name)).await;
                 }
             });
             // One blocking thread serves any number of volumes that respond.

@@ -65,6 +65,17 @@ impl Runs {
         lock(&self.by_volume).contains_key(name)
     }
 
+    /// The tasks that have a container on the volume.
+    pub(super) fn tasks_on(&self, name: &str) -> Vec<TaskId> {
+        let all = lock(&self.by_volume);
+        all.get(name)
+            .into_iter()
+            .flatten()
+            .filter_map(Weak::upgrade)
+            .map(|container| container.task)
+            .collect()
+    }
+
     pub(super) fn has_ended(&self, name: &str) -> bool {
         lock(&self.by_volume).get(name).is_some_and(|runs| is_over(runs))
     }

@@ -33,6 +33,7 @@ impl Volumes {
         tokio::join!(
             self.follow_mounts(clock),
             Box::pin(self.follow_content()),
+            Box::pin(self.follow_takeovers()),
             Box::pin(self.report(client, cluster, clock, rng))
         );
     }

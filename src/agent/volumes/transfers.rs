@@ -23,6 +23,8 @@ use super::{Turn, Volumes, blocking, delivery_record};
 
 /// How long a transfer waits for an earlier one that may only be cleaning up.
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
+/// How long a takeover waits, since it may follow the update of a standby copy.
+const TAKEOVER_CLAIM_WAIT: Duration = Duration::from_secs(60);
 const CLAIM_POLL: Duration = Duration::from_millis(50);
 
 /// A volume that is not deleted until this is dropped.
@@ -75,8 +77,14 @@ pub(super) fn refusal(reason: Reason, held: &Held, why: &str) -> ApiError {
     ApiError::new(reason, format!("{}: {why}", held.title()))
 }
 
-/// The key in the metadata of an error.
+// Keys in the metadata of an error.
 const UPDATE_STUCK: &str = "update_stuck";
+const FILLED: &str = "filled";
+
+/// Whether an import was refused because the volume has files.
+pub(crate) fn is_filled(error: &ApiError) -> bool {
+    error.metadata.contains_key(FILLED)
+}
 
 fn unusable(held: &Held, fault: &Fault) -> ApiError {
     let error = refusal(Reason::WrongState, held, &fault.message);
@@ -197,9 +205,20 @@ impl Volumes {
         if has_data.map_err(|fault| unusable(&held, &fault))? {
             let text =
                 "it is not empty: import under another name, or delete it first with quorate volume rm";
-            return Err(refusal(Reason::WrongState, &held, text));
+            return Err(refusal(Reason::WrongState, &held, text).with(FILLED, true));
         }
         Ok(opened)
+    }
+
+    /// Opens a volume whose data a takeover puts in place or takes back. Tasks wait until the result is dropped.
+    pub(super) async fn open_for_takeover(&self, name: &str) -> Result<Opened, ApiError> {
+        let exclusive = tokio::time::timeout(TAKEOVER_CLAIM_WAIT, exclusive(self.claims(name))).await;
+        let claim = Claim::Import { _exclusive: exclusive.map_err(|_| busy("another transfer"))? };
+        let (_turn, held) = self.provided(name).await?;
+        if held.volume.copy.is_some() {
+            return Err(refusal(Reason::WrongState, &held, "it is on another node now"));
+        }
+        Opened::new(&held, &self.root, claim)
     }
 
     /// Records and reports the state in which an attempt to import has left a volume.

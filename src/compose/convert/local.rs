@@ -31,7 +31,8 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, a
     let owner = owner(cx, draft.service, mount);
     let may_be_created = mount.at("bind.create_host_path").is(true) && !is_file_name(path);
     let is_provided = owner.as_deref().is_some_and(|owner| may_be_created || has_volume(cx, owner));
-    if !is_provided && !cx.files.require(path, mount, cx.report) {
+    let is_deferred = cx.defers_missing_directories && !is_file_name(path);
+    if !is_provided && !is_deferred && !cx.files.require(path, mount, cx.report) {
         return mounts::bind(cx, draft, mount, false);
     }
     match &owner {
@@ -93,6 +94,7 @@ pub(super) fn object_name(cx: &Context<'_>, path: &Path) -> String {
 
 fn has_volume(cx: &Context<'_>, path: &Path) -> bool {
     cx.cluster.volumes.contains(&object_name(cx, path))
+        || cx.cluster.volume_sources.contains(&relative(cx, path))
 }
 
 pub(super) fn is_local(mount: &Node) -> bool {

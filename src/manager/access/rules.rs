@@ -170,6 +170,9 @@ rules! { |c, r|
             .dry_run(r.validate_only);
         Once RemoveStack(RemoveStackRequest) => remove_stack(c, r);
         Once RemoveStackServices(RemoveStackServicesRequest) => remove_stack_services(c, &r);
+        // The handler asks no node for a caller who may not use their paths.
+        No GetStackTakeover(GetStackTakeoverRequest) => stack(c, r.spec.unwrap_or_default());
+        Around TakeOverStack(TakeOverStackRequest) => take_over_stack(c, r);
         No GetStackOperation(GetStackOperationRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
     }
     SourceService {
@@ -412,6 +415,13 @@ rules! { |c, r|
 
 fn stack(check: &mut Check<'_>, spec: pb::StackSpec) {
     check.object(&spec.namespace, &spec.name).needs(WriteJob).needs(ReadJob);
+}
+
+/// It stops containers from outside the cluster, and reads and writes their data.
+fn take_over_stack(check: &mut Check<'_>, request: pb::TakeOverStackRequest) {
+    let detail = format!("{} on {}", request.step().as_str_name(), request.node);
+    stack(check, request.spec.unwrap_or_default());
+    check.needs(WriteVolume).needs(ImportVolume).needs(ExportVolume).needs(UseHostMount).detail(detail);
 }
 
 /// Source files are as confidential as secrets, which only a caller who can give them to a job can see.

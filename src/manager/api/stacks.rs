@@ -18,6 +18,7 @@ mod sources;
 mod status;
 mod stepwise;
 mod survey;
+mod takeover;
 
 use futures::FutureExt as _;
 use quorate_model::ClusterVersion;
@@ -40,6 +41,7 @@ use crate::{
     request::{
         MAX_RESPONSE_BYTES,
         leader::{LeaderRequest, writes},
+        output::ResponseStream,
     },
     transport::intake::MAX_API_MESSAGE,
 };
@@ -51,6 +53,12 @@ pub(super) fn server(context: &Context<'_>) -> StackServiceServer<JobApi> {
 
 writes!(ApplyStackRequest, RollbackStackRequest, BackupStackRequest, RestoreStackRequest);
 impl LeaderRequest for pb::PlanStackRequest {}
+
+impl LeaderRequest for pb::GetStackTakeoverRequest {
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+}
 
 impl LeaderRequest for pb::ListStackBackupsRequest {
     fn is_idempotent(&self) -> bool {
@@ -77,6 +85,8 @@ impl JobApi {
 
 #[quorate_service_macro::service]
 impl StackService for JobApi {
+    type TakeOverStackStream = ResponseStream<pb::TakeOverStackResponse>;
+
     async fn get_stack(
         &self,
         request: Request<pb::GetStackRequest>,
@@ -117,6 +127,24 @@ impl StackService for JobApi {
                 .await
         };
         self.router.write(request, |body| self.plan_whole(body).boxed(), forward).await
+    }
+
+    async fn get_stack_takeover(
+        &self,
+        request: Request<pb::GetStackTakeoverRequest>,
+    ) -> Result<Response<pb::GetStackTakeoverResponse>, Status> {
+        let forward =
+            async |channel, request| StackServiceClient::new(channel).get_stack_takeover(request).await;
+        self.router.write(request, |body| self.get_takeover(body).boxed(), forward).await
+    }
+
+    async fn take_over_stack(
+        &self,
+        request: Request<pb::TakeOverStackRequest>,
+    ) -> Result<Response<Self::TakeOverStackStream>, Status> {
+        version_gate::reach(&self.core, ClusterVersion::V5).await?;
+        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        Box::pin(self.relays.take_over(request, |body| self.check_takeover_step(body).boxed())).await
     }
 
     async fn stop_stack(

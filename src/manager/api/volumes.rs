@@ -138,6 +138,7 @@ fn create_command(request: &pb::CreateVolumeRequest) -> Result<Command, ApiError
         name: request.name,
         options: Some(options),
         node: request.node,
+        image: None,
     })
     .into())
 }

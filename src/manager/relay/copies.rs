@@ -41,7 +41,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    async fn open(&self, node: &str, order: Order) -> Result<Link, ApiError> {
+    pub(super) async fn open(&self, node: &str, order: Order) -> Result<Link, ApiError> {
         let found = volume::node(&self.core.node.view(), node).map(|node| (node.id, node.name.clone()));
         let (id, name) =
             found.ok_or_else(|| ApiError::new(Reason::NodeNotFound, format!("there is no node {node}")))?;

@@ -43,7 +43,13 @@ pub(crate) async fn changes(
     let mut asked = locate::nodes(view);
     asked.retain(|node| node.status == NodeStatus::Ready);
     let locations = paths.iter().cloned().collect();
-    let responses = locate::ask_all(core, dispatcher, &asked, locations).await;
+    let responses = locate::ask_all(
+        core,
+        dispatcher,
+        &asked,
+        quorate_wire::agent::LocateOrder { locations, ..Default::default() },
+    )
+    .await;
     let change = |path: String| {
         let known = view.get::<DevicePath>(&path).map_or(&[][..], |record| &record.nodes);
         let has_path = |node: &Node| match responses.get(&node.name) {

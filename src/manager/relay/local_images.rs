@@ -85,6 +85,11 @@ async fn images_on(
 fn bare_task(spec: &JobSpec, image: &str) -> Upcoming {
     let container =
         ContainerSpec { image: Some(image.to_owned()), pull: ImagePull::Never, ..ContainerSpec::default() };
+    task_of_one(spec, container)
+}
+
+/// A task that has only this container, and needs nothing else of its node.
+pub(super) fn task_of_one(spec: &JobSpec, container: ContainerSpec) -> Upcoming {
     let bare = JobSpec {
         containers: [(spec.name.clone(), Box::new(container))].into(),
         ports: Default::default(),

@@ -22,7 +22,16 @@ impl Relays {
         nodes: &[&Node],
         locations: Vec<String>,
     ) -> BTreeMap<Name, Option<LocatedData>> {
-        ask_all(&self.core, &self.dispatcher, nodes, locations).await
+        self.ask_nodes(nodes, LocateOrder { locations, ..LocateOrder::default() }).await
+    }
+
+    /// Like [`Self::locate`], for an order that asks for more than locations.
+    pub(crate) async fn ask_nodes(
+        &self,
+        nodes: &[&Node],
+        order: LocateOrder,
+    ) -> BTreeMap<Name, Option<LocatedData>> {
+        ask_all(&self.core, &self.dispatcher, nodes, order).await
     }
 }
 
@@ -40,9 +49,9 @@ pub(super) async fn ask_all(
     core: &Core,
     dispatcher: &Dispatcher,
     nodes: &[&Node],
-    locations: Vec<String>,
+    order: LocateOrder,
 ) -> BTreeMap<Name, Option<LocatedData>> {
-    let order = Order::Locate(LocateOrder { locations });
+    let order = Order::Locate(order);
     let mut responses = BTreeMap::new();
     for some in nodes.chunks(CONCURRENCY) {
         let mut calls = Vec::new();

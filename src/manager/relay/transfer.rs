@@ -113,6 +113,8 @@ impl Relays {
             place: Some(target.place),
             path: transfer.path,
             owner: transfer.owner,
+            resumable: transfer.is_resumable,
+            start_over: transfer.starts_over,
         });
         let (speaker, listener) =
             self.dispatcher.open_relay(target.node, &target.node_name, order).await?.split();
@@ -146,6 +148,8 @@ impl Session {
             node: self.node.clone(),
             tasks: tasks.map(|task| task.id.to_string()).collect(),
             compose_project: opened.compose_project,
+            received_bytes: opened.received_bytes,
+            received_sha256: opened.received_sha256,
         })
     }
 

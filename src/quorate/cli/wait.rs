@@ -344,6 +344,12 @@ async fn gone(context: &Context, waiting: &Waiting<'_>) -> Result<Seen, Failure>
     }
 }
 
+/// Whether a stream has ended because a manager or an agent is away, so that it can be begun again.
+pub(crate) fn is_interruption(failure: &Failure) -> bool {
+    let reasons = [Reason::TransferInterrupted, Reason::AgentUnreachable, Reason::NoLeader];
+    reasons.into_iter().any(|reason| failure.has_reason(reason)) || failure.exit == exit::UNAVAILABLE
+}
+
 pub(crate) fn has_reason(error: &ClientError, reason: Reason) -> bool {
     matches!(error, ClientError::Api { error, .. } if error.reason == reason)
 }

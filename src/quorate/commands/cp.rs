@@ -138,7 +138,7 @@ pub(super) async fn run(context: &Context, args: CopyArgs) -> Result<(), Failure
         Endpoint::Local(path) => Sink::files(path, args.chown)?,
         Endpoint::Cluster(remote) => {
             let destination = Some(args.location(context, remote)?);
-            let start = UploadStart { destination, owner: args.chown, whole_volume: false };
+            let start = UploadStart { destination, owner: args.chown, ..UploadStart::default() };
             Sink::Cluster(Box::new(context.client.upload_files(start).await?))
         }
     };

@@ -23,8 +23,8 @@ const RECENT_SECONDS: i64 = 5;
 const RECENT_BYTES: usize = 64 << 20;
 /// What a file adds to the size of the secret, beyond its content.
 const SEALED_OVERHEAD: u64 = 4;
-const TOO_LARGE: &str =
-    "mount a smaller directory, build it into an image, or use an absolute path on the node";
+const TOO_LARGE: &str = "only `quorate compose up` sends more, for a directory of a service that stays on one node; mount a smaller \
+     directory, or build it into an image";
 
 /// An entry, and the stamp that its file had.
 type Found = (FileEntry, Metadata);
@@ -85,6 +85,12 @@ fn describe(path: Bytes, kind: FileKind, metadata: &Metadata) -> FileEntry {
     }
 }
 
+/// The limit for project files that a directory of this size is past, if any.
+pub(super) fn exceeded_limit(bytes: u64, files: usize, entries: usize) -> Option<&'static str> {
+    let has_too_many = files > MAX_FILES || entries > MAX_ENTRIES;
+    if bytes > MAX_BYTES { Some("1 GiB") } else { has_too_many.then_some("50,000 files or directories") }
+}
+
 /// Lists a directory in the order of its paths. It reads no file, so that one past the limits is refused quickly.
 fn walk(tree: &mut Tree, root: Metadata, skipped: &[PathBuf]) -> Result<Vec<Found>, String> {
     let mut found = vec![(describe(Bytes::new(), FileKind::Directory, &root), root)];
@@ -120,8 +126,7 @@ fn walk(tree: &mut Tree, root: Metadata, skipped: &[PathBuf]) -> Result<Vec<Foun
             files += usize::from(!metadata.is_dir());
             bytes += entry.size_bytes;
             found.push((entry, metadata));
-            if bytes > MAX_BYTES || files > MAX_FILES || found.len() > MAX_ENTRIES {
-                let limit = if bytes > MAX_BYTES { "1 GiB" } else { "50,000 files or directories" };
+            if let Some(limit) = exceeded_limit(bytes, files, found.len()) {
                 return Err(format!("{} has more than {limit}: {TOO_LARGE}", tree.root.display()));
             }
         }

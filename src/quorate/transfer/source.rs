@@ -6,6 +6,7 @@ use std::path::Path;
 
 use quorate_base::pipe;
 use quorate_client::{Download, Downloaded};
+use quorate_pki::Checksum;
 use quorate_wire::common::TransferSummary;
 use tokio::sync::mpsc;
 
@@ -97,6 +98,20 @@ impl Source {
         Ok(None)
     }
 
+    /// Leaves out the start of the archive. Returns the SHA-256 of what there was of it.
+    pub(super) async fn skip(&mut self, mut bytes: u64) -> Result<String, Failure> {
+        let mut checksum = Checksum::default();
+        while bytes > 0
+            && let Some(mut chunk) = self.next().await?
+        {
+            let rest = chunk.split_off(chunk.len().min(bytes.try_into().unwrap_or(usize::MAX)));
+            checksum.update(&chunk);
+            bytes -= chunk.len() as u64;
+            self.first = Some(rest).filter(|rest| !rest.is_empty());
+        }
+        Ok(checksum.hex())
+    }
+
     pub(super) fn into_summary(self) -> TransferSummary {
         self.summary.unwrap_or_default()
     }
@@ -147,6 +162,27 @@ mod tests {
         let mut plain = Vec::new();
         uncompressed_tar(Box::new(Cursor::new(input.to_vec())))?.read_to_end(&mut plain)?;
         Ok(plain)
+    }
+
+    #[tokio::test]
+    async fn an_archive_continues_exactly_after_the_bytes_that_are_skipped() {
+        let whole: Vec<u8> = (0..200_000_u32).map(|number| (number % 251) as u8).collect();
+        for skipped in [0, 1, pipe::CHUNK_BYTES, 150_000, whole.len()] {
+            let bytes = whole.clone();
+            let write = move |output: &mut dyn Write| {
+                output.write_all(&bytes).unwrap();
+                Ok(TransferSummary::default())
+            };
+            let mut source = Source::local(write).await.unwrap();
+            let mut expected = Checksum::default();
+            expected.update(&whole[..skipped]);
+            assert_eq!(source.skip(skipped as u64).await.unwrap(), expected.hex());
+            let mut rest = Vec::new();
+            while let Some(chunk) = source.next().await.unwrap() {
+                rest.extend(chunk);
+            }
+            assert!(rest == whole[skipped..], "after {skipped} bytes");
+        }
     }
 
     #[test]

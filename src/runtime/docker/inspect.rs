@@ -76,7 +76,7 @@ pub(super) fn stop_policy(container: &ContainerInspectResponse) -> StopPolicy {
 }
 
 /// Parses a timestamp such as `2026-11-30T22:10:00.123456789Z`. The engine's zero value, in year 1, is `None`.
-pub(super) fn parse_timestamp(text: &str) -> Option<Timestamp> {
+pub fn parse_timestamp(text: &str) -> Option<Timestamp> {
     Some(Timestamp::from_millis(unix_nanos(text)? / 1_000_000))
 }
 

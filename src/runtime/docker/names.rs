@@ -129,7 +129,7 @@ pub(super) fn labels_of(container: &ContainerInspectResponse) -> Option<&HashMap
     container.config.as_ref()?.labels.as_ref()
 }
 
-async fn rename(engine: &Docker, id: &str, name: &str) -> Result<(), Fault> {
+pub(super) async fn rename(engine: &Docker, id: &str, name: &str) -> Result<(), Fault> {
     match engine.rename_container(id, RenameContainerOptionsBuilder::new().name(name).build()).await {
         // A concurrent call has given it the name, or the container is gone.
         Err(error) if is_status(&error, 400) || is_status(&error, 404) => Ok(()),

@@ -19,6 +19,9 @@ use crate::fault::Fault;
 use crate::unit::{Owner, Unit};
 use crate::work::Work;
 
+/// The label with which Docker Compose marks the containers and volumes of a project.
+pub(super) const PROJECT_LABEL: &str = "com.docker.compose.project";
+
 /// The extension of a [`volume_record`].
 pub const VOLUME_RECORD_EXTENSION: &str = "volume";
 
@@ -49,12 +52,12 @@ impl From<Volume> for EngineVolume {
             Some(device) => is_bind.then(|| PathBuf::from(device)),
             None => Some(PathBuf::from(&volume.mountpoint)),
         };
-        let compose_project = volume.labels.get("com.docker.compose.project").cloned().unwrap_or_default();
+        let compose_project = volume.labels.get(PROJECT_LABEL).cloned().unwrap_or_default();
         Self { mount_point: volume.mountpoint, data, compose_project }
     }
 }
 
-fn fault(error: &Error) -> Fault {
+pub(super) fn fault(error: &Error) -> Fault {
     match error {
         Error::DockerResponseServerError { message, .. } => Fault::transient(message.clone()),
         other => Operation::Connect.fault(other),

@@ -234,7 +234,7 @@ fn a_cluster_volume_needs_its_namespace_and_the_permission_for_its_driver() {
         VolumeOptions { driver_options: [("device".into(), "/".into())].into(), ..Default::default() };
     let namespace = "default".into();
     let name = "host".into();
-    let create = crate::pb::VolumeCreate { namespace, name, options: Some(options), node: String::new() };
+    let create = crate::pb::VolumeCreate { namespace, name, options: Some(options), ..Default::default() };
     lab.done(crate::pb::volume_operation::Action::Create(create).into()).unwrap();
     let in_engine = lab.state.volume("default", "host").unwrap().spec().engine_name();
     for (resources, source, managed, expected) in [

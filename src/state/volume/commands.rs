@@ -52,6 +52,11 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<
         chosen = binds.then(|| best.name.to_string());
     }
     demand.commit(tx, chosen.as_deref());
+    if let Some((image, record)) = create.image.as_ref().zip(tx.state.volume(namespace, name)) {
+        let mut record = record.clone();
+        record.volume.get_or_insert_default().image = Some(image.clone());
+        tx.put(record);
+    }
     Ok(())
 }
 

@@ -27,6 +27,12 @@ fn slot_prefix(spec: &JobSpec, slot: Slot) -> String {
     format!("{}{}.", job_prefix(spec), slot.0)
 }
 
+/// The name of the volume that a slot keeps for the `VOLUME` at `path` in one of its containers.
+#[must_use]
+pub fn name_of(spec: &JobSpec, slot: Slot, container: &str, path: &str) -> String {
+    slot_prefix(spec, slot) + &name_part(&format!("{container}{path}"))
+}
+
 fn with_prefix<'a>(state: &'a State, spec: &JobSpec, prefix: &str) -> Vec<&'a VolumeRecord> {
     let records = state.list::<VolumeRecord>(&format!("{}/{prefix}", spec.namespace));
     records.filter(|record| record.spec().image.is_some() && record.spec().copy.is_none()).collect()
@@ -86,7 +92,7 @@ pub(super) fn adopted(state: &State, node: &str, found: &ImageVolume) -> Option<
     // The containers of earlier tasks have older data.
     let is_superseded = !task.is_live()
         && state.tasks_of_slot(task.job, task.slot).any(|other| other.id > task.id && other.node.is_some());
-    let name = slot_prefix(newest, task.slot) + &name_part(&format!("{}{}", found.container, found.path));
+    let name = name_of(newest, task.slot, &found.container, &found.path);
     let namespace = newest.namespace.as_str();
     let is_full = || of_slot(state, newest, task.slot).len() >= MAX_PER_SLOT;
     if !is_here || is_mounted || is_superseded || state.volume(namespace, &name).is_some() || is_full() {

@@ -2,7 +2,7 @@
 
 use quorate_model::task::MAX_DETAIL;
 use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState};
-use quorate_runtime::{Fault, Work};
+use quorate_runtime::{Fault, Unit, Work};
 
 use super::Core;
 use crate::files::{Files, Staged};
@@ -31,6 +31,12 @@ impl Core {
             .is_some_and(|entry| entry.record.status.state >= TaskState::Running)
     }
 
+    /// Whether the managers mean a task of this node to go on running.
+    fn is_wanted(&self, unit: &Unit) -> bool {
+        let contents = self.ledger.read();
+        contents.tasks.get(&unit.task).is_some_and(|entry| entry.assigned.desired <= TaskState::Running)
+    }
+
     /// Marks the container's volumes as in use, for as long as the result lives.
     pub(super) fn begin_run(&self, work: &Work) -> Option<Box<Run>> {
         self.storage_for(work)?.0.begin_run(work)
@@ -47,9 +53,12 @@ impl Core {
     /// Makes the container's mounts usable, and adds to `work` those that only the node can name.
     pub(super) async fn mount(&self, work: &mut Work) -> Result<Mounted, Fault> {
         let Some((volumes, files)) = self.storage_for(work) else { return Ok(Mounted::default()) };
+        Box::pin(volumes.await_takeover(&work.unit)).await?;
         Box::pin(volumes.prepare_locations(work, !self.has_run(work.unit.task))).await?;
         volumes.prepare(work).await?;
         let has_new_image_volume = volumes.inherit(work).await?;
+        // Before the files, whose delivery is a write too.
+        Box::pin(volumes.require_sole_writer(work, &|other| self.is_wanted(other))).await?;
         let task = work.unit.task;
         let staged = files.mount(volumes, work, &|conflicts| self.report_conflicts(task, conflicts)).await?;
         Ok(Mounted { _staged: staged, has_new_image_volume })

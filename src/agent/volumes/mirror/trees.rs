@@ -37,6 +37,8 @@ pub(in crate::volumes) enum Purpose {
     Staging,
     /// A copy that this node receives.
     Copy,
+    /// The data of a Compose project, as its takeover has copied it.
+    Takeover,
 }
 
 /// The name that the engine has for the first volume of a mirror, and what the mirror is for.

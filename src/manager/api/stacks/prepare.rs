@@ -11,6 +11,7 @@ use quorate_state::{
     pb::{ImageOperation, StackBasis},
 };
 use quorate_wire::{
+    agent::LocateOrder,
     api::{self as pb, StackAction},
     status::ApiError,
 };
@@ -170,7 +171,7 @@ impl JobApi {
         let tags = (!stack.is_rollback()).then(|| Tags::fill_in(&view, &mut stack));
         let Draft { state, steps, .. } = Draft::new(&stack, &view, key.as_ref(), &Survey::default(), now)?;
         // The draft has checked that the caller may use the mounts and registries that the nodes are asked about.
-        let survey = self.survey(&view, &steps).await;
+        let survey = self.survey(&view, &stack, &steps).await;
         let changed: BTreeSet<String> = steps
             .iter()
             .filter(|step| step.writes() && step.spec.is_some() && resolve.contains(&step.change.action()))
@@ -215,12 +216,16 @@ impl JobApi {
     }
 
     /// Asks the nodes about the data of the jobs that change.
-    async fn survey(&self, view: &State, steps: &[Step]) -> Survey {
+    async fn survey(&self, view: &State, stack: &Stack, steps: &[Step]) -> Survey {
         let changed = steps.iter().filter(|step| step.writes());
         let jobs: Vec<&JobSpec> = changed.filter_map(|step| step.spec.as_deref()).collect();
-        match survey::question(view, &jobs) {
-            Some(locations) => Survey(self.relays.locate(&survey::nodes(view), locations).await),
-            None => Survey::default(),
+        let Some(locations) = survey::question(view, &jobs) else { return Survey::default() };
+        let has_new_job = jobs.iter().any(|spec| view.job_named(&spec.namespace, &spec.name).is_none());
+        let mut order = LocateOrder { locations, ..LocateOrder::default() };
+        if has_new_job && view.has_outcomes() && !stack.is_restore && !stack.rest.ignore_compose_project {
+            order.namespace = stack.namespace.to_string();
+            order.stack = stack.name.to_string();
         }
+        Survey(self.relays.ask_nodes(&survey::nodes(view), order).await)
     }
 }

@@ -2,6 +2,7 @@
 
 mod choice;
 mod gaps;
+mod outsiders;
 #[cfg(test)]
 mod tests;
 mod ties;
@@ -57,7 +58,7 @@ pub(super) fn common_capabilities(view: &State) -> Vec<String> {
 }
 
 /// The spec as it will be stored, in which an external volume may be one of the cluster.
-fn resolved(state: &State, spec: &JobSpec) -> Arc<JobSpec> {
+pub(super) fn resolved(state: &State, spec: &JobSpec) -> Arc<JobSpec> {
     let spec = Arc::new(spec.clone());
     volume::resolve(state, &spec).unwrap_or(spec)
 }

@@ -25,6 +25,8 @@ pub(super) struct Transfer {
     pub(super) node: Option<Name>,
     pub(super) path: String,
     pub(super) owner: Option<FileOwner>,
+    pub(super) is_resumable: bool,
+    pub(super) starts_over: bool,
 }
 
 /// What holds the files.
@@ -56,7 +58,15 @@ impl Transfer {
         if start.owner.is_some_and(|owner| owner.uid == u32::MAX || owner.gid == u32::MAX) {
             return Err(wrong("start.owner", "IDs must be below 4294967295"));
         }
-        Ok(Self { owner: start.owner, ..transfer })
+        if start.resumable && !start.whole_volume {
+            return Err(wrong("start.resumable", "needs whole_volume"));
+        }
+        Ok(Self {
+            owner: start.owner,
+            is_resumable: start.resumable,
+            starts_over: start.start_over,
+            ..transfer
+        })
     }
 
     fn at(field: &str, location: pb::FileLocation, kind: TransferKind) -> Result<Self, ApiError> {
@@ -86,7 +96,7 @@ impl Transfer {
             check_name(&within("docker_volume"), &docker_volume, MAX_DOCKER_NAME).map_err(invalid)?;
             Subject::DockerVolume(docker_volume)
         };
-        Ok(Self { kind, subject, node, path, owner: None })
+        Ok(Self { kind, subject, node, path, owner: None, is_resumable: false, starts_over: false })
     }
 }
 

@@ -134,6 +134,9 @@ const TASKS: &[Row] = &[
 
 #[rustfmt::skip]
 const OTHERS: &[Row] = &[
+    ("StackService/TakeOverStack", Missing, r#"{"spec": {"name": "shop"}}"#, R::ArgumentInvalid, "step"),
+    ("StackService/TakeOverStack", Wrong, r#"{"spec": {"name": "Not a name"}}"#, R::ArgumentInvalid, "spec.name"),
+    ("StackService/TakeOverStack", Unknown, r#"{"spec": {"name": "shop"}, "step": "TAKEOVER_STEP_FINISH", "node": "gone"}"#, R::NodeNotFound, ""),
     ("TransferService/DownloadFiles", Missing, "{}", R::ArgumentInvalid, "source"),
     ("TransferService/DownloadFiles", Wrong, r#"{"source": {"dockerVolume": "/etc"}}"#, R::ArgumentInvalid, "source.docker_volume"),
     ("TransferService/DownloadFiles", Oversized, r#"{"source": {"task": "t0", "path": "LONG"}}"#, R::ArgumentInvalid, "source.path"),

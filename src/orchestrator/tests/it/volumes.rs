@@ -48,7 +48,7 @@ pub(crate) fn database(replicas: u32, gib: u64) -> JobSpec {
 fn create(name: &str, gib: u64, node: &str) -> Action {
     let namespace = "default".into();
     let options = Some(sized(gib));
-    Action::Create(pb::VolumeCreate { namespace, name: name.into(), options, node: node.into() })
+    Action::Create(pb::VolumeCreate { namespace, name: name.into(), options, node: node.into(), image: None })
 }
 
 pub(crate) fn delete(name: &str, force: bool) -> Action {

@@ -128,7 +128,7 @@ async fn upload(context: &Context, args: &CpArgs, to: FileLocation) -> Result<(S
         STREAM => Source::archive(None).await?,
         path => Source::files(Path::new(path)).await?,
     };
-    let start = UploadStart { destination: Some(to), owner: None, whole_volume: false };
+    let start = UploadStart { destination: Some(to), ..UploadStart::default() };
     Ok((source, Sink::Cluster(Box::new(context.client.upload_files(start).await?))))
 }
 

@@ -1,6 +1,7 @@
 //! The project's files in `compose up`: reads them, names their uploads in the jobs, sends them and reports conflicts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use quorate_compose::{Data, Project, Upload};
 use quorate_model::image::PREFIX;
@@ -32,8 +33,18 @@ pub(super) struct Read {
     tree: Tree,
 }
 
-/// Reads what the project's jobs mount.
-pub(super) async fn read(context: &Context, project: &Project) -> Result<Vec<Read>, Failure> {
+/// The directory in which this machine remembers what it has read.
+pub(super) fn cache_dir() -> Option<PathBuf> {
+    quorate_daemon_shared::user_files::user_dir("XDG_CACHE_HOME", ".cache")
+        .map(|directory| directory.join("files"))
+}
+
+/// Reads what the project's jobs mount, except the paths in `data`.
+pub(super) async fn read(
+    context: &Context,
+    project: &Project,
+    data: BTreeSet<String>,
+) -> Result<Vec<Read>, Failure> {
     let mounted: BTreeSet<&str> = project
         .services
         .iter()
@@ -42,11 +53,13 @@ pub(super) async fn read(context: &Context, project: &Project) -> Result<Vec<Rea
         .collect();
     let uploads: Vec<Upload> =
         project.uploads.iter().filter(|upload| mounted.contains(upload.source.as_str())).cloned().collect();
-    let cache = quorate_daemon_shared::user_files::user_dir("XDG_CACHE_HOME", ".cache")
-        .map(|directory| directory.join("files"));
+    let cache = cache_dir();
     let now = context.now();
     let scan = move || {
         let scan_one = |upload: Upload| {
+            if data.contains(&upload.source) {
+                return (Ok(Tree::nothing()), upload);
+            }
             (project_files::scan(&upload.path, &upload.skipped, cache.as_deref(), now), upload)
         };
         uploads.into_iter().map(scan_one).collect::<Vec<_>>()

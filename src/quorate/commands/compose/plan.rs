@@ -29,8 +29,9 @@ const ADMISSION_LIMIT: Duration = Duration::from_secs(30);
 
 /// `plan` for a Compose file. Returns whether anything would change, and whether any task would be unplaced.
 pub(crate) async fn preview(context: &Context, project: Project) -> Result<(bool, bool), Failure> {
-    let args = UpArgs { dry_run: true, ..UpArgs::default() };
-    let Prepared { project, plan, .. } = Box::pin(prepare(context, &project, &args)).await?;
+    let args = UpArgs { dry_run: true, is_whole_file: true, ..UpArgs::default() };
+    let Prepared { project, plan, takeover, data, .. } = Box::pin(prepare(context, &project, &args)).await?;
+    takeover.iter().try_for_each(|takeover| takeover.show(context, &data))?;
     show(context, &project, &plan)?;
     show_forecast(context, &plan)?;
     let unplaced = plan.changes.iter().filter_map(|change| change.plan.as_ref()).any(|job| job.unplaced > 0);

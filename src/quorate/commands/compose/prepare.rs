@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use quorate_compose::{Cluster, Edition, Form, Project, SOURCE_LABEL, Service};
+use quorate_compose::{Cluster, Edition, Form, Project, SOURCE_LABEL, Service, Upload};
 use quorate_model::stack::guests;
 use quorate_model::{JobSpec, Volume};
 use quorate_stack::{is_previous, is_released, one_shots_due};
-use quorate_wire::api::{PlanStackResponse, StackSpec};
+use quorate_wire::api::{self, PlanStackResponse, StackSpec};
 
+use super::data_directories::DataDirectories;
 use super::deployed::{Deployed, Stack};
 use super::follow::Goal;
 use super::project::report;
+use super::takeover::{Search, Takeover};
 use super::up::{Pull, UpArgs, leave_out};
 use super::{build, files, older, plan, pulled, released};
 use crate::cli::context::Context;
@@ -25,7 +27,10 @@ pub(super) struct Prepared {
     pub(super) images: build::Images,
     pub(super) files: Vec<files::Read>,
     pub(super) spec: StackSpec,
+    /// With a takeover, it is made as if the data did not matter, and must be made again once the volumes exist.
     pub(super) plan: PlanStackResponse,
+    pub(super) data: DataDirectories,
+    pub(super) takeover: Option<Takeover>,
 }
 
 pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) -> Result<Prepared, Failure> {
@@ -39,7 +44,15 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     let widened = loaded.with_services(&deployed_guests(loaded, &deployed, args))?;
     let reported = &loaded.diagnostics;
     let loaded = widened.as_ref().unwrap_or(loaded);
-    let cluster = Box::pin(cluster(context, loaded, &deployed, &capabilities)).await?;
+    let mut search = Box::pin(Search::run(context, loaded, &deployed, args)).await?;
+    let volumes = if loaded.uploads.is_empty() { Vec::new() } else { stack.volumes(context).await? };
+    let mut data = DataDirectories::find(loaded, &volumes, &deployed, args.takes_over()).await?;
+    if let Some(takeover) = &mut search.takeover {
+        Box::pin(takeover.plan(context, loaded)).await?;
+        takeover.add_data(loaded, &mut data);
+    }
+    let mut cluster = cluster(context, loaded, &deployed, &capabilities, volumes);
+    cluster.volume_sources.extend(data.all.iter().cloned());
     let mut project = loaded.for_cluster(&cluster)?;
     redact::learn(&project);
     project.diagnostics.retain(|diagnostic| !reported.contains(diagnostic));
@@ -49,6 +62,16 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         args.no_recreate && deployed.spec(service.spec.name.as_str()).is_some()
     });
     plan::check(context, &project).await?;
+    data.keep_those_in_volumes(&project);
+    let is_read_here = |upload: &Upload| data.is_read_here(&project, &upload.source);
+    search.check_writers(&project, is_read_here)?;
+    let mut takeover = search.takeover;
+    if let Some(takeover) = &mut takeover {
+        // A directory that has become data now has a volume.
+        Box::pin(takeover.plan(context, &project)).await?;
+    }
+    let takeover = takeover.and_then(|takeover| takeover.if_needed(context));
+    takeover.iter().try_for_each(|takeover| takeover.check_flags(args))?;
     let images = match &args.source_run {
         Some(run) => Box::pin(build::on_node::all(context, &project, &deployed, run)).await?,
         None => Box::pin(build::all(context, &project, &deployed, args.image_source())).await?,
@@ -83,7 +106,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     for warning in quorate_stack::dropped_volumes(&project, &deployed.0) {
         warn(&context.global, &warning);
     }
-    let files = files::read(context, &project).await?;
+    let files = files::read(context, &project, data.all.clone()).await?;
     files::apply(context, &mut project, &files, &deployed, &recreate).await?;
     if let Some(mut old) = as_before(Cluster { edition: Edition::Previous, ..cluster.clone() }, is_previous)?
     {
@@ -117,15 +140,17 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         pull_jobs: pull_jobs.clone(),
         skip_pull_jobs: skip_pull_jobs.clone(),
         origin: args.source_run.as_ref().map(|run| run.origin),
+        ignore_compose_project: args.no_take_over,
         ..plan::stack_spec(&project)
     };
-    let mut plan = plan::request(context, &project, spec(&recreate), args.is_for_restore).await?;
+    let lacks_data = args.is_for_restore || takeover.is_some();
+    let mut plan = plan::request(context, &project, spec(&recreate), lacks_data).await?;
     let due = one_shots_due(&project, &plan);
     if !due.is_empty() && !args.no_start {
         recreate.extend(due);
-        plan = plan::request(context, &project, spec(&recreate), args.is_for_restore).await?;
+        plan = plan::request(context, &project, spec(&recreate), lacks_data).await?;
     }
-    Ok(Prepared { spec: spec(&recreate), project, images, files, plan })
+    Ok(Prepared { spec: spec(&recreate), project, images, files, plan, data, takeover })
 }
 
 /// Fails if a label that cannot be converted would remove a deployed route.
@@ -196,25 +221,25 @@ async fn capabilities(context: &Context, project: &Project) -> Result<Vec<String
 }
 
 /// What the conversion must know about the cluster.
-async fn cluster(
+fn cluster(
     context: &Context,
     project: &Project,
     deployed: &Deployed,
     capabilities: &[String],
-) -> Result<Cluster, Failure> {
+    existing: Vec<api::Volume>,
+) -> Cluster {
     let (cluster, warning) = quorate_stack::choose_form(project, capabilities, &deployed.0);
     if let Some(why) = warning {
         warn(&context.global, why);
     }
     if project.uploads.is_empty() {
-        return Ok(cluster);
+        return cluster;
     }
-    let existing = Stack::of(project).volumes(context).await?;
     let volume_sources =
         existing.iter().filter_map(|volume| volume.labels.get(SOURCE_LABEL).cloned()).collect();
     let volumes = existing.into_iter().map(|volume| volume.name).collect();
     let node_paths = deployed.0.iter().flat_map(written_project_paths).map(Into::into).collect();
-    Ok(Cluster { volumes, volume_sources, node_paths, ..cluster })
+    Cluster { volumes, volume_sources, node_paths, ..cluster }
 }
 
 /// The writable bind mounts of a job that stand for paths of the project. Only an absolute path is created or marked as data.

@@ -16,10 +16,11 @@ use quorate_wire::api::{
 pub(crate) use self::args::{Pull, SourceRun, UpArgs, leave_out};
 use self::survival::Ending;
 use super::deployed::Stack;
-use super::follow::{self, Follow, Goal};
+use super::follow::{self, Follow, Goal, Outcome};
 use super::lifecycle::start;
 use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report};
+use super::takeover::Takeover;
 use super::{build, down, files, plan, pulled};
 use crate::cli::context::Context;
 use crate::cli::exit;
@@ -43,6 +44,7 @@ pub(super) fn dispatch(
     args.project = outer.merge(args.project);
     args.dry_run |= dry_run;
     args.is_direct = true;
+    args.is_whole_file = true;
     args.shutdown.separate(&mut global);
     start::limit_wait(&mut global, args.wait_timeout);
     if args.no_color {
@@ -55,7 +57,7 @@ pub(super) fn dispatch(
 pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failure> {
     let options =
         Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
-    let project = quorate_compose::load(&options)?;
+    let project = load(context, options).await?;
     redact::learn(&project);
     report(&context.global, &project);
     if args.is_direct {
@@ -68,6 +70,23 @@ pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failu
         Box::pin(registry::pass_on(context, wanted.namespace.as_str(), &pulled_images(&wanted))).await?;
     }
     deploy(context, project, &args).await
+}
+
+/// A mounted directory that this machine lacks may be on a node, which only the cluster can say.
+async fn load(context: &Context, options: Options) -> Result<Project, Failure> {
+    let problems = match quorate_compose::load(&options) {
+        Ok(project) => return Ok(project),
+        Err(problems) => problems,
+    };
+    let reads_input = options.files.iter().any(|file| file == "-");
+    let lenient = Options { defer_missing_directories: true, ..options };
+    if !reads_input
+        && let Ok(project) = quorate_compose::load(&lenient)
+        && Stack::of(&project).deployed(context).await.is_ok()
+    {
+        return Ok(project);
+    }
+    Err(problems.into())
 }
 
 /// The images that the nodes get from a registry.
@@ -86,13 +105,14 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     }
     let began = context.clock.monotonic();
     let name = plan::full_name(&loaded);
-    let Prepared { project, images, files, spec, mut plan } =
+    let Prepared { project, images, files, spec, mut plan, data, takeover } =
         Box::pin(prepare(context, &loaded, args)).await?;
     plan::check_host_ports(&project, &plan)?;
     if args.ignores_orphans {
         plan.changes.retain(|change| change.action() != StackAction::Orphan);
     }
     let text = !context.json() && !context.names_only();
+    takeover.iter().try_for_each(|takeover| takeover.show(context, &data))?;
     if text || args.dry_run {
         plan::show(context, &project, &plan)?;
     }
@@ -100,13 +120,24 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     if args.dry_run {
         return plan::show_forecast(context, &plan);
     }
-    let ending = Ending::of(args, &project, &plan);
     let writes = plan::has_writes(&plan);
-    if args.plan_first && (writes || plan.needs_apply) {
+    let asks_for_plan = args.plan_first && (writes || plan.needs_apply);
+    if let Some(question) = takeover.as_ref().and_then(Takeover::question) {
+        confirm(&context.global, &question)
+            .map_err(|failure| failure.hint("add --no-take-over to start beside it"))?;
+    } else if asks_for_plan {
         confirm(&context.global, "Apply this plan?")?;
     }
     build::push(context, project.namespace.as_str(), &images).await?;
     Box::pin(files::push(context, &project, &files)).await?;
+    if let Some(takeover) = &takeover {
+        Box::pin(takeover.prepare(context, &spec, &data)).await?;
+        plan = plan::request(context, &project, spec.clone(), false)
+            .await
+            .map_err(|why| takeover.untouched(why))?;
+    }
+    Box::pin(data.send(context, &project, &plan)).await?;
+    let ending = Ending::of(args, &project, &plan);
     let kept_jobs = spec.keep_jobs.clone();
     let pulled_jobs = spec.pull_jobs.clone();
     let applying_since = context.clock.monotonic();
@@ -130,7 +161,11 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     } else {
         args.goal()
     };
-    let outcome = Box::pin(conclude(context, &stack, &applied, goal, began)).await;
+    let outcome = match &takeover {
+        Some(takeover) => Box::pin(conclude_takeover(context, &stack, takeover, &applied, began)).await,
+        None => Box::pin(conclude(context, &stack, &applied, goal, began)).await,
+    };
+    data.warn_of_unsent_files(context, &project);
     // A file that was not delivered may be why a service has failed.
     let reported = Box::pin(files::report_conflicts(context, &project)).await;
     outcome.and(reported)?;
@@ -217,6 +252,30 @@ fn awaited(applied: &ApplyStackResponse, goal: Goal) -> Follow {
     follow
 }
 
+/// Waits until an applied stack has replaced its project, or else returns to that.
+async fn conclude_takeover(
+    context: &Context,
+    stack: &Stack,
+    takeover: &Takeover,
+    applied: &ApplyStackResponse,
+    began: Mono,
+) -> Result<(), Failure> {
+    takeover.switch(context).await?;
+    let healthy = follow::run(context, stack, awaited(applied, Goal::Healthy)).await.and_then(|outcome| {
+        if outcome.health == StackHealth::Down {
+            return Err(Failure::new(exit::FAILED, format!("a part of stack {stack} is down")));
+        }
+        Ok(outcome)
+    });
+    match healthy {
+        Ok(outcome) => {
+            takeover.finish(context).await?;
+            summarize(context, stack, &outcome, Goal::Healthy, began)
+        }
+        Err(failure) => Err(takeover.revert(context, failure).await),
+    }
+}
+
 /// Waits for a stack that was applied, and says how it is.
 pub(super) async fn conclude(
     context: &Context,
@@ -226,6 +285,16 @@ pub(super) async fn conclude(
     began: Mono,
 ) -> Result<(), Failure> {
     let outcome = follow::run(context, stack, awaited(applied, goal)).await?;
+    summarize(context, stack, &outcome, goal, began)
+}
+
+fn summarize(
+    context: &Context,
+    stack: &Stack,
+    outcome: &Outcome,
+    goal: Goal,
+    began: Mono,
+) -> Result<(), Failure> {
     if let Some(operation) = &outcome.operation {
         if !context.json() && !context.names_only() {
             operation.removed.iter().try_for_each(|object| print(&down::removed_line(object)))?;

@@ -51,7 +51,13 @@ pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure>
         }
         Input::Stack(project) => {
             let WriteArgs { dry_run, detach, .. } = args.write;
-            let flags = UpArgs { dry_run, detach, plan_first: args.plan_first, ..UpArgs::default() };
+            let flags = UpArgs {
+                dry_run,
+                detach,
+                plan_first: args.plan_first,
+                is_whole_file: true,
+                ..UpArgs::default()
+            };
             return Box::pin(up::deploy(context, *project, &flags)).await;
         }
     };

@@ -80,14 +80,16 @@ pub(super) async fn run(context: &Context, args: ImportArgs) -> Result<(), Failu
         volume.node.is_empty() && volume.storage_class == quorate_model::volume::DEFAULT_CLASS;
     let node = args.node.or(follows_origin.then_some(origin.node)).unwrap_or_default();
     let destination = Some(FileLocation { namespace, volume: name, node, ..Default::default() });
-    let upload =
-        match context.client.upload_files(UploadStart { destination, whole_volume: true, owner: None }).await
-        {
-            Err(error) if is_new => {
-                return Err(Failure::from(error).detail(format!("volume {full} was created, and is empty")));
-            }
-            opened => opened?,
-        };
+    let upload = match context
+        .client
+        .upload_files(UploadStart { destination, whole_volume: true, ..UploadStart::default() })
+        .await
+    {
+        Err(error) if is_new => {
+            return Err(Failure::from(error).detail(format!("volume {full} was created, and is empty")));
+        }
+        opened => opened?,
+    };
     let node = upload.started.node.clone();
     let imported = transfer::run(context, &args.transfer, source, Sink::Cluster(Box::new(upload))).await;
     let summary = imported.map_err(|failure| {

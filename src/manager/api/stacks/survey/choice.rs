@@ -72,6 +72,10 @@ impl Survey {
             return Ok(Vec::new());
         }
         let spec = &*resolved(state, spec);
+        if !is_restore {
+            self.check_writers(state, spec)?;
+            self.check_projects(state, spec)?;
+        }
         let mut choice = Choice { survey: self, state, spec, is_restore, warnings };
         let mut records = Vec::new();
         for mounted in mounts::followed(state, spec) {
@@ -281,9 +285,9 @@ impl<'a> Choice<'a> {
             let holders = self.find(volume).full;
             if !holders.is_empty() && !self.is_restore {
                 return Err(refusal(format!(
-                    "volume {volume} would start empty, although Docker on {} has one of that name: use that with \
-                     `external: true` and `name: {volume}`, copy it with `quorate volume import --from-docker {volume}`, \
-                     or start without it after `quorate volume create {volume}`",
+                    "volume {volume} would start empty, although Docker on {} has one of that name: stop what uses that, \
+                     and copy it with `quorate volume import --from-docker {volume}` or use it with `external: true` \
+                     and `name: {volume}`; or start without it after `quorate volume create {volume}`",
                     names(holders)
                 )));
             }

@@ -70,6 +70,8 @@ const EXPECTED: &[(Level, &str)] = &[
     (Submitter, "StopStack StartStack RestartStack KillStack ScaleStack PauseStack UnpauseStack CancelStack"),
     (Submitter, "RemoveStack RemoveStackServices"),
     (Reader, "GetStackOperation ListStackBackups"),
+    (Submitter, "GetStackTakeover"),
+    (Admin, "TakeOverStack"),
     (Owner, "BackupStack RestoreStack"),
     (Reader, "ListRuns"),
     (Submitter, "DispatchJob PauseJob"),

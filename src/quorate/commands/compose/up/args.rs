@@ -19,6 +19,7 @@ use crate::commands::compose::{build, no_meaning};
 const EXAMPLES: &str = "\
 Validates the whole stack before it writes, and changes only what differs. Exits with 4 if a service fails or is rolled back.
 With survive: node-loss, it waits until the stack would survive the loss of a machine, even with --detach.
+If a node has a Docker Compose project of this name, it offers to take that over with its data; --yes agrees.
 
 Examples:
   # Deploy the compose.yaml of this directory
@@ -62,6 +63,9 @@ pub(crate) struct UpArgs {
     /// Remove the services, networks, secrets and configs that are no longer in the file
     #[arg(long, alias = "prune")]
     pub(crate) remove_orphans: bool,
+    /// Start beside a Docker Compose project of the same name on a node, instead of taking it over
+    #[arg(long)]
+    pub(crate) no_take_over: bool,
     /// Replace tasks and rerun one-shot services even if nothing has changed
     #[arg(long)]
     pub(crate) force_recreate: bool,
@@ -104,6 +108,9 @@ pub(crate) struct UpArgs {
     /// Whether the user ran `up` or `create`. Only those act on the variables for orphans.
     #[arg(skip)]
     pub(crate) is_direct: bool,
+    /// Whether the user has asked for the whole file to run, with `up`, `run` or `plan`.
+    #[arg(skip)]
+    pub(crate) is_whole_file: bool,
     /// Whether the plan leaves out the orphans that stay.
     #[arg(skip)]
     pub(crate) ignores_orphans: bool,
@@ -185,6 +192,11 @@ impl UpArgs {
             return Err(Failure::new(exit::USAGE, message));
         }
         Ok(())
+    }
+
+    /// Whether the command looks for a project of Docker Compose, and fills the volumes of large directories.
+    pub(crate) const fn takes_over(&self) -> bool {
+        self.is_whole_file && !self.no_start
     }
 
     /// A given flag that cannot work below cluster version 4.

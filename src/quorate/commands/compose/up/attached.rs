@@ -61,7 +61,7 @@ pub(crate) struct AttachArgs {
 }
 
 impl AttachArgs {
-    pub(super) const fn is_attached(&self) -> bool {
+    pub(crate) const fn is_attached(&self) -> bool {
         self.abort_on_container_exit || self.abort_on_container_failure || self.exit_code_from.is_some()
     }
 

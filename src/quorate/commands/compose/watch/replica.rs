@@ -178,7 +178,7 @@ impl Replica<'_> {
             ..FileLocation::default()
         };
         let source = Source::archive(Some(archive)).await?;
-        let start = UploadStart { destination: Some(destination), owner: None, whole_volume: false };
+        let start = UploadStart { destination: Some(destination), ..UploadStart::default() };
         let sink = Sink::Cluster(Box::new(self.context.client.upload_files(start).await?));
         Box::pin(transfer::run(self.context, &TransferArgs { limit_rate: None }, source, sink))
             .await

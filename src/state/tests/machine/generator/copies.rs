@@ -20,7 +20,7 @@ impl Generator<'_> {
         let saved = pb::SavedBackup { id: "1a".into(), time_ms: 1, ..Default::default() };
         match self.rng.below(26) {
             0..=5 => Action::Report(self.obedient_report(node)),
-            6..=7 => Action::Create(pb::VolumeCreate { namespace, name, options: None, node }),
+            6..=7 => Action::Create(pb::VolumeCreate { namespace, name, options: None, node, image: None }),
             8..=9 => Action::StartMove(pb::MoveStart { namespace, name, node, limit_rate: 0 }),
             10 => Action::StartBackup(pb::BackupStart { namespace, name, ..Default::default() }),
             11 => {

@@ -49,6 +49,7 @@ impl Generator<'_> {
         let node = self.node_name();
         match self.rng.below(7) {
             0 => Volume::Create(pb::VolumeCreate {
+                image: None,
                 namespace,
                 name,
                 options: None,

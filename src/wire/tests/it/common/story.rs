@@ -468,6 +468,7 @@ fn operations() -> Vec<Command> {
         pb::CaOperation { kind: Some(pb::ca_operation::Kind::Import(import)) }.into(),
         pb::SecretOperation { action: Some(pb::secret_operation::Action::Create(config)) }.into(),
         pb::volume_operation::Action::Create(pb::VolumeCreate {
+            image: None,
             namespace: "shop".into(),
             name: "uploads".into(),
             ..Default::default()

@@ -182,13 +182,30 @@ impl<'a> Progress<'a> {
 
     /// Starts the job again if it was stopped for a waiter that has failed.
     fn come_back(&self) -> Option<Command> {
-        if !self.record.stopped || !self.are_waiters_new() {
+        // One that has proved itself meanwhile is stopped too, since the job did its work before.
+        let are_all_first = self.waiters().all(|job| self.view.deployment(job).is_none_or(|one| one.initial));
+        if !self.record.stopped || !are_all_first {
             return None;
         }
-        let failed = self
-            .waiters()
-            .find_map(|job| self.status(job.name.as_str()).filter(|one| self.has_failed(job, one)));
+        if let Some(failure) = self.waiters().find_map(|job| self.failure_that_stopped(job)) {
+            return Some(self.restore(failure.to_owned()));
+        }
+        let mut unproven =
+            self.waiters().filter(|job| self.view.deployment(job).is_none_or(|one| one.is_open()));
+        let failed =
+            unproven.find_map(|job| self.status(job.name.as_str()).filter(|one| self.has_failed(job, one)));
         failed.map(|status| self.restore(format!("{}: {}", status.name, status.message)))
+    }
+
+    /// The failure for which another job that has come back has stopped this waiter. That hides the waiter's own verdict.
+    fn failure_that_stopped(&self, waiter: &Job) -> Option<&'a str> {
+        let mut others = self.view.list::<Succession>(&format!("{}/", self.record.namespace));
+        let has_stopped_it = |other: &&Succession| {
+            other.failed_revision == waiter.edited.0
+                && waiter.edited > self.job.edited
+                && !waiter.status.wants_tasks()
+        };
+        others.find(has_stopped_it).map(|other| other.failure.as_str())
     }
 
     fn has_failed(&self, waiter: &Job, status: &StackServiceStatus) -> bool {

@@ -7,7 +7,7 @@ use crate::{
     Rejection, State,
     apply::{Transaction, task},
     stack::succession::written_data,
-    volume::locations::mounts::is_written,
+    volume::{image_volumes, locations::mounts::is_written},
 };
 
 impl State {
@@ -42,6 +42,7 @@ fn can_overlap(state: &State, old: &JobSpec, new: &JobSpec) -> bool {
             || spec.shares_node_network()
             || spec.host_ports().next().is_some()
             || !written_data(state, spec).is_empty()
+            || !image_volumes::of_job(state, spec).is_empty()
     };
     !is_exclusive(old) && !is_exclusive(new)
 }
@@ -71,15 +72,18 @@ pub(crate) fn check(state: &State, stored: &JobSpec, spec: &JobSpec) -> Result<(
             stored.volume_requests().filter(|old| old.source == source && is_written(stored, old.key));
         old.any(|old| old.options.per_slot || old.name(stored, Slot(0)) != old.name(spec, Slot(0)))
     };
-    let Some(request) = spec.volume_requests().find(|request| is_renamed(request.source)) else {
-        return Ok(());
+    let requested = spec.volume_requests().find(|request| is_renamed(request.source));
+    let requested = requested.map(|request| (format!("volumes.{}", request.key), request.source.to_owned()));
+    let of_image = || {
+        let record = image_volumes::of_job(state, stored).into_iter().next()?;
+        Some(("imageVolumes".to_owned(), record.spec().name.clone()))
     };
+    let Some((field, volume)) = requested.or_else(of_image) else { return Ok(()) };
     let reason = format!(
-        "a global service has one volume per node, so volume {} would start empty in the new mode: to accept that, \
-         remove the service first with quorate compose down SERVICE, which keeps its data",
-        request.source
+        "a global service has one volume per node, so volume {volume} would start empty in the new mode: to accept that, \
+         remove the service first with quorate compose down SERVICE, which keeps its data"
     );
-    Err(Rejection::JobInvalid(Invalid::new(format!("volumes.{}", request.key), reason).into()))
+    Err(Rejection::JobInvalid(Invalid::new(field, reason).into()))
 }
 
 /// Ends what a job was if its type changes to or from a batch, and returns whether it does. Between the types of service,

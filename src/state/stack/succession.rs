@@ -9,7 +9,7 @@ mod steps;
 
 use std::sync::Arc;
 
-use quorate_model::{Job, JobSpec, JobVersion, Task, recorded::dependencies::awaited};
+use quorate_model::{Job, JobVersion, Task, recorded::dependencies::awaited};
 
 pub(crate) use self::steps::{advance, forget, replace};
 pub use self::{
@@ -113,10 +113,9 @@ impl State {
         waits
     }
 
-    /// A node that is down keeps its own data from any successor, so only a single instance is awaited there.
+    /// A node that is down keeps its own data from any successor, so only a fenced task is awaited there.
     fn may_still_run(&self, job: &Job) -> bool {
-        let is_single =
-            |task: &Task| self.spec_of(task).map(AsRef::as_ref).is_some_and(JobSpec::single_instance);
-        self.tasks_of(job.id).any(|task| task.holds_resources() && (!self.is_lost(task) || is_single(task)))
+        self.tasks_of(job.id)
+            .any(|task| task.holds_resources() && (!self.is_lost(task) || self.is_fenced(task)))
     }
 }

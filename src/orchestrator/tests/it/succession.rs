@@ -303,6 +303,14 @@ fn the_old_writer_comes_back_if_its_successor_fails() {
 }
 
 #[test]
+fn all_writers_come_back_if_one_of_their_successors_fails() {
+    let mut shop = Shop::of(&[writing(site("web")), writing(service("worker"))]);
+    shop.up(&[writing(site("front")), writing(service("jobs"))]);
+    shop.work("front", |_| {});
+    assert_eq!([shop.verdict("web"), shop.verdict("worker")], [ServiceVerdict::Healthy; 2]);
+}
+
+#[test]
 fn a_job_stops_first_if_its_successor_needs_its_room() {
     let mut shop = Shop::of(&[reserving(service("web"), 700)]);
     shop.up(&[reserving(service("app"), 700)]);

@@ -86,7 +86,9 @@ pub(crate) async fn demote(context: &Context, args: DemoteArgs) -> Result<(), Fa
     if before.len() > 1 && before.iter().all(|manager| args.names.contains(&manager.name)) {
         return Err(Failure::new(exit::CONFLICT, "cannot demote all managers; promote another node first"));
     }
-    if !allow_even && !context.global.yes {
+    // Scripts rely on the demotion going ahead with a warning, as it was released.
+    let is_interactive = std::io::IsTerminal::is_terminal(&std::io::stdin()) && !context.global.no_input;
+    if is_interactive && !allow_even && !context.global.yes {
         let members = before.into_iter().map(|manager| manager.name);
         require_odd_voters(context, members.filter(|name| args.names.contains(name)).collect()).await?;
     }

@@ -139,6 +139,14 @@ async fn withdraw(
     machines: &[Surveyed<'_>],
     admin: Option<&Context>,
 ) -> Result<bool, Failure> {
+    // Otherwise tasks and data would move to a node that goes next.
+    let members: Vec<&str> =
+        machines.iter().filter_map(|(_, survey)| Some(survey.member()?.as_str())).collect();
+    if let Some(context) = admin.filter(|_| members.len() > 1) {
+        for node in members {
+            membership::cordon(&context.client, node).await?;
+        }
+    }
     let mut is_complete = true;
     for (target, survey) in machines {
         let Some(node) = survey.member() else { continue };

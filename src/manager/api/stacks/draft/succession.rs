@@ -106,6 +106,14 @@ impl Draft<'_> {
     /// A job that `retires` is purged by the leader, on the permission that is checked here.
     fn try_removal(&mut self, job: &Job, retires: bool) -> Result<Step, ApiError> {
         let mut step = Step::new("job", job.name.as_str(), StackAction::Remove);
+        if retires && job.spec().is_some_and(|spec| has_own_volumes(&self.state, spec)) {
+            let warning = format!(
+                "job {} has anonymous volumes or one per replica, which are kept but do not follow a rename: give a \
+                 service that needs that data a named volume",
+                job.name
+            );
+            step.change.warnings.push(warning);
+        }
         let namespace = job.namespace.clone();
         let name = job.name.clone();
         let request = pb::DeleteJobRequest {
@@ -175,6 +183,12 @@ impl Draft<'_> {
             }));
         }
     }
+}
+
+/// Whether a job has volumes that are named after it.
+fn has_own_volumes(state: &State, spec: &JobSpec) -> bool {
+    spec.volume_requests().any(|request| request.options.per_slot)
+        || !quorate_state::volume::image_volumes::of_job(state, spec).is_empty()
 }
 
 /// Reports each job that needs what an orphan has, and the flag that frees it.

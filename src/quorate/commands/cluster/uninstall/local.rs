@@ -102,8 +102,10 @@ async fn survey(global: &Global, dir: &NodeDir) -> Result<Survey, Failure> {
 async fn cluster(context: &Context) -> Option<Cluster> {
     let nodes = pages::nodes(context, ListNodesRequest::default()).await.ok()?.nodes;
     let responses = context.client.cluster_status_each().await;
+    let managers = responses.len();
     let statuses = responses.into_iter().filter_map(|response| response.answer.ok());
     Some(Cluster {
+        managers,
         responding_managers: statuses.filter_map(|status| Some(status.meta?.manager)).collect(),
         nodes: nodes.into_iter().map(|node| node.name).collect(),
     })

@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate_base::Clock;
 use quorate_client::Client;
 use quorate_wire::api::{
-    CertificateRole, DrainAction, DrainNodeRequest, PlanDrainRequest, RemoveManagersRequest,
-    RemoveNodeRequest, SetNodeRoleRequest,
+    CertificateRole, CordonNodeRequest, DrainAction, DrainNodeRequest, PlanDrainRequest,
+    RemoveManagersRequest, RemoveNodeRequest, SetNodeRoleRequest,
 };
 use quorate_wire::status::Reason;
 
@@ -19,6 +19,13 @@ use crate::render::drain::{line, volume_line};
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+pub(super) async fn cordon(client: &Client, node: &str) -> Result<(), Failure> {
+    match client.cordon_node(CordonNodeRequest { name: node.to_owned(), ..Default::default() }).await {
+        Err(error) if !has_reason(&error, Reason::NodeNotFound) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
 
 /// Moves what can move off a node, which includes the volumes with a standby copy. Refuses a manager that the quorum needs.
 pub(super) async fn drain(

@@ -45,7 +45,11 @@ impl Plan {
         }
         let goes = |name: &String| surveys.iter().any(|survey| survey.member() == Some(name));
         let cluster = surveys.iter().find_map(|survey| survey.cluster.as_ref());
-        let ending = cluster.filter(|cluster| cluster.responding_managers.iter().all(goes));
+        let ending = cluster.filter(|cluster| {
+            // The cluster has a quorum, so those that are silent may be no more than slow.
+            let are_majority = cluster.responding_managers.len() * 2 > cluster.managers;
+            are_majority && cluster.responding_managers.iter().all(goes)
+        });
         let fate = match ending {
             Some(_) => Fate::Ends,
             None if cluster.is_some() || has_context => Fate::GoesOn,
@@ -92,7 +96,8 @@ mod tests {
 
     /// `responding` is empty for an agent, or without a quorum.
     fn survey(node: &str, responding: &str) -> Survey {
-        let cluster = Cluster { responding_managers: names(responding), nodes: names("m1 m2 m3 n1") };
+        let cluster =
+            Cluster { responding_managers: names(responding), managers: 3, nodes: names("m1 m2 m3 n1") };
         Survey {
             node: Some(node.to_owned()),
             roots: "A\n-----END CERTIFICATE-----\n".to_owned(),
@@ -107,6 +112,7 @@ mod tests {
             ("m1 m2 m3", "m1 m2 m3", true, Fate::Ends),
             ("m1 m2", "m1 m2", false, Fate::Ends),
             ("m1 m2", "m1 m2 m3", false, Fate::GoesOn),
+            ("m1", "m1", false, Fate::GoesOn),
             ("n1", "", true, Fate::GoesOn),
             ("n1", "", false, Fate::Unreachable),
         ] {
@@ -118,8 +124,9 @@ mod tests {
 
     #[test]
     fn the_question_names_the_nodes_that_are_left_behind() {
-        let question = Plan::new(&[&survey("m1", "m1")], false).unwrap().question(&["root@m1"]);
-        assert!(question.contains("without managers: m2, m3, n1."), "{question}");
+        let question =
+            Plan::new(&[&survey("m1", "m1 m2"), &survey("m2", "")], false).unwrap().question(&["root@m1"]);
+        assert!(question.contains("without managers: m3, n1."), "{question}");
     }
 
     #[test]

@@ -46,6 +46,8 @@ impl Survey {
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Cluster {
     pub(super) responding_managers: Vec<String>,
+    /// How many managers there are.
+    pub(super) managers: usize,
     pub(super) nodes: Vec<String>,
 }
 

@@ -20,10 +20,9 @@ fn a_cluster_grows_changes_roles_and_rotates_its_ca_without_restarting_a_task() 
     assert_eq!(machine.ok("quorate node ls -q"), "m1\nm2\nn1\n");
     let tasks = machine.run_job(3);
 
-    machine.fails(1, "quorate node demote m2", "--allow-even");
     machine.ok("quorate node promote n1");
     machine.fails(7, "quorate cluster leave --data-dir m2 --yes", "node demote m2");
-    machine.ok("quorate node demote m2 --allow-even");
+    machine.ok("quorate node demote m2");
     machine.wait_for_voters(&["m1", "m3", "n1"]);
     until("m2 has deleted the cluster's state", || !machine.path("m2/manager").exists());
 

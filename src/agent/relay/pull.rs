@@ -94,6 +94,11 @@ impl Relays {
         Box::pin(self.core.fetch_files(work)).await?;
         progress.begin("checking secrets, mounts and devices", 0);
         self.core.secrets.check(work).await?;
+        if let Some(volumes) = self.core.volumes.as_ref().filter(|_| work.spec.runtime == RuntimeKind::Docker)
+        {
+            // The tasks that are about to be replaced still run, and must not stop for one that would have to wait.
+            Box::pin(volumes.require_sole_writer(work, &|_| true)).await?;
+        }
         runtime.check(work).await
     }
 

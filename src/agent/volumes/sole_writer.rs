@@ -83,12 +83,16 @@ fn obstacle(
 
 impl Volumes {
     /// What a mount writes, unless that is meant to be shared or is no data.
+    ///
+    /// The managers refuse a new mount below a directory that an outside container has. Here that would keep a service down
+    /// because of a file browser or a backup tool that was added later.
     fn written_by(&self, work: &Work, mount: &Mount) -> Option<Data> {
         match work.volumes.get(&mount.volume).filter(|_| !mount.read_only)? {
             Volume::Bind { source } => {
                 let mut options = work.spec.options.mount_options.iter();
                 let is_declared = options.any(|options| options.target == mount.target && options.holds_data);
-                (is_declared && !is_system_path(source)).then(|| Data::at(source))
+                (is_declared && !is_system_path(source))
+                    .then(|| Data { ignores_outer_mounts: true, ..Data::at(source) })
             }
             Volume::Named { source, options } if options.is_local() => {
                 let held = self.get(source);
@@ -98,7 +102,7 @@ impl Volumes {
                     volume: source.clone(),
                     path: device.or_else(|| held?.data_dir()),
                     tasks: self.runs.tasks_on(source),
-                    ignores_outer_mounts: false,
+                    ignores_outer_mounts: true,
                 })
             }
             Volume::Named { .. } | Volume::Tmpfs { .. } => None,

@@ -1,7 +1,7 @@
 //! Replaces a project of Docker Compose on this node with a stack, and returns to the project if the stack fails.
 //!
 //! An order only changes the takeover's record. The work follows the record, so it outlasts the command, the leader and the
-//! agent. Once a takeover is prepared, the first task of the stack begins the switch, so that the project is never stopped for
+//! agent. Once a takeover is armed, the first task of the stack begins the switch, so that the project is never stopped for
 //! a stack that was not applied.
 
 mod containers;
@@ -30,7 +30,7 @@ use self::record::{Key, Record};
 use super::mirror::failure;
 use super::{ORDER_WAIT, Volumes, import};
 
-/// The time before a record is written again, if it could not even be given its error.
+/// The time before a phase that has failed is tried again.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The takeovers of a node.
@@ -127,16 +127,23 @@ impl Volumes {
             return Err(ApiError::new(Reason::ArgumentInvalid, "the name of the stack is invalid"));
         }
         let key = key_of(&order.namespace, &order.stack);
-        let step =
-            |record| record::after_step(record, order).map_err(|why| ApiError::new(Reason::WrongState, why));
-        self.takeovers.change(&key, step).await
+        let abandoned = self.takeovers.get(&key).filter(|_| order.step() == TakeoverStep::Abandon);
+        let now = self.clock.now();
+        let step = |record| {
+            record::after_step(record, order, now).map_err(|why| ApiError::new(Reason::WrongState, why))
+        };
+        self.takeovers.change(&key, step).await?;
+        match abandoned.filter(|_| self.takeovers.get(&key).is_none()) {
+            Some(record) => Box::pin(self.discard_copies(&record)).await,
+            None => Ok(()),
+        }
     }
 
     /// Holds a container back until the project that its stack replaces has stopped, and its data is in place.
     pub(crate) async fn await_takeover(&self, unit: &Unit) -> Result<(), Fault> {
         let holds_back = |record: &Record| record.holds_back(unit.namespace.as_str(), unit.job.as_str());
         let Some(record) = self.takeovers.find(holds_back) else { return Ok(()) };
-        if record.phase() == TakeoverPhase::Prepared {
+        if record.is_armed(self.clock.now()) {
             let (namespace, stack) = record.key();
             let step = TakeoverStep::Switch.into();
             let begun =
@@ -196,8 +203,10 @@ impl Volumes {
                 error = error.message,
                 "a step of a takeover has failed"
             );
-            if self.amend_takeover(&record, |now| now.fail(error.message)).await.is_err() {
+            let recorded = self.amend_takeover(&record, |now| now.fail(error.message)).await;
+            if recorded.is_err() || record.phase() == TakeoverPhase::Reverting {
                 self.clock.sleep(RETRY).await;
+                let _shown_as_failed = self.amend_takeover(&record, Record::retry).await;
             }
         }
         key

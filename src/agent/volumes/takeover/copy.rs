@@ -23,7 +23,7 @@ use crate::volumes::import::{commit, staging_area};
 use crate::volumes::inventory::Held;
 use crate::volumes::mirror::{Check, Purpose, Trees, failure};
 use crate::volumes::mounts::{has_entries, resolve};
-use crate::volumes::{Opened, Volumes};
+use crate::volumes::{Opened, Volumes, staging};
 
 /// The entry of the staging area that has the copy.
 const STAGED: &str = "takeover";
@@ -46,6 +46,24 @@ impl Meter {
             read_bytes: self.read_bytes.load(Relaxed),
             total_bytes: self.total_bytes.load(Relaxed),
             ..status
+        }
+    }
+}
+
+/// What a return to the project has set aside beside a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kept {
+    /// The project's data as it was at the switch.
+    BeforeSwitch,
+    /// What is left of a volume that the stack has wiped.
+    Wiped,
+}
+
+impl Kept {
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::BeforeSwitch => "before-takeover",
+            Self::Wiped => "left-by-stack",
         }
     }
 }
@@ -272,25 +290,43 @@ impl DataCopy {
         self.backward.verify(check)
     }
 
-    /// Returns the volume's data to the staging area, as it was at the switch. Returns where it is.
-    pub(super) fn withdraw(&self) -> Result<PathBuf, ApiError> {
+    /// Empties the volume, and marks it as unfinished again. If the stack has run, its data is kept under the number of that
+    /// attempt, where no later one overwrites it. Otherwise it returns to the staging area, for the next attempt.
+    pub(super) fn withdraw(&self, served_in: Option<u64>) -> Result<Option<(Kept, PathBuf)>, ApiError> {
         let data = &self.volume.data;
-        let staged = self.staged();
-        if !staged.exists() {
-            private_dir(&staging_area(data)).and_then(|()| fs::rename(data, staged)).map_err(io_failure)?;
+        let kept =
+            |kind: Kept| Some((kind, data.with_file_name(format!("{}-{}", kind.prefix(), served_in?))));
+        // What an interrupted call has kept already.
+        let earlier =
+            [Kept::BeforeSwitch, Kept::Wiped].into_iter().filter_map(kept).find(|(_, path)| path.exists());
+        let kept =
+            earlier.or_else(|| kept(if self.undo.exists() { Kept::BeforeSwitch } else { Kept::Wiped }));
+        let target = kept.as_ref().map_or(self.staged(), |(_, path)| path);
+        private_dir(&staging_area(data)).map_err(io_failure)?;
+        if !target.exists() {
+            fs::rename(data, target).map_err(io_failure)?;
         }
         fs::create_dir_all(data).and_then(|()| sync_parent(data)).map_err(io_failure)?;
         if self.undo.exists() {
-            if self.is_single_file {
-                copy_file(&self.undo, &staged.join(SINGLE_FILE)).map_err(io_failure)?;
-            } else {
-                let root = Root::open(staged).map_err(io_failure)?;
-                let mut patch = BufReader::new(File::open(&self.undo).map_err(io_failure)?);
-                mirror::apply(&root, &mut patch).and_then(|()| mirror::sync(&root)).map_err(failure)?;
-            }
+            self.apply_undo(target)?;
             self.discard_undo()?;
         }
-        Ok(staged.to_owned())
+        // A volume that was empty all along is not worth a mention.
+        Ok(kept.filter(|(_, path)| has_entries(path)))
+    }
+
+    fn apply_undo(&self, directory: &Path) -> Result<(), ApiError> {
+        if self.is_single_file {
+            return copy_file(&self.undo, &directory.join(SINGLE_FILE)).map_err(io_failure);
+        }
+        let root = Root::open(directory).map_err(io_failure)?;
+        let mut patch = BufReader::new(File::open(&self.undo).map_err(io_failure)?);
+        mirror::apply(&root, &mut patch).and_then(|()| mirror::sync(&root)).map_err(failure)
+    }
+
+    /// Deletes the unfinished copy.
+    pub(super) fn discard(&self) -> Result<(), ApiError> {
+        staging::remove(&staging_area(&self.volume.data)).map_err(io_failure)
     }
 
     pub(super) fn discard_undo(&self) -> Result<(), ApiError> {

@@ -145,7 +145,12 @@ impl Volumes {
         if stack.is_empty() {
             return Ok((None, None));
         }
-        let record = self.takeovers.get(&key_of(namespace, stack));
+        let key = key_of(namespace, stack);
+        let now = self.clock.now();
+        let ended =
+            self.takeovers.change(&key, |record| Ok(record.map(|record| record.end_trial(now)))).await;
+        ended.map_err(|error| Fault::transient(error.message))?;
+        let record = self.takeovers.get(&key);
         let found = self.ask(Box::pin(self.engine.compose_project(stack))).await?;
         let mut project = match (found, record) {
             (found, Some(record)) if record.has_replaced(&found.clone().unwrap_or_default()) => {

@@ -1,10 +1,11 @@
 //! The record of a takeover, and the rules for its steps.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
 use prost::Message as _;
-use quorate_base::durable;
+use quorate_base::{Timestamp, durable};
 use quorate_wire::agent::TakeoverOrder;
 use quorate_wire::common::{
     ComposeContainer, ComposeProject, TakeoverCopy, TakeoverPhase as Phase, TakeoverStatus,
@@ -14,6 +15,12 @@ use quorate_wire::common::{
 use crate::volumes::disk::private_dir;
 
 const EXTENSION: &str = "takeover";
+/// How long a task may begin the switch. A later one does not come from the command that the user has watched.
+const ARMED_FOR: Duration = Duration::from_secs(600);
+/// How long after the switch the project may be started again. By then, the stack is the application.
+const TRIAL: Duration = Duration::from_secs(3600);
+/// How often the node repeats a return to the project by itself.
+const MAX_RETRIES: u32 = 30;
 
 /// The namespace and the name of a stack.
 pub(super) type Key = (String, String);
@@ -27,7 +34,7 @@ pub(super) struct Record {
     pub(super) stack: String,
     #[prost(enumeration = "Phase", tag = "3")]
     phase: i32,
-    /// Rises with each preparation that starts over.
+    /// When the preparation began, in milliseconds, and in any case more than that of the last.
     #[prost(uint64, tag = "4")]
     pub(super) attempt: u64,
     /// This and the next three fields are as in [`TakeoverOrder`].
@@ -51,13 +58,24 @@ pub(super) struct Record {
     /// Whether the project's data has everything that the stack has written.
     #[prost(bool, tag = "12")]
     pub(super) is_carried_back: bool,
-    /// This and the next two fields are as in [`TakeoverStatus`].
+    /// This and the next three fields are as in [`TakeoverStatus`].
     #[prost(string, tag = "13")]
     error: String,
     #[prost(string, tag = "14")]
     switch_error: String,
     #[prost(string, repeated, tag = "15")]
     pub(super) kept_paths: Vec<String>,
+    #[prost(string, repeated, tag = "16")]
+    pub(super) wiped_paths: Vec<String>,
+    /// When it was armed. 0 if it was not.
+    #[prost(uint64, tag = "17")]
+    armed_ms: u64,
+    /// When it entered its phase by the node's own work.
+    #[prost(uint64, tag = "18")]
+    advanced_ms: u64,
+    /// How often the node has repeated the phase since the last order.
+    #[prost(uint32, tag = "19")]
+    retries: u32,
 }
 
 impl Record {
@@ -72,14 +90,46 @@ impl Record {
             switch_error: self.switch_error.clone(),
             copies: self.copies.clone(),
             kept_paths: self.kept_paths.clone(),
+            wiped_paths: self.wiped_paths.clone(),
             ..TakeoverStatus::default()
         }
+    }
+
+    /// Notes that the work of the phase is done.
+    pub(super) fn advance(&mut self, next: Phase, now: Timestamp) {
+        self.set_phase(next);
+        self.advanced_ms = now.as_millis();
+    }
+
+    /// Whether a task that is held back may begin the switch.
+    pub(super) fn is_armed(&self, now: Timestamp) -> bool {
+        self.phase() == Phase::Prepared && now.since(Timestamp::from_millis(self.armed_ms)) < ARMED_FOR
+    }
+
+    /// Finishes a takeover whose command has not come back to do so.
+    pub(super) fn end_trial(mut self, now: Timestamp) -> Self {
+        if self.phase() == Phase::Switched && now.since(Timestamp::from_millis(self.advanced_ms)) >= TRIAL {
+            self.set_phase(Phase::Finished);
+        }
+        self
+    }
+
+    /// Clears the error of a return to the project, since the application is down until that succeeds.
+    pub(super) fn retry(&mut self) {
+        if self.phase() == Phase::Reverting && self.retries < MAX_RETRIES {
+            self.retries += 1;
+            self.error.clear();
+        }
+    }
+
+    pub(super) fn has_job(&self, namespace: &str, job: &str) -> bool {
+        self.namespace == namespace && self.jobs.iter().any(|own| own == job)
     }
 
     /// Whether the containers of a job must not start.
     pub(super) fn holds_back(&self, namespace: &str, job: &str) -> bool {
         let has_switched = matches!(self.phase(), Phase::Switched | Phase::Finished);
-        !has_switched && self.namespace == namespace && self.jobs.iter().any(|own| own == job)
+        !has_switched && self.has_job(namespace, job)
     }
 
     /// Whether the stack has replaced this project, and nobody has used Docker Compose on it since.
@@ -104,7 +154,11 @@ impl Record {
 }
 
 /// The record after an order, or why the order is refused.
-pub(super) fn after_step(known: Option<Record>, order: TakeoverOrder) -> Result<Option<Record>, String> {
+pub(super) fn after_step(
+    known: Option<Record>,
+    order: TakeoverOrder,
+    now: Timestamp,
+) -> Result<Option<Record>, String> {
     let step = order.step();
     let mut record = known.clone().unwrap_or_default();
     let next = match (step, record.phase()) {
@@ -119,7 +173,7 @@ pub(super) fn after_step(known: Option<Record>, order: TakeoverOrder) -> Result<
         ) => {
             let TakeoverOrder { namespace, stack, project, copies, jobs, container_names, .. } = order;
             let project = project.unwrap_or_default();
-            let attempt = record.attempt.wrapping_add(1);
+            let attempt = now.as_millis().max(record.attempt.saturating_add(1));
             record = Record {
                 namespace,
                 stack,
@@ -133,10 +187,14 @@ pub(super) fn after_step(known: Option<Record>, order: TakeoverOrder) -> Result<
             Phase::Preparing
         }
         // The stack's first task may have begun the switch, which may have failed since.
-        (Step::Prepare | Step::Switch, Phase::Switching | Phase::Switched)
+        (Step::Prepare | Step::Arm | Step::Switch, Phase::Switching | Phase::Switched)
         | (Step::Switch, Phase::Reverting | Phase::Reverted)
         | (Step::Revert, Phase::Reverted)
         | (Step::Finish, Phase::Finished) => return Ok(known),
+        (Step::Arm, Phase::Prepared) => {
+            record.armed_ms = now.as_millis();
+            Phase::Prepared
+        }
         (Step::Switch, Phase::Prepared) => Phase::Switching,
         (Step::Finish, Phase::Switched) => Phase::Finished,
         (Step::Revert, Phase::Switched | Phase::Reverting) => Phase::Reverting,
@@ -159,6 +217,7 @@ pub(super) fn after_step(known: Option<Record>, order: TakeoverOrder) -> Result<
     };
     record.set_phase(next);
     record.error.clear();
+    record.retries = 0;
     Ok(Some(record))
 }
 
@@ -196,6 +255,8 @@ pub(super) fn load(directory: &Path) -> Vec<Record> {
 mod tests {
     use super::*;
 
+    const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
+
     fn order(step: Step) -> TakeoverOrder {
         TakeoverOrder {
             namespace: "default".to_owned(),
@@ -207,12 +268,12 @@ mod tests {
     }
 
     fn at(phase: Phase) -> Record {
-        let prepared = after_step(None, order(Step::Prepare)).unwrap().unwrap();
+        let prepared = after_step(None, order(Step::Prepare), NOW).unwrap().unwrap();
         Record { phase: phase.into(), ..prepared }
     }
 
     fn next(record: Record, step: Step) -> Result<Option<Phase>, String> {
-        Ok(after_step(Some(record), order(step))?.map(|record| record.phase()))
+        Ok(after_step(Some(record), order(step), NOW)?.map(|record| record.phase()))
     }
 
     #[test]
@@ -259,6 +320,27 @@ mod tests {
         record.fail("the disk is full".to_owned());
         assert_eq!(record.phase(), Phase::Reverting);
         assert!(record.status().is_busy() && record.is_carried_back);
+    }
+
+    #[test]
+    fn a_forgotten_takeover_neither_stops_the_project_nor_starts_it_again() {
+        assert!(!at(Phase::Prepared).is_armed(NOW));
+        let mut record = after_step(Some(at(Phase::Prepared)), order(Step::Arm), NOW).unwrap().unwrap();
+        assert!(record.is_armed(NOW) && !record.is_armed(NOW.saturating_add(ARMED_FOR)));
+
+        record.advance(Phase::Switched, NOW);
+        assert_eq!(record.clone().end_trial(NOW).phase(), Phase::Switched);
+        assert_eq!(record.end_trial(NOW.saturating_add(TRIAL)).phase(), Phase::Finished);
+    }
+
+    #[test]
+    fn a_return_to_the_project_is_repeated_but_not_for_ever() {
+        let mut record = at(Phase::Reverting);
+        for attempt in 0..=MAX_RETRIES {
+            record.fail("the port is taken".to_owned());
+            record.retry();
+            assert_eq!(record.status().is_busy(), attempt < MAX_RETRIES);
+        }
     }
 
     #[test]

@@ -2,18 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quorate_runtime::within;
 use quorate_wire::common::{TakeoverCopy, TakeoverPhase as Phase};
 use quorate_wire::status::ApiError;
 
-use super::copy::DataCopy;
+use super::copy::{DataCopy, Kept};
 use super::record::Record;
 use crate::volumes::inventory::Held;
 use crate::volumes::mirror::{Check, Shared, failure};
 use crate::volumes::mounts::resolve;
 use crate::volumes::sole_writer::Data;
 use crate::volumes::{ORDER_WAIT, Volumes, blocking};
+
+const TASK_POLL: Duration = Duration::from_millis(250);
 
 /// The copies of a takeover, whose volumes no task or transfer can use meanwhile.
 struct Copies(Shared<Vec<DataCopy>>);
@@ -60,7 +63,7 @@ impl Volumes {
             Phase::Reverting => Box::pin(self.revert_to_project(record)).await.map(|()| Phase::Reverted)?,
             _ => return Ok(()),
         };
-        self.amend_takeover(record, |now| now.set_phase(next)).await?;
+        self.amend_takeover(record, |now| now.advance(next, self.clock.now())).await?;
         tracing::info!(project = record.project.name, phase = ?next, "a takeover has advanced");
         // Their status depends on the phase.
         for held in record.copies.iter().filter_map(|copy| self.volume_of(record, copy)) {
@@ -168,6 +171,7 @@ impl Volumes {
     }
 
     async fn revert_to_project(&self, record: &Record) -> Result<(), ApiError> {
+        Box::pin(self.await_tasks(record)).await?;
         if !record.is_carried_back {
             Box::pin(self.carry_back(record)).await?;
         }
@@ -175,14 +179,47 @@ impl Volumes {
         let reinstated = Box::pin(self.reinstate(&record.retired)).await.map_err(failure);
         if !record.filled.is_empty() {
             let copies = Box::pin(self.open_copies(record)).await?;
-            let kept = copies.each(|copy, _| Ok(copy.withdraw()?.to_string_lossy().into_owned())).await?;
+            let attempt = record.attempt;
+            let has_served = self.takeovers.get(&record.key()).is_some_and(|now| now.has_undo);
+            let kept = copies.each(move |copy, _| copy.withdraw(has_served.then_some(attempt))).await?;
             // While the volumes are still open, so that their emptiness does not count as a loss.
             for name in &record.filled {
                 self.after_import(name).await;
             }
-            self.amend_takeover(record, |now| now.kept_paths = kept).await?;
+            let paths = |wanted: Kept| {
+                let of_kind = kept.iter().flatten().filter(|(kind, _)| *kind == wanted);
+                of_kind.map(|(_, path)| path.to_string_lossy().into_owned()).collect()
+            };
+            let note = |now: &mut Record| {
+                now.kept_paths = paths(Kept::BeforeSwitch);
+                now.wiped_paths = paths(Kept::Wiped);
+            };
+            self.amend_takeover(record, note).await?;
         }
         reinstated
+    }
+
+    /// Waits until no container of the stack can write anything, not even the data that it uses in place. None starts again.
+    async fn await_tasks(&self, record: &Record) -> Result<(), ApiError> {
+        loop {
+            let running = self.ask(Box::pin(self.engine.mounters())).await.map_err(failure)?;
+            let mut units = running.iter().filter_map(|container| container.unit.as_ref());
+            if !units.any(|unit| record.has_job(unit.namespace.as_str(), unit.job.as_str())) {
+                return Ok(());
+            }
+            self.clock.sleep(TASK_POLL).await;
+        }
+    }
+
+    /// Leaves the volumes of an abandoned takeover as ordinary empty ones. The project has all the data.
+    pub(super) async fn discard_copies(&self, record: &Record) -> Result<(), ApiError> {
+        let mut remaining = record.clone();
+        remaining.copies.retain(|copy| self.volume_of(record, copy).is_some());
+        Box::pin(self.open_copies(&remaining)).await?.each(|copy, _| copy.discard()).await?;
+        for held in remaining.copies.iter().filter_map(|copy| self.volume_of(record, copy)) {
+            self.after_import(&held.volume.engine_name()).await;
+        }
+        Ok(())
     }
 
     /// Gives the project what the stack has written, so that no acknowledged write is lost.

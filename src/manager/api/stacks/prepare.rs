@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::JobSpec;
+use quorate_model::{JobSpec, NodeStatus, job::SERVICE_LABEL};
 use quorate_orchestrator::volumes::standby;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
@@ -219,13 +219,22 @@ impl JobApi {
     async fn survey(&self, view: &State, stack: &Stack, steps: &[Step]) -> Survey {
         let changed = steps.iter().filter(|step| step.writes());
         let jobs: Vec<&JobSpec> = changed.filter_map(|step| step.spec.as_deref()).collect();
-        let Some(locations) = survey::question(view, &jobs) else { return Survey::default() };
-        let has_new_job = jobs.iter().any(|spec| view.job_named(&spec.namespace, &spec.name).is_none());
-        let mut order = LocateOrder { locations, ..LocateOrder::default() };
-        if has_new_job && view.has_outcomes() && !stack.is_restore && !stack.rest.ignore_compose_project {
+        let is_new = |spec: &&JobSpec| view.job_named(&spec.namespace, &spec.name).is_none();
+        let may_have_project = view.has_outcomes()
+            && !stack.is_restore
+            && !stack.rest.ignore_compose_project
+            && jobs.iter().copied().filter(is_new).any(|spec| spec.labels.contains_key(SERVICE_LABEL));
+        let question = survey::question(view, &jobs);
+        let mut nodes = survey::nodes(view);
+        if question.is_none() {
+            // Only an image can have volumes then, which is not worth waiting for a node that is down.
+            nodes.retain(|node| may_have_project && node.status == NodeStatus::Ready);
+        }
+        let mut order = LocateOrder { locations: question.unwrap_or_default(), ..LocateOrder::default() };
+        if may_have_project {
             order.namespace = stack.namespace.to_string();
             order.stack = stack.name.to_string();
         }
-        Survey(self.relays.ask_nodes(&survey::nodes(view), order).await)
+        Survey(self.relays.ask_nodes(&nodes, order).await)
     }
 }

@@ -41,15 +41,10 @@ fn has_jobs(view: &State, stack: &Stack) -> bool {
     view.stack_jobs(&stack.namespace, stack.name.as_str()).any(|job| job.status != JobStatus::Purging)
 }
 
-/// The nodes that may have something to take over. A stack that has worked costs its later updates no question.
-fn candidates<'a>(view: &'a State, stack: &Stack) -> Vec<&'a Node> {
-    let mut nodes = survey::nodes(view);
-    if has_jobs(view, stack) {
-        let mut revisions = view.stack_revisions(&stack.namespace, stack.name.as_str());
-        let has_worked = revisions.any(|revision| quorate_state::stack::was_healthy(view, revision));
-        nodes.retain(|node| !has_worked && node.status != NodeStatus::Down);
-    }
-    nodes
+/// Whether a stack has worked, so that no takeover is left to decide about.
+fn has_worked(view: &State, stack: &Stack) -> bool {
+    let mut revisions = view.stack_revisions(&stack.namespace, stack.name.as_str());
+    has_jobs(view, stack) && revisions.any(|revision| quorate_state::stack::was_healthy(view, revision))
 }
 
 fn node_named<'a>(view: &'a State, text: &str) -> Result<&'a Node, ApiError> {
@@ -131,16 +126,23 @@ impl JobApi {
             )));
         }
         let view = self.core.view(None).await?;
+        let paths = request.paths;
+        let is_settled = request.node.is_empty() && has_worked(&view, &stack);
         let mut nodes = if request.node.is_empty() {
-            candidates(&view, &stack)
+            survey::nodes(&view)
         } else {
             vec![node_named(&view, &request.node)?]
         };
+        // An ordinary update asks nobody, and only a new stack waits for a node that is down.
+        nodes.retain(|node| node.status != NodeStatus::Down || !has_jobs(&view, &stack));
+        if is_settled && paths.is_empty() {
+            nodes.clear();
+        }
         // Every `up` asks, so this is no error. Applying the stack still refuses to leave data behind.
         if !view.has_outcomes() || !access::allows(Permission::UseHostMount, Some(stack.namespace.as_str())) {
             nodes.clear();
         }
-        let paths = if has_jobs(&view, &stack) { Vec::new() } else { request.paths };
+
         let responses = self.ask_for_project(&view, &stack, &nodes, paths.clone()).await;
         let mut writers = Vec::new();
         for (node, data) in &responses {
@@ -154,6 +156,7 @@ impl JobApi {
         }
         let is_ignored = stack.rest.ignore_compose_project;
         let mut takeover = match choose(&view, &stack, &responses) {
+            _ if is_settled => None,
             Err(_) if is_ignored => None,
             chosen => {
                 chosen?.filter(|takeover| !(has_jobs(&view, &stack) && has_left(&view, &stack, takeover)))
@@ -197,9 +200,6 @@ impl JobApi {
             }
             TakeoverStep::Switch if !has_jobs(&view, &stack) => {
                 "apply the stack before the project is stopped"
-            }
-            TakeoverStep::Revert if has_jobs(&view, &stack) => {
-                "remove the stack before the project is started again"
             }
             _ => return Ok(Step { node, order, jobs: Vec::new() }),
         };
@@ -291,7 +291,22 @@ fn items(
         let data = responses.iter().find(|(name, _)| name.as_str() == node)?.1.as_ref()?;
         Some(data.found.get(engine_name) == Some(&true))
     };
-    site.plan(jobs, &has_content).map_err(|why| ApiError::new(Reason::WrongState, why))
+    let items = site.plan(jobs, &has_content).map_err(|why| ApiError::new(Reason::WrongState, why))?;
+    // A node reports a project that was taken over only if that has been started again since.
+    let has_run_since =
+        takeover.status.as_ref().is_some_and(|status| status.phase() == TakeoverPhase::Finished);
+    match items.iter().find(|item| has_run_since && item.data.treatment() == pb::TakeoverTreatment::Filled) {
+        Some(Item { data, .. }) => Err(ApiError::new(
+            Reason::WrongState,
+            format!(
+                "the Docker Compose project {} has run since it was taken over, so volume {} may lack its last writes: \
+                 delete the stack's volumes with quorate compose down --volumes --directories to copy them again, or \
+                 pass --no-take-over to use them",
+                project.name, data.volume
+            ),
+        )),
+        None => Ok(items),
+    }
 }
 
 fn copy_of(item: Item) -> TakeoverCopy {

@@ -61,6 +61,11 @@ fn user_of<'a>(project: &'a Project, source: &'a str) -> Option<(&'a JobSpec, &'
     })
 }
 
+/// Whether a path is about to be copied into a volume for the first time.
+pub(super) fn is_first_copy(project: &Project, deployed: &Deployed, source: &str) -> bool {
+    user_of(project, source).is_some() && !is_deployed(deployed, source)
+}
+
 impl DataDirectories {
     /// Those that the stack's volumes are labelled with, and those that are too large. Without `may_fill`, a large one
     /// counts only if the stack has its data already.

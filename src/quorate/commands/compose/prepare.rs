@@ -121,6 +121,13 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         .map(|service| service.spec.name.to_string())
         .filter(|job| deployed.spec(job).is_some())
         .collect();
+    if args.ignores_orphans {
+        // They belong to another file of the project, and may share its data.
+        let is_own = |spec: &&JobSpec| project.services.iter().any(|service| service.spec.name == spec.name);
+        let others = deployed.0.iter().filter(|spec| !is_own(spec) && !project.inactive.contains(&spec.name));
+        let others: Vec<_> = others.map(|spec| spec.name.clone()).collect();
+        project.inactive.extend(others);
+    }
     let job_name = |service: &Service| service.spec.name.to_string();
     let is_renewed = |service: &&Service| args.renew_anon_volumes && args.names(service);
     let spec = |recreate: &[String]| StackSpec {

@@ -11,7 +11,7 @@ use quorate_wire::api::{
 };
 use quorate_wire::common::{ComposeContainer, TakeoverPhase as Phase, TakeoverStep as Step};
 
-use super::data_directories::DataDirectories;
+use super::data_directories::{DataDirectories, is_first_copy};
 use super::deployed::{Deployed, Stack};
 use super::up::UpArgs;
 use super::{older, plan};
@@ -63,12 +63,13 @@ impl Search {
         if !args.takes_over() {
             return Ok(Self { takeover: None, writers: Vec::new() });
         }
+        let is_new = |upload: &&Upload| is_first_copy(loaded, deployed, &upload.source);
         let path_of = |upload: &Upload| upload.path.to_str().map(str::to_owned);
         let spec =
             StackSpec { ignore_compose_project: args.no_take_over, ..spec_of(&Stack::of(loaded), None) };
         let request = GetStackTakeoverRequest {
             spec: Some(spec),
-            paths: loaded.uploads.iter().filter_map(path_of).collect(),
+            paths: loaded.uploads.iter().filter(is_new).filter_map(path_of).collect(),
             ..Default::default()
         };
         let mut response = ask(context, request.clone()).await?;

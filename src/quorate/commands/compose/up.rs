@@ -108,9 +108,6 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     let Prepared { project, images, files, spec, mut plan, data, takeover } =
         Box::pin(prepare(context, &loaded, args)).await?;
     plan::check_host_ports(&project, &plan)?;
-    if args.ignores_orphans {
-        plan.changes.retain(|change| change.action() != StackAction::Orphan);
-    }
     let text = !context.json() && !context.names_only();
     takeover.iter().try_for_each(|takeover| takeover.show(context, &data))?;
     if text || args.dry_run {
@@ -137,6 +134,9 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
             .map_err(|why| takeover.untouched(why))?;
     }
     Box::pin(data.send(context, &project, &plan)).await?;
+    if let Some(takeover) = &takeover {
+        Box::pin(takeover.arm(context)).await?;
+    }
     let ending = Ending::of(args, &project, &plan);
     let kept_jobs = spec.keep_jobs.clone();
     let pulled_jobs = spec.pull_jobs.clone();

@@ -6,6 +6,7 @@ use quorate_model::{
     group::Role,
     job::SERVICE_LABEL,
     options::FilesOptions,
+    quantity::memory,
     stack::{CONTAINER_SERVICE_LABEL, STACK_LABEL},
     volume::{Request, bind_device, contains, normalize},
 };
@@ -32,7 +33,7 @@ pub(in crate::api::stacks) struct Item {
     pub(in crate::api::stacks) data: TakeoverData,
     /// For a copy, the volume that it needs. That of an image still lacks its name in the engine.
     pub(super) create: VolumeCreate,
-    /// Whether the stack brings files of its own for the volume.
+    /// Whether the stack brings about as much as the project has.
     pub(in crate::api::stacks) has_upload: bool,
 }
 
@@ -196,7 +197,8 @@ impl<'a> Site<'a> {
             let is_written = found.data.treatment() == Treatment::Copy && !old.read_only;
             found.data.holds_data = is_written && (is_large || old.changing || !old.has_content);
             found.data.directory.clone_from(&files.source);
-            found.has_upload = files.size > 0;
+            // A checkout may have no more than a `.gitignore`.
+            found.has_upload = files.size > old.size_bytes / 2;
         }
         Some(found)
     }
@@ -281,6 +283,14 @@ impl<'a> Site<'a> {
         }
         if !source.problem.is_empty() {
             return Err(format!("cannot copy {what} on {node}, because {}", source.problem));
+        }
+        let size = found.create.options.as_ref().map_or(0, |options| options.size);
+        if (1..source.size_bytes).contains(&size) {
+            return Err(format!(
+                "{what} has {}, and volume {name} would have room for {}: give it a larger size",
+                memory(source.size_bytes.next_multiple_of(1 << 20)),
+                memory(size)
+            ));
         }
         if spec.placement.violated_by(self.node).is_some() {
             return Err(format!(

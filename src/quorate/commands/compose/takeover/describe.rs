@@ -103,6 +103,23 @@ pub(super) fn leftovers(takeover: &StackTakeover, status: &TakeoverStatus) -> St
     text
 }
 
+/// What a return to the project has done.
+pub(super) fn after_return(project: &str, status: &TakeoverStatus) -> Vec<String> {
+    let data = if status.wiped_paths.is_empty() {
+        "all that was written"
+    } else {
+        "its own data where the stack had wiped that"
+    };
+    let mut lines = vec![format!("the stack was removed, and {project} was started again, with {data}")];
+    let kept = status.kept_paths.iter().map(|path| format!("its data from before the switch is in {path}"));
+    let wiped = status
+        .wiped_paths
+        .iter()
+        .map(|path| format!("what the stack has left of a wiped volume is in {path}"));
+    lines.extend(kept.chain(wiped).map(|line| printable(&line)));
+    lines
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_wire::common::{ComposeContainer, ComposeProject};

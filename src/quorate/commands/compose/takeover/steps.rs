@@ -65,6 +65,16 @@ impl Takeover {
         context: &Context,
         request: TakeOverStackRequest,
     ) -> Result<TakeoverStatus, Failure> {
+        self.take_until(context, request, |_| false).await
+    }
+
+    /// Begins a step, and follows it until it ends or its status `is_enough`.
+    async fn take_until(
+        &self,
+        context: &Context,
+        request: TakeOverStackRequest,
+        is_enough: fn(&TakeoverStatus) -> bool,
+    ) -> Result<TakeoverStatus, Failure> {
         let client = context.client.with_deadline(OPEN_LIMIT);
         let mut display = Display::new(context);
         let follow = async {
@@ -75,7 +85,7 @@ impl Takeover {
                     loop {
                         let report = reports.next().await?;
                         heard_at = context.clock.monotonic();
-                        if report.done {
+                        if report.done || report.status.as_ref().is_some_and(is_enough) {
                             return Ok::<_, Failure>(report.status.unwrap_or_default());
                         }
                         activity(&report).into_iter().for_each(|text| display.line(context, text));
@@ -110,7 +120,7 @@ impl Takeover {
     /// Ends what an earlier command has left unfinished.
     pub(super) async fn settle(&self, context: &Context, step: Step) -> Result<(), Failure> {
         if step == Step::Revert {
-            self.remove_stack(context).await?;
+            return self.return_to_project(context).await.map(drop);
         }
         self.take(context, self.request(step)).await.map(drop)
     }
@@ -134,9 +144,17 @@ impl Takeover {
         self.take(context, request).await.map(drop).map_err(|failure| self.untouched(failure))
     }
 
+    /// Lets the node complete the switch by itself once the stack is applied, whatever becomes of this command.
+    pub(in crate::commands::compose) async fn arm(&self, context: &Context) -> Result<(), Failure> {
+        let armed = self.take_until(context, self.request(Step::Arm), |_| true).await;
+        armed.map(drop).map_err(|failure| self.untouched(failure))
+    }
+
     /// Waits until the stack, which must have been applied, has the project's data.
     pub(in crate::commands::compose) async fn switch(&self, context: &Context) -> Result<(), Failure> {
-        let status = self.take(context, self.request(Step::Switch)).await;
+        // The stack's published ports are in the way of a project that is being started again.
+        let has_failed = |status: &TakeoverStatus| status.phase() == Phase::Reverting;
+        let status = self.take_until(context, self.request(Step::Switch), has_failed).await;
         match status {
             Ok(status) if status.phase() == Phase::Switched => Ok(()),
             Ok(status) => {
@@ -168,21 +186,17 @@ impl Takeover {
                 return Err(Failure::new(exit::ERROR, "the node does not respond, or the data has left it"));
             }
             Box::pin(self.show_logs(context)).await;
-            self.remove_stack(context).await?;
-            self.take(context, self.request(Step::Revert)).await
+            self.return_to_project(context).await
         };
         match Box::pin(reverted).await {
             Ok(status) => {
                 // They lead to a stack that no longer exists.
                 let cause = cause.without_hint("quorate logs").without_hint("quorate compose");
-                let cause = cause.detail(format!(
-                    "the stack was removed, and {project} is back, with all that was written"
-                ));
-                let kept = status
-                    .kept_paths
-                    .iter()
-                    .map(|path| format!("its data from before the switch is in {}", printable(path)));
-                kept.fold(cause, Failure::detail).hint("correct the cause, and run quorate compose up again")
+                let lines = describe::after_return(&project, &status);
+                lines
+                    .into_iter()
+                    .fold(cause, Failure::detail)
+                    .hint("correct the cause, and run quorate compose up again")
             }
             Err(failure) => {
                 let detail = format!("{project} could not be started again: {}", failure.message());
@@ -191,18 +205,21 @@ impl Takeover {
         }
     }
 
-    /// Removes the stack's jobs. Its volumes stay.
-    async fn remove_stack(&self, context: &Context) -> Result<(), Failure> {
+    /// Removes the stack's jobs, and waits until the project runs. The volumes stay.
+    async fn return_to_project(&self, context: &Context) -> Result<TakeoverStatus, Failure> {
+        // First, so that the node starts the project even if this command is killed while the tasks stop.
+        self.take_until(context, self.request(Step::Revert), |_| true).await?;
         let namespace = self.stack.namespace.clone();
         let request = RemoveStackRequest { namespace, name: self.stack.name.clone(), ..Default::default() };
         let operation = context.client.remove_stack(request).await?.operation;
-        let removed = follow::run(context, &self.stack, Follow { operation, ..Follow::default() }).await;
-        match removed {
-            // Another node may be down. The project's own node makes sure that nothing writes its data any more.
-            Err(failure) if failure.exit != exit::INTERRUPTED => warn(&context.global, failure.message()),
-            removed => drop(removed?),
+        let status = self.take(context, self.request(Step::Revert)).await?;
+        // Another node may be down, which does not concern the project.
+        if let Err(failure) =
+            follow::run(context, &self.stack, Follow { operation, ..Follow::default() }).await
+        {
+            warn(&context.global, failure.message());
         }
-        Ok(())
+        Ok(status)
     }
 
     /// Shows the last output of the tasks that the status blames, since their logs go with them.

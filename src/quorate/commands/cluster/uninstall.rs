@@ -140,8 +140,7 @@ async fn withdraw(
     admin: Option<&Context>,
 ) -> Result<bool, Failure> {
     // Otherwise tasks and data would move to a node that goes next.
-    let members: Vec<&str> =
-        machines.iter().filter_map(|(_, survey)| Some(survey.member()?.as_str())).collect();
+    let members: Vec<&str> = machines.iter().filter_map(|(_, survey)| survey.member()).collect();
     if let Some(context) = admin.filter(|_| members.len() > 1) {
         for node in members {
             membership::cordon(&context.client, node).await?;

@@ -27,7 +27,6 @@ use quorate_pki::Checksum;
 use quorate_runtime::docker::copied_paths;
 use quorate_runtime::{Fault, Work};
 
-pub(crate) use self::database::MARKERS as DATABASE_MARKERS;
 use self::deliver::{Conflict, Conflicts};
 use self::record::Delivery;
 pub(crate) use self::staging::{Staged, remove_unused_mount_points};

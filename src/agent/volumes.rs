@@ -5,6 +5,7 @@
 
 mod class_dir;
 mod classes;
+pub(crate) mod databases;
 pub(crate) mod delivery_record;
 mod disk;
 mod disk_failure;

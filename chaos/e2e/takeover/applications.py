@@ -64,7 +64,9 @@ class Application:
         self.await_writes(machine)
         wanted = set(self.acknowledged)
         missing = wanted - set(fetch(machine, self.port, self.path, seconds=60).splitlines())
-        expect(not missing, f"{self.name} has lost {len(missing)} of {len(wanted)} records, such as {min(missing or [''])}")
+        expect(
+            not missing, f"{self.name} has lost {len(missing)} of {len(wanted)} records, such as {min(missing or [''])}"
+        )
         return len(wanted)
 
 

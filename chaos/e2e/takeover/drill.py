@@ -53,13 +53,16 @@ def failing_stack(site: Site) -> None:
     with Visitor(SHOP, site.server) as visitor:
         kill_at(site.laptop, f"cd {SHOP.directory}; exec quorate compose {WITH_EXTRA}", "copying")
         visitor.await_write()
-        expect(visitor.longest_gap < ALLOWANCE_SECONDS, f"the copy has interrupted the shop for {visitor.longest_gap:.1f} s")
+        expect(
+            visitor.longest_gap < ALLOWANCE_SECONDS,
+            f"the copy has interrupted the shop for {visitor.longest_gap:.1f} s",
+        )
         output = up(site.laptop, SHOP, WITH_EXTRA, status=4)
         visitor.await_write()
     expect_printed(output, "no queue is configured", "was started again", "its data from before the switch is in")
     expect_equal("the shop's containers", site.old_containers(SHOP), before)
     count = SHOP.expect_complete(site.server)
-    passed(f"a command that is killed during the copy resumes; its stack fails, and the project is back with {count} records")
+    passed(f"a killed copy resumes; its stack fails, and the project is back with {count} records")
 
 
 def own_interruption(site: Site, application: Application) -> float:
@@ -153,7 +156,11 @@ volumes: {{notes: }}
     kill_at(site.laptop, "cd /srv/notes; exec quorate compose up", "transferred")
     expect_printed(up(site.laptop, notes), "continuing after")
     checksum = "cat *.jpg | cksum"
-    expect_equal("the library", site.execute("notes-app", f"cd /library; {checksum}"), site.laptop.run(f"cd /srv/notes/library; {checksum}"))
+    expect_equal(
+        "the library",
+        site.execute("notes-app", f"cd /library; {checksum}"),
+        site.laptop.run(f"cd /srv/notes/library; {checksum}"),
+    )
     managers = site.server.run("du -sm /var/lib/quorate/*/manager /var/lib/quorate/manager 2>/dev/null | cut -f1; true")
     expect(0 < int(managers) < 500, f"the manager has {managers} MiB")
     passed("a large directory goes from the laptop straight to its node, and continues after the command is killed")
@@ -164,7 +171,9 @@ volumes: {{notes: }}
     up(site.laptop, notes, "down")
     machine.run("docker system prune --force --volumes; docker volume prune --force --all")
     up(site.laptop, notes)
-    expect_equal("the notes", site.execute("notes-app", "cat /notes/text /var/lib/mysql/text").split(), ["named", "anonymous"])
+    expect_equal(
+        "the notes", site.execute("notes-app", "cat /notes/text /var/lib/mysql/text").split(), ["named", "anonymous"]
+    )
     up(site.laptop, notes, "down --volumes --directories")
     until("the data is deleted", lambda: not machine.run("find /var/lib/docker/*volumes -name text -o -name 1.jpg"))
     passed("`docker system prune` deletes no cluster volume, and `down --volumes` does")
@@ -172,7 +181,9 @@ volumes: {{notes: }}
 
 def grow(site: Site) -> None:
     for machine in site.spares:
-        site.quorate(f"cluster join --ssh root@{machine.address} --manager --package quorate.deb {SETTINGS}", seconds=900)
+        site.quorate(
+            f"cluster join --ssh root@{machine.address} --manager --package quorate.deb {SETTINGS}", seconds=900
+        )
     passed("two more machines have joined")
 
 
@@ -195,7 +206,7 @@ def pull_plug(site: Site) -> None:
     for application in (BLOG, SHOP):
         application.await_writes(site.spares[0], 600)
         count = application.expect_complete(site.spares[0])
-        passed(f"{application.name} is back with {count} records {time.monotonic() - began:.0f} s after the plug was pulled")
+        passed(f"{application.name} has its {count} records {time.monotonic() - began:.0f} s after the power cut")
     site.server.start()
     site.server.await_boot()
     until("the server is ready", lambda: site.node(site.server.name)["status"].endswith("_READY"), 300)

@@ -103,7 +103,9 @@ def start_projects(site: Site) -> None:
         site.compose(application, "up -d --wait")
     site.compose(SHOP, "exec -T db psql -c 'CREATE TABLE records (name text)'")
     site.compose(BLOG, "cp records.php wordpress:/var/www/html/")
-    page = until("WordPress responds", lambda: fetch(site.server, BLOG.port, "/wp-admin/install.php?step=2", INSTALLATION, 120))
+    page = until(
+        "WordPress responds", lambda: fetch(site.server, BLOG.port, "/wp-admin/install.php?step=2", INSTALLATION, 120)
+    )
     expect("Success!" in page, f"WordPress was not installed: {page[-1000:]}")
     for application in (BLOG, SHOP):
         application.await_writes(site.server)

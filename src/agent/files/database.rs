@@ -8,25 +8,7 @@ use quorate_model::files::{FileEntry, FileKind};
 use quorate_runtime::docker::SQLITE_SUFFIXES;
 
 use super::tree::{Tree, ancestors, join};
-
-/// A directory that has all the names of one of these lists is a database.
-pub(crate) const MARKERS: [&[&str]; 8] = [
-    // PostgreSQL
-    &["PG_VERSION"],
-    // MySQL and MariaDB
-    &["ibdata1"],
-    &["aria_log_control"],
-    // MongoDB
-    &["WiredTiger"],
-    // LevelDB and RocksDB
-    &["CURRENT", "LOCK"],
-    // etcd
-    &["wal", "snap"],
-    // Prometheus
-    &["wal", "chunks_head"],
-    // Redis
-    &["appendonly.aof.manifest"],
-];
+use crate::volumes::databases::MARKERS;
 
 /// A database's settings may lie among its data, but are valid on their own.
 const SETTINGS_SUFFIXES: [&str; 2] = [".conf", ".cnf"];

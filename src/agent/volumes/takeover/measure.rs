@@ -13,8 +13,8 @@ use quorate_runtime::{Fault, within};
 use quorate_wire::common::{ComposeMount, ComposeProject, TakeoverStatus};
 
 use super::key_of;
-use crate::files::DATABASE_MARKERS;
 use crate::volumes::Volumes;
+use crate::volumes::databases::MARKERS;
 use crate::volumes::mounts::has_entries;
 
 /// How long the files of all mounts are counted.
@@ -74,8 +74,7 @@ impl Measure {
                 }
                 names.insert(name);
             }
-            self.has_database |=
-                DATABASE_MARKERS.iter().any(|all| all.iter().all(|one| names.contains(*one)));
+            self.has_database |= MARKERS.iter().any(|all| all.iter().all(|one| names.contains(*one)));
         }
         Ok(())
     }

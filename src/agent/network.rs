@@ -119,6 +119,15 @@ impl Network {
         });
     }
 
+    /// Keeps the ports and routes of these jobs closed on this node.
+    pub(crate) fn withhold(&self, jobs: Vec<(String, String)>) {
+        self.desired.send_if_modified(|desired| {
+            let is_new = desired.node.withheld_jobs != jobs;
+            desired.node.withheld_jobs = jobs;
+            is_new
+        });
+    }
+
     /// Removes the data plane for as long as the agent runs. A clone's tunnel would take its original's traffic.
     pub(crate) fn retire(&self) {
         self.retired.send_replace(true);

@@ -294,6 +294,22 @@ impl Map {
         }
     }
 
+    /// Takes the ingress ports and the routes from some jobs, which are given by namespace and name.
+    pub(crate) fn withhold(&mut self, jobs: &[(String, String)]) {
+        if jobs.is_empty() {
+            return;
+        }
+        for (id, service) in self.services.clone() {
+            if jobs.iter().any(|(namespace, name)| *namespace == service.namespace && *name == service.name) {
+                let mut closed = MapService::clone(&service);
+                closed.ingress.clear();
+                closed.routes.clear();
+                closed.routes_with_rules.clear();
+                self.services.insert(id, Arc::new(closed));
+            }
+        }
+    }
+
     /// Has this node, whose ID is `own`, reach its tasks on the host's network at `address`.
     pub(crate) fn set_local_address(&mut self, own: u32, address: IpAddr) {
         self.local_address = Some((own, address.to_string().into()));

@@ -106,6 +106,7 @@ impl DataPlane {
                 let mut current = desired.borrow_and_update().clone();
                 let failing = faults.borrow_and_update().clone();
                 let began = clock.monotonic();
+                current.map.withhold(&current.node.withheld_jobs);
                 avoidance::apply(&mut current.map, &failing);
                 // Without a change, the next audit ends it.
                 probation.apply(&mut current.map, began);

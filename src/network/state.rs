@@ -70,6 +70,9 @@ pub struct Node {
     /// Whether the machine is shutting down, so that its floating addresses must move.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_stopping: bool,
+    /// The namespaces and names of the jobs whose ports and routes stay closed here, because other containers still need them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub withheld_jobs: Vec<(String, String)>,
 }
 
 /// What a data plane is to put into effect.

@@ -80,7 +80,11 @@ impl Takeovers {
             .map_err(failure)?
             .map_err(|error| failure(format_args!("cannot record the takeover: {error}")))?;
         self.all.send_modify(|all| match after {
-            Some(record) => all.entry(key.clone()).or_default().0 = record,
+            Some(record) => {
+                let is_same_attempt = before.is_some_and(|before| before.attempt == record.attempt);
+                let meter = all.get(key).filter(|_| is_same_attempt).map(|(_, meter)| Arc::clone(meter));
+                all.insert(key.clone(), (record, meter.unwrap_or_default()));
+            }
             None => drop(all.remove(key)),
         });
         Ok(())
@@ -164,6 +168,17 @@ impl Volumes {
                 "the takeover of the Docker Compose project {project} has not finished: run quorate compose up"
             )
         }))
+    }
+
+    /// Reports the jobs that are held back, until cancelled. Their ports belong to the project that they are to replace.
+    pub(crate) async fn follow_held_jobs(&self, report: impl Fn(Vec<(String, String)>)) {
+        let mut changes = self.takeovers.all.subscribe();
+        changes.mark_changed();
+        while changes.changed().await.is_ok() {
+            let jobs =
+                changes.borrow_and_update().values().flat_map(|(record, _)| record.held_jobs()).collect();
+            report(jobs);
+        }
     }
 
     /// Works on the takeovers until cancelled.

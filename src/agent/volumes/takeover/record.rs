@@ -132,6 +132,12 @@ impl Record {
         !has_switched && self.has_job(namespace, job)
     }
 
+    /// The namespace and the name of each job that [`Self::holds_back`].
+    pub(super) fn held_jobs(&self) -> impl Iterator<Item = (String, String)> {
+        let held = self.jobs.iter().filter(|job| self.holds_back(&self.namespace, job));
+        held.map(|job| (self.namespace.clone(), job.clone()))
+    }
+
     /// Whether the stack has replaced this project, and nobody has used Docker Compose on it since.
     pub(super) fn has_replaced(&self, project: &ComposeProject) -> bool {
         let is_untouched = |now: &ComposeContainer| {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_runtime::within;
+use quorate_runtime::docker::Mounter;
+use quorate_runtime::{Unit, within};
 use quorate_wire::common::{TakeoverCopy, TakeoverPhase as Phase};
 use quorate_wire::status::ApiError;
 
@@ -16,7 +17,9 @@ use crate::volumes::mounts::resolve;
 use crate::volumes::sole_writer::Data;
 use crate::volumes::{ORDER_WAIT, Volumes, blocking};
 
-const TASK_POLL: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(100);
+/// How long the engine may go on listing a container that has stopped.
+const LIST_DELAY: Duration = Duration::from_secs(10);
 
 /// The copies of a takeover, whose volumes no task or transfer can use meanwhile.
 struct Copies(Shared<Vec<DataCopy>>);
@@ -147,6 +150,7 @@ impl Volumes {
             copies.stage().await?;
             copies.each(DataCopy::copy_live).await?;
             Box::pin(self.retire_project(record)).await?;
+            Box::pin(self.await_end_of_project(record)).await?;
             Box::pin(self.require_no_writer(originals(record), None)).await?;
             copies.each(DataCopy::copy_at_rest).await?;
             // Someone may have started a container meanwhile.
@@ -170,8 +174,29 @@ impl Volumes {
         self.retire(&containers, &record.container_names).await.map_err(failure)
     }
 
+    /// The engine lists a container as running for a moment after it has confirmed its stop.
+    async fn await_end_of_project(&self, record: &Record) -> Result<(), ApiError> {
+        let has_ended = |container: &Mounter| container.compose_project != record.project.name;
+        let ended = within(&self.clock, LIST_DELAY, Box::pin(self.await_containers(&has_ended))).await;
+        ended.unwrap_or_else(|| Err(failure("a container of the project was started again")))
+    }
+
+    /// Waits until each container that can write anything `is_harmless`.
+    async fn await_containers(
+        &self,
+        is_harmless: &(dyn Fn(&Mounter) -> bool + Sync),
+    ) -> Result<(), ApiError> {
+        while !self.ask(Box::pin(self.engine.mounters())).await.map_err(failure)?.iter().all(is_harmless) {
+            self.clock.sleep(POLL).await;
+        }
+        Ok(())
+    }
+
     async fn revert_to_project(&self, record: &Record) -> Result<(), ApiError> {
-        Box::pin(self.await_tasks(record)).await?;
+        // They may also write data that the project has in place. None of them starts again.
+        let is_of_stack = |unit: &Unit| record.has_job(unit.namespace.as_str(), unit.job.as_str());
+        Box::pin(self.await_containers(&|container| !container.unit.as_ref().is_some_and(is_of_stack)))
+            .await?;
         if !record.is_carried_back {
             Box::pin(self.carry_back(record)).await?;
         }
@@ -197,18 +222,6 @@ impl Volumes {
             self.amend_takeover(record, note).await?;
         }
         reinstated
-    }
-
-    /// Waits until no container of the stack can write anything, not even the data that it uses in place. None starts again.
-    async fn await_tasks(&self, record: &Record) -> Result<(), ApiError> {
-        loop {
-            let running = self.ask(Box::pin(self.engine.mounters())).await.map_err(failure)?;
-            let mut units = running.iter().filter_map(|container| container.unit.as_ref());
-            if !units.any(|unit| record.has_job(unit.namespace.as_str(), unit.job.as_str())) {
-                return Ok(());
-            }
-            self.clock.sleep(TASK_POLL).await;
-        }
     }
 
     /// Leaves the volumes of an abandoned takeover as ordinary empty ones. The project has all the data.

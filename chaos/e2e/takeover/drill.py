@@ -7,7 +7,7 @@ import time
 from datetime import datetime
 
 from e2e.harness.checks import expect, expect_equal, passed
-from e2e.machines.machine import until
+from e2e.machines.machine import Machine, until
 from e2e.machines.steps import run_steps
 from e2e.takeover.applications import BLOG, SHOP, Application, Visitor, fetch
 from e2e.takeover.site import SETTINGS, UPLOAD_MEGABYTES, Site, fill, kill_at, set_up, up
@@ -15,6 +15,8 @@ from e2e.takeover.way_back import way_back
 
 # What a takeover may add to the application's own stop and start.
 ALLOWANCE_SECONDS = 10
+# Just above the limit for project files.
+LIBRARY_MEGABYTES = 1100
 LINE = "x-quorate: {survive: node-loss}"
 CRASHING = """services:
   worker:
@@ -135,6 +137,10 @@ def daily_life(site: Site) -> None:
     passed("the old containers do not return at a reboot")
 
 
+def stored_megabytes(machine: Machine) -> int:
+    return int(machine.run("du -sm /var/lib/quorate | cut -f1"))
+
+
 def prune(site: Site) -> None:
     """On a spare, so that the server keeps the projects' old containers for the way back."""
     machine = site.spares[0]
@@ -152,17 +158,18 @@ volumes: {{notes: }}
 """,
     )
     notes = Application("notes", 0, "", set())
-    fill(site.laptop, "/srv/notes/library", 1100)
+    fill(site.laptop, "/srv/notes/library", LIBRARY_MEGABYTES)
+    stored_before = stored_megabytes(site.server)
     kill_at(site.laptop, "cd /srv/notes; exec quorate compose up", "transferred")
     expect_printed(up(site.laptop, notes), "continuing after")
-    checksum = "cat *.jpg | cksum"
+    checksum = "cat *.jpg | md5sum"
     expect_equal(
         "the library",
         site.execute("notes-app", f"cd /library; {checksum}"),
         site.laptop.run(f"cd /srv/notes/library; {checksum}"),
     )
-    managers = site.server.run("du -sm /var/lib/quorate/*/manager /var/lib/quorate/manager 2>/dev/null | cut -f1; true")
-    expect(0 < int(managers) < 500, f"the manager has {managers} MiB")
+    growth = stored_megabytes(site.server) - stored_before
+    expect(growth < LIBRARY_MEGABYTES / 10, f"a manager has stored {growth} MiB of the library")
     passed("a large directory goes from the laptop straight to its node, and continues after the command is killed")
 
     site.execute("notes-app", "echo named >/notes/text; echo anonymous >/var/lib/mysql/text")

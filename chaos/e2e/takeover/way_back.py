@@ -12,7 +12,7 @@ from e2e.takeover.site import Site, kill_at
 
 PAGE = ROOT / "docs/start/leaving.md"
 REMAINS = (
-    "docker ps --all --quiet --filter label=quorate.cluster; pgrep --list-name 'quorate|keepalived';"
+    "set +e; docker ps --all --quiet --filter label=quorate.cluster; pgrep --list-name 'quorate|keepalived';"
     " find /etc/systemd /usr/lib/systemd /usr/bin -name 'quorate*'; ip -oneline link | grep ' qr-';"
     " nft list tables | grep quorate; iptables --list-rules | grep qr-; true"
 )

@@ -163,7 +163,7 @@ mod tests {
         let manual = include_str!("../../docs/operate/dns.md");
         for provider in PROVIDERS {
             let name = provider.name;
-            let row = manual.lines().find(|line| line.starts_with(&format!("| `{name}` |"))).expect(name);
+            let row = manual.lines().rfind(|line| line.starts_with(&format!("| `{name}` |"))).expect(name);
             assert!(row.ends_with(&format!("| {} s |", provider.default_ttl)), "{row}");
             let minutes = provider.propagation.as_secs() / 60;
             let is_slow = provider.propagation > propagation::USUAL_WAIT;

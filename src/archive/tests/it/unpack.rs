@@ -69,7 +69,8 @@ fn entries_may_repeat_and_come_in_any_order() {
 fn restore_tolerates_only_the_loss_of_foreign_attributes() {
     let with = |record| archive(&[pax(&[record]), file("f", "")]);
     assert_eq!(Tree::new("").restore(&with("SCHILY.xattr.com.apple.a=b")).unwrap().warnings.len(), 1);
-    for record in ["SCHILY.xattr.system.unknown=b", "SCHILY.acl.access=user:alice:rwx"] {
+    Tree::new("").restore(&with("SCHILY.xattr.system.nfs4_acl=b")).unwrap();
+    for record in ["SCHILY.xattr.system.posix_acl_access=b", "SCHILY.acl.access=user:alice:rwx"] {
         Tree::new("").restore(&with(record)).unwrap_err();
         assert_eq!(Tree::new("").unpack("", &with(record)).unwrap().warnings.len(), 1);
     }

@@ -136,6 +136,8 @@ const TASKS: &[Row] = &[
 const OTHERS: &[Row] = &[
     ("StackService/TakeOverStack", Missing, r#"{"spec": {"name": "shop"}}"#, R::ArgumentInvalid, "step"),
     ("StackService/TakeOverStack", Wrong, r#"{"spec": {"name": "Not a name"}}"#, R::ArgumentInvalid, "spec.name"),
+    ("StackService/TakeOverStack", Oversized, r#"{"spec": {"name": "shop"}, "step": "TAKEOVER_STEP_FINISH", "node": "LONG"}"#, R::ArgumentInvalid, "node"),
+    ("StackService/TakeOverStack", Conflicting, r#"{"spec": {"name": "shop", "jobs": [{"name": "web", "namespace": "other"}]}}"#, R::ArgumentInvalid, "jobs[0].namespace"),
     ("StackService/TakeOverStack", Unknown, r#"{"spec": {"name": "shop"}, "step": "TAKEOVER_STEP_FINISH", "node": "gone"}"#, R::NodeNotFound, ""),
     ("TransferService/DownloadFiles", Missing, "{}", R::ArgumentInvalid, "source"),
     ("TransferService/DownloadFiles", Wrong, r#"{"source": {"dockerVolume": "/etc"}}"#, R::ArgumentInvalid, "source.docker_volume"),

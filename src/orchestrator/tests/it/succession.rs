@@ -119,8 +119,12 @@ impl Shop {
     fn lead(&mut self) {
         self.0.lab.pass(stack::POLL);
         self.0.settle();
-        for command in stack::reconcile(self.state(), self.0.lab.now, Timestamp::EPOCH) {
-            self.0.run(command);
+        // One step can make another stale, which the leader then plans again.
+        let plan = |shop: &Self| stack::reconcile(shop.state(), shop.0.lab.now, Timestamp::EPOCH);
+        for _ in 0..plan(self).len() {
+            if let Some(command) = plan(self).into_iter().next() {
+                self.0.run(command);
+            }
         }
         self.0.settle();
     }

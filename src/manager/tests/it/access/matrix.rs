@@ -71,7 +71,7 @@ const EXPECTED: &[(Level, &str)] = &[
     (Submitter, "RemoveStack RemoveStackServices"),
     (Reader, "GetStackOperation ListStackBackups"),
     (Submitter, "GetStackTakeover"),
-    (Admin, "TakeOverStack"),
+    (Owner, "TakeOverStack"),
     (Owner, "BackupStack RestoreStack"),
     (Reader, "ListRuns"),
     (Submitter, "DispatchJob PauseJob"),

@@ -75,7 +75,9 @@ async fn a_root_equivalent_job_cannot_be_made_or_controlled_indirectly() {
     ] {
         user.denied(method, request, "use host-process").await;
     }
-    user.ok("ScaleJob", json!({"name": "web", "replicas": 2})).await;
+    // The leader first has to replace the task of version 1.
+    let scale = async || user.call("ScaleJob", json!({"name": "web", "replicas": 2})).await.ok();
+    until("the job is no longer root-equivalent", scale).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -25,8 +25,11 @@ pub(super) struct Plan {
 
 /// Whether two lists of PEM certificates have one in common. During a rotation, nodes have different lists.
 pub(super) fn share_a_root(one: &str, other: &str) -> bool {
-    let mut certificates = one.split("-----END CERTIFICATE-----").map(str::trim);
-    certificates.any(|certificate| !certificate.is_empty() && other.contains(certificate))
+    certificates(one).any(|certificate| certificates(other).any(|known| known == certificate))
+}
+
+fn certificates(pem: &str) -> impl Iterator<Item = &str> {
+    pem.split("-----END CERTIFICATE-----").map(str::trim).filter(|certificate| !certificate.is_empty())
 }
 
 impl Plan {

@@ -114,6 +114,11 @@ impl List {
         volumes.retain(|data| seen.insert((data.machine.clone(), data.namespace.clone(), data.id.clone())));
         mark_replaced(&mut volumes);
         volumes.sort_by_key(|data| (data.volume(), data.role, data.machine.clone()));
+        for all in volumes.chunk_by_mut(|one, other| one.volume() == other.volume()) {
+            // A copy does not know its stack.
+            let stack = all.iter().map(|data| data.stack.clone()).max().unwrap_or_default();
+            all.iter_mut().for_each(|data| data.stack.clone_from(&stack));
+        }
         let warnings =
             volumes.chunk_by(|one, other| one.volume() == other.volume()).filter_map(doubt).collect();
         Self { volumes, warnings }

@@ -6,7 +6,11 @@ from e2e.harness.bed import BED, kill, run, until
 from e2e.harness.commands import run_command
 
 UNMOUNT = 'findmnt -rno TARGET | grep -E "^/var/lib/quorate/" | sort -r | xargs -r umount'
-CLEAR_ENGINE = "docker ps -aq | xargs -r docker rm; docker volume ls -q | xargs -r docker volume rm"
+# The engine removes a cluster volume only once the data behind its link is gone.
+CLEAR_ENGINE = (
+    "docker ps -aq | xargs -r docker rm; rm -rf /var/lib/docker/quorate-volumes;"
+    " docker volume ls -q | xargs -r docker volume rm"
+)
 
 
 def has_engine(host: str) -> bool:

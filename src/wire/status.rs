@@ -456,7 +456,7 @@ fn bounded(list: &InvalidList) -> Vec<Invalid> {
     let mut out = Vec::new();
     let mut bytes = 0;
     for (i, one) in list.0.iter().enumerate() {
-        let one = Invalid::new(cut(&one.path, MAX_VALUE), cut(&one.reason, MAX_VALUE));
+        let one = Invalid::new(cut(&one.path, MAX_VALUE), cut(&one.reason, MAX_MESSAGE));
         bytes += one.path.len() + one.reason.len();
         if bytes > MAX_VIOLATIONS {
             out.push(Invalid::new("", format!("and {} more", list.0.len() - i)));

@@ -31,7 +31,8 @@ fn every_reason_has_a_distinct_word_an_exit_code_and_one_or_two_hints() {
 fn every_reason_survives_the_wire_with_all_its_details() {
     for reason in Reason::ALL.iter().copied() {
         let mut sent = ApiError::new(reason, "what, where and why").with("job", "default/web");
-        sent.violations.push("replicas", "must be less");
+        // A reason often ends with its remedy.
+        sent.violations.push("replicas", "must be less. ".repeat(40));
         sent = sent.after(Duration::from_millis(250));
         let status = Status::from(sent.clone());
         assert_eq!(status.code(), reason.code());

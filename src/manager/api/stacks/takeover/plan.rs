@@ -69,6 +69,12 @@ pub(super) fn existing_volumes(state: &State, jobs: &[JobSpec]) -> Vec<String> {
     names
 }
 
+/// The size of a volume that has room for `bytes` beside the journal and the inode tables of its file system.
+fn size_for(bytes: u64) -> u64 {
+    let overhead = bytes / 16 + (16 << 20);
+    bytes.saturating_add(overhead).next_multiple_of(1 << 20)
+}
+
 fn is_same(one: &ComposeMount, other: &ComposeMount) -> bool {
     one.volume == other.volume && one.path == other.path
 }
@@ -285,11 +291,20 @@ impl<'a> Site<'a> {
             return Err(format!("cannot copy {what} on {node}, because {}", source.problem));
         }
         let size = found.create.options.as_ref().map_or(0, |options| options.size);
-        if (1..source.size_bytes).contains(&size) {
+        let needed = size_for(source.size_bytes);
+        if source.has_content && (1..needed).contains(&size) {
             return Err(format!(
-                "{what} has {}, and volume {name} would have room for {}: give it a larger size",
+                "{what} has {}, and volume {name} would have room for less: give it a size of at least {}",
                 memory(source.size_bytes.next_multiple_of(1 << 20)),
-                memory(size)
+                memory(needed)
+            ));
+        }
+        // A volume grows only when its job is applied, which is after the copy.
+        let earlier_size = record.map_or(0, |record| record.spec().size_bytes);
+        if (1..size).contains(&earlier_size) {
+            return Err(format!(
+                "volume {name} is empty, and still has its earlier size of {}: delete it with quorate volume rm {name}",
+                memory(earlier_size)
             ));
         }
         if spec.placement.violated_by(self.node).is_some() {

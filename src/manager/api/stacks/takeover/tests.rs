@@ -175,6 +175,24 @@ fn data_that_could_not_reach_its_tasks_is_refused() {
 }
 
 #[test]
+fn a_size_must_leave_room_for_the_file_system() {
+    let mounts = [("shop_rows", "/rows")];
+    let mut old = project(true, &mounts);
+    old.containers[0].mounts[0].size_bytes = 30 << 20;
+    let with_size = |mebibytes: u64| {
+        let mut spec = job(&mounts);
+        for volume in spec.volumes.values_mut() {
+            if let Volume::Named { options, .. } = volume {
+                options.size = mebibytes << 20;
+            }
+        }
+        plan(&cluster(), spec, &old, false)
+    };
+    assert!(with_size(32).unwrap_err().ends_with("a size of at least 48MiB"));
+    assert_eq!(with_size(48).unwrap().len(), 1);
+}
+
+#[test]
 fn a_stack_that_is_applied_without_a_takeover_leaves_no_data_behind() {
     let lab = cluster();
     let project = Some(project(false, &[("/srv/shop/data", "/data")]));

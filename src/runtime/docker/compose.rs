@@ -23,6 +23,8 @@ const DEPENDENCIES_LABEL: &str = "com.docker.compose.depends_on";
 const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 /// The engine ends a stop by itself, after the container's own grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The engine's, for a container that has no stop timeout.
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
 /// Whether a project has the name that becomes this stack's.
 fn is_named(project: &str, stack: &str) -> bool {
@@ -124,6 +126,17 @@ impl DockerRuntime {
             _ if name == container.name => Ok(()),
             _ => self.ensure_name(&container.id, name).await,
         }
+    }
+
+    /// How long a container may take to stop. `None` if it does not run.
+    pub async fn grace_if_running(&self, id: &str) -> Result<Option<Duration>, Fault> {
+        let found = match self.engine().await?.inspect_container(id, None).await {
+            Err(error) if is_status(&error, 404) => return Ok(None),
+            found => found.map_err(|error| fault(&error))?,
+        };
+        let is_running = found.state.and_then(|state| state.running) == Some(true);
+        let seconds = found.config.and_then(|config| u64::try_from(config.stop_timeout?).ok());
+        Ok(is_running.then(|| seconds.map_or(DEFAULT_GRACE, Duration::from_secs)))
     }
 
     /// Undoes [`Self::retire_container`]. Returns false if the container no longer exists.

@@ -40,6 +40,32 @@ fn about(container: &ComposeContainer, verb: &str, fault: &Fault) -> Fault {
 }
 
 impl Volumes {
+    /// Waits for the stops that an interrupted attempt may have begun, since many programs take a second signal as the
+    /// order to quit without saving.
+    pub(super) async fn await_begun_stops(&self, containers: &[ComposeContainer]) -> Result<(), Fault> {
+        for stage in stages(containers).into_iter().rev() {
+            let waits = stage.into_iter().map(|container| Box::pin(self.await_stop(container)));
+            let have_stopped = join_all(waits).await.into_iter().collect::<Result<Vec<bool>, Fault>>()?;
+            // The attempt did not get past this stage.
+            if have_stopped.contains(&false) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the container has ended within its grace period.
+    async fn await_stop(&self, container: &ComposeContainer) -> Result<bool, Fault> {
+        let began = self.clock.monotonic();
+        while let Some(grace) = self.engine.grace_if_running(&container.id).await? {
+            if self.clock.monotonic().since(began) >= grace {
+                return Ok(false);
+            }
+            self.clock.sleep(POLL).await;
+        }
+        Ok(true)
+    }
+
     /// Stops the containers for good. Those with one of `needed_names` get another.
     pub(super) async fn retire(
         &self,

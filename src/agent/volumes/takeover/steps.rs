@@ -165,6 +165,7 @@ impl Volumes {
         let found = self.engine.compose_project(&record.stack).await.map_err(failure)?;
         // What an interrupted attempt has recorded is how those containers were before it changed them.
         let mut containers = record.retired.clone();
+        Box::pin(self.await_begun_stops(&containers)).await.map_err(failure)?;
         for container in found.unwrap_or_default().containers {
             if containers.iter().all(|known| known.id != container.id) {
                 containers.push(container);

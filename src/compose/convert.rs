@@ -56,8 +56,8 @@ struct Context<'a> {
     cluster: &'a Cluster,
     /// The name of [`Options::overlay`].
     overlay: Option<&'a str>,
-    /// Whether no cluster has been asked yet, and [`Options::defer_missing_directories`] is set.
-    defers_missing_directories: bool,
+    /// Whether no cluster has been asked yet, and [`Options::defer_missing_paths`] is set.
+    defers_missing_paths: bool,
     /// The result of an earlier conversion of the same model.
     earlier: &'a [Service],
     report: &'a mut Report,
@@ -167,7 +167,7 @@ pub(crate) fn project(
         files,
         cluster,
         overlay: options.overlay.as_ref().map(|source| source.name.as_str()),
-        defers_missing_directories: options.defer_missing_directories && cluster.has_overlay.is_none(),
+        defers_missing_paths: options.defer_missing_paths && cluster.has_overlay.is_none(),
         earlier,
         report,
         project,

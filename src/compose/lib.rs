@@ -71,8 +71,8 @@ pub struct Options {
     pub namespace: Option<Name>,
     /// Makes it a warning if a file that only deploying needs is missing or cannot be decrypted.
     pub allow_missing_files: bool,
-    /// Leaves it to [`Project::for_cluster`] to refuse a mounted directory that is missing, since a node may have it.
-    pub defer_missing_directories: bool,
+    /// Leaves it to [`Project::for_cluster`] to refuse a mounted directory or data file that is missing, since a node may have it.
+    pub defer_missing_paths: bool,
     /// Makes every unsupported key an error.
     pub strict: bool,
     /// A further file that is merged last, such as the one that stands for the flags of `compose run`.

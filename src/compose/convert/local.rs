@@ -31,7 +31,9 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, a
     let owner = owner(cx, draft.service, mount);
     let may_be_created = mount.at("bind.create_host_path").is(true) && !is_file_name(path);
     let is_provided = owner.as_deref().is_some_and(|owner| may_be_created || has_volume(cx, owner));
-    let is_deferred = cx.defers_missing_directories && !is_file_name(path);
+    // A file that a service writes, such as a SQLite database, is data like a directory.
+    let may_be_on_node = owner.is_some() || !is_file_name(path);
+    let is_deferred = cx.defers_missing_paths && may_be_on_node;
     if !is_provided && !is_deferred && !cx.files.require(path, mount, cx.report) {
         return mounts::bind(cx, draft, mount, false);
     }

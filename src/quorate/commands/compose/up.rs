@@ -79,7 +79,7 @@ async fn load(context: &Context, options: Options) -> Result<Project, Failure> {
         Err(problems) => problems,
     };
     let reads_input = options.files.iter().any(|file| file == "-");
-    let lenient = Options { defer_missing_directories: true, ..options };
+    let lenient = Options { defer_missing_paths: true, ..options };
     if !reads_input
         && let Ok(project) = quorate_compose::load(&lenient)
         && Stack::of(&project).deployed(context).await.is_ok()

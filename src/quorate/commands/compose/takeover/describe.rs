@@ -64,8 +64,9 @@ pub(super) fn plan(takeover: &StackTakeover, data_directories: &BTreeSet<String>
     lines.push(
         "The old data stays. If the stack does not become healthy, the project is started again.".to_owned(),
     );
-    let taken =
-        takeover.data.iter().map(|data| &data.directory).filter(|one| data_directories.contains(*one));
+    let is_directory = |data: &&TakeoverData| data.source.as_ref().is_some_and(|source| !source.single_file);
+    let directories = takeover.data.iter().filter(is_directory).map(|data| &data.directory);
+    let taken = directories.filter(|one| data_directories.contains(*one));
     let taken: Vec<&str> = taken.map(String::as_str).collect();
     if !taken.is_empty() {
         lines.push(format!(

@@ -91,8 +91,8 @@ def from_laptop(site: Site) -> None:
         visitor.await_write()
     count = SHOP.expect_complete(site.server)
     expect_equal("the shop's old containers", site.old_containers(SHOP), [])
-    photos = site.execute("shop-app", "cat /uploads/photos/* | wc -c")
-    expect_equal("the bytes of the photos", int(photos), UPLOAD_MEGABYTES << 20)
+    photos = site.execute("shop-app", "stat -c %s /uploads/photos/*")
+    expect_equal("the bytes of the photos", sum(map(int, photos.split())), UPLOAD_MEGABYTES << 20)
     passed(
         f"the shop is taken over from the laptop with {count} records and {UPLOAD_MEGABYTES} MiB: interrupted for"
         f" {visitor.longest_gap:.1f} s, against {own:.1f} s for its own stop and start; the daemon had"

@@ -120,7 +120,7 @@ def start_node(host: str, *words: str) -> None:
 
 
 def check_runbook() -> str:
-    """Follows docs/jobs/backups.md."""
+    """Follows docs/reference/backups.md."""
     key = BED / "unlock.key"
     key.write_text(quorate("cluster", "unlock-key"))
     with writing() as ledger:

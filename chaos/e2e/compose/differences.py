@@ -7,7 +7,8 @@ from typing import Any
 
 from e2e.harness.paths import ROOT
 
-PAGE = "docs/jobs/compose-differences.md"
+PAGE = "docs/reference/compose.md"
+HEADING = "\n## Differences from Docker Compose\n"
 
 
 @dataclass(frozen=True)
@@ -32,7 +33,9 @@ class Result:
 
 
 def listed_ids() -> set[str]:
-    return set(re.findall(r"^\| `([a-z-]+)` \|", (ROOT / PAGE).read_text(), re.MULTILINE))
+    # The page's tables of keys have rows of the same form.
+    section = (ROOT / PAGE).read_text().split(HEADING)[1].split("\n## ")[0]
+    return set(re.findall(r"^\| `([a-z-]+)` \|", section, re.MULTILINE))
 
 
 def check_marks(reference: Result, marks: dict[str, Differs], listed: set[str]) -> list[str]:

@@ -75,8 +75,8 @@ fn rows(supports: &[Support], heading: &str) -> String {
 }
 
 #[test]
-fn the_migration_page_lists_every_key() {
-    let path = here("../../../docs/start/migrating.md");
+fn the_compose_page_lists_every_key() {
+    let path = here("../../../docs/reference/compose.md");
     let page = fs::read_to_string(&path).unwrap();
     let current = format!(
         "{}### Honoured\n\n{}\n### Accepted without effect\n\n{}\n### Reported as unsupported\n\n{}",
@@ -90,6 +90,6 @@ fn the_migration_page_lists_every_key() {
     }
     assert!(
         page == current,
-        "docs/start/migrating.md is stale: run QUORATE_UPDATE_DOCS=1 cargo test -p quorate-compose migration_page"
+        "docs/reference/compose.md is stale: run QUORATE_UPDATE_DOCS=1 cargo test -p quorate-compose compose_page"
     );
 }

@@ -1,1 +1,1 @@
-"""The drill that follows the README and the getting-started page."""
+"""The drill that follows the README and the two tutorial pages of the manual."""

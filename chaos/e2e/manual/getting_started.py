@@ -1,6 +1,7 @@
-"""Follows the README's first commands and docs/start/getting-started.md on Debian machines, with default timers.
+"""Follows the README's first commands and the tutorial on Debian machines, with default timers.
 
-Each section of the page is a step. A command must exit as the page says, and print the lines that it shows.
+The tutorial is docs/start/getting-started.md and then docs/start/three-machines.md. Each section with instructions is a
+step. A command must exit as the page says, and print the lines that it shows.
 """
 
 import time
@@ -19,7 +20,7 @@ from e2e.manual import surroundings
 from e2e.manual.page import Action, Command, Edit, instructions, sections
 from e2e.manual.readme import README
 
-PAGE = (ROOT / "docs/start/getting-started.md").read_text()
+PAGES = [(ROOT / "docs/start" / name).read_text() for name in ("getting-started.md", "three-machines.md")]
 # Each command has its own shell, so the working directory is kept in this file on the laptop.
 DIRECTORY_FILE = "/root/directory"
 
@@ -45,6 +46,10 @@ class Reader(Client):
                     self.edit(instruction)
                 case Action("stop dev"):
                     self.stop_dev()
+                case Action("go to the checkout"):
+                    self.go_to_checkout()
+                case Action("point the name at the floating address"):
+                    surroundings.point_site_at(self.client, surroundings.FLOATING)
                 case Action("pull the plug"):
                     self.pull_plug()
                 case Action("power on"):
@@ -67,6 +72,9 @@ class Reader(Client):
         text = self.client.run(f"cat {file}") + "\n"
         expect(text.count(edit.old) == 1, f"the Compose file should have these lines once:\n{edit.old}")
         self.client.run(f"cat >{file}", stdin=text.replace(edit.old, substituted(edit.new)).encode())
+
+    def go_to_checkout(self) -> None:
+        self.client.write(DIRECTORY_FILE, surroundings.CHECKOUT)
 
     def start_dev(self) -> None:
         """Runs it as a user who has only the group that the README names."""
@@ -101,21 +109,26 @@ def set_up(lab: Lab) -> Reader:
     reader = Reader(lab.machine("laptop"), lab)
     if not lab.directory.exists():
         surroundings.create(lab)
-        reader.client.write(DIRECTORY_FILE, surroundings.CHECKOUT)
+        reader.go_to_checkout()
     enter(lab.namespace)
     outside.serve_s3(lab.directory / "s3")
     return reader
 
 
 def readme(reader: Reader) -> None:
-    """Runs its first commands. Those for a cluster must be the page's, which the other steps run."""
+    """Runs its first commands. Those for a cluster must be the tutorial's, which the other steps run."""
     reader.follow(README["try-it"])
     reader.stop_dev()
-    on_page = list(instructions(PAGE))
+    in_tutorial = [instruction for page in PAGES for instruction in instructions(page)]
     for instruction in instructions(README["pull-any-plug"]):
-        expect(instruction in on_page, f"the README differs from the getting-started page in {instruction}")
+        expect(instruction in in_tutorial, f"the README differs from the tutorial in {instruction}")
 
 
 if __name__ == "__main__":
-    steps = {name: partial(Reader.follow, markdown=text) for name, text in sections(PAGE).items() if "```" in text}
+    steps = {
+        name: partial(Reader.follow, markdown=text)
+        for page in PAGES
+        for name, text in sections(page).items()
+        if any(instructions(text))
+    }
     run_steps("getting-started", "manual", set_up, {"readme": readme, **steps})

@@ -78,6 +78,12 @@ def serve_acme(laptop: Machine) -> None:
     until("Pebble listens", lambda: laptop.succeeds(fetch_root))
 
 
+def point_site_at(laptop: Machine, address: str) -> None:
+    """Stands in for the reader's DNS record."""
+    others = [line for line in laptop.run("cat /etc/hosts").splitlines() if SITE not in line]
+    laptop.write("/etc/hosts", "\n".join([*others, f"{address} {SITE}", ""]))
+
+
 def create(lab: Lab) -> None:
     package = next(packages("current").glob("*.deb"))
     lab.up(["docker26"] * len(NODES), with_laptop=True)
@@ -85,9 +91,9 @@ def create(lab: Lab) -> None:
     laptop.copy(Path(os.environ["QUORATE"]), "/usr/local/bin/quorate")
     laptop.copy(package, f"{CHECKOUT}/target/dist/{package.name}")
     shutil.copytree(ROOT / "config", laptop.root / CHECKOUT.lstrip("/") / "config")
-    addresses = {name: lab.machine(name).address for name in NODES} | {SITE: FLOATING}
-    hosts = "".join(f"{address} {name}\n" for name, address in addresses.items())
+    hosts = "".join(f"{lab.machine(name).address} {name}\n" for name in NODES)
     laptop.run("cat >>/etc/hosts", stdin=hosts.encode())
+    point_site_at(laptop, lab.machine("m1").address)
     for machine in lab.machines():
         use_mirror(machine)
     serve_images(laptop)

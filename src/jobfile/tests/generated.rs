@@ -181,7 +181,7 @@ fn the_schema_and_the_help_cover_every_key() {
 
 #[test]
 fn the_examples_of_the_guide_and_the_help_are_valid() {
-    let guide = std::fs::read_to_string(format!("{DOCS}/jobs/job-files.md")).unwrap();
+    let guide = std::fs::read_to_string(format!("{DOCS}/beyond/job-files.md")).unwrap();
     let help = help();
     let blocks = guide.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
     let examples: Vec<&str> = blocks.chain(help.split("\n\n").nth(1)).collect();

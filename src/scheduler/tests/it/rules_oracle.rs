@@ -1,4 +1,4 @@
-//! The scheduler, its verdicts and the state machine against a brute-force reading of docs/scheduling/placement.md.
+//! The scheduler, its verdicts and the state machine against a brute-force reading of docs/reference/scheduling.md.
 
 use std::collections::BTreeSet;
 

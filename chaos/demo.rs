@@ -121,7 +121,7 @@ pub fn suggest(cluster: &Cluster, plan: &Plan, application: Option<&str>, term: 
     term.say("\nPress Ctrl-C to stop the cluster.");
 }
 
-/// Shell assignments such as `m1=4242`, which docs/start/walkthrough.md uses.
+/// Shell assignments such as `m1=4242`, which docs/internals/walkthrough.md uses.
 fn process_ids(cluster: &Cluster) -> String {
     let managers = cluster.managers.iter().map(|one| (&one.files.name, one.process.pid()));
     let agents = cluster.agents.iter().map(|one| (&one.files.name, one.process.pid()));

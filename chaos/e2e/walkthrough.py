@@ -1,4 +1,4 @@
-"""Starts the demo and types the commands of docs/start/walkthrough.md into one shell.
+"""Starts the demo and types the commands of docs/internals/walkthrough.md into one shell.
 
 Each command must succeed and print the lines shown below it, in order. One marked `# repeat` is retried.
 """
@@ -54,7 +54,7 @@ def run(shell: subprocess.Popen[str], command: str, shown: str = "") -> str:
 
 def follow_page(shell: subprocess.Popen[str], application: str) -> None:
     picture = (ROOT / "docs/images/walkthrough.svg").read_text()
-    sections = (ROOT / "docs/start/walkthrough.md").read_text().split("\n## ")[1:]
+    sections = (ROOT / "docs/internals/walkthrough.md").read_text().split("\n## ")[1:]
     assert len(sections) == picture.count('id="step-'), "each step needs one layer in the picture"
     for number, section in enumerate(sections, 1):
         commands = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", section, re.MULTILINE)

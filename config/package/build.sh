@@ -90,7 +90,7 @@ run_quorate completion zsh >"$usr/share/zsh/site-functions/_quorate"
 run_quorate completion fish >"$usr/share/fish/vendor_completions.d/quorate.fish"
 
 # The manual, and what it links to. chaos/scripts/layout.py reads these commands to check those links.
-cp -r "$ROOT"/{README.md,CONTRIBUTING.md,SECURITY.md,LICENSE-APACHE,LICENSE-MIT,docs,config,proto} "$usr/share/doc/quorate"
+cp -r "$ROOT"/{README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md,LICENSE-APACHE,LICENSE-MIT,docs,config,proto} "$usr/share/doc/quorate"
 rm "$usr/share/doc/quorate/proto/baseline.binpb"
 rm "$usr/share/doc/quorate/config/package/"*.sh
 # The contributors' pages link to sources, which are not installed. Keep only the text of those links.

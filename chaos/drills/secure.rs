@@ -23,7 +23,7 @@ use crate::harness::workload::probe;
 use crate::harness::workload::writers::Plan as WritePlan;
 
 /// The page whose section with the first `cluster init` forms the cluster.
-const MANUAL: &str = "docs/operate/cluster.md";
+const MANUAL: &str = "docs/reference/machines.md";
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(90);
 

@@ -160,7 +160,7 @@ mod tests {
     /// Opening a provider sends nothing.
     #[test]
     fn each_provider_opens_with_the_variables_that_the_manual_lists() {
-        let manual = include_str!("../../docs/operate/dns.md");
+        let manual = include_str!("../../docs/reference/dns.md");
         for provider in PROVIDERS {
             let name = provider.name;
             let row = manual.lines().rfind(|line| line.starts_with(&format!("| `{name}` |"))).expect(name);

@@ -18,7 +18,7 @@ use crate::harness::wait::{Poll, until};
 const BALANCERS: [(Kind, Ipv4Addr); 2] =
     [(Kind::Haproxy, Ipv4Addr::new(127, 0, 0, 2)), (Kind::Nginx, Ipv4Addr::new(127, 0, 0, 3))];
 
-/// The flags that docs/operate/load-balancers.md asks for on each manager.
+/// The flags that docs/guides/programs.md and docs/reference/api.md ask for on each manager.
 pub(super) fn manager_flags() -> String {
     let names = BALANCERS.map(|(_, address)| format!(" --api-name {address}"));
     format!(" --admin-listen 0.0.0.0{}", names.concat())

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/operate/deploying-from-ci.md, as the page has them.
+//! Runs the commands of docs/guides/ci.md, as the page has them.
 
 use std::process::Output;
 
@@ -7,7 +7,7 @@ use quorate_state::access::Permission;
 use super::harness::Machine;
 use crate::support::home::Home;
 
-const PAGE: &str = include_str!("../../../../../docs/operate/deploying-from-ci.md");
+const PAGE: &str = include_str!("../../../../../docs/guides/ci.md");
 
 /// A stack with each kind of object that `up` writes. Its containers are simulated.
 const COMPOSE_FILE: &str = "\
@@ -33,10 +33,10 @@ const ALLOWED: &str = "read job, write job, read task, read log, read deployment
     use secret, read config, write config, use config, read network, write network, read volume, write volume, \
     use volume, read source";
 
-/// The first code block in this language below a heading.
-fn block(heading: &str, language: &str) -> &'static str {
+/// The first code block with this info string below a heading.
+fn block(heading: &str, info: &str) -> &'static str {
     let section = PAGE.split("\n## ").find(|section| section.lines().next() == Some(heading)).unwrap();
-    let (_, rest) = section.split_once(&format!("```{language}\n")).unwrap();
+    let (_, rest) = section.split_once(&format!("```{info}\n")).unwrap();
     rest.split_once("```").unwrap().0
 }
 
@@ -86,7 +86,7 @@ fn set_up() -> (Machine, Runner) {
     machine.start("m1", &format!("env QUORATE_AGENT_RUNTIMES=fake {}", machine.init_line("m1")));
     // A stack needs networking. Without Docker containers, this mode changes nothing on the machine.
     machine.ok("quorate network configure --mode bridge");
-    machine.write("deploy.yaml", block("Create the token", "yaml"));
+    machine.write("deploy.yaml", block("Create the token", "yaml policy"));
     as_admin(&machine, block("Create the token", "sh"));
     let variables = [
         ("QUORATE_TOKEN", machine.read("token.txt")),

@@ -134,3 +134,16 @@ fn the_published_service_config_covers_every_call() {
     }
     assert!(services().count() >= 4 && services().is_sorted());
 }
+
+/// A gRPC library rejects the whole service config if it names a method twice.
+#[test]
+fn the_published_service_config_names_nothing_twice() {
+    let text = include_str!("../../config/clients/service_config.json");
+    let config: serde_json::Value = serde_json::from_str(text).unwrap();
+    let parts = config["methodConfig"].as_array().unwrap();
+    let mut seen = std::collections::BTreeSet::new();
+    for name in parts.iter().flat_map(|part| part["name"].as_array().unwrap()) {
+        let is_new = seen.insert((name["service"].as_str(), name["method"].as_str()));
+        assert!(is_new, "{name}");
+    }
+}

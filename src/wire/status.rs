@@ -77,6 +77,7 @@ macro_rules! catalogue {
 }
 
 // Variant, name, gRPC code, retry policy, CLI exit code, hints ({key} is filled in from the metadata).
+// A reason with many causes has no hint, because its message says more than one could.
 catalogue! {
     /// The cluster has no leader. Nothing was written.
     NoLeader "NO_LEADER" Unavailable ClientSameRequestId 9
@@ -104,9 +105,10 @@ catalogue! {
          "quorate task inspect {task}    show the current task",
          "retry with the new etag, or omit --etag to skip the check"];
     /// The cluster state changed while the request was being processed.
-    StateMoved "STATE_MOVED" Aborted CallerReReads 7 ["check the current state, then retry"];
+    StateMoved "STATE_MOVED" Aborted CallerReReads 7
+        ["quorate events    show what else is changing the cluster"];
     /// The job spec is invalid. Each violation names its field.
-    JobInvalid "JOB_INVALID" InvalidArgument Never 5 ["fix the fields above and submit again"];
+    JobInvalid "JOB_INVALID" InvalidArgument Never 5 [];
     /// The request has a field that this manager does not recognize.
     UnknownField "UNKNOWN_FIELD" InvalidArgument Never 5 ["check the spelling, or upgrade the managers"];
     /// The request ID was already used for a different request.
@@ -150,11 +152,11 @@ catalogue! {
     /// The upload is not a tar archive, is incomplete, or has an entry outside its destination.
     ArchiveInvalid "ARCHIVE_INVALID" InvalidArgument Never 5 ["tar -tvf FILE    check the archive"];
     /// The node could not read or write the files, for example for lack of space. Metadata: node.
-    TransferFailed "TRANSFER_FAILED" FailedPrecondition Never 1 ["fix the cause, then copy again"];
+    TransferFailed "TRANSFER_FAILED" FailedPrecondition Never 1 [];
     /// A connection was lost or the leader changed while files were copied.
     TransferInterrupted "TRANSFER_INTERRUPTED" Aborted CallerReReads 9 ["copy again: a transfer does not resume"];
     /// A request argument is invalid.
-    ArgumentInvalid "ARGUMENT_INVALID" InvalidArgument Never 5 ["fix the arguments and try again"];
+    ArgumentInvalid "ARGUMENT_INVALID" InvalidArgument Never 5 [];
     /// The job does not exist. Metadata: job.
     JobNotFound "JOB_NOT_FOUND" NotFound Never 6 ["quorate job ls    list all jobs"];
     /// The task does not exist. Metadata: task.
@@ -219,17 +221,14 @@ catalogue! {
     BatchTooLarge "BATCH_TOO_LARGE" InvalidArgument Never 1
         ["upgrade the agent if its version differs from the managers'"];
     /// The deployment, job version, secret, config, token or policy does not exist.
-    ResourceNotFound "RESOURCE_NOT_FOUND" NotFound Never 6
-        ["check the name and the namespace"];
+    ResourceNotFound "RESOURCE_NOT_FOUND" NotFound Never 6 [];
     /// An object of this kind already has the name.
-    ResourceExists "RESOURCE_EXISTS" AlreadyExists Never 7
-        ["use a different name"];
+    ResourceExists "RESOURCE_EXISTS" AlreadyExists Never 7 [];
     /// Another object still uses this one.
     ResourceInUse "RESOURCE_IN_USE" FailedPrecondition CallerReReads 7
         ["change or remove the objects that use it first"];
     /// The object's current state does not allow the operation.
-    WrongState "WRONG_STATE" FailedPrecondition CallerReReads 7
-        ["check the current state, then retry"];
+    WrongState "WRONG_STATE" FailedPrecondition CallerReReads 7 [];
     /// The cluster could not keep the promise of `survive: node-loss`. Nothing was changed.
     PromiseUnmet "PROMISE_UNMET" FailedPrecondition CallerReReads 5
         ["close the gaps above, or exempt a service with `survive: none`"];
@@ -250,7 +249,8 @@ catalogue! {
     PermissionDenied "PERMISSION_DENIED" PermissionDenied Never 8
         ["quorate auth whoami    show your identity and policies"];
     /// The manager is overloaded, or the caller exceeded its rate limit. Nothing was written.
-    Overloaded "OVERLOADED" ResourceExhausted HonourRetryInfo 9 ["wait a moment and try again"];
+    Overloaded "OVERLOADED" ResourceExhausted HonourRetryInfo 9
+        ["nothing was written; a longer --timeout lets the client retry for longer"];
     /// The outcome is unknown: the write may still be committed. Metadata: request_id.
     CommitTimeout "COMMIT_TIMEOUT" DeadlineExceeded ClientSameRequestId 9
         ["the write may still be committed; retry safely with --request-id {request_id}",

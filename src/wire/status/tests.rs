@@ -9,7 +9,7 @@ fn name(text: &str) -> Name {
 }
 
 #[test]
-fn every_reason_has_a_distinct_word_an_exit_code_and_one_or_two_hints() {
+fn every_reason_has_a_distinct_word_an_exit_code_and_at_most_two_hints() {
     let mut words: Vec<&str> = Reason::ALL.iter().map(|r| r.as_str()).collect();
     words.sort_unstable();
     words.dedup();
@@ -21,7 +21,7 @@ fn every_reason_has_a_distinct_word_an_exit_code_and_one_or_two_hints() {
         // An error names a job or a task: a hint about the other one is left out.
         for other in ["{job}", "{task}"] {
             let shown = reason.rule().hints.iter().filter(|hint| !hint.contains(other)).count();
-            assert!((1..=2).contains(&shown) || reason.rule().hints.len() == 1, "{reason}");
+            assert!(shown <= 2, "{reason}");
         }
     }
     assert_eq!(Reason::from_word("ELSE"), None);

@@ -152,7 +152,7 @@ pub(super) async fn remove_network(agent_dir: &Path) -> Result<(), Failure> {
     use quorate_network::daemon;
     Box::pin(daemon::remove(&agent_dir.join(daemon::DIRECTORY))).await.map_err(|error| {
         Failure::new(exit::ERROR, format!("cannot remove the node's network: {error}"))
-            .hint("fix that and repeat this command")
+            .hint("this command can be repeated: it continues where it stopped")
     })
 }
 

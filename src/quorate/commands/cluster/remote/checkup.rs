@@ -122,7 +122,7 @@ pub(super) async fn before(machine: &Machine<'_>, setup: &SetupArgs, needs: &Nee
     let failure =
         Failure::new(exit::INVALID, format!("{} lacks what a node needs; it was not set up", machine.host()));
     let failure = missing.iter().map(Check::line).fold(failure, Failure::detail);
-    let failure = failure.hint("fix that there, then repeat this command");
+    let failure = failure.hint("provide what is listed above on that machine, then repeat this command");
     let lacks_engine = missing.iter().any(|check| check.name == "docker");
     Err(if lacks_engine {
         failure.hint("for a node without containers, add --runtime process")
@@ -153,7 +153,7 @@ pub(super) async fn after(machine: &Machine<'_>, setup: &SetupArgs) -> Result<()
             return Err(failed
                 .into_iter()
                 .fold(failure, Failure::detail)
-                .hint("fix that, then repeat this command"));
+                .hint("quorate doctor    run it on that machine to repeat the checks"));
         }
         clock.sleep(RETRY).await;
     }

@@ -215,7 +215,7 @@ impl<'a> Machine<'a> {
             }
             "dependencies" => (exit::INVALID, "run apt-get update there, or fix what apt reports"),
             "damaged" => (exit::INVALID, package::HINT),
-            _ => (exit::ERROR, "fix that, then repeat this command"),
+            _ => (exit::ERROR, "install the package by hand there to see why it fails"),
         };
         let message = format!("cannot install {} on {}", package.name, self.host());
         Err(Failure::new(exit, message).detail(installed.stderr).hint(hint))

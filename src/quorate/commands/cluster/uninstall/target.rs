@@ -119,7 +119,7 @@ impl<'a> Target<'a> {
         let printed = outcome.map_err(|why| {
             Failure::new(exit::ERROR, format!("the program is still installed on {}", self.host()))
                 .detail(why)
-                .hint("fix that, then repeat this command")
+                .hint("repeat this command, or remove the package or executable by hand")
         })?;
         announce(self.global, &format!("{}: {}", self.host(), printed.trim()));
         Ok(())

@@ -164,7 +164,7 @@ impl<'a> Host<'a> {
             "superseded" => Err(self.superseded()),
             _ => Err(Failure::new(exit::FAILED, format!("cannot {purpose} on {}", self.machine.host()))
                 .detail(printed.stderr)
-                .hint("fix that, then repeat this command")),
+                .hint("repeating this command resumes the upgrade")),
         }
     }
 

@@ -34,8 +34,15 @@ pub fn spec_diff(old: Option<&JobSpec>, new: &JobSpec) -> Result<Vec<pb::FieldDi
         }
         None => BTreeSet::new(),
     };
-    let was = flat(&before);
-    let is = flat(&after);
+    let mut was = flat(&before);
+    let mut is = flat(&after);
+    // A type such as `global` has no fields, so a change of type needs an entry of its own.
+    if old.is_some() {
+        for (leaves, tree) in [(&mut was, &before), (&mut is, &after)] {
+            let kind = KINDS.iter().find(|kind| tree.contains_key(**kind));
+            leaves.extend(kind.map(|kind| ("type".to_owned(), json!(kind).to_string())));
+        }
+    }
     let paths: BTreeSet<&String> = was.keys().chain(is.keys()).collect();
     let differing = paths.into_iter().filter(|path| was.get(*path) != is.get(*path));
     let mut diff = differing

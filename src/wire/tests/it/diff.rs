@@ -41,6 +41,16 @@ fn a_diff_names_each_field_and_whether_it_replaces_tasks() {
 }
 
 #[test]
+fn a_change_of_type_has_an_entry_of_its_own() {
+    let old = rich_service();
+    let mut new = old.clone();
+    new.kind = JobKind::Global;
+    let diff = spec_diff(Some(&old), &new).unwrap();
+    let entry = diff.iter().find(|field| field.path == "type").unwrap();
+    assert_eq!((entry.old.as_str(), entry.new.as_str()), ("\"service\"", "\"global\""));
+}
+
+#[test]
 fn a_first_digest_replaces_tasks_only_if_they_always_pull() {
     let pinned = |pull, digit: Option<u8>| {
         let mut spec = rich_service();

@@ -49,6 +49,7 @@ mod task;
 mod tests;
 mod top;
 mod ui;
+mod verbs;
 mod version;
 mod volume;
 
@@ -65,11 +66,14 @@ use crate::cli::with_client;
 #[cfg(feature = "server")]
 const EXAMPLES: &str = "\
 Examples:
-  # Start a local single-node cluster
+  # Start a temporary cluster on this machine
   quorate dev
-  # In another terminal, create a job file and run it
-  quorate job init
-  quorate run example.yaml";
+  # Or create a cluster on a Linux machine
+  quorate cluster init --ssh root@m1 --package quorate.deb
+  # Deploy the Compose file of this directory
+  quorate compose up
+  # Show what the loss of each machine would do to it
+  quorate compose check";
 
 #[cfg(not(feature = "server"))]
 const EXAMPLES: &str = "\
@@ -80,9 +84,10 @@ Examples:
   quorate cluster init --ssh root@m1 --package quorate.deb
   quorate compose up";
 
-/// A highly available control plane for containers.
+/// A highly available container orchestrator that runs your Compose files.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, after_help = EXAMPLES, arg_required_else_help = true, max_term_width = 120)]
+#[command(mut_subcommands = verbs::add_spellings)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -99,7 +104,7 @@ pub(crate) enum Command {
     Run(job::run::RunArgs),
     /// Preview the changes and task placement for job files
     Plan(job::plan::PlanArgs),
-    /// Show the status of a job or of the cluster
+    /// Show the status of the cluster, a stack or a job
     Status(status::StatusArgs),
     /// List tasks
     Ps(task::ls::PsArgs),
@@ -194,11 +199,11 @@ pub(crate) enum Command {
     /// Collect diagnostics and change log levels
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Run a manager
+    /// Run a manager that is configured by hand
     #[cfg(feature = "server")]
     #[command(subcommand)]
     Manager(manager::ManagerCommand),
-    /// Run an agent
+    /// Run an agent that is configured by hand
     #[cfg(feature = "server")]
     #[command(subcommand)]
     Agent(agent::AgentCommand),

@@ -10,6 +10,7 @@ use quorate_wire::common::moment;
 use quorate_wire::status::{ApiError, Reason};
 use serde_json::{Value, json};
 
+use crate::cli::contexts_file::Contexts;
 use crate::cli::exit;
 use crate::render::Style;
 use crate::render::words::age;
@@ -19,16 +20,20 @@ const CODE_COLUMN: usize = 60;
 /// The reason of an error that did not come from a manager.
 const FOREIGN: &str = "FOREIGN";
 
-/// Suggested when no manager can be reached.
 #[cfg(feature = "server")]
-pub(crate) fn no_cluster_hint() -> &'static str {
-    super::local_node::unreachable_hint().unwrap_or("quorate dev    start a local development cluster")
-}
+const NO_CLUSTER: &str = "no cluster yet? quorate cluster init --ssh USER@HOST creates one, and quorate dev starts a temporary one here";
+#[cfg(not(feature = "server"))]
+const NO_CLUSTER: &str =
+    "no cluster yet? quorate cluster init --ssh USER@HOST creates one on a Linux machine";
 
 /// Suggested when no manager can be reached.
-#[cfg(not(feature = "server"))]
-pub(crate) const fn no_cluster_hint() -> &'static str {
-    "quorate cluster init --ssh USER@HOST    create a cluster on a Linux machine"
+pub(crate) fn no_cluster_hint() -> &'static str {
+    #[cfg(feature = "server")]
+    if let Some(hint) = super::local_node::unreachable_hint() {
+        return hint;
+    }
+    let has_context = Contexts::load().is_ok_and(|contexts| contexts.current.is_some());
+    if has_context { "quorate context ls    show the saved clusters and their addresses" } else { NO_CLUSTER }
 }
 
 /// A failed command.

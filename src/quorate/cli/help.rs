@@ -2,9 +2,11 @@
 
 pub(crate) mod groups;
 
-use clap::Args as _;
+use clap::{Args as _, CommandFactory as _};
 
 use super::global::Global;
+use crate::commands::Cli;
+use crate::render::words::flow;
 
 /// The last line of every subcommand's help.
 pub(crate) const FOOTER: &str = "For global options such as -m, -n and -o, see: quorate help global-options";
@@ -12,7 +14,9 @@ pub(crate) const FOOTER: &str = "For global options such as -m, -n and -o, see: 
 /// The name of a topic and the function that renders it.
 type Topic = (&'static str, fn() -> String);
 
-const TOPICS: [Topic; 6] = [
+const TOPICS: [Topic; 8] = [
+    ("commands", commands),
+    ("x-quorate", quorate_compose::extension_reference::help),
     ("global-options", global_options),
     ("exit-codes", || include_str!("help/exit-codes.txt").to_owned()),
     ("environment", || include_str!("help/environment.txt").to_owned()),
@@ -33,6 +37,14 @@ pub(crate) fn topic(words: &[String]) -> Option<String> {
     }
 }
 
+fn commands() -> String {
+    let topics = flow(TOPICS.iter().map(|(name, _)| *name), ", ", "  ", Some(78));
+    let listing = groups::listing(&Cli::command());
+    format!(
+        "{listing}quorate help COMMAND shows a command's subcommands, options and examples.\nquorate help TOPIC explains one of these:\n  {topics}\n"
+    )
+}
+
 fn global_options() -> String {
     Global::augment_args(clap::Command::new("quorate"))
         .mut_args(|arg| if arg.get_action().takes_values() { arg.hide_env_values(true) } else { arg })
@@ -47,16 +59,16 @@ fn global_options() -> String {
 ///
 /// Only for rendering help: hidden options would also disappear from shell completion.
 pub(crate) fn concise(root: clap::Command) -> clap::Command {
-    let topics = TOPICS.map(|(name, _)| name).join(" | ");
-    append(groups::apply(root), &format!("Help topics: quorate help {topics}"))
+    groups::apply(root)
+        .mut_subcommands(append_footer)
         .mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg })
 }
 
-/// Appends `footer` to a command's help and [`FOOTER`] to that of its subcommands.
-fn append(command: clap::Command, footer: &str) -> clap::Command {
+/// Appends [`FOOTER`] to the help of a command and of its subcommands.
+fn append_footer(command: clap::Command) -> clap::Command {
     let text =
-        command.get_after_help().map_or_else(|| footer.to_owned(), |text| format!("{text}\n\n{footer}"));
-    command.after_help(text).mut_subcommands(|subcommand| append(subcommand, FOOTER))
+        command.get_after_help().map_or_else(|| FOOTER.to_owned(), |text| format!("{text}\n\n{FOOTER}"));
+    command.after_help(text).mut_subcommands(append_footer)
 }
 
 /// The file name and troff source of each topic's man page.

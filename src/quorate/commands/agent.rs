@@ -10,6 +10,8 @@ use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 
 const RUN_EXAMPLES: &str = "\
+This is plumbing. quorate cluster join adds a machine to a cluster that quorate cluster init has set up.
+
 Examples:
   # Connect to a manager on this machine
   quorate agent run --name n1 --data-dir ./n1 --label zone=a

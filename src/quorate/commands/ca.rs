@@ -44,9 +44,10 @@ pub(crate) enum CaCommand {
     /// Issue a client certificate to a user
     Issue(certificates::IssueArgs),
     /// List the nodes and users that hold a certificate
-    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    #[command(after_help = LS_EXAMPLES)]
     Ls,
     /// Revoke a user's or an agent's certificate
+    #[command(alias = "rm")]
     Revoke(certificates::RevokeArgs),
     /// Create a CA for an existing plaintext cluster
     Init(migrate::InitArgs),

@@ -38,9 +38,10 @@ use crate::cli::with_client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Create a secure cluster with this machine, or one reached over SSH, as its first manager
+    /// Create a secure cluster on this machine, or on another with --ssh
+    #[command(alias = "create")]
     Init(Box<setup::InitArgs>),
-    /// Add this machine, or one reached over SSH, to a cluster
+    /// Add this machine to a cluster, or another with --ssh
     Join(Box<setup::JoinArgs>),
     /// Take this machine out of its cluster
     #[cfg(feature = "server")]
@@ -56,9 +57,9 @@ pub(crate) enum ClusterCommand {
     /// Show what the loss of each machine or zone would do to all jobs
     Check(check::CheckArgs),
     /// List the managers with their roles and addresses; works without a leader
-    #[command(alias = "ls", alias = "list", after_help = members::LIST_EXAMPLES)]
+    #[command(alias = "ls", after_help = members::LIST_EXAMPLES)]
     Members,
-    /// Add managers to the cluster
+    /// Add running managers to the Raft group
     Add(AddArgs),
     /// Promote learners to voters
     #[command(after_help = members::PROMOTE_EXAMPLES)]
@@ -66,8 +67,8 @@ pub(crate) enum ClusterCommand {
     /// Demote voters to non-voting learners
     #[command(after_help = members::DEMOTE_EXAMPLES)]
     Demote(MembersArgs),
-    /// Remove managers from the cluster
-    #[command(alias = "rm", after_help = members::REMOVE_EXAMPLES)]
+    /// Remove managers from the Raft group
+    #[command(after_help = members::REMOVE_EXAMPLES)]
     Remove(MembersArgs),
     /// Replace a manager in a single membership change
     Replace(ReplaceArgs),

@@ -22,6 +22,7 @@ mod images;
 mod lifecycle;
 mod list;
 mod logs;
+mod news;
 mod no_meaning;
 mod older;
 #[cfg(test)]
@@ -38,9 +39,11 @@ mod released;
 mod restore;
 mod rollback;
 mod run;
+mod schema;
 mod selection;
 mod shutdown;
 mod stats;
+mod status;
 mod takeover;
 mod top;
 mod transfers;
@@ -80,6 +83,8 @@ enum ComposeCommand {
     Down(down::DownArgs),
     #[command(flatten)]
     Lifecycle(lifecycle::LifecycleCommand),
+    /// Show the health of a stack, and what to do about it
+    Status(status::StatusArgs),
     /// Show what the loss of each machine would do to a stack
     Check(check::CheckArgs),
     /// List the revisions of a stack
@@ -130,8 +135,9 @@ enum ComposeCommand {
     Version(version::VersionArgs),
     /// Print the jobs that a Compose file becomes
     Convert(convert::ConvertArgs),
+    /// Print the JSON Schema of x-quorate, for editors
+    Schema(schema::Args),
     /// List stacks
-    #[command(alias = "list")]
     Ls(list::LsArgs),
 }
 
@@ -144,6 +150,7 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
         ComposeCommand::Create(args) => up::dispatch(global, outer, dry_run, args.into()),
         ComposeCommand::Down(args) => down::dispatch(global, outer, dry_run, args),
         ComposeCommand::Lifecycle(command) => lifecycle::dispatch(global, outer, dry_run, command),
+        ComposeCommand::Status(args) => with_client(global, outer.merge(args.project), status::run),
         ComposeCommand::Check(args) => check::dispatch(global, outer, args),
         ComposeCommand::History(mut args) => {
             args.project = outer.merge(args.project);
@@ -245,6 +252,7 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
             with_client(global, args, run::run)
         }
         ComposeCommand::Convert(args) => convert::run(&global, outer, args),
+        ComposeCommand::Schema(args) => schema::run(&global, &args),
         ComposeCommand::Ls(args) => with_client(global, args, list::ls),
     }
 }

@@ -60,7 +60,6 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
     /// List contexts; * marks the current one
-    #[command(alias = "list")]
     #[command(after_help = LS_EXAMPLES)]
     Ls,
     /// Set the current context
@@ -71,7 +70,7 @@ pub(crate) enum ContextCommand {
         name: String,
     },
     /// Create or update a context from --manager, --namespace, --security and the credential options
-    #[command(after_help = SET_EXAMPLES)]
+    #[command(alias = "create", after_help = SET_EXAMPLES)]
     Set {
         /// Context name
         name: String,
@@ -95,7 +94,6 @@ pub(crate) enum ContextCommand {
         file: std::path::PathBuf,
     },
     /// Delete a context
-    #[command(alias = "delete")]
     #[command(after_help = RM_EXAMPLES)]
     Rm {
         /// Context name

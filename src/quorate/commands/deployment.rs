@@ -56,7 +56,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeploymentCommand {
     /// List deployments
-    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    #[command(after_help = LS_EXAMPLES)]
     Ls {
         /// Show only this job, as NAME or NAMESPACE/NAME
         #[arg(add = ArgValueCandidates::new(complete::jobs))]

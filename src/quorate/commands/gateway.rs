@@ -44,7 +44,7 @@ const MAX_READ_BYTES: u64 = 128 << 10;
 #[derive(Debug, Subcommand)]
 pub(crate) enum GatewayCommand {
     /// List the routes, with their rules and ready tasks
-    #[command(after_help = ROUTES_EXAMPLES)]
+    #[command(alias = "ls", after_help = ROUTES_EXAMPLES)]
     Routes,
     /// Manage DNS zones, for records that follow the gateways and for wildcard certificates
     #[command(subcommand)]

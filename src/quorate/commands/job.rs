@@ -42,7 +42,7 @@ pub(crate) enum JobCommand {
     #[command(after_help = schema::EXAMPLES)]
     Schema,
     /// List jobs
-    #[command(alias = "list", after_help = ls::EXAMPLES)]
+    #[command(after_help = ls::EXAMPLES)]
     Ls(ListArgs),
     /// Print a job's full spec and status as JSON
     #[command(alias = "get", after_help = inspect::INSPECT_EXAMPLES)]
@@ -54,6 +54,7 @@ pub(crate) enum JobCommand {
     #[command(after_help = inspect::STATUS_EXAMPLES)]
     Status(inspect::JobArgs),
     /// Submit job files and wait for the jobs to converge
+    #[command(alias = "create")]
     Run(run::RunArgs),
     /// Preview the changes and task placement for job files
     Plan(plan::PlanArgs),
@@ -62,7 +63,7 @@ pub(crate) enum JobCommand {
     /// Stop jobs
     Stop(stop::StopArgs),
     /// Stop and delete jobs (same as stop --purge)
-    #[command(alias = "delete", after_help = stop::RM_EXAMPLES)]
+    #[command(after_help = stop::RM_EXAMPLES)]
     Rm(stop::RmArgs),
     /// Set the replica count of services
     Scale(scale::ScaleArgs),

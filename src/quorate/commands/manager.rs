@@ -7,6 +7,8 @@ use quorate_pki::Mode;
 use crate::cli::failure::Failure;
 
 const RUN_EXAMPLES: &str = "\
+This is plumbing, and uses plain text unless you configure certificates. quorate cluster init sets up a secure cluster.
+
 Examples:
   # Run a single-manager cluster
   quorate manager run --name m1 --data-dir ./m1

@@ -29,10 +29,7 @@ pub(crate) enum NetworkCommand {
         labels: Vec<String>,
     },
     /// List networks
-    #[command(
-        alias = "list",
-        after_help = "Examples:\n  # List the networks in all namespaces\n  quorate network ls"
-    )]
+    #[command(after_help = "Examples:\n  # List the networks in all namespaces\n  quorate network ls")]
     Ls(ListArgs),
     /// Show a network and the jobs that use it
     #[command(
@@ -44,7 +41,7 @@ pub(crate) enum NetworkCommand {
         name: String,
     },
     /// Delete networks that no job uses
-    #[command(alias = "remove", after_help = "Examples:\n  # Delete a network\n  quorate network rm back")]
+    #[command(after_help = "Examples:\n  # Delete a network\n  quorate network rm back")]
     Rm {
         /// NAME or NAMESPACE/NAME
         #[arg(required = true, value_name = "NAME")]

@@ -34,7 +34,6 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     /// List nodes
-    #[command(alias = "list")]
     #[command(after_help = LS_EXAMPLES)]
     Ls(ListArgs),
     /// Print a node's resources, labels and capabilities as JSON
@@ -59,7 +58,6 @@ pub(crate) enum NodeCommand {
     /// Set or remove labels of a node
     Label(edit::LabelArgs),
     /// Remove a node from the cluster
-    #[command(aliases = ["delete", "remove"])]
     Rm(edit::RmArgs),
     /// Make agents managers, without restarting their tasks
     Promote(role::RoleArgs),

@@ -56,10 +56,10 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum NotifyCommand {
     /// Create or replace a webhook that is notified of failures and recoveries
-    #[command(aliases = ["add", "create"], after_help = SET_EXAMPLES)]
+    #[command(alias = "create", after_help = SET_EXAMPLES)]
     Set(Box<SetArgs>),
     /// List the targets, and whether they accept their messages
-    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    #[command(after_help = LS_EXAMPLES)]
     Ls,
     /// List the open alerts
     #[command(after_help = ALERTS_EXAMPLES)]
@@ -81,7 +81,7 @@ pub(crate) enum NotifyCommand {
         name: String,
     },
     /// Remove a target and its undelivered events
-    #[command(aliases = ["remove", "delete"], after_help = RM_EXAMPLES)]
+    #[command(after_help = RM_EXAMPLES)]
     Rm {
         /// Name of the target
         name: String,

@@ -26,13 +26,10 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// Set limits of a namespace; running tasks are not affected
-    #[command(after_help = SET_EXAMPLES)]
+    #[command(alias = "create", after_help = SET_EXAMPLES)]
     Set(SetArgs),
     /// List quotas and caps with their usage
-    #[command(
-        alias = "list",
-        after_help = "Examples:\n  # See which namespaces are full\n  quorate quota ls"
-    )]
+    #[command(after_help = "Examples:\n  # See which namespaces are full\n  quorate quota ls")]
     Ls,
     /// Show a namespace's limits and usage by job
     #[command(after_help = "Examples:\n  # See which jobs use the quota\n  quorate quota inspect shop")]
@@ -42,10 +39,7 @@ pub(crate) enum QuotaCommand {
         target: Option<String>,
     },
     /// Remove all limits of a namespace
-    #[command(
-        alias = "remove",
-        after_help = "Examples:\n  # Make a namespace unlimited\n  quorate quota rm shop"
-    )]
+    #[command(after_help = "Examples:\n  # Make a namespace unlimited\n  quorate quota rm shop")]
     Rm {
         /// The namespace
         #[arg(value_name = "NAMESPACE")]

@@ -72,7 +72,7 @@ pub(crate) enum RebalanceCommand {
         detach: bool,
     },
     /// Show the latest rebalance of each service
-    #[command(aliases = ["ls", "list"], after_help = STATUS_EXAMPLES)]
+    #[command(alias = "ls", after_help = STATUS_EXAMPLES)]
     Status(Scope),
     /// Stop moving tasks
     #[command(after_help = CANCEL_EXAMPLES)]

@@ -50,10 +50,10 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegistryCommand {
     /// Store or renew the namespace's login for a registry
-    #[command(after_help = LOGIN_EXAMPLES)]
+    #[command(alias = "create", after_help = LOGIN_EXAMPLES)]
     Login(LoginArgs),
     /// Delete the namespace's login for a registry
-    #[command(after_help = LOGOUT_EXAMPLES)]
+    #[command(alias = "rm", after_help = LOGOUT_EXAMPLES)]
     Logout {
         /// The registry's host and port
         #[arg(default_value = DEFAULT)]

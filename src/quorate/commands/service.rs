@@ -15,10 +15,7 @@ use crate::render::network::{SERVICES, ServiceRow, service_details};
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceCommand {
     /// List services with their addresses, ingress ports and routes
-    #[command(
-        alias = "list",
-        after_help = "Examples:\n  # List the services in all namespaces\n  quorate service ls"
-    )]
+    #[command(after_help = "Examples:\n  # List the services in all namespaces\n  quorate service ls")]
     Ls(ListArgs),
     /// Show a service and its endpoints
     #[command(

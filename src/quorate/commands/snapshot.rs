@@ -36,7 +36,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Save and verify a backup of the cluster state
-    #[command(after_help = SAVE_EXAMPLES)]
+    #[command(alias = "create", after_help = SAVE_EXAMPLES)]
     Save {
         /// Output file; an existing backup of the same cluster is replaced atomically [default:
         /// quorate-TIME.backup]

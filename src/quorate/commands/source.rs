@@ -65,12 +65,11 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum SourceCommand {
     /// Deploy a stack from a Git repository, now and after every push
-    #[command(alias = "create")]
     Add(Box<AddArgs>),
     /// Change the settings or credentials of a source, and deploy it again
     Update(Box<UpdateArgs>),
     /// List sources
-    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    #[command(after_help = LS_EXAMPLES)]
     Ls,
     /// Show the settings, state and recent runs of a source
     #[command(alias = "get", after_help = INSPECT_EXAMPLES)]
@@ -94,7 +93,7 @@ pub(crate) enum SourceCommand {
     #[command(after_help = RESUME_EXAMPLES)]
     Resume(Followed),
     /// Remove a source and its keys, but keep its stack
-    #[command(aliases = ["remove", "delete"], after_help = RM_EXAMPLES)]
+    #[command(after_help = RM_EXAMPLES)]
     Rm(Target),
 }
 

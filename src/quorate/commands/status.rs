@@ -57,7 +57,7 @@ async fn job_or_stack(context: &Context, name: String) -> Result<(), Failure> {
     shown
 }
 
-async fn stack(context: &Context, name: &str) -> Result<(), Failure> {
+pub(super) async fn stack(context: &Context, name: &str) -> Result<(), Failure> {
     let key = context.job(name)?;
     let name = job::full_name(&key);
     let request = GetStackRequest {

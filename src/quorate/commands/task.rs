@@ -16,7 +16,6 @@ use crate::cli::with_client;
 #[derive(Debug, Subcommand)]
 pub(crate) enum TaskCommand {
     /// List tasks
-    #[command(alias = "list")]
     Ls(ls::PsArgs),
     /// Show a task's state, events and predecessors
     #[command(alias = "get")]

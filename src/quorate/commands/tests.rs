@@ -1,5 +1,6 @@
 //! Argument parsing, help pages and their examples.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser as _};
@@ -7,9 +8,9 @@ use clap::{CommandFactory as _, Parser as _};
 use super::job::JobCommand;
 use super::node::NodeCommand;
 use super::parse::{usage, with_tips};
-use super::{Cli, Command};
+use super::{Cli, Command, verbs};
 use crate::cli::global::Consistency;
-use crate::cli::help;
+use crate::cli::help::{self, groups};
 use crate::cli::output::Output;
 
 fn parse(line: &str) -> Cli {
@@ -92,15 +93,91 @@ fn another_tools_command_gets_tips_instead_of_a_guess() {
     );
 }
 
+/// The usage error or the help page for a command line.
+fn shown(line: &str) -> String {
+    let words: Vec<_> = line.split(' ').map(Into::into).collect();
+    let error = help::concise(Cli::command()).try_get_matches_from(&words).unwrap_err();
+    with_tips(error, &words).to_string()
+}
+
+#[test]
+fn guesses_get_the_command_that_was_meant() {
+    for (guess, meant) in [
+        ("cluster init root@m1", "cluster init --ssh root@m1 "),
+        ("cluster create m1", "cluster init --ssh USER@HOST "),
+        ("init root@m1", "cluster init --ssh root@m1 "),
+        ("cluster join root@m2", "cluster join --ssh root@m2 "),
+        ("cluster add root@m2", "cluster join --ssh root@m2 "),
+        ("machine add root@m2", "cluster join --ssh root@m2 "),
+        ("node add root@m2", "cluster join --ssh root@m2 "),
+        ("cluster uninstall root@m2", "cluster uninstall --ssh root@m2 "),
+        ("machine ls", "node ls "),
+        ("stack remove shop", "compose -p NAME down "),
+        ("check", "compose check "),
+        ("backup", "compose backup "),
+    ] {
+        let text = shown(&format!("quorate {guess}"));
+        assert!(text.contains(&format!("tip: quorate {meant}")), "{guess}: {text}");
+    }
+    assert!(!shown("quorate cluster join m2:0").contains("tip:"));
+}
+
+#[test]
+fn a_group_with_a_list_takes_every_spelling_of_its_verbs_or_has_a_tip() {
+    let mut lists = descendants(&Cli::command(), "quorate");
+    lists.retain(|(_, group)| group.find_subcommand("ls").is_some());
+    assert!(lists.len() > 20);
+    for (path, group) in lists {
+        for word in verbs::VERBS.concat().into_iter().filter(|word| group.find_subcommand(word).is_none()) {
+            let text = shown(&format!("{path} {word}"));
+            assert!(text.contains("tip: quorate "), "{path} {word}: {text}");
+        }
+    }
+}
+
+#[test]
+fn a_spelling_selects_the_command_that_a_user_expects() {
+    let root = Cli::command();
+    for (typed, name) in [
+        ("volume delete", Some("rm")),
+        ("auth token remove", Some("revoke")),
+        ("quota add", Some("set")),
+        ("cluster create", Some("init")),
+        ("cluster add", Some("add")),
+        ("cluster rm", Some("remove")),
+        ("cluster delete", None),
+        ("compose delete", None),
+        ("task rm", None),
+    ] {
+        assert_eq!(groups::find(&root, typed).map(clap::Command::get_name), name, "{typed}");
+    }
+}
+
 #[test]
 fn every_command_is_in_exactly_one_group_of_the_help() {
     let root = Cli::command();
-    let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
-    let mut commands: Vec<&str> = visible.map(clap::Command::get_name).collect();
-    let mut grouped: Vec<&str> = help::groups::GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();
-    commands.sort_unstable();
-    grouped.sort_unstable();
-    assert_eq!(grouped, commands, "update GROUPS in src/quorate/cli/help/groups.rs");
+    let nested = groups::NESTED.map(|(name, list)| (root.find_subcommand(name).unwrap(), list));
+    for (parent, list) in nested.into_iter().chain([(&root, groups::ALL)]) {
+        let entries: Vec<&str> = list.iter().flat_map(|(_, names)| *names).copied().collect();
+        assert_eq!(BTreeSet::from_iter(&entries).len(), entries.len(), "{entries:?}");
+        assert!(entries.iter().all(|entry| groups::find(parent, entry).is_some()), "{entries:?}");
+        let listed: BTreeSet<&str> = entries.iter().filter_map(|entry| entry.split(' ').next()).collect();
+        let visible = parent.get_subcommands().filter(|command| !command.is_hide_set());
+        let commands: BTreeSet<&str> = visible.map(clap::Command::get_name).collect();
+        assert_eq!(listed, commands, "update src/quorate/cli/help/groups.rs");
+    }
+}
+
+#[test]
+fn the_first_help_page_fits_a_screen_and_its_commands_parse() {
+    for line in ["quorate -h", "quorate --help", "quorate help"] {
+        let text = shown(line);
+        assert!(text.lines().count() <= 24 && text.lines().all(|line| line.len() <= 80), "{text}");
+    }
+    let lines = groups::MAIN_PATH.iter().flat_map(|(_, rows)| *rows).map(|(line, _)| *line);
+    for line in lines.filter(|line| !line.starts_with("help ")) {
+        parse(&format!("quorate {line}"));
+    }
 }
 
 #[test]
@@ -138,7 +215,10 @@ pub(super) fn descendants(command: &clap::Command, path: &str) -> Vec<(String, c
 fn examples(command: &clap::Command) -> Vec<Vec<String>> {
     let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let lines = text.lines().skip_while(|line| *line != "Examples:").skip(1);
-    let commands = lines.map(|line| shlex::split(line).unwrap()).filter(|words| !words.is_empty());
+    let commands = lines
+        .filter(|line| line.starts_with("  "))
+        .map(|line| shlex::split(line).unwrap())
+        .filter(|words| !words.is_empty());
     commands
         .map(|words| {
             words

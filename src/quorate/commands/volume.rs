@@ -46,10 +46,7 @@ pub(crate) enum VolumeCommand {
     #[command(after_help = CREATE_EXAMPLES)]
     Create(CreateArgs),
     /// List volumes
-    #[command(
-        alias = "list",
-        after_help = "Examples:\n  # Show where the data is\n  quorate volume ls -o wide"
-    )]
+    #[command(after_help = "Examples:\n  # Show where the data is\n  quorate volume ls -o wide")]
     Ls(ListArgs),
     /// Show a volume's location and users
     #[command(
@@ -87,10 +84,7 @@ pub(crate) enum VolumeCommand {
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
     /// Delete volumes and their data
-    #[command(
-        alias = "remove",
-        after_help = "Examples:\n  # Delete without a prompt\n  quorate volume rm pgdata --yes"
-    )]
+    #[command(after_help = "Examples:\n  # Delete without a prompt\n  quorate volume rm pgdata --yes")]
     Rm(RemoveArgs),
     /// List the storage classes of the nodes, with their free capacity
     #[command(after_help = "Examples:\n  # See where a volume fits\n  quorate volume classes")]

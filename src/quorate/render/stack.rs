@@ -5,6 +5,7 @@ pub(crate) mod container;
 pub(crate) mod contents;
 pub(crate) mod event;
 pub(crate) mod format;
+pub(crate) mod keys;
 pub(crate) mod revision;
 pub(crate) mod status;
 

@@ -40,7 +40,7 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
     /// Create or replace a policy
-    #[command(after_help = APPLY)]
+    #[command(alias = "create", after_help = APPLY)]
     Apply {
         /// A YAML, JSON or TOML file with one policy, or - for standard input
         file: String,
@@ -49,7 +49,7 @@ pub(crate) enum PolicyCommand {
         format: Option<Format>,
     },
     /// List policies
-    #[command(after_help = LS, alias = "list")]
+    #[command(after_help = LS)]
     Ls,
     /// Show a policy's rules
     #[command(after_help = INSPECT, alias = "get")]
@@ -58,7 +58,7 @@ pub(crate) enum PolicyCommand {
         name: String,
     },
     /// Delete a policy
-    #[command(after_help = RM, alias = "delete")]
+    #[command(after_help = RM)]
     Rm {
         /// The policy's name
         name: String,

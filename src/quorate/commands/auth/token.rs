@@ -46,7 +46,7 @@ pub(crate) enum TokenCommand {
     #[command(after_help = CREATE)]
     Create(CreateArgs),
     /// List access tokens
-    #[command(after_help = LS, alias = "list")]
+    #[command(after_help = LS)]
     Ls,
     /// Revoke an access token
     #[command(after_help = REVOKE, alias = "rm")]

@@ -26,6 +26,8 @@ Examples:
   quorate cluster members -o wide";
 
 const ADD_EXAMPLES: &str = "\
+This is plumbing. To add a machine, use quorate cluster join.
+
 Start each new manager with an empty data directory and --join set to the Raft address of a member.
 It becomes a voter once it has caught up, provided the number of voters stays odd: 1, 3, 5 or 7.
 
@@ -36,16 +38,22 @@ Examples:
   quorate cluster add m4:7422 --learner";
 
 pub(super) const PROMOTE_EXAMPLES: &str = "\
+This is plumbing. To make an agent a manager, use quorate node promote.
+
 Examples:
   # Grow from three voters to five
   quorate cluster promote m4 m5";
 
 pub(super) const DEMOTE_EXAMPLES: &str = "\
+This is plumbing. To make a manager an agent, use quorate node demote.
+
 Examples:
   # Shrink from five voters to three
   quorate cluster demote m4 m5";
 
 pub(super) const REMOVE_EXAMPLES: &str = "\
+This is plumbing. To remove a machine, use quorate cluster uninstall or quorate node rm.
+
 Examples:
   # Remove two managers at once
   quorate cluster remove m4 m5";
@@ -69,7 +77,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[command(after_help = ADD_EXAMPLES)]
 pub(crate) struct AddArgs {
     /// Raft addresses of managers started with --join
-    #[arg(required = true, value_name = "HOST:PORT")]
+    #[arg(required = true, value_name = "HOST:PORT", value_parser = raft_address)]
     pub(crate) addresses: Vec<String>,
     /// Add them as non-voting learners
     #[arg(long, conflicts_with = "allow_even")]
@@ -79,6 +87,15 @@ pub(crate) struct AddArgs {
     pub(crate) allow_even: bool,
     #[command(flatten)]
     pub(crate) write: LongWriteArgs,
+}
+
+/// Refuses an SSH destination, which is meant for `cluster join`. The leader checks the rest.
+fn raft_address(text: &str) -> Result<String, &'static str> {
+    if text.contains('@') {
+        Err("expected the Raft address of a running manager")
+    } else {
+        Ok(text.to_owned())
+    }
 }
 
 #[derive(Debug, Args)]

@@ -50,7 +50,7 @@ pub(crate) enum TokenCommand {
         node: Option<String>,
     },
     /// List join tokens, without their secrets
-    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    #[command(after_help = LS_EXAMPLES)]
     Ls,
     /// Revoke join tokens; nodes that have joined are not affected
     #[command(alias = "rm", after_help = REVOKE_EXAMPLES)]

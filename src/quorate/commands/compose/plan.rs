@@ -22,6 +22,7 @@ use crate::cli::survival;
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
 use crate::render;
+use crate::render::stack::keys;
 use crate::render::survival::Scope;
 
 /// The default time limit for planning or applying a stack whose promise the managers first simulate.
@@ -144,7 +145,7 @@ pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackRespons
         redact::changes(&mut shown.changes);
         return context.printer.object(&shown, &name);
     }
-    show_changes(context, &name, plan.changes.clone())
+    show_changes(context, &name, plan.changes.clone(), Some(project))
 }
 
 /// Shows what the loss of each machine would do after the plan. A document has that already.
@@ -155,14 +156,22 @@ pub(super) fn show_forecast(context: &Context, plan: &PlanStackResponse) -> Resu
     survival::show(context, forecast, Scope::Stack)
 }
 
+/// Names fields as a Compose file does. A rollback has no `project`.
 pub(super) fn show_changes(
     context: &Context,
     stack: &str,
     mut changes: Vec<api::StackChange>,
+    project: Option<&Project>,
 ) -> Result<(), Failure> {
     redact::changes(&mut changes);
-    for job in changes.iter_mut().filter_map(|change| change.plan.as_mut()) {
+    let file = project.map(Project::resolved).unwrap_or_default();
+    for change in &mut changes {
+        let Some(job) = &mut change.plan else { continue };
+        // Confidential values are recognized by the paths of the API.
         context.printer.hide_values(&mut job.diff);
+        let service = project.and_then(|project| service_of(project, &change.name));
+        let service = service.map_or("", |service| &service.name);
+        job.diff = job.diff.iter().map(|field| keys::in_file(field, &file, service)).collect();
     }
     print(&render::stack::plan(stack, &changes, context.printer.layout(&ListArgs::default()).style))
 }

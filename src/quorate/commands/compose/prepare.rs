@@ -11,10 +11,10 @@ use quorate_wire::api::{self, PlanStackResponse, StackSpec};
 use super::data_directories::DataDirectories;
 use super::deployed::{Deployed, Stack};
 use super::follow::Goal;
-use super::project::report;
+use super::project::{is_note, report_each, report_warnings};
 use super::takeover::{Search, Takeover};
 use super::up::{Pull, UpArgs, leave_out};
-use super::{build, files, older, plan, pulled, released};
+use super::{build, files, news, older, plan, pulled, released};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -55,8 +55,8 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     cluster.volume_sources.extend(data.all.iter().cloned());
     let mut project = loaded.for_cluster(&cluster)?;
     redact::learn(&project);
-    project.diagnostics.retain(|diagnostic| !reported.contains(diagnostic));
-    report(&context.global, &project);
+    project.diagnostics.retain(|diagnostic| is_note(diagnostic) || !reported.contains(diagnostic));
+    report_warnings(&context.global, &project);
     args.adjust(&mut project)?;
     let kept = leave_out(&mut project, |service| {
         args.no_recreate && deployed.spec(service.spec.name.as_str()).is_some()
@@ -157,6 +157,10 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         recreate.extend(due);
         plan = plan::request(context, &project, spec(&recreate), lacks_data).await?;
     }
+    let notes = project.diagnostics.iter().filter(|diagnostic| is_note(diagnostic));
+    // The service of `run` is often not deployed, so its notes would be new every time.
+    let is_new = |note| !args.is_for_run && news::is_about_change(note, &project, &plan);
+    report_each(&context.global, notes.filter(|note| context.global.verbose > 0 || is_new(*note)));
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan, data, takeover })
 }
 

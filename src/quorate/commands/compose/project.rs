@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
-use quorate_compose::{Level, Options, Project};
+use quorate_compose::{Diagnostic, Level, Options, Project};
 use quorate_jobfile::Variables;
 use quorate_jobfile::document::{Problem, Problems, Source};
 use quorate_model::Name;
@@ -74,10 +74,24 @@ impl ProjectArgs {
     }
 }
 
-/// Prints what the conversion changed or left out. No output format hides a key that is not supported.
+pub(crate) fn is_note(diagnostic: &Diagnostic) -> bool {
+    diagnostic.level == Level::Note
+}
+
+/// Prints all that the conversion changed or left out.
 pub(crate) fn report(global: &Global, project: &Project) {
+    report_each(global, &project.diagnostics);
+}
+
+/// Leaves out the notes, which wait for the plan to show whether they are new.
+pub(crate) fn report_warnings(global: &Global, project: &Project) {
+    report_each(global, project.diagnostics.iter().filter(|diagnostic| !is_note(diagnostic)));
+}
+
+/// No output format hides a key that is not supported.
+pub(crate) fn report_each<'a>(global: &Global, diagnostics: impl IntoIterator<Item = &'a Diagnostic>) {
     let quiet = global.quiet || global.output().is_document();
-    for diagnostic in &project.diagnostics {
+    for diagnostic in diagnostics {
         let tint = match diagnostic.level {
             Level::Note | Level::Warning if quiet => continue,
             Level::Note => Tint::Dim,

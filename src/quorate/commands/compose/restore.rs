@@ -15,7 +15,7 @@ use super::deployed::Stack;
 use super::follow::Goal;
 use super::general::ChangeArgs;
 use super::prepare::{Prepared, prepare};
-use super::project::{ProjectArgs, report};
+use super::project::{ProjectArgs, report_warnings};
 use super::up::{self, UpArgs};
 use super::{build, files, older, plan, selection, transfers};
 use crate::cli::context::Context;
@@ -80,7 +80,7 @@ pub(super) async fn prepare_if_absent(
         }
         Err(problems) => return Err(problems.into()),
     };
-    report(&context.global, &loaded);
+    report_warnings(&context.global, &loaded);
     Box::pin(prepare(context, &loaded, &UpArgs { dry_run, is_for_restore: true, ..UpArgs::default() }))
         .await
         .map(Some)

@@ -72,7 +72,7 @@ pub(super) async fn restore(
     } else {
         let verb = if is_dry_run { "would roll" } else { "rolling" };
         print(&format!("{verb} back to revision {}", response.restored))?;
-        plan::show_changes(context, &stack.to_string(), response.changes.clone())?;
+        plan::show_changes(context, &stack.to_string(), response.changes.clone(), None)?;
     }
     let RollbackStackResponse { changes, revision, operation, warnings, .. } = response;
     for warning in &warnings {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueHint};
 use quorate_base::Rng;
-use quorate_compose::{Level, OneOff, Options, Overrides, Project};
+use quorate_compose::{OneOff, Options, Overrides, Project};
 use quorate_wire::api::{DeleteJobRequest, GetJobRequest};
 use quorate_wire::status::Reason;
 use serde_json::json;
@@ -17,7 +17,7 @@ use self::streams::Signals;
 use self::submit::Submitted;
 use super::exec::ProcessArgs;
 use super::no_meaning;
-use super::project::{ProjectArgs, report};
+use super::project::{ProjectArgs, report_warnings};
 use super::up::{Pull, UpArgs};
 use crate::cli::context::{Context, JobKey};
 use crate::cli::exit;
@@ -193,7 +193,7 @@ fn load(context: &Context, args: &RunArgs) -> Result<Project, Failure> {
         Options { services: vec![service.to_owned()], ..args.project.options(context.namespace.clone())? };
     let overrides = args.overrides(read_env_files(&args.env_from_file, &plain)?);
     let options = Options { overlay: Some(overrides.to_source(service)), ..plain.clone() };
-    let mut project = quorate_compose::load(&options).map_err(|with_flags| {
+    let project = quorate_compose::load(&options).map_err(|with_flags| {
         // The flags define the service even if the file does not, which would hide that mistake behind another one.
         let can_read_again = !plain.files.iter().any(|file| file == "-");
         can_read_again.then(|| quorate_compose::load(&plain).err()).flatten().unwrap_or(with_flags)
@@ -205,11 +205,7 @@ fn load(context: &Context, args: &RunArgs) -> Result<Project, Failure> {
             Failure::new(exit::INVALID, message).hint(format!("quorate compose exec {service} COMMAND"))
         );
     }
-    // `up` shows the notes. They are kept, so that preparing the stack does not take them for new.
-    let all = project.diagnostics.clone();
-    project.diagnostics.retain(|diagnostic| diagnostic.level != Level::Note);
-    report(&context.global, &project);
-    project.diagnostics = all;
+    report_warnings(&context.global, &project);
     for mount in args.volume.iter().filter(|mount| mount.contains(':') && mount.starts_with(['.', '/', '~']))
     {
         if !mount.starts_with('.') {

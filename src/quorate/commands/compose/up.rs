@@ -19,7 +19,7 @@ use super::deployed::Stack;
 use super::follow::{self, Follow, Goal, Outcome};
 use super::lifecycle::start;
 use super::prepare::{Prepared, prepare};
-use super::project::{ProjectArgs, report};
+use super::project::{ProjectArgs, report_warnings};
 use super::takeover::Takeover;
 use super::{build, down, files, plan, pulled};
 use crate::cli::context::Context;
@@ -59,7 +59,7 @@ pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failu
         Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
     let project = load(context, options).await?;
     redact::learn(&project);
-    report(&context.global, &project);
+    report_warnings(&context.global, &project);
     if args.is_direct {
         args.read_variables(&project)?;
     }
@@ -155,7 +155,7 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     let goal = if args.source_run.is_some() {
         // A commit that succeeds is what later failures return to.
         Goal::RolledOut
-    } else if ending == Ending::Promise {
+    } else if ending.is_promise() {
         // The promise also holds after a failed update has been rolled back, which must not pass for a success.
         Goal::Healthy
     } else {

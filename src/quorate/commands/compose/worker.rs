@@ -22,7 +22,7 @@ use quorate_wire::status::Reason;
 use self::outcome::Aftermath;
 use super::deployed::Stack;
 use super::follow::Goal;
-use super::project::report;
+use super::project::report_warnings;
 use super::rollback;
 use super::up::{self, SourceRun, UpArgs};
 use crate::cli::context::Context;
@@ -170,7 +170,7 @@ impl Worker<'_> {
         }
         let project = checkout::load(self.work, self.deployment)?;
         redact::learn(&project);
-        report(&self.context.global, &project);
+        report_warnings(&self.context.global, &project);
         let mut salt = Checksum::default();
         salt.update(self.deployment.age_identity.as_bytes());
         let run =

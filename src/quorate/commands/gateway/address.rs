@@ -46,10 +46,10 @@ pub(crate) enum AddressCommand {
     #[command(after_help = ADD_EXAMPLES)]
     Add(AddArgs),
     /// List the floating addresses and their nodes
-    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    #[command(after_help = LS_EXAMPLES)]
     Ls,
     /// Remove a floating address
-    #[command(alias = "remove", after_help = RM_EXAMPLES)]
+    #[command(after_help = RM_EXAMPLES)]
     Rm {
         /// The IP address
         #[arg(value_name = "ADDRESS")]

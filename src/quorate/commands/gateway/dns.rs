@@ -38,16 +38,16 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum DnsCommand {
     /// Add or change a zone, and grant it to namespaces
-    #[command(aliases = ["add", "create"], after_help = SET_EXAMPLES)]
+    #[command(alias = "create", after_help = SET_EXAMPLES)]
     Set(Box<SetArgs>),
     /// List the zones
-    #[command(alias = "list", after_help = LS_EXAMPLES)]
+    #[command(after_help = LS_EXAMPLES)]
     Ls,
     /// List the records of routed hosts
     #[command(after_help = RECORDS_EXAMPLES)]
     Records,
     /// Forget a zone and its credentials, and leave its records as they are
-    #[command(aliases = ["remove", "delete"], after_help = RM_EXAMPLES)]
+    #[command(after_help = RM_EXAMPLES)]
     Rm {
         /// The zone's domain
         zone: String,

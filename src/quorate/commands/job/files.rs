@@ -55,7 +55,7 @@ impl JobFileArgs {
         }
         let readable: Vec<&Source> = sources.iter().flatten().collect();
         if let Some(stack) = project::recognize(&paths, &readable, &variables, namespace.clone())? {
-            project::report(global, &stack);
+            project::report_warnings(global, &stack);
             return Ok(Input::Stack(Box::new(stack)));
         }
         let options = LoadOptions { format: self.format, namespace, variables };

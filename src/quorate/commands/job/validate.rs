@@ -8,6 +8,7 @@ use super::files::{Input, JobFileArgs};
 use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::Printer;
+use crate::commands::compose::project::{is_note, report_each};
 
 const EXAMPLES: &str = "\
 Exits with 5 if a file is invalid. To also check a job against a cluster, use quorate plan.
@@ -40,10 +41,13 @@ pub(super) fn run(global: &Global, args: &ValidateArgs) -> Result<(), Failure> {
         Input::Jobs(files) => {
             (files.jobs.iter().map(|job| valid(job.file(), &job.spec)).collect(), files.warnings)
         }
-        Input::Stack(project) => (
-            project.services.iter().map(|one| valid(&one.problem("", "").file, &one.spec)).collect(),
-            project.diagnostics.into_iter().map(|diagnostic| diagnostic.problem).collect(),
-        ),
+        Input::Stack(project) => {
+            report_each(global, project.diagnostics.iter().filter(|diagnostic| is_note(diagnostic)));
+            (
+                project.services.iter().map(|one| valid(&one.problem("", "").file, &one.spec)).collect(),
+                project.diagnostics.into_iter().map(|diagnostic| diagnostic.problem).collect(),
+            )
+        }
     };
     let name = |job: &ValidJob| format!("{}/{}", job.spec.namespace, job.spec.name);
     Printer::new(global).list(&json!({ "jobs": jobs, "warnings": warnings }), &jobs, name, || {

@@ -4,7 +4,11 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::commands::verbs;
+
 const TABLE: &str = include_str!("habits.txt");
+/// In a spelling, an argument that was meant for `--ssh`. In a tip, the destination that the user typed.
+const DESTINATION: &str = "USER@HOST";
 
 /// Words that users type, and the tips for them.
 struct Habit {
@@ -23,29 +27,47 @@ fn habits() -> Vec<Habit> {
     all
 }
 
-/// The tips for the unknown command or flag that `error` reports in `words`.
-pub(super) fn tips(
-    root: &clap::Command,
-    words: &[OsString],
-    error: &clap::Error,
-) -> Option<Vec<&'static str>> {
-    let unknown = match error.kind() {
+fn is_destination(word: &str) -> bool {
+    word.contains('@') && word.chars().all(|c| c.is_alphanumeric() || "@.-_:".contains(c))
+}
+
+/// The tips for the command, flag or argument that `error` refuses in `words`.
+pub(super) fn tips(root: &clap::Command, words: &[OsString], error: &clap::Error) -> Option<Vec<String>> {
+    let refused = match error.kind() {
         ErrorKind::InvalidSubcommand => error.get(ContextKind::InvalidSubcommand),
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg),
+        ErrorKind::ValueValidation => error.get(ContextKind::InvalidValue),
         _ => None,
     };
-    let Some(ContextValue::String(unknown)) = unknown else { return None };
-    let mut typed = Vec::new();
+    let Some(ContextValue::String(refused)) = refused else { return None };
+    let words: Vec<&str> = words.iter().skip(1).filter_map(|word| word.to_str()).collect();
+    let position = words.iter().position(|word| word == refused).unwrap_or(words.len());
+    let mut path = String::new();
     let mut command = root;
-    for word in words.iter().skip(1).take_while(|word| *word != unknown.as_str()) {
+    for word in &words[..position] {
         if let Some(subcommand) = command.find_subcommand(word) {
-            typed.push(subcommand.get_name());
+            path.extend([subcommand.get_name(), " "]);
             command = subcommand;
         }
     }
-    typed.push(unknown);
-    let typed = typed.join(" ");
-    habits().into_iter().find(|habit| habit.spellings.contains(&typed.as_str())).map(|habit| habit.tips)
+    let is_value = error.kind() == ErrorKind::ValueValidation;
+    let is_stray = error.kind() == ErrorKind::UnknownArgument && !refused.starts_with('-');
+    // The most specific comes first.
+    let endings = if is_stray || (is_value && is_destination(refused)) {
+        vec![DESTINATION.to_owned()]
+    } else if is_value {
+        Vec::new()
+    } else {
+        let with_next = words.get(position + 1).map(|next| format!("{refused} {}", verbs::usual(next)));
+        with_next.into_iter().chain([refused.clone(), verbs::usual(refused).to_owned()]).collect()
+    };
+    let habits = habits();
+    let habit = endings.iter().find_map(|ending| {
+        let typed = format!("{path}{ending}");
+        habits.iter().find(|habit| habit.spellings.contains(&typed.as_str()))
+    })?;
+    let destination = words.iter().copied().find(|word| is_destination(word)).unwrap_or(DESTINATION);
+    Some(habit.tips.iter().map(|tip| tip.replace(DESTINATION, destination)).collect())
 }
 
 #[cfg(test)]
@@ -64,7 +86,11 @@ mod tests {
                 let line = format!("quorate -n shop {spelling} web");
                 let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
                 let Err(error) = root.try_get_matches_from_mut(&words) else { panic!("{spelling} exists") };
-                assert_eq!(tips(&root, &words, &error).as_ref(), Some(&habit.tips), "{spelling}: {error}");
+                assert_eq!(
+                    tips(&root, &words, &error).unwrap_or_default(),
+                    habit.tips,
+                    "{spelling}: {error}"
+                );
             }
         }
     }

@@ -18,7 +18,7 @@ pub(crate) enum SecretCommand {
     #[command(after_help = example!("Store a private key", "secret create tls-key key.pem"))]
     Create(ValueArgs),
     /// List secrets
-    #[command(alias = "list", after_help = example!("List the secrets in all namespaces", "secret ls"))]
+    #[command(after_help = example!("List the secrets in all namespaces", "secret ls"))]
     Ls(ListArgs),
     /// Show a secret's versions and the jobs that use them, but never its value
     #[command(after_help = example!("See which jobs still use an old version", "secret inspect tls-key"))]
@@ -30,7 +30,7 @@ pub(crate) enum SecretCommand {
     #[command(after_help = example!("Replace a private key", "secret rotate tls-key new-key.pem"))]
     Rotate(RotateArgs),
     /// Delete secrets that no job uses
-    #[command(alias = "remove", after_help = example!("Delete without a prompt", "secret rm tls-key --yes"))]
+    #[command(after_help = example!("Delete without a prompt", "secret rm tls-key --yes"))]
     Rm(RemoveArgs),
 }
 
@@ -40,7 +40,7 @@ pub(crate) enum ConfigCommand {
     #[command(after_help = example!("Store a configuration file", "config create site nginx.conf"))]
     Create(ValueArgs),
     /// List configs
-    #[command(alias = "list", after_help = example!("List the configs in all namespaces", "config ls"))]
+    #[command(after_help = example!("List the configs in all namespaces", "config ls"))]
     Ls(ListArgs),
     /// Show a config's versions and the jobs that use them, or its value
     #[command(after_help = example!("Print the value of version 2", "config inspect site@2 --value"))]
@@ -55,7 +55,7 @@ pub(crate) enum ConfigCommand {
     #[command(after_help = example!("Roll out an edited file", "config rotate site nginx.conf"))]
     Rotate(RotateArgs),
     /// Delete configs that no job uses
-    #[command(alias = "remove", after_help = example!("Delete without a prompt", "config rm site --yes"))]
+    #[command(after_help = example!("Delete without a prompt", "config rm site --yes"))]
     Rm(RemoveArgs),
 }
 

@@ -36,16 +36,13 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
     /// Create or change the policy of a namespace, a stack or a volume
-    #[command(after_help = SET_EXAMPLES)]
+    #[command(alias = "create", after_help = SET_EXAMPLES)]
     Set(Box<SetArgs>),
     /// List policies
-    #[command(
-        alias = "list",
-        after_help = "Examples:\n  # Show all settings\n  quorate volume policy ls -o yaml"
-    )]
+    #[command(after_help = "Examples:\n  # Show all settings\n  quorate volume policy ls -o yaml")]
     Ls,
     /// Delete a policy
-    #[command(alias = "remove", after_help = RM_EXAMPLES)]
+    #[command(after_help = RM_EXAMPLES)]
     Rm(ScopeArgs),
 }
 

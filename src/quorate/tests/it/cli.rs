@@ -110,7 +110,7 @@ fn commands_and_topics_have_man_pages() {
     let (code, out, err) = quorate(&["man", into.to_str().unwrap()]);
     assert_eq!((code, out.as_str(), err.as_str()), (0, "", ""));
     let page = |name: &str| std::fs::read_to_string(into.join(name)).unwrap();
-    assert!(page("quorate.1").contains("A highly available control plane"));
+    assert!(page("quorate.1").contains("A highly available container orchestrator"));
     assert!(page("quorate-job-scale.1").contains("JOB=REPLICAS"));
     // Lines are escaped for troff.
     assert!(page("quorate-exit-codes.7").contains("\n\\&   0  success (and converged,"));

@@ -56,6 +56,32 @@ fn a_stack_is_created_updated_and_removed_as_one_unit() {
 }
 
 #[test]
+fn a_later_up_repeats_no_note_and_names_changes_as_the_file_does() {
+    let home = Home::new();
+    let write = |keys: &str| {
+        let db = format!("{{image: 'db:1', volumes: ['./data:/data'], {keys}}}");
+        home.write("compose.yaml", &format!("name: shop\nservices: {{db: {db}}}\n"));
+    };
+    let dev = Dev::start(&home, home.command(DEV));
+    let run = |args: &str| home.exits(0, &dev.line(args));
+    write("");
+    let (_, first) = run("compose up -d");
+    assert!(first.contains("is kept in a volume"), "{first}");
+
+    write("mem_limit: 64m, x-quorate: {priority: 70}");
+    let (plan, later) = run("compose up -d");
+    assert!(!later.contains("note:"), "{later}");
+    assert!(plan.contains("+ mem_limit ") && plan.contains(" x-quorate.priority "), "{plan}");
+    assert!(run("compose config").1.contains("is kept in a volume"));
+
+    write("mem_limit: 32m");
+    assert!(run("compose up --dry-run -o json").0.contains("containers.app.limit.memoryBytes"));
+    // No task can run here, which may or may not have been noticed yet.
+    let status = home.command(&dev.line("compose status -q")).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&status.stdout), "default/shop\n");
+}
+
+#[test]
 fn a_service_in_the_network_of_another_stays_when_only_that_one_is_selected() {
     let home = project();
     let guest = "{image: 'app:1', network_mode: 'service:vpn', profiles: [extra], secrets: [key]}";

@@ -192,12 +192,13 @@ fn startup_errors_name_the_cause_and_leave_nothing() {
 }
 
 #[test]
-fn connection_errors_suggest_dev() {
+fn connection_errors_suggest_how_to_get_a_cluster() {
     let home = Home::new();
     let closed = ReservedPort::new().unwrap();
     home.ok("quorate job init");
     for args in ["ps", "run example.yaml", "cluster status", "cluster members", "raft status"] {
-        home.fails(9, &format!("quorate -m {} --timeout 5s {args}", closed.addr()), "quorate dev");
+        let (_, err) = home.exits(9, &format!("quorate -m {} --timeout 5s {args}", closed.addr()));
+        assert!(err.contains("quorate cluster init --ssh") && err.contains("quorate dev"), "{err}");
     }
 }
 

@@ -121,7 +121,7 @@ pub(super) async fn run(
     let stack = Stack::of(project);
     let promise_settled = Notify::new();
     let mut logs = Box::pin(async {
-        if ending == Ending::Promise {
+        if ending.is_promise() {
             promise_settled.notified().await;
         }
         show_logs(context, project, args, context.clock.monotonic().since(applying_since)).await;

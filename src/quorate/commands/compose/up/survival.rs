@@ -12,9 +12,11 @@ use super::patience::Patience;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
+use crate::cli::global::Progress;
 use crate::cli::survival::unchecked;
 use crate::cli::wait::display::{Display, announce, succeeded};
 use crate::commands::compose::deployed::Stack;
+use crate::commands::compose::news;
 use crate::commands::compose::plan::makes_promise;
 use crate::render::style::Tint;
 use crate::render::survival::{obstacles, possible_loss};
@@ -28,14 +30,18 @@ const CHECK_LIMIT: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(1);
 const HINT: &str = "quorate compose check    show what the loss of each machine would do";
 
-/// What `up` does about survival once the services are up.
+/// What `up` does about survival once the services are up. `is_new` says whether this `up` changes the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Nothing,
     /// Prints the managers' summary. This never fails.
-    Summary,
+    Summary {
+        is_new: bool,
+    },
     /// Waits until the promise holds.
-    Promise,
+    Promise {
+        is_new: bool,
+    },
 }
 
 impl Ending {
@@ -49,21 +55,32 @@ impl Ending {
         let is_waived = forecast == SurvivalVerdict::Fails;
         // `up -d` is how Docker's users deploy, whereas `quorate run -d` asks not to wait.
         let may_wait = args.is_direct || !args.detach;
-        if is_promised && may_wait && !is_waived { Self::Promise } else { Self::Summary }
+        let is_new = news::affects_survival(plan);
+        if is_promised && may_wait && !is_waived {
+            Self::Promise { is_new }
+        } else {
+            Self::Summary { is_new }
+        }
+    }
+
+    pub(super) const fn is_promise(self) -> bool {
+        matches!(self, Self::Promise { .. })
     }
 
     /// `--timeout` counts from `began`.
     pub(super) async fn run(self, context: &Context, stack: &Stack, began: Mono) -> Result<(), Failure> {
         match self {
             Self::Nothing => {}
-            Self::Summary => match check(context, stack, SUMMARY_LIMIT).await {
-                Ok(report) => summarize(context, &report),
+            Self::Summary { is_new } => match check(context, stack, SUMMARY_LIMIT).await {
+                Ok(report) => summarize(context, &report, is_new),
                 Err(error) => {
                     note(context, &format!("survival was not checked: {}", unchecked(error).message()))
                 }
             },
-            Self::Promise => tokio::select! {
-                report = Box::pin(await_promise(context, stack, began)) => summarize(context, &report?),
+            Self::Promise { is_new } => tokio::select! {
+                report = Box::pin(await_promise(context, stack, began, is_new)) => {
+                    summarize(context, &report?, is_new);
+                }
                 Ok(()) = tokio::signal::ctrl_c() => {
                     let message = format!("stopped waiting; stack {stack} is deployed, but not protected yet");
                     return Err(Failure::new(exit::INTERRUPTED, message).hint(HINT));
@@ -86,7 +103,12 @@ fn note(context: &Context, text: &str) {
     announce(context, &context.global.style().dim("note:"), &printable(text));
 }
 
-fn summarize(context: &Context, report: &SurvivalReport) {
+/// People see a note when it is new or they ask for details. Programs get it every time.
+fn shows_note(context: &Context, is_new: bool) -> bool {
+    is_new || context.global.verbose > 0 || context.global.progress == Progress::Json
+}
+
+fn summarize(context: &Context, report: &SurvivalReport, is_new: bool) {
     let summary = printable(&report.summary);
     if report.verdict() == SurvivalVerdict::Survives {
         return succeeded(context, &summary);
@@ -94,16 +116,21 @@ fn summarize(context: &Context, report: &SurvivalReport) {
     let text = format!("{summary}; see quorate compose check");
     if report.promise() == SurvivalVerdict::Fails {
         announce(context, &context.global.style().tint(Tint::Warn, "warning:"), &text);
-    } else {
+    } else if shows_note(context, is_new) {
         note(context, &text);
     }
 }
 
-async fn await_promise(context: &Context, stack: &Stack, began: Mono) -> Result<SurvivalReport, Failure> {
+async fn await_promise(
+    context: &Context,
+    stack: &Stack,
+    began: Mono,
+    is_new: bool,
+) -> Result<SurvivalReport, Failure> {
     let waited = || context.clock.monotonic().since(began);
     let mut patience = Patience::new(context.global.timeout, context.wait_timeout(), waited());
     let mut display = Display::new(context);
-    let mut has_stated_loss = false;
+    let mut must_state_loss = shows_note(context, is_new);
     loop {
         let checked = check(context, stack, CHECK_LIMIT).await.map_err(unchecked);
         let is_over = patience.is_over(checked.as_ref().ok(), waited());
@@ -111,9 +138,9 @@ async fn await_promise(context: &Context, stack: &Stack, began: Mono) -> Result<
         display.frame(context, Vec::new());
         let awaited = match checked {
             Ok(report) => {
-                if !has_stated_loss && let Some(loss) = possible_loss(&report) {
+                if must_state_loss && let Some(loss) = possible_loss(&report) {
                     note(context, &loss);
-                    has_stated_loss = true;
+                    must_state_loss = false;
                 }
                 match report.promise() {
                     // No promise is left if, for example, all services were one-shots.

@@ -1,0 +1,29 @@
+//! `compose status`
+
+use clap::Args;
+
+use super::deployed::Stack;
+use super::project::ProjectArgs;
+use crate::cli::context::Context;
+use crate::cli::failure::Failure;
+
+const EXAMPLES: &str = "\
+Exits with 4 if the stack is degraded or down.
+
+Examples:
+  # Show the health of this directory's stack
+  quorate compose status
+  # Show another stack
+  quorate compose -p shop status";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct StatusArgs {
+    #[command(flatten)]
+    pub(super) project: ProjectArgs,
+}
+
+pub(super) async fn run(context: &Context, project: ProjectArgs) -> Result<(), Failure> {
+    let stack = Stack::select(context, &project)?;
+    crate::commands::status::stack(context, &stack.to_string()).await
+}

@@ -1,0 +1,179 @@
+//! Restates the diff of a job in the keys and values of its Compose file.
+
+use quorate_wire::api::FieldDiff;
+use serde_json::Value;
+
+const TABLE: &str = include_str!("keys.txt");
+const EXTENSION: &str = "x-quorate";
+/// The container of the service itself. The others are its hooks and sidecars.
+const MAIN_CONTAINER: &str = "app";
+
+/// How the paths of the API begin, and how those of a job file and of `x-quorate` do instead.
+const FIELDS: [(&str, &str); 11] = [
+    ("service.replicas", "replicas"),
+    ("batch.", ""),
+    ("jobOptions.", ""),
+    ("taskOptions.", ""),
+    ("options.", ""),
+    ("pull", "imagePull.policy"),
+    ("limit.cpuMillis", "resources.limit.cpu"),
+    ("limit.memoryBytes", "resources.limit.memory"),
+    ("limit.pids", "resources.limit.pids"),
+    ("reserve.cpuMillis", "resources.reserve.cpu"),
+    ("reserve.memoryBytes", "resources.reserve.memory"),
+];
+
+/// Whether a path changes with the content of a mounted file, secret or config, and not with the Compose file.
+pub(crate) fn is_content(path: &str) -> bool {
+    path.contains(".options.pinnedVersions.")
+        || [".files.version", ".files.size"].iter().any(|end| path.ends_with(end))
+}
+
+/// `file` is the merged project, or null if there is none. It decides between keys that set the same field.
+pub(crate) fn in_file(diff: &FieldDiff, file: &Value, service: &str) -> FieldDiff {
+    // The entry that stands for the rest of a very large diff.
+    if diff.path.starts_with('(') {
+        return diff.clone();
+    }
+    let in_container = diff.path.strip_prefix("containers.").and_then(|rest| rest.split_once('.'));
+    let (container, path) = in_container.unwrap_or((MAIN_CONTAINER, &diff.path));
+    let field = FIELDS.iter().find_map(|(api, own)| Some(format!("{own}{}", path.strip_prefix(api)?)));
+    let field = field.unwrap_or_else(|| path.to_owned());
+    let service = &file["services"][service];
+    let key = if container == MAIN_CONTAINER {
+        let is_extended = has(&service[EXTENSION], &field) || has(&file[EXTENSION], &field);
+        compose_key(&field, service)
+            .filter(|_| !is_extended)
+            .unwrap_or_else(|| format!("{EXTENSION}.{field}"))
+    } else {
+        format!("containers.{container}.{}", compose_key(&field, &Value::Null).as_ref().unwrap_or(&field))
+    };
+    let [old, new] =
+        [&diff.old, &diff.new].map(|json| value(&key, &field, json).unwrap_or_else(|| json.clone()));
+    FieldDiff { path: key, old, new, ..diff.clone() }
+}
+
+/// Whether a mapping has the value at `path`, or the list that it is in.
+fn has(mapping: &Value, path: &str) -> bool {
+    let names = path.split('[').next().unwrap_or(path).split('.');
+    !names.fold(mapping, |value, name| &value[name]).is_null()
+}
+
+fn compose_key(field: &str, service: &Value) -> Option<String> {
+    let mut rows =
+        TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" | "));
+    rows.find_map(|(pattern, keys)| {
+        let (wildcard, rest) = fit(pattern, field)?;
+        let key = keys.split(", ").find(|key| has(service, key)).or_else(|| keys.split(", ").next())?;
+        Some(format!("{}{rest}", key.replace('*', wildcard)))
+    })
+}
+
+/// If `field` begins with the names of `pattern`, what its `*` stands for and the rest of the field.
+fn fit<'a>(pattern: &str, field: &'a str) -> Option<(&'a str, &'a str)> {
+    let (wildcard, rest) = match pattern.split_once('*') {
+        Some((before, after)) => field.strip_prefix(before)?.split_once(after)?,
+        None => ("", field.strip_prefix(pattern)?),
+    };
+    let is_whole = rest.is_empty() || rest.starts_with(['.', '[']);
+    (is_whole && !wildcard.contains('.')).then_some((wildcard, rest))
+}
+
+/// A value as a Compose file has it, if the API has another form.
+fn value(key: &str, field: &str, json: &str) -> Option<String> {
+    let text = json.trim_matches('"');
+    let word = match field {
+        "type" if key == "deploy.mode" => match text {
+            "service" => "replicated",
+            "batch" => "replicated-job",
+            "globalBatch" => "global-job",
+            _ => return None,
+        },
+        "imagePull.policy" => text.strip_prefix("PULL_POLICY_")?,
+        "restart.condition" => match (key, text.strip_prefix("RESTART_CONDITION_")?) {
+            ("restart", "ANY") => "always",
+            ("restart", "NEVER") => "no",
+            ("deploy.restart_policy.condition", "NEVER") => "none",
+            (_, condition) => condition,
+        },
+        "runtime" => text.strip_prefix("RUNTIME_")?,
+        "resources.limit.cpu" | "resources.reserve.cpu" => {
+            return Some((text.parse::<f64>().ok()? / 1000.0).to_string());
+        }
+        "resources.limit.memory" | "resources.reserve.memory" => return Some(size(text.parse().ok()?)),
+        _ => return None,
+    };
+    Some(format!("\"{}\"", word.to_lowercase().replace('_', "-")))
+}
+
+/// In the largest of Compose's units that is exact, so that two different sizes never look the same.
+fn size(bytes: u64) -> String {
+    let exact =
+        [("G", 30), ("M", 20), ("K", 10)].into_iter().find(|(_, bits)| bytes.trailing_zeros() >= *bits);
+    exact.map_or_else(|| bytes.to_string(), |(unit, bits)| format!("{}{unit}", bytes >> bits))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn restated(path: &str, new: &str, file: &Value) -> String {
+        let diff =
+            in_file(&FieldDiff { path: path.into(), new: new.into(), ..FieldDiff::default() }, file, "web");
+        assert_eq!(diff.old, "");
+        format!("{} {}", diff.path, diff.new)
+    }
+
+    #[test]
+    fn fields_get_the_names_and_values_of_compose() {
+        for (path, new, expected) in [
+            ("jobOptions.survive", "\"node-loss\"", "x-quorate.survive \"node-loss\""),
+            ("service.replicas", "3", "deploy.replicas 3"),
+            ("type", "\"global\"", "deploy.mode \"global\""),
+            ("type", "\"service\"", "deploy.mode \"replicated\""),
+            ("containers.app.args[1]", "\"-f\"", "command[1] \"-f\""),
+            ("containers.app.env.MODE", "(hidden)", "environment.MODE (hidden)"),
+            ("containers.app.limit.cpuMillis", "1500", "deploy.resources.limits.cpus 1.5"),
+            ("containers.app.limit.memoryBytes", "\"536870912\"", "deploy.resources.limits.memory 512M"),
+            ("containers.app.options.health.readiness.failures", "3", "healthcheck.retries 3"),
+            (
+                "containers.app.options.health.readiness.http.port",
+                "80",
+                "x-quorate.health.readiness.http.port 80",
+            ),
+            ("containers.app.mounts[0].readOnly", "true", "volumes[0].read_only true"),
+            ("containers.vpn.workdir", "\"/\"", "containers.vpn.working_dir \"/\""),
+            ("restart.condition", "\"RESTART_CONDITION_ON_FAILURE\"", "restart \"on-failure\""),
+            ("(7 more fields)", "", "(7 more fields) "),
+        ] {
+            assert_eq!(restated(path, new, &Value::Null), expected);
+        }
+    }
+
+    #[test]
+    fn the_file_decides_between_keys_with_the_same_effect() {
+        let web = json!({"mem_limit": 1024, "x-quorate": {"update": {"delay": "5s"}}});
+        let file = json!({"x-quorate": {"update": {"order": "start-first"}}, "services": {"web": web}});
+        for (path, expected) in [
+            ("containers.app.limit.memoryBytes", "mem_limit "),
+            ("jobOptions.update.delay", "x-quorate.update.delay "),
+            ("jobOptions.update.order", "x-quorate.update.order "),
+            ("jobOptions.update.parallelism", "deploy.update_config.parallelism "),
+        ] {
+            assert_eq!(restated(path, "", &file), expected);
+        }
+    }
+
+    #[test]
+    fn every_key_that_the_conversion_copies_is_found_from_its_field() {
+        let rows =
+            include_str!("../../../compose/keys.txt").lines().map(|line| Vec::from_iter(line.split(" | ")));
+        let copied: Vec<_> = rows.filter(|cells| cells.get(2) == Some(&"field")).collect();
+        assert!(copied.len() > 30);
+        for cells in copied {
+            assert_eq!(compose_key(cells[3], &Value::Null).as_deref(), Some(cells[0]));
+        }
+    }
+}

@@ -7,7 +7,9 @@ mod table;
 mod unknown;
 
 pub(crate) use constraint::{COMPARISON, DISTINCT};
-pub(crate) use table::{COMPOSE_MOUNT, COMPOSE_PORT, CONTAINER, MOUNT, PORT, ROOT, ULIMIT, VOLUME, sections};
+pub(crate) use table::{
+    COMPOSE_MOUNT, COMPOSE_PORT, CONTAINER, JOB, MOUNT, PORT, ROOT, ULIMIT, VOLUME, sections,
+};
 
 use crate::document::fields::join;
 use crate::variables::Scope;
@@ -109,6 +111,12 @@ impl Choices {
 impl Mapping {
     pub(crate) fn key(&self, name: &str) -> Option<&Key> {
         self.keys.iter().find(|key| key.name == name)
+    }
+
+    /// The second key of a record that is only a name and a count, which may be written as `{NAME: COUNT}`.
+    pub(crate) fn count(&self) -> Option<&Key> {
+        let [_, second] = &self.keys[..] else { return None };
+        (second.name == "count").then_some(second)
     }
 
     /// The keys of the mapping and of its groups, each with its path below `prefix`.

@@ -16,6 +16,7 @@ mod tests;
 mod variables;
 
 pub use export::export;
+pub use generate::catalogue;
 pub use generate::reference::{help, reference};
 pub use generate::schema::schema;
 pub use generate::template::{TemplateKind, TemplateRuntime, template};

@@ -9,7 +9,7 @@ const PAGE_INTRO: &str = "\
 
 # Job file reference
 
-Every field of a `quorate/v1` job. [Job files](../jobs/job-files.md) explains the types, short forms, variables and limits.
+Every field of a `quorate/v1` job. [Job files](../beyond/job-files.md) introduces the format, and [Scheduling and job files](scheduling.md) has its syntax.
 A dot means nesting: `stop.grace` is `stop: {grace: …}`. \"Since\" is the cluster version that a field needs.
 ";
 
@@ -39,12 +39,12 @@ pub fn reference() -> String {
         let place = if path.is_empty() { "the top level".to_owned() } else { format!("`{path}`") };
         page += &format!("\n## {title}\n\nThe keys of {place}.\n\n");
         page += "| Field | Type | Description | Example | Since |\n|---|---|---|---|---|\n";
-        for (path, key, description) in documented(mapping) {
+        for (path, key, description) in documented(mapping, description) {
             let (example, since) = match key.example {
                 "" => Default::default(),
                 example => (format!("`{example}`"), key.since.to_string()),
             };
-            let cells = [format!("`{path}`"), type_name(&key.ty), description, example, since];
+            let cells = [format!("`{path}`"), linked_type_name(&key.ty), description, example, since];
             page += &format!("| {} |\n", cells.map(|cell| cell.replace('|', "\\|")).join(" | "));
         }
     }
@@ -59,7 +59,7 @@ pub fn help() -> String {
             "\n\n{title} fields ({}), with example values:",
             if path.is_empty() { "top level" } else { path }
         );
-        for (path, key, description) in documented(mapping) {
+        for (path, key, description) in documented(mapping, description) {
             let indent = 2 * path.split('.').count();
             let example = if matches!(key.ty, Type::Restart(_)) { "" } else { key.example };
             text += format!("\n{:indent$}{}: {example}", "", key.name).trim_end();
@@ -70,7 +70,7 @@ pub fn help() -> String {
 }
 
 /// The keys with their paths and descriptions. A group that repeats an earlier one refers to it instead.
-fn documented(mapping: &Mapping) -> Vec<(String, &Key, String)> {
+pub(super) fn documented(mapping: &Mapping, describe: fn(&Key) -> String) -> Vec<(String, &Key, String)> {
     let members = |key: &Key| match &key.ty {
         Type::Group(group) | Type::Records(group) => {
             Some(group.keys.iter().map(|key| (key.name, key.doc)).collect::<Vec<_>>())
@@ -85,7 +85,7 @@ fn documented(mapping: &Mapping) -> Vec<(String, &Key, String)> {
             continue;
         }
         let own = members(key);
-        let mut text = description(key);
+        let mut text = describe(key);
         if let Some((first, ..)) = rows.iter().find(|(_, other, _)| own.is_some() && members(other) == own) {
             text += &format!(" It has the same fields as `{first}`.");
             repeated = Some(path.clone());
@@ -103,7 +103,7 @@ fn runtime_variables() -> String {
 }
 
 /// Turns Markdown into indented lines, each preceded by a newline.
-fn wrap(markdown: &str, indent: usize) -> String {
+pub fn wrap(markdown: &str, indent: usize) -> String {
     const WIDTH: usize = 100;
     let mut text = String::new();
     let mut column = WIDTH;
@@ -119,7 +119,8 @@ fn wrap(markdown: &str, indent: usize) -> String {
     text
 }
 
-fn description(key: &Key) -> String {
+/// What the key does, and which values it takes.
+pub(super) fn meaning(key: &Key) -> String {
     let detail = match &key.ty {
         Type::Choice(choices) => Some(format!("Values: `{}`.", choices.values.join("`, `"))),
         Type::Map(_, keys @ [_, ..]) => Some(format!("Keys: `{}`.", keys.join("`, `"))),
@@ -132,11 +133,15 @@ fn description(key: &Key) -> String {
         Type::Restart(_) => Some("Also `always`, `unless-stopped`, `no` or `on-failure[:N]`.".to_owned()),
         _ => None,
     };
+    let sentences = [key.required.then_some("Required."), Some(key.doc), detail.as_deref()];
+    sentences.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+fn description(key: &Key) -> String {
+    let meaning = meaning(key);
     let default = key.default.map(|default| format!("Default: `{default}`."));
     let sentences = [
-        key.required.then_some("Required."),
-        Some(key.doc),
-        detail.as_deref(),
+        Some(meaning.as_str()),
         default.as_deref(),
         key.template.then_some("Allows runtime variables."),
         (!key.process).then_some("Docker only."),
@@ -144,8 +149,8 @@ fn description(key: &Key) -> String {
     sentences.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-fn type_name(ty: &Type) -> String {
-    let name = match ty {
+pub(super) fn type_name(ty: &Type) -> &'static str {
+    match ty {
         Type::Bool => "boolean",
         Type::Integer(..) => "integer",
         Type::Attempts => "integer or `unlimited`",
@@ -160,10 +165,21 @@ fn type_name(ty: &Type) -> String {
         Type::Hosts | Type::Map(..) | Type::Env => "mapping or list",
         Type::Variables | Type::Group(_) => "mapping",
         Type::Restart(_) => "mapping or string",
-        Type::Ports => "[ports](#port) by name, or list",
-        Type::Volumes => "[volumes](#volume) by name, or list",
-        Type::Mounts => "list of [mounts](#mount)",
-        Type::Containers => "[containers](#container) by name",
+        Type::Ports => "ports by name, or list",
+        Type::Volumes => "volumes by name, or list",
+        Type::Mounts => "list of mounts",
+        Type::Containers => "containers by name",
+    }
+}
+
+/// The name of a type, with a link if its items have a section of their own.
+fn linked_type_name(ty: &Type) -> String {
+    let item = match ty {
+        Type::Ports => "port",
+        Type::Volumes => "volume",
+        Type::Mounts => "mount",
+        Type::Containers => "container",
+        _ => return type_name(ty).to_owned(),
     };
-    name.to_owned()
+    type_name(ty).replace(&format!("{item}s"), &format!("[{item}s](#{item})"))
 }

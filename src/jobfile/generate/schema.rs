@@ -4,8 +4,8 @@ use serde_json::{Map, Value, json};
 
 use crate::document::fields::BOOLEANS;
 use crate::grammar::{
-    COMPARISON, COMPOSE_MOUNT, COMPOSE_PORT, CONTAINER, Choices, DISTINCT, MOUNT, Mapping, PORT, ROOT, Type,
-    ULIMIT, VOLUME,
+    COMPARISON, COMPOSE_MOUNT, COMPOSE_PORT, CONTAINER, Choices, DISTINCT, Key, MOUNT, Mapping, PORT, ROOT,
+    Type, ULIMIT, VOLUME,
 };
 
 const NAME: &str = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?";
@@ -25,28 +25,44 @@ pub fn schema() -> Value {
     root
 }
 
-fn object(mapping: &Mapping) -> Value {
-    let mut properties = Map::new();
-    for key in &mapping.keys {
-        let mut property = of_type(&key.ty);
-        property["description"] = json!(key.doc);
-        if let Some(default) = key.default {
-            property["default"] = serde_json::from_str(default).unwrap_or_else(|_| json!(default));
-        }
-        properties.insert(key.name.to_owned(), property);
+pub(super) fn property(key: &Key) -> Value {
+    let mut property = of_type(&key.ty);
+    property["description"] = json!(key.doc);
+    if let Some(default) = key.default {
+        property["default"] = serde_json::from_str(default).unwrap_or_else(|_| json!(default));
     }
+    property
+}
+
+/// A mapping, or its shorthand.
+fn object(mapping: &Mapping) -> Value {
+    match mapping.keys.first().filter(|_| mapping.shorthand) {
+        Some(first) => any_of(&[long_form(mapping), of_type(&first.ty)]),
+        None => long_form(mapping),
+    }
+}
+
+fn long_form(mapping: &Mapping) -> Value {
+    let properties: Map<String, Value> =
+        mapping.keys.iter().map(|key| (key.name.to_owned(), property(key))).collect();
     let required: Vec<&str> = mapping.keys.iter().filter(|key| key.required).map(|key| key.name).collect();
-    let object = json!({
+    json!({
         "type": "object",
         "properties": properties,
         "required": required,
         "patternProperties": {"^x-": true},
         "additionalProperties": false,
-    });
-    match mapping.keys.first().filter(|_| mapping.shorthand) {
-        Some(first) => any_of(&[object, of_type(&first.ty)]),
-        None => object,
-    }
+    })
+}
+
+/// Records as a mapping from the value of their first field to the other fields, or to their count.
+fn keyed_records(item: &Mapping) -> Value {
+    let required = item.keys.iter().skip(1).filter(|key| key.required);
+    let mut body = long_form(item);
+    body["type"] = json!(["object", "null"]);
+    body["required"] = required.map(|key| key.name).collect();
+    let count = item.count().map(|key| of_type(&key.ty));
+    map(&any_of(&Vec::from_iter([body].into_iter().chain(count))))
 }
 
 fn of_type(ty: &Type) -> Value {
@@ -90,7 +106,7 @@ fn of_type(ty: &Type) -> Value {
             reference["propertyNames"] = json!({"enum": ["secret", "config"]});
             any_of(&[map(&any_of(&[nullable(), reference])), list(string(), &[])])
         }
-        Type::Records(item) => any_of(&[list(object(item), &[]), map(&json!({"type": ["object", "null"]}))]),
+        Type::Records(item) => any_of(&[list(object(item), &[]), keyed_records(item)]),
         Type::Variables => json!({"type": ["object", "null"], "additionalProperties": nullable()}),
         Type::Group(mapping) => object(mapping),
         Type::Restart(mapping) => any_of(&[object(mapping), matching("on-failure:.+")]),
@@ -114,8 +130,8 @@ fn choice(choices: &Choices) -> Value {
     any_of(&[json!({"enum": values}), matching(&case_insensitive(spellings()))])
 }
 
-/// JSON Schema patterns have no flags.
-fn case_insensitive<'a>(words: impl Iterator<Item = &'a str>) -> String {
+/// A pattern for any of `words` in any case. JSON Schema patterns have no flags.
+pub fn case_insensitive<'a>(words: impl Iterator<Item = &'a str>) -> String {
     let class = |c: char| match c.is_ascii_alphabetic() {
         true => format!("[{}{}]", c.to_ascii_lowercase(), c.to_ascii_uppercase()),
         false => format!("[{c}]"),

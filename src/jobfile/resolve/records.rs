@@ -14,8 +14,7 @@ impl Resolver<'_> {
 
 /// Rewrites `{gpu: 2}` to `{gpu: {count: 2}}`, for items that are only a name and a count.
 fn expand_counts(node: &mut Node, item: &Mapping) {
-    let counted = matches!(&item.keys[..], [_, second] if second.name == "count");
-    if counted && node.entries().iter().all(|entry| item.key(&entry.key).is_none()) {
+    if item.count().is_some() && node.entries().iter().all(|entry| item.key(&entry.key).is_none()) {
         for Entry { node, .. } in node.entries_mut() {
             if !node.is_mapping() && node.value != Value::Null {
                 node.value = Value::Table(vec![Entry::new("count", node.clone())]);

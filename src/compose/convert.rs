@@ -19,7 +19,7 @@ mod neighbors;
 mod networks;
 mod paths;
 mod ports;
-mod protection;
+pub(crate) mod protection;
 mod proxies;
 mod sealed;
 mod swarm;
@@ -37,17 +37,6 @@ use crate::load::Model;
 use crate::report::Report;
 use crate::tree::{Node, Value};
 use crate::{Cluster, Edition, Form, Options, Project, Redactor, Service, job_name, names};
-
-/// The paths that every node has, on a network file system.
-const SHARED_PATHS: &str = "sharedPaths";
-/// The paths whose content is not worth keeping.
-const SCRATCH_PATHS: &str = "scratchPaths";
-/// Whether every route from Traefik's labels is served over HTTPS.
-const HTTPS_ROUTES: &str = "httpsRoutes";
-/// The rules that stand for Traefik middlewares, by name.
-const MIDDLEWARES: &str = "middlewares";
-/// Traefik's settings for TLS to tasks, by name.
-const SERVERS_TRANSPORTS: &str = "serversTransports";
 
 /// The state of one conversion.
 struct Context<'a> {

@@ -3,6 +3,7 @@
 mod cluster;
 mod convert;
 mod decrypt;
+pub mod extension_reference;
 mod files;
 mod inspect;
 mod keys;
@@ -12,6 +13,7 @@ mod one_off;
 mod project;
 mod report;
 mod root;
+mod settings;
 mod sources;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 mod cases;
 mod confined;
 mod encrypted;
+mod extension_reference;
 mod hooks;
 mod limits;
 mod table;

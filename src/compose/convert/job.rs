@@ -7,12 +7,12 @@ use quorate_jobfile::{LoadOptions, is_container_field, is_field, load_sources};
 use quorate_model::{Name, RestartCondition};
 
 use super::{
-    Context, Document, Draft, HTTPS_ROUTES, MIDDLEWARES, SCRATCH_PATHS, SERVERS_TRANSPORTS, SHARED_PATHS,
-    container, copy, data, deploy, hooks, machine, mounts, neighbors, networks, paths, ports, protection,
-    proxies, traefik,
+    Context, Document, Draft, container, copy, data, deploy, hooks, machine, mounts, neighbors, networks,
+    paths, ports, protection, proxies, traefik,
 };
 use crate::keys::{KEYS, Support};
 use crate::load::merge;
+use crate::settings::{self, HTTPS_ROUTES, MIDDLEWARES, ONE_MACHINE, SERVERS_TRANSPORTS};
 use crate::tree::Node;
 use crate::{FORM_LABEL, SERVICE_LABEL, Service, names};
 
@@ -128,13 +128,13 @@ pub(super) fn extend(cx: &mut Context<'_>, target: &mut Node, owner: &Node) {
     let Some(fields) = owner.get("x-quorate") else { return };
     if !fields.is_map() {
         let message =
-            "expected a mapping of fields, each written as FIELD: VALUE; `quorate help spec` lists them";
+            "expected a mapping of fields, each written as FIELD: VALUE; `quorate help x-quorate` lists them";
         cx.report.error(fields, message);
     } else if cx.report.afford(fields, fields.weight()) {
         merge::deep(target, fields.clone());
         drop_nulls(target, &[]);
         // A setting of the conversion, and no job field.
-        target.remove(machine::ONE_MACHINE);
+        target.remove(ONE_MACHINE);
     }
 }
 
@@ -165,9 +165,7 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
         *job.slot("labels").slot(FORM_LABEL) = service.with(cx.cluster.edition.label());
     }
     extend(cx, &mut job, &model.root);
-    job.retain(&|key, _| {
-        ![SHARED_PATHS, SCRATCH_PATHS, HTTPS_ROUTES, MIDDLEWARES, SERVERS_TRANSPORTS].contains(&key)
-    });
+    job.retain(&|key, _| !settings::is_of_project(key));
     // Defaults for all services must not make the one-shot ones invalid.
     if job.at("type").text().ends_with("batch") {
         job.retain(&|key, _| !matches!(key, "update" | "migrate"));

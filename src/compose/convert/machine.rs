@@ -8,10 +8,9 @@ use quorate_model::machine::{
 };
 
 use super::{Context, Draft, deploy, literal};
+use crate::settings::ONE_MACHINE;
 use crate::tree::Node;
 
-/// The key of `x-quorate` that overrides the choice, for a service or at the top level.
-pub(super) const ONE_MACHINE: &str = "oneMachine";
 const GROUP: &str = "machine";
 
 /// The services that share a machine.

@@ -2,7 +2,8 @@
 
 use quorate_model::volume::{contains, is_system_path, normalize, overlaps};
 
-use super::{Context, SCRATCH_PATHS, SHARED_PATHS, literal};
+use super::{Context, literal};
+use crate::settings::{SCRATCH_PATHS, SHARED_PATHS};
 use crate::tree::Node;
 
 const SETTINGS: [&str; 2] = [SHARED_PATHS, SCRATCH_PATHS];

@@ -4,8 +4,9 @@ use super::Context;
 use crate::load::{BACKUP_SECRETS, merge};
 use crate::tree::Node;
 
-pub(super) const FIELDS: [&str; 2] = ["backup", "standby"];
-const HOOKS: [&str; 2] = ["before", "after"];
+pub(crate) const FIELDS: [&str; 2] = ["backup", "standby"];
+/// The keys within those fields that only a service can set.
+pub(crate) const HOOKS: [&str; 2] = ["before", "after"];
 
 /// Moves the fields from the job's volumes to the job.
 pub(super) fn lift(cx: &mut Context<'_>, job: &mut Node) {

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::machine::proxy::{ONE_MACHINE_LABEL, Proxy};
 
-use super::machine::{ONE_MACHINE, own_choice, program};
+use super::machine::{own_choice, program};
 use super::traefik::{Relay, Setup};
 use super::{Context, Draft};
+use crate::settings::ONE_MACHINE;
 use crate::tree::Node;
 
 /// What becomes of a project's proxies.

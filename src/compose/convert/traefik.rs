@@ -24,7 +24,8 @@ use self::{
     routers::Router,
     rule::Match,
 };
-use super::{Context, Draft, HTTPS_ROUTES, MIDDLEWARES, SERVERS_TRANSPORTS, data, ports};
+use super::{Context, Draft, data, ports};
+use crate::settings::{HTTPS_ROUTES, MIDDLEWARES, SERVERS_TRANSPORTS};
 use crate::{RouteLoss, files::Files, tree::Node};
 
 /// What the routers of one service are read with.

@@ -4,9 +4,8 @@ use quorate_jobfile::document::{did_you_mean, edit_distance};
 use quorate_jobfile::is_field;
 
 use crate::keys;
+use crate::settings::KEY;
 use crate::tree::Node;
-
-const KEY: &str = "x-quorate";
 
 /// Whether an entry is an extension that has nothing to do with Quorate.
 pub(super) fn is_foreign(name: &str, value: &Node) -> bool {

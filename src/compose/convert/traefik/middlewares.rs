@@ -12,7 +12,7 @@ use super::{
     labels::{Remark, flag, job_value, list, local_name, number, only, remark},
     rule::Match,
 };
-use crate::{Data, convert::MIDDLEWARES, names, tree::Node};
+use crate::{Data, names, settings::MIDDLEWARES, tree::Node};
 
 /// Of one router, with those in chains. This also ends a chain that contains itself.
 const MAX_MIDDLEWARES: usize = 64;

@@ -6,12 +6,11 @@ use super::{
     Scope,
     labels::{Remark, check_route, flag, list, only, remark},
 };
-use crate::{convert::SERVERS_TRANSPORTS, report::Report, tree::Node};
+use crate::settings::{CONVERTED_TRANSPORT_KEYS, IGNORED_TRANSPORT_KEYS, SERVERS_TRANSPORTS};
+use crate::{report::Report, tree::Node};
 
 /// The transport of the services that name none.
 const DEFAULT_NAME: &str = "default";
-const CONVERTED: [&str; 3] = ["insecureskipverify", "rootcas", "servername"];
-const IGNORED: [&str; 3] = ["disablehttp2", "forwardingtimeouts", "maxidleconnsperhost"];
 
 /// The fields of a route.
 #[derive(Clone, Default, PartialEq)]
@@ -45,7 +44,8 @@ pub(super) fn read(
     }
     let name = reference.map_or_else(|| DEFAULT_NAME.to_owned(), |at| bare_name(at.text()));
     if let Some(settings) = definition(scope, &name) {
-        let ignored = IGNORED.iter().filter_map(|key| settings.get(key));
+        let ignored =
+            IGNORED_TRANSPORT_KEYS.iter().filter_map(|key| settings.get(&key.name.to_ascii_lowercase()));
         warnings.extend(ignored.map(|at| remark(at, "the gateway ignores this setting")));
         let backend_tls = backend_tls(scope, &settings)?;
         check_route(&settings, json!({"protocol": protocol, "backendTls": backend_tls}))?;
@@ -79,7 +79,9 @@ fn definition(scope: &Scope<'_>, name: &str) -> Option<Node> {
 }
 
 fn backend_tls(scope: &Scope<'_>, settings: &Node) -> Result<Json, Remark> {
-    only(settings, &[CONVERTED, IGNORED].concat())?;
+    let known = CONVERTED_TRANSPORT_KEYS.iter().chain(&IGNORED_TRANSPORT_KEYS);
+    let known = Vec::from_iter(known.map(|key| key.name.to_ascii_lowercase()));
+    only(settings, &Vec::from_iter(known.iter().map(String::as_str)))?;
     let skip = settings.at("insecureskipverify");
     let skips = skip.is(true) || flag(skip);
     let ca = if skips { String::new() } else { authorities(scope, settings.at("rootcas"))? };

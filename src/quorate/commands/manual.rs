@@ -1,15 +1,35 @@
-//! Checks the commands in the manual against the parser.
+//! Checks that every command in the manual parses, and that every Compose and job file in it loads.
+
+mod commands;
+mod files;
+mod markdown;
+mod shell;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use clap::CommandFactory as _;
-use clap::error::ErrorKind;
+use markdown::Page;
 
-use super::Cli;
-use super::cluster::setup::expand_role;
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs");
+/// What checking one page has found.
+#[derive(Debug, Default)]
+struct Findings {
+    /// How many examples were checked.
+    count: usize,
+    /// Each with its line.
+    faults: Vec<(usize, String)>,
+}
+
+impl Findings {
+    fn fault(&mut self, line: usize, message: impl Into<String>) {
+        self.faults.push((line, message.into()));
+    }
+
+    fn lines(&self) -> Vec<usize> {
+        self.faults.iter().map(|(line, _)| *line).collect()
+    }
+}
 
 fn pages(directory: &Path) -> Vec<PathBuf> {
     let mut all = Vec::new();
@@ -20,58 +40,36 @@ fn pages(directory: &Path) -> Vec<PathBuf> {
             all.push(path);
         }
     }
+    all.sort();
     all
 }
 
-/// The lines of a page that a reader types into a shell.
-fn shell_lines(page: &str) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut language = None;
-    for line in page.replace("\\\n", " ").lines().map(str::trim) {
-        match (line.strip_prefix("```"), language.as_deref()) {
-            (Some(name), None) => language = Some(name.to_owned()),
-            (Some(_), Some(_)) => language = None,
-            (None, Some("sh")) => lines.push(line.to_owned()),
-            (None, Some("console")) => lines.extend(line.split_once("$ ").map(|(_, typed)| typed.to_owned())),
-            _ => {}
-        }
+/// Reports the faults of all pages at once. `min_count` keeps a check that finds no examples from passing.
+fn check_every_page(min_count: usize, mut check: impl FnMut(&Page) -> Findings) {
+    let root = Path::new(ROOT);
+    let mut count = 0;
+    let mut faults = Vec::new();
+    for path in
+        [root.join("README.md"), root.join("CHANGELOG.md")].into_iter().chain(pages(&root.join("docs")))
+    {
+        let name = path.strip_prefix(root).unwrap().display();
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let mut findings = check(&Page::parse(&text));
+        findings.faults.sort();
+        count += findings.count;
+        faults.extend(findings.faults.iter().map(|(line, message)| format!("{name}:{line}: {message}")));
     }
-    lines
-}
-
-/// The words of each command of a line that runs `quorate`.
-fn commands(line: &str) -> Vec<Vec<String>> {
-    let words = shlex::split(&line.replace("; ", " ; ")).unwrap_or_default();
-    let is_operator = |word: &String| {
-        ["|", "||", "&", "&&", ";"].contains(&word.as_str())
-            || word.trim_start_matches('2').starts_with(['<', '>'])
-    };
-    let is_prefix = |word: &&String| ["sudo", "if", "!"].contains(&word.as_str()) || word.contains('=');
-    let all =
-        words.split(is_operator).map(|command| Vec::from_iter(command.iter().skip_while(is_prefix).cloned()));
-    all.filter(|command| command.first().is_some_and(|program| program == "quorate")).collect()
+    assert!(faults.is_empty(), "the manual has {} faults:\n{}", faults.len(), faults.join("\n"));
+    assert!(count >= min_count, "only {count} examples were found");
 }
 
 #[test]
 fn the_commands_of_the_manual_parse() {
-    let mut root = Cli::command();
-    let mut count = 0;
-    let mut wrong = Vec::new();
-    for page in pages(DOCS.as_ref()) {
-        for words in shell_lines(&fs::read_to_string(&page).unwrap()).iter().flat_map(|line| commands(line)) {
-            count += 1;
-            let arguments = expand_role(words.iter().map(Into::into).collect());
-            let Err(error) = root.try_get_matches_from_mut(arguments) else { continue };
-            // A value may be a placeholder or a variable, or come from the environment.
-            let is_of_value = matches!(
-                error.kind(),
-                ErrorKind::ValueValidation | ErrorKind::InvalidValue | ErrorKind::MissingRequiredArgument
-            );
-            if error.use_stderr() && !is_of_value {
-                wrong.push(format!("{}: {}: {}", page.display(), words.join(" "), error.kind()));
-            }
-        }
-    }
-    assert!(count > 100, "only {count} commands were found");
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let mut checker = commands::Checker::new();
+    check_every_page(100, |page| checker.check(page));
+}
+
+#[test]
+fn the_files_of_the_manual_load() {
+    check_every_page(20, files::check);
 }

@@ -294,8 +294,9 @@ impl<'a> Site<'a> {
         let needed = size_for(source.size_bytes);
         if source.has_content && (1..needed).contains(&size) {
             return Err(format!(
-                "{what} has {}, and volume {name} would have room for less: give it a size of at least {}",
+                "{what} has {}, which does not fit into volume {name} of {}: give it a size of at least {}",
                 memory(source.size_bytes.next_multiple_of(1 << 20)),
+                memory(size),
                 memory(needed)
             ));
         }

@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     clap_complete::CompleteEnv::with_factory(definition).var(cli::complete::REQUEST_VARIABLE).complete();
     let words: Vec<String> =
         std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-    if let Some(text) = cli::help::topic(&words) {
+    if let Some(text) = cli::help::topic(&words, definition) {
         return cli::print_help(&text);
     }
     let commands::Cli { global, command } = commands::parse::from_env();

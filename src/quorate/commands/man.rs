@@ -23,9 +23,10 @@ pub(crate) struct ManArgs {
 }
 
 pub(super) fn run(dir: &Path) -> Result<(), Failure> {
-    let written = std::fs::create_dir_all(dir)
-        .and_then(|()| clap_mangen::generate_to(Cli::command(), dir))
-        .and_then(|()| help::manual().try_for_each(|(name, page)| std::fs::write(dir.join(name), page)));
+    let written =
+        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir)).and_then(
+            |()| help::manual(Cli::command).try_for_each(|(name, page)| std::fs::write(dir.join(name), page)),
+        );
     written
         .map_err(|error| Failure::new(exit::ERROR, format!("{}: cannot be written: {error}", dir.display())))
 }

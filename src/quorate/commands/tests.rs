@@ -263,7 +263,7 @@ fn subcommand_help_shows_its_own_options_and_points_to_the_global_ones() {
             }
         }
     }
-    let topic = help::topic(&["help".into(), "global-options".into()]).unwrap();
+    let topic = help::topic(&["help".into(), "global-options".into()], Cli::command).unwrap();
     for long in root.get_arguments().filter_map(clap::Arg::get_long) {
         assert!(topic.contains(&format!("--{long}")), "the topic lacks --{long}");
     }

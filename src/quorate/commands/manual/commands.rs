@@ -157,7 +157,7 @@ fn workflow_scripts(node: &Node, is_script: bool, text: &str, found: &mut Vec<(u
 /// Whether `main` handles these arguments itself.
 fn bypasses_parser(arguments: &[String]) -> bool {
     let is_internal = |first: &String| [crate::SHIM, crate::SOURCE_WORKER].contains(&first.as_str());
-    arguments.first().is_some_and(is_internal) || help::topic(arguments).is_some()
+    arguments.first().is_some_and(is_internal) || help::topic(arguments, Cli::command).is_some()
 }
 
 /// Whether the reader or the shell replaces the word or a part of it: `$NAME`, `<name>`, `…` or a name in capitals.

@@ -263,9 +263,9 @@ impl<'a> Site<'a> {
         let node = self.node.name.as_str();
         let what = source.title();
         let record = self.state.volume(spec.namespace.as_str(), &name);
+        let deletion = format!("quorate volume rm -n {} {name}", spec.namespace);
         if let Some((record, home)) = record.and_then(|record| Some((record, record.nodes.keys().next()?))) {
-            let remedy =
-                format!("delete that with quorate volume rm {name}, or pass --no-take-over to use it");
+            let remedy = format!("delete that with {deletion}, or pass --no-take-over to use it");
             match has_content(home, &record.spec().engine_name()) {
                 Some(true) if self.is_written(&source) => {
                     return Err(format!(
@@ -304,7 +304,7 @@ impl<'a> Site<'a> {
         let earlier_size = record.map_or(0, |record| record.spec().size_bytes);
         if (1..size).contains(&earlier_size) {
             return Err(format!(
-                "volume {name} is empty, and still has its earlier size of {}: delete it with quorate volume rm {name}",
+                "volume {name} is empty, and still has its earlier size of {}: delete it with {deletion}",
                 memory(earlier_size)
             ));
         }

@@ -147,6 +147,8 @@ fn a_spelling_selects_the_command_that_a_user_expects() {
         ("cluster rm", Some("remove")),
         ("cluster delete", None),
         ("compose delete", None),
+        ("snapshot create", Some("save")),
+        ("snapshot add", None),
         ("task rm", None),
     ] {
         assert_eq!(groups::find(&root, typed).map(clap::Command::get_name), name, "{typed}");

@@ -8,8 +8,13 @@ use clap::Command;
 pub(super) const VERBS: [&[&str]; 3] = [&["ls", "list"], &["rm", "remove", "delete"], &["create", "add"]];
 
 /// Spellings that would promise something else than the command does. `habits.txt` has tips for them.
-const MISLEADING: [(&str, &str); 4] =
-    [("cluster", "delete"), ("compose", "add"), ("compose", "delete"), ("compose", "remove")];
+const MISLEADING: [(&str, &str); 5] = [
+    ("cluster", "delete"),
+    ("compose", "add"),
+    ("compose", "delete"),
+    ("compose", "remove"),
+    ("snapshot", "add"),
+];
 
 /// The usual spelling of `word`.
 pub(super) fn usual(word: &str) -> &str {

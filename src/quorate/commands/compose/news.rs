@@ -1,13 +1,13 @@
 //! Decides which notes a plan gives a reason to show. A note that every `up` repeats is soon no longer read.
 
 use quorate_compose::{Diagnostic, Project};
-use quorate_wire::api::{FieldDiff, PlanStackResponse, StackAction, StackChange};
+use quorate_wire::api::{FieldDiff, Job, JobStatus, PlanStackResponse, StackAction, StackChange};
 use serde_json::Value;
 
 use crate::render::stack::keys;
 
-/// The fields of a job that decide what the loss of a machine does to it.
-const SURVIVAL_FIELDS: [&str; 9] = [
+/// How the paths begin of the fields of a job that decide what the loss of a machine does to it.
+const SURVIVAL_FIELDS: [&str; 11] = [
     "type",
     "service.replicas",
     "placement.",
@@ -17,7 +17,18 @@ const SURVIVAL_FIELDS: [&str; 9] = [
     "jobOptions.failoverTime",
     "jobOptions.standby.",
     "jobOptions.onNodeLoss.",
+    "jobOptions.sharedPaths",
+    "jobOptions.scratchPaths",
 ];
+
+fn decides_survival(field: &FieldDiff) -> bool {
+    let marks_data = field.path.contains(".mountOptions[") && field.path.ends_with("].holdsData");
+    marks_data || SURVIVAL_FIELDS.iter().any(|start| field.path.starts_with(start))
+}
+
+fn jobs(plan: &PlanStackResponse) -> impl Iterator<Item = &StackChange> {
+    plan.changes.iter().filter(|change| change.kind == "job")
+}
 
 fn is_created(change: &StackChange) -> bool {
     change.action() == StackAction::Create
@@ -29,9 +40,25 @@ fn diff(change: &StackChange) -> &[FieldDiff] {
 
 /// Whether the plan changes what the loss of a machine would do.
 pub(super) fn affects_survival(plan: &PlanStackResponse) -> bool {
-    let decides = |field: &FieldDiff| SURVIVAL_FIELDS.iter().any(|start| field.path.starts_with(start));
-    let mut jobs = plan.changes.iter().filter(|change| change.kind == "job");
-    jobs.any(|change| is_created(change) || diff(change).iter().any(decides))
+    jobs(plan).any(|change| is_created(change) || diff(change).iter().any(decides_survival))
+}
+
+/// Whether every job of the file had converged or completed when the plan was made.
+pub(super) fn was_healthy(plan: &PlanStackResponse) -> bool {
+    let is_in_file =
+        |change: &&StackChange| !matches!(change.action(), StackAction::Orphan | StackAction::Remove);
+    let is_healthy = |job: &Job| {
+        // A crash loop converges during each of its short runs.
+        let crash_loops = job.counts.is_some_and(|counts| counts.crash_looping > 0);
+        let is_up = job.status() == JobStatus::Active && job.converged && !crash_loops;
+        is_up || job.status() == JobStatus::Complete
+    };
+    jobs(plan).filter(is_in_file).all(|change| change.job.as_ref().is_some_and(is_healthy))
+}
+
+/// Whether a note stands for several keys that share a line. It has only the first of them, and only its message says so.
+fn is_repeated(note: &Diagnostic) -> bool {
+    note.problem.message.contains(" (this line is used ")
 }
 
 /// Whether the plan creates or changes what a note is about.
@@ -41,13 +68,18 @@ pub(super) fn is_about_change(note: &Diagnostic, project: &Project, plan: &PlanS
         let key = note.key.strip_prefix("services.")?.strip_prefix(service.name.as_str())?;
         Some((service, if key.is_empty() { key } else { key.strip_prefix('.')? }))
     });
-    let Some((service, key)) = owners.max_by_key(|(service, _)| service.name.len()) else {
+    let owner = owners.max_by_key(|(service, _)| service.name.len());
+    if is_repeated(note) {
+        // A service that runs in the job of another is not among the owners.
+        let key = owner.map(|(_, key)| key).or_else(|| note.key.splitn(3, '.').nth(2)).unwrap_or_default();
+        return plan.changes.iter().any(is_created) || jobs(plan).any(|change| touches(diff(change), key));
+    }
+    let Some((service, key)) = owner else {
         // It is about a network, or about a service that runs in the job of another.
         return plan.changes.iter().any(is_created);
     };
-    let is_its_job =
-        |change: &&StackChange| change.kind == "job" && change.name == service.spec.name.as_str();
-    plan.changes.iter().filter(is_its_job).any(|change| is_created(change) || touches(diff(change), key))
+    let is_its_job = |change: &&StackChange| change.name == service.spec.name.as_str();
+    jobs(plan).filter(is_its_job).any(|change| is_created(change) || touches(diff(change), key))
 }
 
 /// Whether a diff changes the part of a service that `key` is in.
@@ -63,6 +95,7 @@ fn part(key: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use quorate_compose::{Options, load_text};
     use quorate_wire::api::PlanJobResponse;
 
     use super::*;
@@ -79,19 +112,54 @@ mod tests {
         }
     }
 
+    /// A plan for one job, which belongs to no service of these tests.
+    fn plan(action: StackAction, path: &str) -> PlanStackResponse {
+        let job = PlanJobResponse { diff: changed(path), ..PlanJobResponse::default() };
+        let change =
+            StackChange { kind: "job".into(), action: action.into(), plan: Some(job), ..Default::default() };
+        PlanStackResponse { changes: vec![change], ..PlanStackResponse::default() }
+    }
+
+    #[test]
+    fn a_stack_that_was_only_created_or_has_not_converged_was_not_healthy() {
+        for (action, status, converged, expected) in [
+            (StackAction::Unchanged, JobStatus::Active, true, true),
+            (StackAction::Unchanged, JobStatus::Complete, false, true),
+            (StackAction::Unchanged, JobStatus::Stopped, true, false),
+            (StackAction::Update, JobStatus::Active, false, false),
+            (StackAction::Orphan, JobStatus::Active, false, true),
+        ] {
+            let mut plan = plan(action, "containers.app.image");
+            plan.changes[0].job = Some(Job { status: status.into(), converged, ..Job::default() });
+            assert_eq!(was_healthy(&plan), expected, "{action:?} {status:?}");
+        }
+    }
+
+    #[test]
+    fn a_remark_on_a_shared_line_returns_with_any_job() {
+        let options = Options { project_name: Some("shop".to_owned()), ..Options::default() };
+        let first = "services:\n  a: &base {image: a, mac_address: '02:42:ac:11:00:02'}\n";
+        for (others, is_shared) in [("", false), ("  b: {<<: *base}\n", true)] {
+            let project = load_text("compose.yaml", &format!("{first}{others}"), &options).unwrap();
+            let remark = project.diagnostics.iter().find(|one| one.key.ends_with(".mac_address")).unwrap();
+            let note = Diagnostic { key: "services.a.volumes[0]".into(), ..remark.clone() };
+            let returns = |action, path: &str| is_about_change(&note, &project, &plan(action, path));
+            assert_eq!(returns(StackAction::Create, "name"), is_shared);
+            assert_eq!(returns(StackAction::Update, "containers.app.mounts[0].target"), is_shared);
+            assert!(!returns(StackAction::Update, "containers.app.image"));
+        }
+    }
+
     #[test]
     fn a_new_promise_affects_survival_and_a_new_image_does_not() {
-        let plan = |action: StackAction, path| {
-            let job = PlanJobResponse { diff: changed(path), ..PlanJobResponse::default() };
-            let change = StackChange {
-                kind: "job".into(),
-                action: action.into(),
-                plan: Some(job),
-                ..Default::default()
-            };
-            PlanStackResponse { changes: vec![change], ..PlanStackResponse::default() }
-        };
-        assert!(affects_survival(&plan(StackAction::Update, "jobOptions.survive")));
+        for path in [
+            "jobOptions.survive",
+            "jobOptions.sharedPaths[0]",
+            "jobOptions.scratchPaths[1]",
+            "containers.app.options.mountOptions[0].holdsData",
+        ] {
+            assert!(affects_survival(&plan(StackAction::Update, path)), "{path}");
+        }
         assert!(affects_survival(&plan(StackAction::Create, "name")));
         assert!(!affects_survival(&plan(StackAction::Update, "containers.app.image")));
     }

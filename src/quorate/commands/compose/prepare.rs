@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_compose::{Cluster, Edition, Form, Project, SOURCE_LABEL, Service, Upload};
+use quorate_compose::{Cluster, Diagnostic, Edition, Form, Project, SOURCE_LABEL, Service, Upload};
 use quorate_model::stack::guests;
 use quorate_model::{JobSpec, Volume};
 use quorate_stack::{is_previous, is_released, one_shots_due};
@@ -33,7 +33,29 @@ pub(super) struct Prepared {
     pub(super) takeover: Option<Takeover>,
 }
 
+/// Also prints the notes: those that the plan makes new, or all if there is no plan, since one may explain why.
 pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) -> Result<Prepared, Failure> {
+    let mut diagnostics = loaded.diagnostics.clone();
+    let outcome = Box::pin(convert_and_plan(context, loaded, args, &mut diagnostics)).await;
+    match &outcome {
+        Ok(Prepared { project, plan, .. }) => {
+            let notes = project.diagnostics.iter().filter(|diagnostic| is_note(diagnostic));
+            // The service of `run` is often not deployed, so its notes would be new every time.
+            let is_new = |note| !args.is_for_run && news::is_about_change(note, project, plan);
+            report_each(&context.global, notes.filter(|note| context.global.verbose > 0 || is_new(*note)));
+        }
+        Err(_) => report_each(&context.global, diagnostics.iter().filter(|diagnostic| is_note(diagnostic))),
+    }
+    outcome
+}
+
+/// Replaces `diagnostics` with those for this cluster as soon as they are known, so that they outlast a failure.
+async fn convert_and_plan(
+    context: &Context,
+    loaded: &Project,
+    args: &UpArgs,
+    diagnostics: &mut Vec<Diagnostic>,
+) -> Result<Prepared, Failure> {
     let stack = Stack::of(loaded);
     let (deployed, capabilities, pulled, is_current) = tokio::try_join!(
         stack.deployed(context),
@@ -57,6 +79,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     redact::learn(&project);
     project.diagnostics.retain(|diagnostic| is_note(diagnostic) || !reported.contains(diagnostic));
     report_warnings(&context.global, &project);
+    diagnostics.clone_from(&project.diagnostics);
     args.adjust(&mut project)?;
     let kept = leave_out(&mut project, |service| {
         args.no_recreate && deployed.spec(service.spec.name.as_str()).is_some()
@@ -157,10 +180,6 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         recreate.extend(due);
         plan = plan::request(context, &project, spec(&recreate), lacks_data).await?;
     }
-    let notes = project.diagnostics.iter().filter(|diagnostic| is_note(diagnostic));
-    // The service of `run` is often not deployed, so its notes would be new every time.
-    let is_new = |note| !args.is_for_run && news::is_about_change(note, &project, &plan);
-    report_each(&context.global, notes.filter(|note| context.global.verbose > 0 || is_new(*note)));
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan, data, takeover })
 }
 

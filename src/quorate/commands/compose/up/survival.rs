@@ -30,7 +30,7 @@ const CHECK_LIMIT: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(1);
 const HINT: &str = "quorate compose check    show what the loss of each machine would do";
 
-/// What `up` does about survival once the services are up. `is_new` says whether this `up` changes the answer.
+/// What `up` does about survival once the services are up. `is_new` says whether the user may not know the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     Nothing,
@@ -55,7 +55,8 @@ impl Ending {
         let is_waived = forecast == SurvivalVerdict::Fails;
         // `up -d` is how Docker's users deploy, whereas `quorate run -d` asks not to wait.
         let may_wait = args.is_direct || !args.detach;
-        let is_new = news::affects_survival(plan);
+        // An earlier `up` that did not bring the stack up has ended before this step.
+        let is_new = news::affects_survival(plan) || !news::was_healthy(plan);
         if is_promised && may_wait && !is_waived {
             Self::Promise { is_new }
         } else {

@@ -53,9 +53,9 @@ pub(crate) fn in_file(diff: &FieldDiff, file: &Value, service: &str) -> FieldDif
     FieldDiff { path: key, old, new, ..diff.clone() }
 }
 
-/// Whether a mapping has the value at `path`, or the list that it is in.
+/// Whether a mapping has the value at `path`, or the list that it is in. A remark may follow the path.
 fn has(mapping: &Value, path: &str) -> bool {
-    let names = path.split('[').next().unwrap_or(path).split('.');
+    let names = path.split(['[', ' ']).next().unwrap_or(path).split('.');
     !names.fold(mapping, |value, name| &value[name]).is_null()
 }
 
@@ -64,7 +64,14 @@ fn compose_key(field: &str, service: &Value) -> Option<String> {
         TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" | "));
     rows.find_map(|(pattern, keys)| {
         let (wildcard, rest) = fit(pattern, field)?;
-        let key = keys.split(", ").find(|key| has(service, key)).or_else(|| keys.split(", ").next())?;
+        let (keys, default) = keys.split_once(" | ").unwrap_or((keys, keys));
+        let key = keys.split(", ").find(|key| has(service, key)).or_else(|| default.split(", ").next())?;
+        if let Some(list) = key.strip_suffix("[]") {
+            let in_entry = rest.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+            return Some(
+                in_entry.map_or_else(|| format!("{list}{rest}"), |(_, rest)| format!("{key}{rest}")),
+            );
+        }
         Some(format!("{}{rest}", key.replace('*', wildcard)))
     })
 }
@@ -143,7 +150,10 @@ mod tests {
                 "80",
                 "x-quorate.health.readiness.http.port 80",
             ),
-            ("containers.app.mounts[0].readOnly", "true", "volumes[0].read_only true"),
+            ("containers.app.mounts[0].readOnly", "true", "volumes[].read_only true"),
+            ("containers.app.mounts[1].target", "\"/a\"", "volumes[].target \"/a\""),
+            ("containers.app.options.mountOptions[0].noCopy", "true", "volumes[].options.noCopy true"),
+            ("containers.app.options.health.readiness.exec[0]", "\"ls\"", "healthcheck.test[] \"ls\""),
             ("containers.vpn.workdir", "\"/\"", "containers.vpn.working_dir \"/\""),
             ("restart.condition", "\"RESTART_CONDITION_ON_FAILURE\"", "restart \"on-failure\""),
             ("(7 more fields)", "", "(7 more fields) "),
@@ -163,6 +173,28 @@ mod tests {
             ("jobOptions.update.parallelism", "deploy.update_config.parallelism "),
         ] {
             assert_eq!(restated(path, "", &file), expected);
+        }
+    }
+
+    #[test]
+    fn the_key_that_takes_effect_is_shown() {
+        let both = json!({"restart": "always", "deploy": {"restart_policy": {"condition": "none"}}});
+        for (web, path, new, expected) in [
+            (
+                both,
+                "restart.condition",
+                "\"RESTART_CONDITION_NEVER\"",
+                "deploy.restart_policy.condition \"none\"",
+            ),
+            (json!({"restart": "on-failure:5"}), "restart.attempts", "5", "restart (attempts) 5"),
+            (
+                json!({"cpu_quota": 50_000}),
+                "containers.app.limit.cpuMillis",
+                "500",
+                "deploy.resources.limits.cpus 0.5",
+            ),
+        ] {
+            assert_eq!(restated(path, new, &json!({"services": {"web": web}})), expected);
         }
     }
 

@@ -118,6 +118,7 @@ impl<'a> Builder<'a> {
             match (keyword.as_str(), value) {
                 ("type", Value::Array(types)) if types.contains(&json!("null")) => {}
                 ("type", Value::Array(types)) => types.push(json!("null")),
+                ("type", single) if single == "null" => {}
                 ("type", single) => *single = json!([single.take(), "null"]),
                 ("pattern", Value::String(pattern)) => pattern.push_str(r"|\$"),
                 ("propertyNames", names) => *names = json!({"anyOf": [names.take(), {"const": MERGE}]}),

@@ -73,6 +73,12 @@ fn the_schema_of_the_reference_page_is_current() {
     assert_current("config/compose/x-quorate.schema.json", &format!("{:#}\n", schema()));
 }
 
+/// Validators refuse a schema that lists a type twice.
+#[test]
+fn the_schema_adds_null_to_a_type_once() {
+    assert!(!schema().to_string().contains(r#""null","null""#));
+}
+
 #[test]
 fn the_places_are_those_of_the_table_of_keys() {
     let prefixes = Vec::from_iter(KEYS.iter().filter_map(|key| key.path.strip_suffix(KEY)));

@@ -28,7 +28,7 @@ const KEY_EXAMPLES: &str = "\
 Examples:
   # Print the key
   quorate cluster unlock-key
-  # Replace it; earlier backups still need the earlier key
+  # Replace it; earlier snapshots still need the earlier key
   quorate cluster unlock-key --rotate";
 
 #[derive(Debug, Subcommand)]
@@ -122,7 +122,7 @@ async fn unlock_key(context: &Context, rotate: bool) -> Result<(), Failure> {
         UpdateKeyringRequest { autolock: None, request_id: context.request_id(1)?, rotate_unlock_key: true };
     let done = context.client.update_keyring(request).await?;
     context.written(&done, &done.unlock_key, || {
-        say("the unlock key was replaced; earlier backups still need the earlier key");
+        say("the unlock key was replaced; earlier snapshots still need the earlier key");
         done.unlock_key.clone()
     })
 }

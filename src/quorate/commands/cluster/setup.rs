@@ -157,7 +157,9 @@ pub(super) const fn founded_as(is_new: bool) -> &'static str {
 }
 
 pub(super) fn unlock_key_note(key: &str) -> String {
-    format!("\n\nKeep this unlock key off the cluster. Restoring a backup needs it:\n  {key}")
+    format!(
+        "\n\nKeep this unlock key off the cluster. Restoring a snapshot of the cluster's state needs it:\n  {key}"
+    )
 }
 
 /// Replaces `--manager` by `--role=manager` in `cluster join`. The global option has the same name and always takes an

@@ -47,7 +47,7 @@ pub(crate) struct RestoreArgs {
     /// Restore even if managers of this cluster are running; they shut down and their state is discarded
     #[arg(long)]
     force: bool,
-    /// File with the unlock key that was current when the backup was saved, or - for standard input
+    /// File with the unlock key that was current when the snapshot was saved, or - for standard input
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     unlock_key_file: Option<PathBuf>,
     #[command(flatten)]

@@ -170,8 +170,8 @@ pub(super) fn show_changes(
         // Confidential values are recognized by the paths of the API.
         context.printer.hide_values(&mut job.diff);
         let service = project.and_then(|project| service_of(project, &change.name));
-        let service = service.map_or("", |service| &service.name);
-        job.diff = job.diff.iter().map(|field| keys::in_file(field, &file, service)).collect();
+        let name = service.map_or("", |service| &service.name);
+        job.diff = keys::restate(&job.diff, &file, name, service.map(|service| &service.spec));
     }
     print(&render::stack::plan(stack, &changes, context.printer.layout(&ListArgs::default()).style))
 }

@@ -1,5 +1,7 @@
 //! Restates the diff of a job in the keys and values of its Compose file.
 
+use quorate_model::JobSpec;
+use quorate_model::files::SINGLE_FILE;
 use quorate_wire::api::FieldDiff;
 use serde_json::Value;
 
@@ -7,6 +9,11 @@ const TABLE: &str = include_str!("keys.txt");
 const EXTENSION: &str = "x-quorate";
 /// The container of the service itself. The others are its hooks and sidecars.
 const MAIN_CONTAINER: &str = "app";
+
+/// How the paths end of the fields that describe the upload of a mount. No Compose key sets the first two.
+const FILES_VERSION: &str = ".files.version";
+const FILES_SIZE: &str = ".files.size";
+const FILES_SOURCE: &str = ".files.source";
 
 /// How the paths of the API begin, and how those of a job file and of `x-quorate` do instead.
 const FIELDS: [(&str, &str); 11] = [
@@ -26,7 +33,42 @@ const FIELDS: [(&str, &str); 11] = [
 /// Whether a path changes with the content of a mounted file, secret or config, and not with the Compose file.
 pub(crate) fn is_content(path: &str) -> bool {
     path.contains(".options.pinnedVersions.")
-        || [".files.version", ".files.size"].iter().any(|end| path.ends_with(end))
+        || [FILES_VERSION, FILES_SIZE].iter().any(|end| path.ends_with(end))
+}
+
+/// Restates a whole diff with [`in_file`], and a new upload in words. `spec` is the planned job, if it is known.
+pub(crate) fn restate(
+    diff: &[FieldDiff],
+    file: &Value,
+    service: &str,
+    spec: Option<&JobSpec>,
+) -> Vec<FieldDiff> {
+    let mut rows = Vec::new();
+    for field in diff.iter().filter(|field| !field.path.ends_with(FILES_SIZE)) {
+        let Some(mount) = field.path.strip_suffix(FILES_VERSION) else {
+            rows.push(in_file(field, file, service));
+            continue;
+        };
+        // The row of the source says that other files are mounted.
+        let has_other_source = diff.iter().any(|other| other.path.strip_suffix(FILES_SOURCE) == Some(mount));
+        let path = changed_files(mount, spec).unwrap_or_else(|| "volumes: mounted files changed".to_owned());
+        let row = FieldDiff { path, old: String::new(), new: String::new(), ..field.clone() };
+        // One source may be mounted several times.
+        if !has_other_source && !rows.contains(&row) {
+            rows.push(row);
+        }
+    }
+    rows
+}
+
+/// Names what has changed in `mount`, which is a path such as `containers.app.options.mountOptions[0]`.
+fn changed_files(mount: &str, spec: Option<&JobSpec>) -> Option<String> {
+    let (name, index) = mount.strip_prefix("containers.")?.split_once(".options.mountOptions[")?;
+    let index: usize = index.strip_suffix(']')?.parse().ok()?;
+    let (_, container) = spec?.containers.iter().find(|(key, _)| key.as_str() == name)?;
+    let files = container.options.mount_options.get(index)?.files.as_ref()?;
+    let what = if files.path == SINGLE_FILE { "the file" } else { "the files of" };
+    Some(format!("volumes: {what} {} changed", files.source))
 }
 
 /// `file` is the merged project, or null if there is none. It decides between keys that set the same field.
@@ -122,6 +164,7 @@ fn size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_compose::{Options, load_text};
     use serde_json::json;
 
     use super::*;
@@ -160,6 +203,32 @@ mod tests {
         ] {
             assert_eq!(restated(path, new, &Value::Null), expected);
         }
+    }
+
+    #[test]
+    fn a_new_upload_is_named_by_its_source() {
+        let text = "services:\n  web:\n    image: a\n    x-quorate:\n      \
+                    volumes: {site: {type: tmpfs}}\n      \
+                    mounts: [{volume: site, target: /site, readOnly: true}]\n      \
+                    mountOptions: [{target: /site, files: {source: ./site}}]\n";
+        let options = Options { project_name: Some("shop".to_owned()), ..Options::default() };
+        let project = load_text("compose.yaml", text, &options).unwrap();
+        let spec = Some(&project.services[0].spec);
+        let rows = |ends: &[&str], spec: Option<&JobSpec>| -> Vec<String> {
+            let field = |end: &&str| FieldDiff {
+                path: format!("containers.app.options.mountOptions[0]{end}"),
+                new: "1".into(),
+                ..FieldDiff::default()
+            };
+            let diff: Vec<FieldDiff> = ends.iter().map(field).collect();
+            restate(&diff, &Value::Null, "web", spec)
+                .into_iter()
+                .map(|row| format!("{} {}", row.path, row.new).trim_end().to_owned())
+                .collect()
+        };
+        assert_eq!(rows(&[FILES_SIZE, FILES_VERSION], spec), ["volumes: the files of ./site changed"]);
+        assert_eq!(rows(&[FILES_VERSION], None), ["volumes: mounted files changed"]);
+        assert_eq!(rows(&[FILES_SOURCE, FILES_VERSION], spec), ["volumes[].options.files.source 1"]);
     }
 
     #[test]

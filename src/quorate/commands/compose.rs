@@ -150,7 +150,10 @@ pub(super) fn dispatch(mut global: Global, args: ComposeArgs) -> Result<(), Fail
         ComposeCommand::Create(args) => up::dispatch(global, outer, dry_run, args.into()),
         ComposeCommand::Down(args) => down::dispatch(global, outer, dry_run, args),
         ComposeCommand::Lifecycle(command) => lifecycle::dispatch(global, outer, dry_run, command),
-        ComposeCommand::Status(args) => with_client(global, outer.merge(args.project), status::run),
+        ComposeCommand::Status(args) => {
+            args.refuse_services()?;
+            with_client(global, outer.merge(args.project), status::run)
+        }
         ComposeCommand::Check(args) => check::dispatch(global, outer, args),
         ComposeCommand::History(mut args) => {
             args.project = outer.merge(args.project);
@@ -268,6 +271,15 @@ mod tests {
         let cli = Cli::try_parse_from(line.split_whitespace()).unwrap();
         let Command::Compose(args) = cli.command else { panic!("{line}") };
         (cli.global, *args)
+    }
+
+    #[test]
+    fn the_status_of_a_service_leads_to_ps() {
+        let (_, args) = parse("quorate compose status web db");
+        let ComposeCommand::Status(status) = args.command else { panic!() };
+        let failure = status.refuse_services().unwrap_err();
+        assert_eq!(failure.exit, crate::cli::exit::USAGE);
+        assert!(failure.to_json().to_string().contains("quorate compose ps web db"));
     }
 
     #[test]

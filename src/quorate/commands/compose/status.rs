@@ -5,6 +5,7 @@ use clap::Args;
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -19,8 +20,21 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct StatusArgs {
+    /// Accepted only so that the error can name the command for services
+    #[arg(value_name = "SERVICE", hide = true)]
+    services: Vec<String>,
     #[command(flatten)]
     pub(super) project: ProjectArgs,
+}
+
+impl StatusArgs {
+    pub(super) fn refuse_services(&self) -> Result<(), Failure> {
+        if self.services.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(exit::USAGE, "compose status shows a whole stack, and takes no service")
+            .hint(format!("quorate compose ps {}", self.services.join(" "))))
+    }
 }
 
 pub(super) async fn run(context: &Context, project: ProjectArgs) -> Result<(), Failure> {

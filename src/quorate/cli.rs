@@ -18,7 +18,7 @@ pub(crate) mod print;
 pub(crate) mod redact;
 pub(crate) mod sites;
 pub(crate) mod stacks;
-mod suggest;
+pub(crate) mod suggest;
 pub(crate) mod survival;
 pub(crate) mod time;
 mod trace;

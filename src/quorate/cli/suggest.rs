@@ -1,19 +1,20 @@
-//! Suggestions for job, node and manager names that do not exist.
+//! Suggestions for job, node, manager and volume names that do not exist.
 
 use quorate_jobfile::document::did_you_mean;
-use quorate_wire::api::Job;
+use quorate_wire::api::{Job, ListVolumesRequest};
 use quorate_wire::status::Reason;
 
 use super::complete::{budget, known_jobs, known_managers, known_nodes};
 use super::context::Context;
 use super::failure::Failure;
+use super::pages;
 use crate::render::stack::{service_name, stack_name};
 use crate::render::words::job_name;
 
 /// The commands for jobs that `compose` has for services, with the same arguments.
 const COMPOSE_VERBS: [&str; 4] = ["logs", "ps", "restart", "stop"];
-/// Maximum number of jobs in one suggestion.
-const MAX_JOBS: usize = 3;
+/// Maximum number of names in one suggestion.
+const MAX_NAMES: usize = 3;
 
 /// Adds a suggestion to a not-found error, if a manager returns the known names within [`budget`].
 pub(crate) async fn suggest(context: &Context, failure: Failure) -> Failure {
@@ -31,6 +32,36 @@ pub(crate) async fn suggest(context: &Context, failure: Failure) -> Failure {
         Ok(Some(hint)) => failure.first_hint(hint),
         _ => failure,
     }
+}
+
+/// Like [`suggest`], for a volume. The error of a manager does not say which kind of resource is missing.
+pub(crate) async fn suggest_volume(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    failure: Failure,
+) -> Failure {
+    let request = ListVolumesRequest { namespace: namespace.to_owned(), ..Default::default() };
+    let listing = tokio::time::timeout(budget(), pages::volumes(context, request));
+    let Ok(Ok(listed)) = Box::pin(listing).await else { return failure };
+    let known: Vec<&str> = listed.volumes.iter().map(|volume| volume.name.as_str()).collect();
+    match volume_hint(namespace, name, &known) {
+        Some(hint) => failure.first_hint(hint),
+        None => failure,
+    }
+}
+
+/// Finds the volumes that have this name in a Compose file, or else a similar name.
+fn volume_hint(namespace: &str, name: &str, known: &[&str]) -> Option<String> {
+    let suffix = format!("_{name}");
+    let of_stacks = known.iter().filter(|volume| volume.ends_with(&suffix));
+    let of_stacks: Vec<String> =
+        of_stacks.take(MAX_NAMES).map(|volume| job_name(namespace, volume)).collect();
+    if of_stacks.is_empty() {
+        let meant = did_you_mean(name, known.iter().copied())?;
+        return Some(format!("did you mean {}?", job_name(namespace, meant)));
+    }
+    Some(format!("did you mean {}? A stack's volume is named STACK_VOLUME", of_stacks.join(" or ")))
 }
 
 /// `wanted` is `NAMESPACE/NAME`.
@@ -55,7 +86,7 @@ fn in_stack(wanted: &str, verb: &str, known: &[Job]) -> Option<String> {
     let has_counterpart = COMPOSE_VERBS.contains(&verb);
     let services: Vec<&Job> = members().filter(|job| service_name(job) == name).collect();
     let jobs: Vec<String> =
-        services.iter().take(MAX_JOBS).map(|job| job_name(namespace, &job.name)).collect();
+        services.iter().take(MAX_NAMES).map(|job| job_name(namespace, &job.name)).collect();
     let question = format!("did you mean {}?", jobs.join(" or "));
     match services.as_slice() {
         [] => members().any(|job| stack_name(job) == name).then(|| {
@@ -93,6 +124,18 @@ mod tests {
         assert_eq!(job("shop/apy", &known).as_deref(), Some("shop/api"));
         assert_eq!(job("default/api", &known).as_deref(), Some("shop/api"));
         assert_eq!(job("default/database", &known), None);
+    }
+
+    #[test]
+    fn the_name_of_a_volume_in_a_compose_file_leads_to_the_volume() {
+        let known = ["blog_data", "media", "shop_data", "shop_metadata"];
+        let hint = |namespace, name| volume_hint(namespace, name, &known).unwrap_or_default();
+        assert_eq!(
+            hint("default", "data"),
+            "did you mean blog_data or shop_data? A stack's volume is named STACK_VOLUME"
+        );
+        assert_eq!(hint("test", "meida"), "did you mean test/media?");
+        assert_eq!(hint("default", "cache"), "");
     }
 
     #[test]

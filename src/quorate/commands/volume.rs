@@ -25,6 +25,7 @@ use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
+use crate::cli::suggest::suggest_volume;
 use crate::cli::wait::has_reason;
 use crate::cli::watch::redraw::clear;
 use crate::cli::{pages, watch, with_client};
@@ -224,8 +225,15 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
 
 async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
     let (namespace, name) = qualify(context, text);
-    let found =
-        context.client.get_volume(api::GetVolumeRequest { namespace, name, read: context.read() }).await?;
+    let request =
+        api::GetVolumeRequest { namespace: namespace.clone(), name: name.clone(), read: context.read() };
+    let found = match context.client.get_volume(request).await {
+        Ok(found) => found,
+        Err(error) if has_reason(&error, Reason::ResourceNotFound) => {
+            return Err(suggest_volume(context, &namespace, &name, error.into()).await);
+        }
+        Err(error) => return Err(error.into()),
+    };
     let volume = found.volume.clone().unwrap_or_default();
     let full = full_name(&volume);
     context.written(&found, &full, || {

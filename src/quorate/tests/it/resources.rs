@@ -53,6 +53,7 @@ fn volumes(cluster: &Cluster) {
     cluster.expect(5, "volume create data --size much", &["--size"]);
     cluster.expect(0, "volume create data", &["its first task decides its node"]);
     cluster.expect(0, "volume inspect data", &["volume default/data"]);
+    cluster.expect(6, "volume inspect dta", &["did you mean data?"]);
     cluster.expect(2, "volume rm data", &["--yes"]);
     assert_eq!(cluster.ok("volume ls -q"), "default/data\n");
     cluster.ok("volume rm data --yes");

@@ -224,10 +224,19 @@ fn validate(cx: &mut Context<'_>, name: &str, document: &Document) {
             let moved = problems.iter().map(|problem| {
                 let message =
                     cx.report.redactor.redact(problem.message.trim_start_matches("containers.app."));
-                document.origin(problem.line).problem(format!("in the job, {message}"))
+                let origin = document.origin(problem.line);
+                origin.problem(about_key(origin.key(), &message))
             });
             let moved = Problems(moved.collect());
             cx.report.extend(moved);
         }
+    }
+}
+
+/// Words an error of the job, `FIELD: REASON`, for the Compose key that set the field. A key of `x-quorate` is the field itself.
+fn about_key(key: &str, message: &str) -> String {
+    match message.split_once(": ") {
+        Some((field, reason)) if key.ends_with(&format!("x-quorate.{field}")) => reason.to_owned(),
+        _ => format!("in the job, {message}"),
     }
 }

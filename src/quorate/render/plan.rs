@@ -36,7 +36,7 @@ pub(crate) fn text(
     let mut lines = vec![style.tint(tint, &format!("{sign} job {job}   ({versions})"))];
     // A new job has nothing to diff against.
     if plan.version > 0 {
-        lines.extend(diff(&plan.diff, style));
+        lines.extend(planned_diff(plan, style));
     }
     let counts =
         [(plan.creates, "create"), (plan.replaces, "replace"), (plan.stops, "stop"), (plan.keeps, "keep")];
@@ -80,6 +80,18 @@ fn unplaced(count: u32, style: Style) -> String {
         0 => String::new(),
         count => format!(", {}", style.tint(Tint::Bad, &format!("{count} cannot be placed"))),
     }
+}
+
+/// The [`diff`] of a plan. A field is marked against the stored spec, but the tasks may already run the new one, as when a
+/// failed update is undone. The counts come from the tasks, so they decide.
+pub(super) fn planned_diff(plan: &PlanJobResponse, style: Style) -> Vec<String> {
+    let keeps_tasks = plan.keeps > 0 && plan.replaces == 0;
+    let marked = |field: &FieldDiff| FieldDiff {
+        replaces_tasks: field.replaces_tasks && !keeps_tasks,
+        ..field.clone()
+    };
+    let fields: Vec<FieldDiff> = plan.diff.iter().map(marked).collect();
+    diff(&fields, style)
 }
 
 /// The fields that differ, under the container that they belong to.
@@ -186,6 +198,14 @@ unplaced:   3 of 3 nodes: need 2GiB, best free 1GiB
 warning:    the image nginx:1.27.3 could not be pinned
 etag:       W/\"48190\"   to apply this plan:  quorate run web.yaml --etag 'W/\"48190\"'"
         );
+    }
+
+    #[test]
+    fn no_field_replaces_tasks_in_a_plan_that_keeps_them() {
+        for (replaces, is_marked) in [(0, false), (1, true)] {
+            let lines = planned_diff(&PlanJobResponse { keeps: 1, replaces, ..plan() }, Style::plain());
+            assert_eq!(lines.concat().contains("replaces tasks"), is_marked);
+        }
     }
 
     #[test]

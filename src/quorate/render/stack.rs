@@ -195,7 +195,7 @@ pub(crate) fn plan(stack: &str, changes: &[StackChange], style: Style) -> String
         lines.push(line.trim_end().to_owned());
         let plan = change.plan.clone().unwrap_or_default();
         if change.action() == Update {
-            lines.extend(super::plan::diff(&plan.diff, style));
+            lines.extend(super::plan::planned_diff(&plan, style));
         }
         let unplaced = style.tint(Tint::Bad, "unplaced:");
         let warning = style.tint(Tint::Warn, "warning:");

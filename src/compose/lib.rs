@@ -33,7 +33,8 @@ use load::discover;
 pub use names::{anonymous_volume, job_name};
 pub use one_off::{OneOff, Overrides};
 pub use project::{
-    Build, BuildSecret, Data, Network, Project, RouteLoss, Service, UnconvertedRouter, Upload, Volume,
+    Build, BuildSecret, Data, Network, Project, RouteLoss, Service, SwarmSign, UnconvertedRouter, Upload,
+    Volume,
 };
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;

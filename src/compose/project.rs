@@ -93,6 +93,8 @@ pub struct Service {
     pub spec: JobSpec,
     /// Whether it is not a batch, yet may exit with 0 and stay stopped.
     pub may_exit: bool,
+    /// Why it counts as written for Swarm, if it does.
+    pub swarm_sign: Option<SwarmSign>,
     pub(crate) document: Document,
     pub(crate) loaded: Loaded,
 }
@@ -103,6 +105,19 @@ impl Service {
     pub fn problem(&self, path: &str, message: &str) -> Problem {
         self.document.origin(self.loaded.problem(path, "").line).problem(message)
     }
+}
+
+/// What makes a service count as written for Swarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SwarmSign {
+    /// It has `deploy.endpoint_mode`.
+    EndpointMode,
+    /// Its file has an `overlay` network.
+    OverlayNetwork,
+    /// It has no `restart`, and a key of `deploy` that Compose ignores.
+    DeployKey,
+    /// It has no `restart`, any key of `deploy` but `resources`, and its file has `version: "3.x"`.
+    Version,
 }
 
 /// Traefik labels that ask for a route, and cannot be converted.

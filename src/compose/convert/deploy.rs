@@ -6,6 +6,7 @@ use quorate_base::format_duration;
 use quorate_model::options::format::duration;
 
 use super::{Context, Draft, copy, literal, swarm};
+use crate::SwarmSign;
 use crate::tree::Node;
 
 /// The default of `update.healthyDeadline`.
@@ -29,9 +30,14 @@ pub(super) fn is_spread(service: &Node) -> bool {
         || ["max_replicas_per_node", "preferences"].iter().any(|key| placement.get(key).is_some())
 }
 
-/// Whether it was written for Swarm, and so expects a virtual address. Compose honours `replicas` and `restart_policy` too, and
-/// its users add constraints here.
+/// Whether it was written for Swarm, and so expects a virtual address.
 pub(super) fn is_for_swarm(cx: &Context<'_>, service: &Node) -> bool {
+    swarm_sign(cx, service).is_some()
+}
+
+/// The first sign that it was written for Swarm. Compose honours `replicas` and `restart_policy` too, and its users add
+/// constraints here.
+pub(super) fn swarm_sign(cx: &Context<'_>, service: &Node) -> Option<SwarmSign> {
     let root = &cx.model.root;
     let has_overlay = root.at("networks").children().any(|network| network.at("driver").text() == "overlay");
     let has_swarm_key = is_spread(service)
@@ -39,9 +45,13 @@ pub(super) fn is_for_swarm(cx: &Context<'_>, service: &Node) -> bool {
             .iter()
             .any(|key| service.at("deploy").get(key).is_some());
     let is_stack_format = root.at("version").scalar().is_ok_and(|version| version.starts_with('3'));
-    service.get("deploy.endpoint_mode").is_some()
-        || has_overlay
-        || (follows_swarm(service) && (has_swarm_key || is_stack_format))
+    let signs = [
+        (service.get("deploy.endpoint_mode").is_some(), SwarmSign::EndpointMode),
+        (has_overlay, SwarmSign::OverlayNetwork),
+        (follows_swarm(service) && has_swarm_key, SwarmSign::DeployKey),
+        (follows_swarm(service) && is_stack_format, SwarmSign::Version),
+    ];
+    signs.into_iter().find_map(|(is_present, sign)| is_present.then_some(sign))
 }
 
 /// Whether Swarm's defaults apply where they differ from Compose's.

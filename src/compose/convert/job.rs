@@ -212,11 +212,13 @@ fn validate(cx: &mut Context<'_>, name: &str, document: &Document) {
         Some(same) => Ok(vec![same.loaded.clone()]),
         None => load_sources([Ok(source)], &options).map(|files| files.jobs),
     };
+    let swarm_sign = deploy::swarm_sign(cx, cx.model.find("services", name));
     match jobs {
         Ok(jobs) => cx.project.services.extend(jobs.into_iter().map(|loaded| Service {
             name: name.to_owned(),
             spec: loaded.spec.clone(),
             may_exit: !loaded.spec.kind.is_batch() && loaded.spec.restart.condition != RestartCondition::Any,
+            swarm_sign,
             document: document.clone(),
             loaded,
         })),

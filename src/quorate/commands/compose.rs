@@ -44,6 +44,7 @@ mod selection;
 mod shutdown;
 mod stats;
 mod status;
+mod swarm;
 mod takeover;
 mod top;
 mod transfers;

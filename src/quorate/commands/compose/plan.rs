@@ -11,18 +11,20 @@ use quorate_wire::api::{self, PlanStackResponse, StackAction, StackSpec};
 use quorate_wire::status::Reason;
 
 use super::prepare::{Prepared, prepare};
+use super::swarm;
 use super::up::UpArgs;
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::cli::print::print;
+use crate::cli::print::{print, say};
 use crate::cli::redact;
 use crate::cli::survival;
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
 use crate::render;
 use crate::render::stack::keys;
+use crate::render::style::Tint;
 use crate::render::survival::Scope;
 
 /// The default time limit for planning or applying a stack whose promise the managers first simulate.
@@ -144,6 +146,9 @@ pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackRespons
         let mut shown = plan.clone();
         redact::changes(&mut shown.changes);
         return context.printer.object(&shown, &name);
+    }
+    if let Some(note) = swarm::switch_note(project, plan).filter(|_| !context.global.quiet) {
+        say(&format!("{} {note}", context.global.style().tint(Tint::Dim, "note:")));
     }
     show_changes(context, &name, plan.changes.clone(), Some(project))
 }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use quorate_base::Timestamp;
 use quorate_model::Volume;
+use quorate_model::files::{SINGLE_FILE, is_file_name};
 use quorate_model::options::{FilesOptions, MountOptions};
 use quorate_pki::Checksum;
 use quorate_runtime::docker::copied_paths;
@@ -201,7 +202,7 @@ fn sealed_file(work: &Work, files: &FilesOptions) -> Option<PathBuf> {
 
 /// A path of an upload as the user knows it.
 fn shown_path(files: &FilesOptions, path: &[u8]) -> String {
-    let is_single_file = files.path == quorate_model::files::SINGLE_FILE && path == files.path.as_bytes();
+    let is_single_file = files.path == SINGLE_FILE && path == files.path.as_bytes();
     if is_single_file || path.is_empty() {
         return files.source.clone();
     }
@@ -221,6 +222,7 @@ fn source_of(
         return Ok(None);
     }
     let tree = Tree::open(data)?;
+    require_single_file(&tree, &one.files)?;
     // As Docker does for a missing source.
     tree.ensure(path, false)?;
     let handle = tree.handle(path)?;
@@ -235,6 +237,19 @@ fn source_of(
     let source = mount.path().to_owned();
     staged.push(mount);
     Ok(Some(source))
+}
+
+/// Fails if neither the upload nor the volume has a file that is mounted on its own. The container would get an empty directory.
+fn require_single_file(tree: &Tree, files: &FilesOptions) -> io::Result<()> {
+    // A project's directory may also have an entry of that name.
+    let is_single_file = files.path == SINGLE_FILE && is_file_name(Path::new(&files.source));
+    if is_single_file && tree.entry(SINGLE_FILE.as_bytes())?.is_none() {
+        return Err(io::Error::other(
+            "neither the project nor its volume has this file: create it in the project, as a directory if it was one, \
+             and run quorate compose up",
+        ));
+    }
+    Ok(())
 }
 
 /// Creates the targets of the mounts that lie inside this one. The engine cannot, if this one is read-only.

@@ -84,6 +84,31 @@ fn an_error_from_the_server_points_at_the_compose_key() {
 }
 
 #[test]
+fn an_error_about_a_mount_points_at_that_mount() {
+    let text = "name: shop\nservices:\n  web:\n    image: a\n    volumes:\n      - a:/a\n      - b:/b\nvolumes: {a: {}, b: {}}\n";
+    let project = crate::load_isolated("a.yaml", text, &Options::default()).unwrap();
+    assert_eq!(project.services[0].problem("containers.app.mounts[1]", "refused").line, 7);
+}
+
+#[test]
+fn a_restore_needs_no_local_copy_of_a_file_that_is_written() {
+    let convert = |mount: &str, is_restoring: bool| -> Result<Project, Problems> {
+        let root = tempfile::tempdir().unwrap();
+        let text = format!("name: shop\nservices:\n  web: {{image: a, volumes: ['{mount}']}}\n");
+        write(&root.path().join("compose.yaml"), &text);
+        let project = crate::load(&Options { defer_missing_paths: true, ..options(root.path()) })?;
+        project.for_cluster(&crate::Cluster { has_overlay: Some(true), is_restoring, ..Default::default() })
+    };
+    let project = convert("./data.sqlite:/data.sqlite", true).unwrap();
+    assert!(project.services[0].spec.mounts_single_file(&project.volumes[0].name));
+    let project = convert("./data:/data", true).unwrap();
+    assert!(!project.services[0].spec.mounts_single_file(&project.volumes[0].name));
+    for (mount, is_restoring) in [("./data.sqlite:/data.sqlite", false), ("./site:/site:ro", true)] {
+        assert!(describe(&convert(mount, is_restoring)).contains("does not exist"), "{mount}");
+    }
+}
+
+#[test]
 fn compose_files_are_told_from_job_files() {
     for text in ["\u{feff}services: {}", "{\"services\": {}}", "include: [a.yaml]", "services:\n  a: [\n"] {
         assert!(crate::is_compose(text), "{text}");

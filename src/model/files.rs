@@ -2,10 +2,12 @@
 //!
 //! An upload is named and stored like an image. Its blobs are listings, and each listing names packs with the contents.
 
+use std::path::Path;
+
 use prost::Message as _;
 pub use quorate_proto::common::{FileEntry, FileKind, FileListing, FilePack, SealedFiles};
 
-use crate::{JobSpec, image::is_digest, options::FilesOptions};
+use crate::{JobSpec, Volume, image::is_digest, options::FilesOptions};
 
 /// The maximum total size of the files of one directory.
 pub const MAX_BYTES: u64 = 1 << 30;
@@ -20,10 +22,33 @@ pub const HALF_TAG: usize = 16;
 /// A single file is uploaded as a directory in which it has this name.
 pub const SINGLE_FILE: &str = "file";
 
+/// Whether a missing path is taken for a file. Docker would create a directory in its place, which is never what the user wants.
+#[must_use]
+pub fn is_file_name(path: &Path) -> bool {
+    let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or("d");
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    (extension != "d" && extension.starts_with(char::is_alphabetic))
+        || (name.ends_with("file") && name.starts_with(char::is_uppercase))
+}
+
 impl JobSpec {
     /// The project files that its containers mount.
     pub fn project_files(&self) -> impl Iterator<Item = &FilesOptions> {
         self.mount_options().filter_map(|options| options.files.as_ref())
+    }
+
+    /// Whether it mounts the [`SINGLE_FILE`] of the volume `name`.
+    #[must_use]
+    pub fn mounts_single_file(&self, name: &str) -> bool {
+        let is_volume = |volume: &Volume| matches!(volume, Volume::Named { source, .. } if source == name);
+        self.containers.values().any(|container| {
+            let is_file = |target: &str| {
+                let options = container.options.mount_options.iter().find(|one| one.target == target);
+                options.and_then(|one| one.files.as_ref()).is_some_and(|files| files.path == SINGLE_FILE)
+            };
+            let mut files = container.mounts.iter().filter(|mount| is_file(&mount.target));
+            files.any(|mount| self.volumes.get(&mount.volume).is_some_and(is_volume))
+        })
     }
 
     /// The names of the images and project files that it uses.

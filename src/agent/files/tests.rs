@@ -6,14 +6,16 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use prost::Message as _;
-use quorate_model::files::{FileEntry, FileKind, FileListing, FilePack};
+use quorate_model::files::{FileEntry, FileKind, FileListing, FilePack, SINGLE_FILE};
+use quorate_model::options::FilesOptions;
 use quorate_pki::Checksum;
 use quorate_runtime::docker::copy_time;
 use quorate_wire::common::ImageBlob;
 
-use super::deliver;
 use super::record::Delivery;
+use super::tree::Tree;
 use super::upload::Source;
+use super::{deliver, require_single_file};
 
 const TIME_NS: i64 = 1_700_000_000_123_456_789;
 
@@ -246,4 +248,18 @@ fn a_rollback_waits_for_the_other_jobs_that_have_the_newer_files() {
     assert_eq!(volume.list(), ["a=2"]);
     assert!(volume.deliver("worker", 6, &["a=1"], false).is_empty());
     assert_eq!(volume.list(), ["a=1"]);
+}
+
+#[test]
+fn a_missing_single_file_does_not_become_a_directory() {
+    let volume = Volume::new();
+    let is_mountable = |source: &str| {
+        let files =
+            FilesOptions { source: source.into(), path: SINGLE_FILE.into(), ..FilesOptions::default() };
+        require_single_file(&Tree::open(&volume.path("")).unwrap(), &files).is_ok()
+    };
+    assert!(!is_mountable("./data.sqlite"));
+    assert!(is_mountable("./data"));
+    volume.write(SINGLE_FILE, "rows");
+    assert!(is_mountable("./data.sqlite"));
 }

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use quorate_model::files::is_file_name;
 use quorate_model::secret::DataKind;
 
-use super::local::{is_file_name, object_name, relative};
+use super::local::{object_name, relative};
 use super::mounts::{self, Mounts};
 use super::{Context, Draft, data, literal};
 use crate::files::{Found, LocalFile, join};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use quorate_model::files::SINGLE_FILE;
+use quorate_model::files::{SINGLE_FILE, is_file_name};
 
 use super::mounts::{self, Mounts};
 use super::{Context, Draft, deploy, literal};
@@ -30,7 +30,9 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, a
     let is_writable = !mount.at("read_only").is(true);
     let owner = owner(cx, draft.service, mount);
     let may_be_created = mount.at("bind.create_host_path").is(true) && !is_file_name(path);
-    let is_provided = owner.as_deref().is_some_and(|owner| may_be_created || has_volume(cx, owner));
+    let is_restored = |owner: &Path| cx.cluster.is_restoring && !is_per_node(cx, owner);
+    let is_provided =
+        owner.as_deref().is_some_and(|owner| may_be_created || has_volume(cx, owner) || is_restored(owner));
     // A file that a service writes, such as a SQLite database, is data like a directory.
     let may_be_on_node = owner.is_some() || !is_file_name(path);
     let is_deferred = cx.defers_missing_paths && may_be_on_node;
@@ -73,14 +75,6 @@ fn why_on_node(cx: &Context<'_>, path: &Path) -> Option<&'static str> {
     cx.files.is_special(path).then_some("a socket, pipe or device is not sent to the nodes")
 }
 
-/// Docker would create a directory in place of a missing file, which is never what the user wants.
-pub(super) fn is_file_name(path: &Path) -> bool {
-    let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or("d");
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    (extension != "d" && extension.starts_with(char::is_alphabetic))
-        || (name.ends_with("file") && name.starts_with(char::is_uppercase))
-}
-
 /// The path from the project's directory, so that names do not depend on where the project is.
 pub(super) fn relative(cx: &Context<'_>, path: &Path) -> String {
     let mut bases = cx.model.directory.ancestors().enumerate();
@@ -97,6 +91,11 @@ pub(super) fn object_name(cx: &Context<'_>, path: &Path) -> String {
 fn has_volume(cx: &Context<'_>, path: &Path) -> bool {
     cx.cluster.volumes.contains(&object_name(cx, path))
         || cx.cluster.volume_sources.contains(&relative(cx, path))
+}
+
+/// Whether each node keeps a path in a volume of its engine, and not in one of the cluster.
+fn is_per_node(cx: &Context<'_>, path: &Path) -> bool {
+    path.to_str().is_some_and(|path| cx.uses.per_node.contains(path))
 }
 
 pub(super) fn is_local(mount: &Node) -> bool {
@@ -142,9 +141,8 @@ pub(super) fn owner(cx: &Context<'_>, service: &Node, mount: &Node) -> Option<Pa
 
 /// An existing volume comes first, so that adding or removing a mount never hides data.
 fn owner_of_path(cx: &Context<'_>, path: &Path) -> Option<PathBuf> {
-    let is_per_node = |outer: &Path| outer.to_str().is_some_and(|outer| cx.uses.per_node.contains(outer));
     let can_hold =
-        |outer: &&Path| *outer == path || (!is_per_node(outer) && cx.files.lies_within(path, outer));
+        |outer: &&Path| *outer == path || (!is_per_node(cx, outer) && cx.files.lies_within(path, outer));
     let is_written = |one: &Path| cx.written_paths.contains(one);
     let candidates: Vec<&Path> = path.ancestors().filter(can_hold).collect();
     let existing = candidates.iter().find(|outer| has_volume(cx, outer));
@@ -227,7 +225,7 @@ fn copy(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, path: &Path) 
 fn keep(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, path: &Path, owner: &Path) {
     let name = object_name(cx, owner);
     let source = relative(cx, owner);
-    let managed = !owner.to_str().is_some_and(|owner| cx.uses.per_node.contains(owner));
+    let managed = !is_per_node(cx, owner);
     let mut volume = mounts::volume(cx, mount, &name, managed);
     if managed && source.len() <= MAX_LABEL_BYTES && !source.contains(char::is_control) {
         *volume.slot("labels").slot(SOURCE_LABEL) = literal(&mount.with(source.as_str()));

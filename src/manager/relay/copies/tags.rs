@@ -61,7 +61,16 @@ pub(crate) fn of_backup(
     tags.push(trust::cluster(cluster));
     tags.extend(stacks.into_iter().filter(|name| !name.is_empty()).map(|name| stack(namespace, name)));
     tags.extend(is_scheduled.then(|| SCHEDULED.to_owned()));
+    let is_single_file = |name: &&str| {
+        group.jobs.iter().filter_map(|job| job.spec()).any(|spec| spec.mounts_single_file(name))
+    };
+    tags.extend(group.names().filter(is_single_file).map(single_file));
     tags
+}
+
+/// On the backups in which this volume holds a single file of a project.
+fn single_file(name: &str) -> String {
+    format!("file={name}")
 }
 
 fn describe(namespace: &str, record: &VolumeRecord) -> Vec<String> {
@@ -115,6 +124,8 @@ pub(crate) struct Saved {
     pub(crate) is_refilled: bool,
     /// Whether its data has come from a backup.
     pub(crate) was_restored: bool,
+    /// Whether the backup says that it holds a single file of a project.
+    pub(crate) is_single_file: bool,
 }
 
 /// The volumes of a backup.
@@ -146,6 +157,7 @@ pub(crate) fn volumes(tags: &[String]) -> Vec<Saved> {
             is_empty: empty.contains(name) && !is_refilled,
             is_refilled,
             was_restored: tags.contains(&format!("restored={name}")),
+            is_single_file: tags.contains(&single_file(name)),
         })
     };
     tags.iter().filter_map(read).collect()

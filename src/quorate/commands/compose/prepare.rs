@@ -75,6 +75,7 @@ async fn convert_and_plan(
     }
     let mut cluster = cluster(context, loaded, &deployed, &capabilities, volumes);
     cluster.volume_sources.extend(data.all.iter().cloned());
+    cluster.is_restoring = args.is_for_restore;
     let mut project = loaded.for_cluster(&cluster)?;
     redact::learn(&project);
     project.diagnostics.retain(|diagnostic| is_note(diagnostic) || !reported.contains(diagnostic));

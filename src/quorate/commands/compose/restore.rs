@@ -71,14 +71,14 @@ pub(super) async fn prepare_if_absent(
     if !selection::jobs(context, stack).await?.is_empty() {
         return Ok(None);
     }
-    let loaded = quorate_compose::load(&project.options(context.namespace.clone())?);
-    let loaded = match loaded {
+    let options = project.options(context.namespace.clone())?;
+    let loaded = match Box::pin(up::load(context, options)).await {
         Ok(loaded) => loaded,
         Err(_) if !selection::has_file(project) => {
             let failure = Failure::new(exit::NOT_FOUND, format!("stack {stack} is not deployed"));
             return Err(failure.hint("run this in the project's directory, or name its file with -f"));
         }
-        Err(problems) => return Err(problems.into()),
+        Err(failure) => return Err(failure),
     };
     report_warnings(&context.global, &loaded);
     Box::pin(prepare(context, &loaded, &UpArgs { dry_run, is_for_restore: true, ..UpArgs::default() }))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_compose::SOURCE_LABEL;
 use quorate_model::{Job, Slot, volume::Request};
 use quorate_state::pb::HeldVolume;
 use quorate_wire::status::{ApiError, Reason};
@@ -38,6 +39,16 @@ pub(super) fn placeholders(
             let text = format!(
                 "the backup of volume {name} is from an earlier release, and does not say where its image mounts it: run \
                  quorate compose up, and then restore"
+            );
+            return Err(ApiError::new(Reason::WrongState, text));
+        }
+        let is_mounted_as_file =
+            || jobs.iter().filter_map(|job| job.spec()).any(|spec| spec.mounts_single_file(name));
+        if saved.is_single_file && scope.deployment.is_some() && !is_mounted_as_file() {
+            let path = options.labels.get(SOURCE_LABEL).map_or(name, String::as_str);
+            let text = format!(
+                "{path} was backed up as a single file, but would be mounted as a directory: create an empty file of that \
+                 name in the project, restore again, and then delete that file"
             );
             return Err(ApiError::new(Reason::WrongState, text));
         }

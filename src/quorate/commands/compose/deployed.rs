@@ -172,8 +172,9 @@ impl Stack {
         services.map(|service| (service.name.clone(), published(&service, gateway))).collect()
     }
 
-    /// Where the stack can be reached and where its data is, as far as that can be read.
-    pub(super) async fn locations(&self, context: &Context) -> Vec<String> {
+    /// Where the stack can be reached and where the data of some jobs is, as far as that can be read. `--verbose` adds the
+    /// data of the other jobs.
+    pub(super) async fn locations(&self, context: &Context, jobs_with_new_volumes: &[String]) -> Vec<String> {
         let jobs = self.jobs(context, &[]).await.unwrap_or_default();
         let (ports, volumes) = tokio::join!(self.ports(context, &jobs), self.volumes(context));
         let mut lines = Vec::new();
@@ -182,9 +183,10 @@ impl Stack {
             lines
                 .extend(ports.map(|ports| format!("  service {}: {}", service_name(&job), ports.join(", "))));
         }
-        lines.extend(
-            volumes.unwrap_or_default().iter().map(|volume| format!("  {}", volume_location(volume))),
-        );
+        let is_new = |volume: &Volume| volume.jobs.iter().any(|job| jobs_with_new_volumes.contains(job));
+        let mut volumes = volumes.unwrap_or_default();
+        volumes.retain(|volume| context.global.verbose > 0 || is_new(volume));
+        lines.extend(volumes.iter().map(|volume| format!("  {}", volume_location(volume))));
         lines
     }
 }

@@ -43,6 +43,14 @@ pub(super) fn affects_survival(plan: &PlanStackResponse) -> bool {
     jobs(plan).any(|change| is_created(change) || diff(change).iter().any(decides_survival))
 }
 
+/// The jobs that the plan creates or gives other volumes.
+pub(super) fn jobs_with_new_volumes(plan: &PlanStackResponse) -> Vec<String> {
+    let has_new_volumes = |change: &&StackChange| {
+        is_created(change) || diff(change).iter().any(|field| part(&field.path) == "volumes")
+    };
+    jobs(plan).filter(has_new_volumes).map(|change| change.name.clone()).collect()
+}
+
 /// Whether every job of the file had converged or completed when the plan was made.
 pub(super) fn was_healthy(plan: &PlanStackResponse) -> bool {
     let is_in_file =
@@ -148,6 +156,14 @@ mod tests {
             assert_eq!(returns(StackAction::Update, "containers.app.mounts[0].target"), is_shared);
             assert!(!returns(StackAction::Update, "containers.app.image"));
         }
+    }
+
+    #[test]
+    fn the_paths_of_volumes_are_not_shown_again_for_a_new_image() {
+        let count = |action, path: &str| jobs_with_new_volumes(&plan(action, path)).len();
+        assert_eq!(count(StackAction::Create, "name"), 1);
+        assert_eq!(count(StackAction::Update, "volumes.data.source"), 1);
+        assert_eq!(count(StackAction::Update, "containers.app.image"), 0);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::lifecycle::start;
 use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report_warnings};
 use super::takeover::Takeover;
-use super::{build, down, files, plan, pulled};
+use super::{build, down, files, news, plan, pulled};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
@@ -72,8 +72,8 @@ pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failu
     deploy(context, project, &args).await
 }
 
-/// A mounted directory that this machine lacks may be on a node, which only the cluster can say.
-async fn load(context: &Context, options: Options) -> Result<Project, Failure> {
+/// A mounted path that this machine lacks may be on a node or in a backup, so [`prepare`] decides whether it is needed.
+pub(super) async fn load(context: &Context, options: Options) -> Result<Project, Failure> {
     let problems = match quorate_compose::load(&options) {
         Ok(project) => return Ok(project),
         Err(problems) => problems,
@@ -138,6 +138,7 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
         Box::pin(takeover.arm(context)).await?;
     }
     let ending = Ending::of(args, &project, &plan);
+    let jobs_with_new_volumes = news::jobs_with_new_volumes(&plan);
     let kept_jobs = spec.keep_jobs.clone();
     let pulled_jobs = spec.pull_jobs.clone();
     let applying_since = context.clock.monotonic();
@@ -173,7 +174,7 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
         succeeded(context, &format!("not recreated: {}", kept_jobs.join(", ")));
     }
     if text && writes && args.goal() == Goal::Healthy {
-        stack.locations(context).await.iter().try_for_each(|line| print(line))?;
+        stack.locations(context, &jobs_with_new_volumes).await.iter().try_for_each(|line| print(line))?;
     }
     Box::pin(ending.run(context, &stack, applying_since)).await
 }

@@ -9,11 +9,12 @@ mod ties;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::Path,
     sync::Arc,
 };
 
 use quorate_model::{
-    ClusterVersion, Invalid, JobSpec, Name, NodeStatus, Slot, explain::abbreviate, quantity::memory,
+    ClusterVersion, Invalid, JobSpec, Name, NodeStatus, Slot, Volume, explain::abbreviate, quantity::memory,
     volume::overlaps,
 };
 use quorate_state::{
@@ -71,6 +72,20 @@ fn stored<'a>(state: &'a State, spec: &JobSpec) -> Option<&'a JobSpec> {
 fn was_mounted(state: &State, spec: &JobSpec, location: &str) -> bool {
     let earlier = stored(state, spec).into_iter().flat_map(|stored| mounts::all(state, stored));
     earlier.into_iter().any(|one| overlaps(&one.location, location))
+}
+
+/// A refusal at the mount of a volume or path, so that a client can show its line.
+fn mount_refusal(spec: &JobSpec, location: &str, reason: String) -> Invalid {
+    let is_location = |volume: &Volume| match volume {
+        Volume::Named { source, .. } | Volume::Bind { source } => Path::new(source) == Path::new(location),
+        Volume::Tmpfs { .. } => false,
+    };
+    let field = spec.containers.iter().find_map(|(name, container)| {
+        let mut volumes = container.mounts.iter().map(|mount| spec.volumes.get(&mount.volume));
+        let index = volumes.position(|volume| volume.is_some_and(is_location))?;
+        Some(format!("containers.{name}.mounts[{index}]"))
+    });
+    Invalid::new(field.as_deref().unwrap_or("mounts"), reason)
 }
 
 /// Whether the constraints of a job exclude a node. They do not exclude one that was removed.

@@ -2,7 +2,9 @@
 
 use std::cmp::Reverse;
 
-use quorate_model::{Invalid, JobSpec, Name, job::SERVICE_LABEL, volume::contains};
+use quorate_model::{
+    Invalid, JobSpec, Name, job::SERVICE_LABEL, protection::inherit_backup, volume::contains,
+};
 use quorate_state::{
     State,
     pb::{VolumeLocate, VolumeRecord},
@@ -12,11 +14,13 @@ use quorate_state::{
             self,
             mounts::{self, Mounted},
         },
+        policies,
     },
 };
 
 use super::{
-    Survey, current_nodes, excludes, is_settled, names, new_volumes, nodes, resolved, ties, was_mounted,
+    Survey, current_nodes, excludes, is_settled, mount_refusal, names, new_volumes, nodes, resolved, ties,
+    was_mounted,
 };
 
 /// Every machine has these. What a single node has below them, and jobs only read, is likely on later nodes too.
@@ -101,8 +105,14 @@ fn is_in_place(directory: &str, location: &str) -> bool {
     }
 }
 
-fn refusal(reason: String) -> Invalid {
-    Invalid::new("mounts", reason)
+/// Whether a job or its namespace names a target, so that the job's volumes may have backups.
+fn is_backed_up(state: &State, spec: &JobSpec) -> bool {
+    let mut options = spec.job_options.backup.as_deref().cloned().unwrap_or_default();
+    let policy = policies::of_namespace(state, spec.namespace.as_str());
+    if let Some(wider) = policy.and_then(|policy| policy.backup.as_ref()) {
+        inherit_backup(&mut options, wider);
+    }
+    !options.target.is_empty() && !options.disabled
 }
 
 impl<'a> Choice<'a> {
@@ -181,15 +191,19 @@ impl<'a> Choice<'a> {
         let holders = names(finding.full.iter().copied());
         if excludes(self.state, self.spec, home) {
             let is_reachable = record.written || finding.full.iter().any(|node| self.allows(node));
-            return if is_reachable { Ok(()) } else { Err(excluded(location, &holders)) };
+            return if is_reachable { Ok(()) } else { Err(excluded(self.spec, location, &holders)) };
         }
         if finding.full.iter().chain(&finding.silent).any(|node| node.as_str() == home) {
             return Ok(());
         }
         let other = &record.spec().location;
-        Err(refusal(format!(
-            "{location} has data on {holders}, but {other} is on {home}, where it would be empty: copy it there first"
-        )))
+        Err(mount_refusal(
+            self.spec,
+            location,
+            format!(
+                "{location} has data on {holders}, but {other} is on {home}, where it would be empty: copy it there first"
+            ),
+        ))
     }
 
     /// The node for a location that no record places. `None` leaves that to the first task, or ties the job to no node.
@@ -215,7 +229,7 @@ impl<'a> Choice<'a> {
             let is_unchanged =
                 super::stored(self.state, self.spec).is_some_and(|old| old.placement == self.spec.placement);
             if !is_unchanged || !was_mounted(self.state, self.spec, location) {
-                return Err(excluded(location, &holders));
+                return Err(excluded(self.spec, location, &holders));
             }
             self.warnings.push(format!("{location} has data on {holders}, but the service sees another one"));
             return Ok(None);
@@ -262,16 +276,18 @@ impl<'a> Choice<'a> {
             let doubt =
                 format!("{} did not respond, and may have {location}", names(finding.silent.iter().copied()));
             if finding.silent.iter().any(|node| self.allows(node)) {
-                return Err(refusal(format!(
-                    "{doubt}: try again once it is back, remove it, or exclude it with a constraint"
-                )));
+                return Err(mount_refusal(
+                    self.spec,
+                    location,
+                    format!("{doubt}: try again once it is back, remove it, or exclude it with a constraint"),
+                ));
             }
             self.warnings.push(doubt);
         }
         let is_external = !location.starts_with('/') && self.spec.labels.contains_key(SERVICE_LABEL);
         let is_missing = finding.empty.is_empty() && finding.outdated.is_empty();
         if is_external && is_missing && !was_mounted(self.state, self.spec, location) {
-            return Err(refusal(quorate_stack::missing_volume_reason(location)));
+            return Err(mount_refusal(self.spec, location, quorate_stack::missing_volume_reason(location)));
         }
         Ok(())
     }
@@ -284,21 +300,31 @@ impl<'a> Choice<'a> {
         for volume in new_volumes(self.state, self.spec).filter(is_added) {
             let holders = self.find(volume).full;
             if !holders.is_empty() && !self.is_restore {
-                return Err(refusal(format!(
-                    "volume {volume} would start empty, although Docker on {} has one of that name: stop what uses that, \
-                     and copy it with `quorate volume import --from-docker {volume}` or use it with `external: true` \
-                     and `name: {volume}`; or start without it after `quorate volume create {volume}`",
+                let restore = if is_backed_up(self.state, self.spec) {
+                    "if the stack has run here before, get its latest data back with `quorate compose restore`; otherwise "
+                } else {
+                    ""
+                };
+                let reason = format!(
+                    "volume {volume} would start empty, although Docker on {} has one of that name: {restore}stop what uses \
+                     Docker's volume, and copy it with `quorate volume import --from-docker {volume}` or use it with \
+                     `external: true` and `name: {volume}`; or start without it after `quorate volume create {volume}`",
                     names(holders)
-                )));
+                );
+                return Err(mount_refusal(self.spec, volume, reason));
             }
         }
         Ok(())
     }
 }
 
-fn excluded(location: &str, holders: &str) -> Invalid {
-    refusal(format!(
-        "{location} has data on {holders}, which the constraints exclude, so it would start empty: allow that node, or \
+fn excluded(spec: &JobSpec, location: &str, holders: &str) -> Invalid {
+    mount_refusal(
+        spec,
+        location,
+        format!(
+            "{location} has data on {holders}, which the constraints exclude, so it would start empty: allow that node, or \
          copy the data; if each node has its own, list it in x-quorate.sharedPaths"
-    ))
+        ),
+    )
 }

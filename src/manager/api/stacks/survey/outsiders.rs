@@ -7,7 +7,7 @@ use quorate_state::{
 };
 use quorate_wire::api::TakeoverTreatment;
 
-use super::{Survey, excludes, stored, was_mounted};
+use super::{Survey, excludes, mount_refusal, stored, was_mounted};
 use crate::api::stacks::takeover::plan::Site;
 
 impl Survey {
@@ -27,7 +27,7 @@ impl Survey {
                         "container {container} on {node} writes {location}, and a second writer could corrupt it: stop \
                          that container, mount it read-only, or list a path that both write in x-quorate.sharedPaths"
                     );
-                    return Err(Invalid::new("mounts", reason));
+                    return Err(mount_refusal(spec, location, reason));
                 }
             }
         }
@@ -58,7 +58,7 @@ impl Survey {
                         source.title(),
                         node.name
                     );
-                    return Err(Invalid::new("mounts", reason));
+                    return Err(mount_refusal(spec, &item.data.volume, reason));
                 }
             }
         }

@@ -90,7 +90,11 @@ fn an_empty_stand_in_is_refused() {
         let options = VolumeOptions { managed: true, ..VolumeOptions::default() };
         *volume = Volume::Named { source: "shop_data".into(), options };
     }
-    assert!(refusal(&lab, &declared, "-f-").contains("would start empty"));
+    let reason = refusal(&lab, &declared, "-f-");
+    assert!(reason.contains("would start empty") && !reason.contains("restore"), "{reason}");
+    declared.job_options.backup.get_or_insert_default().target = "/mnt/backups".into();
+    let reason = refusal(&lab, &declared, "-f-");
+    assert!(reason.find("compose restore").unwrap() < reason.find("volume import").unwrap(), "{reason}");
 
     record(&mut lab, "/srv", "n0");
     assert!(refusal(&lab, &writing("/srv/a"), "-f-").contains("/srv is on n0"));
@@ -106,4 +110,17 @@ fn every_path_within_a_mount_must_be_on_its_node() {
     assert!(check(&writing("/srv")).unwrap_err().contains("/srv/b is on n1, but /srv/a is on n0"));
     assert!(check(&only_on("n2", writing("/srv/a"))).unwrap_err().contains("the constraints exclude"));
     assert_eq!(check(&writing("/srv/b/c")), Ok(()));
+}
+
+#[test]
+fn a_refusal_names_the_mount_of_its_location() {
+    let mut spec = writing("/srv/a");
+    let key: Name = "other".parse().unwrap();
+    spec.volumes.insert(key.clone(), Volume::Bind { source: "/srv//b/".into() });
+    let mount = Mount { volume: key, target: "/other".into(), read_only: false };
+    spec.containers.values_mut().next().unwrap().mounts.push(mount);
+    let field = |location: &str| mount_refusal(&spec, location, String::new()).path;
+    assert!(field("/srv/a").ends_with(".mounts[0]"));
+    assert!(field("/srv/b").ends_with(".mounts[1]"));
+    assert_eq!(field("/srv/c"), "mounts");
 }

@@ -10,7 +10,7 @@ use quorate_state::{
     },
 };
 
-use super::{current_nodes, excludes, resolved, stored, was_mounted};
+use super::{current_nodes, excludes, mount_refusal, resolved, stored, was_mounted};
 
 const IF_NOT_ONE: &str = "if it is shared storage or each node has its own, list it in x-quorate.sharedPaths";
 
@@ -109,7 +109,7 @@ pub(in crate::api::stacks) fn check_nodes(
             };
             if is_refused {
                 let reason = format!("{location} is on {home}, {obstacle}: {remedy}; {IF_NOT_ONE}");
-                return Err(Invalid::new("mounts", reason));
+                return Err(mount_refusal(spec, location, reason));
             }
             warnings.push(format!("{location} is on {home}, {obstacle}, so the service may see another one"));
         }
@@ -131,7 +131,7 @@ fn check_sharers(state: &State, spec: &JobSpec, location: &str) -> Result<(), In
             let reason = format!(
                 "job {name} mounts {location} too, but the constraints keep the two apart: {IF_NOT_ONE}"
             );
-            return Err(Invalid::new("mounts", reason));
+            return Err(mount_refusal(spec, location, reason));
         }
     }
     Ok(())

@@ -99,20 +99,26 @@ pub async fn keep(
     if !origin.roots.is_empty() {
         write(ORIGIN, &serde_json::json!(origin).to_string())?;
     }
-    note(&format!(
-        "the volumes recorded in {} are kept, and return if the node joins again as {}",
-        records.display(),
-        origin.node
-    ));
+    note(&kept_note(records, &origin.node, cluster_lives_on));
     let has_storage_settings = !docker.storage.is_empty() || records != dir.path().join(VOLUMES);
     if has_storage_settings && let Ok(settings) = std::fs::read_to_string(dir.path().join(AGENT_FILE)) {
         write(OLD_SETTINGS, &settings)?;
         note(&format!(
-            "it then needs its storage settings again, which are in {}",
+            "the node then needs its storage settings again, which are in {}",
             records.join(OLD_SETTINGS).display()
         ));
     }
     Ok(())
+}
+
+/// Says how the volumes come into use again.
+fn kept_note(records: &Path, node: &str, cluster_lives_on: bool) -> String {
+    let kept = format!("the volumes recorded in {} are kept", records.display());
+    if cluster_lives_on {
+        format!("{kept}, and return if the node joins again as {node}")
+    } else {
+        format!("{kept}, and a new cluster on this machine can take them over")
+    }
 }
 
 /// What joining would do to the kept volumes, which the operator may not intend.
@@ -164,4 +170,16 @@ fn reported_names(records: &Path) -> Option<String> {
     names.truncate(MAX_NAMED);
     names.extend((more > 0).then(|| format!("and {more} more")));
     (!names.is_empty()).then(|| names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_cannot_join_a_cluster_again_that_has_ended() {
+        let note = |cluster_lives_on| kept_note(Path::new("/volumes"), "m1", cluster_lives_on);
+        assert!(note(true).ends_with("joins again as m1"));
+        assert!(note(false).ends_with("a new cluster on this machine can take them over"));
+    }
 }

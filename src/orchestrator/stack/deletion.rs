@@ -61,11 +61,8 @@ fn await_erasure(Survey { view, intent, .. }: &Survey<'_>, step: &IntentStep) ->
     let (erasing, away): (Vec<&str>, Vec<&str>) = holders.partition(|node| is_ready(view, node));
     // The services of a renewed volume are stopped meanwhile, and must not wait for the old data.
     if !erasing.is_empty() && intent.kind() != IntentKind::Up {
-        let volume = format!("volume {}/{name}", intent.namespace);
-        return Next::Wait(format!(
-            "data to be erased: {volume} is deleted, but its data is still on {}",
-            erasing.join(", ")
-        ));
+        // Clients join what is awaited with commas.
+        return Next::Wait(format!("{} to erase the data of volume {name}", erasing.join(" and ")));
     }
     let warnings =
         away.iter().map(|node| format!("node {node} keeps the data of volume {name} until it returns"));

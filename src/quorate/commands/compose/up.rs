@@ -271,7 +271,7 @@ async fn conclude_takeover(
     match healthy {
         Ok(outcome) => {
             takeover.finish(context).await?;
-            summarize(context, stack, &outcome, Goal::Healthy, began)
+            summarize(context, stack, applied, &outcome, Goal::Healthy, began)
         }
         Err(failure) => Err(takeover.revert(context, failure).await),
     }
@@ -286,12 +286,13 @@ pub(super) async fn conclude(
     began: Mono,
 ) -> Result<(), Failure> {
     let outcome = follow::run(context, stack, awaited(applied, goal)).await?;
-    summarize(context, stack, &outcome, goal, began)
+    summarize(context, stack, applied, &outcome, goal, began)
 }
 
 fn summarize(
     context: &Context,
     stack: &Stack,
+    applied: &ApplyStackResponse,
     outcome: &Outcome,
     goal: Goal,
     began: Mono,
@@ -306,7 +307,7 @@ fn summarize(
     }
     let took = context.clock.monotonic().since(began).as_secs_f64();
     let state = match (goal, outcome.health) {
-        (Goal::Operation, _) => "was created; quorate compose start starts it".to_owned(),
+        (Goal::Operation, _) => state_after_create(&applied.changes).to_owned(),
         (Goal::Started, _) if !outcome.is_complete => {
             "was accepted; quorate compose ps shows its progress".to_owned()
         }
@@ -328,4 +329,38 @@ fn summarize(
         succeeded(context, &summary);
     }
     Ok(())
+}
+
+/// What `create` leaves behind. It does not stop a service that is unchanged.
+fn state_after_create(changes: &[StackChange]) -> &'static str {
+    let remaining = changes.iter().filter(|change| change.action() != StackAction::Remove);
+    let jobs = remaining.filter_map(|change| change.job.as_ref());
+    let are_stopped: Vec<bool> = jobs.map(|job| job.status() == JobStatus::Stopped).collect();
+    match (are_stopped.contains(&true), are_stopped.contains(&false)) {
+        (_, false) => "was created; quorate compose start starts it",
+        (true, true) => "has stopped services; quorate compose start starts them",
+        (false, true) => "is already started; no service was created or stopped",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::api::Job;
+
+    use super::*;
+
+    #[test]
+    fn create_mentions_start_only_if_a_service_is_stopped() {
+        let change = |status: JobStatus| StackChange {
+            job: Some(Job { status: status.into(), ..Job::default() }),
+            ..StackChange::default()
+        };
+        for (statuses, start) in [
+            ([JobStatus::Stopped, JobStatus::Stopped], "was created"),
+            ([JobStatus::Active, JobStatus::Stopped], "has stopped services"),
+            ([JobStatus::Active, JobStatus::Complete], "is already started"),
+        ] {
+            assert!(state_after_create(&statuses.map(change)).starts_with(start), "{start}");
+        }
+    }
 }

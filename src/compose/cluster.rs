@@ -53,6 +53,8 @@ pub struct Cluster {
     pub volume_sources: BTreeSet<String>,
     /// The project's paths that deployed jobs mount writable from their nodes, as release 0.2.0 did with large directories.
     pub node_paths: BTreeSet<PathBuf>,
+    /// The project's paths that deployed jobs mount as single files. They stay files on a machine that lacks them.
+    pub single_files: BTreeSet<String>,
     /// Whether backups are to fill the stack's volumes, so that this machine need not have the paths that those hold.
     pub is_restoring: bool,
 }

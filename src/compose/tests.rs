@@ -109,6 +109,25 @@ fn a_restore_needs_no_local_copy_of_a_file_that_is_written() {
 }
 
 #[test]
+fn a_deployed_file_stays_a_file_on_a_machine_that_lacks_it() {
+    let root = tempfile::tempdir().unwrap();
+    write(
+        &root.path().join("compose.yaml"),
+        "name: shop\nservices:\n  web: {image: a, volumes: ['./db:/db']}\n",
+    );
+    let is_file = |single_files: &[&str]| {
+        let single_files = single_files.iter().map(ToString::to_string).collect();
+        let cluster = crate::Cluster { single_files, ..Default::default() };
+        let project = crate::load(&options(root.path())).unwrap().for_cluster(&cluster).unwrap();
+        project.services[0].spec.mounts_single_file(&project.volumes[0].name)
+    };
+    assert!(is_file(&["./db"]));
+    assert!(!is_file(&[]));
+    std::fs::create_dir(root.path().join("db")).unwrap();
+    assert!(!is_file(&["./db"]));
+}
+
+#[test]
 fn compose_files_are_told_from_job_files() {
     for text in ["\u{feff}services: {}", "{\"services\": {}}", "include: [a.yaml]", "services:\n  a: [\n"] {
         assert!(crate::is_compose(text), "{text}");

@@ -203,10 +203,12 @@ fn options(cx: &mut Context<'_>, mount: &Node, path: &Path, root: &Path) -> Node
             origin: mount.origin.clone(),
         });
     }
+    let was_single_file = path == root && cx.cluster.single_files.contains(&source);
+    let is_missing_file = !cx.files.exists(root) && (was_single_file || is_file_name(root));
+    let is_single_file = cx.files.is_file(root) || is_missing_file;
     let mut options = mount.mapping();
     options.set("files.source", literal(&mount.with(source)));
     let inside = path.strip_prefix(root).unwrap_or(path).display().to_string();
-    let is_single_file = cx.files.is_file(root) || (!cx.files.exists(root) && is_file_name(root));
     let inside = if is_single_file { SINGLE_FILE.to_owned() } else { inside };
     if !inside.is_empty() {
         options.set("files.path", literal(&mount.with(inside)));

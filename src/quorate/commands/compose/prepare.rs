@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_compose::{Cluster, Diagnostic, Edition, Form, Project, SOURCE_LABEL, Service, Upload};
+use quorate_model::files::SINGLE_FILE;
 use quorate_model::stack::guests;
 use quorate_model::{JobSpec, Volume};
 use quorate_stack::{is_previous, is_released, one_shots_due};
@@ -270,7 +271,19 @@ fn cluster(
         existing.iter().filter_map(|volume| volume.labels.get(SOURCE_LABEL).cloned()).collect();
     let volumes = existing.into_iter().map(|volume| volume.name).collect();
     let node_paths = deployed.0.iter().flat_map(written_project_paths).map(Into::into).collect();
-    Cluster { volumes, volume_sources, node_paths, ..cluster }
+    let single_files = single_files(&deployed.0);
+    Cluster { volumes, volume_sources, node_paths, single_files, ..cluster }
+}
+
+/// The project's paths that these jobs mount as single files. A directory may have an entry of the same name, so one other
+/// mount rules a path out.
+fn single_files(jobs: &[JobSpec]) -> BTreeSet<String> {
+    let sources = |is_single_file: bool| -> BTreeSet<String> {
+        let mounted = jobs.iter().flat_map(JobSpec::project_files);
+        let selected = mounted.filter(|files| (files.path == SINGLE_FILE) == is_single_file);
+        selected.map(|files| files.source.clone()).collect()
+    };
+    &sources(true) - &sources(false)
 }
 
 /// The writable bind mounts of a job that stand for paths of the project. Only an absolute path is created or marked as data.

@@ -230,14 +230,14 @@ impl Failure {
         put("exitCode", json!(self.exit));
         json!({ "error": error })
     }
+
+    pub(crate) fn has_reason(&self, reason: Reason) -> bool {
+        self.report.code.as_ref().is_some_and(|(_, own)| *own == reason.to_string())
+    }
 }
 
 #[cfg(feature = "server")]
 impl Failure {
-    pub(crate) fn has_reason(&self, reason: Reason) -> bool {
-        self.report.code.as_ref().is_some_and(|(_, own)| *own == reason.to_string())
-    }
-
     /// Whether the response did not come from a manager, as when a connection breaks.
     pub(crate) fn is_foreign(&self) -> bool {
         self.report.code.as_ref().is_some_and(|(_, reason)| reason == FOREIGN)

@@ -70,7 +70,8 @@ fn a_later_up_repeats_no_note_and_names_changes_as_the_file_does() {
 
     write("mem_limit: 64m, x-quorate: {priority: 70}");
     let (plan, later) = run("compose up -d");
-    assert!(!later.contains("note:"), "{later}");
+    // The note on survival returns until the stack has been healthy, which it cannot be here.
+    assert!(!later.contains("is kept in a volume"), "{later}");
     assert!(plan.contains("+ mem_limit ") && plan.contains(" x-quorate.priority "), "{plan}");
     assert!(run("compose config").1.contains("is kept in a volume"));
 

@@ -30,6 +30,8 @@ enum Level {
     Elsewhere,
     Reader,
     Submitter,
+    /// What amounts to root on a machine. Unlike the other levels, `Operator` does not include it.
+    Root,
     /// All that can be held in one namespace.
     Owner,
     Operator,
@@ -71,7 +73,7 @@ const EXPECTED: &[(Level, &str)] = &[
     (Submitter, "RemoveStack RemoveStackServices"),
     (Reader, "GetStackOperation ListStackBackups"),
     (Submitter, "GetStackTakeover"),
-    (Owner, "TakeOverStack"),
+    (Root, "TakeOverStack"),
     (Owner, "BackupStack RestoreStack"),
     (Reader, "ListRuns"),
     (Submitter, "DispatchJob PauseJob"),
@@ -140,6 +142,7 @@ struct Identity {
 impl Identity {
     fn expects(&self, needed: Level) -> Outcome {
         match self.level {
+            Operator if needed == Root => Outcome::Denied,
             level if level >= needed => Outcome::Admitted,
             Unauthenticated => Outcome::NotAuthenticated,
             _ => Outcome::Denied,

@@ -56,7 +56,7 @@ def remove(fleet: Fleet) -> None:
     node.run("DEBIAN_FRONTEND=noninteractive apt-get remove -y quorate")
     expect(not node.run(listeners), "port 80 is still taken")
     remains = node.run(
-        "docker ps --all --quiet --filter label=quorate.cluster; pgrep --list-name keepalived;"
+        "set +e; docker ps --all --quiet --filter label=quorate.cluster; pgrep --list-name keepalived;"
         " find /etc/systemd/system -path '*.wants/quorate*'; ip -oneline link | grep ' qr-';"
         " nft list tables | grep quorate; iptables --list-rules | grep qr-; true"
     )

@@ -66,7 +66,8 @@ pub(super) fn path_prefix(regex: &str) -> Option<String> {
         && let Some((prefix, _)) = std::str::from_utf8(&literal.0).ok()?.rsplit_once('/')
         && is_plain_path(prefix)
     {
-        return Some(prefix.to_owned());
+        // An empty segment would leave a slash at the end, which a route's path cannot have.
+        return Some(prefix.trim_end_matches('/').to_owned());
     }
     Some(String::new())
 }
@@ -171,7 +172,7 @@ mod tests {
     #[test]
     fn a_path_pattern_keeps_its_whole_segments() {
         for (regex, expected) in
-            [("^/api/v[12]", "/api"), ("^/api/?", ""), ("/api/", ""), ("^/a/b|^/c/d", "")]
+            [("^/a//b", "/a"), ("^/api/v[12]", "/api"), ("^/api/?", ""), ("/api/", ""), ("^/a/b|^/c/d", "")]
         {
             assert_eq!(path_prefix(regex).unwrap(), expected, "{regex}");
         }

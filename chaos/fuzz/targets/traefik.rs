@@ -50,6 +50,8 @@ fn check_matches(matches: &[Match]) {
 
 /// The service gets exactly the rule's routes, or none and a diagnostic.
 fn check_routes(label: &str, rule: &str, matches: &[Match]) {
+    // Compose would take a single dollar sign for a variable.
+    let rule = rule.replace('$', "$$");
     let file = json!({"services": {"a": {"image": "a", "expose": [80], "labels": {label: rule}}}});
     let options = Options { project_name: Some("shop".into()), ..Options::default() };
     let Ok(project) = load_isolated("compose.yaml", &file.to_string(), &options) else { return };

@@ -188,12 +188,50 @@ def check_several_clusters() -> str:
     return "several clusters: the refusal prints the command that works, and files at the destination are left alone"
 
 
+def check_single_files() -> str:
+    directory = BED / "notes"
+    names = ("data.sqlite", "db")
+    service = {
+        "image": "quorate-test/busybox:1",
+        "pull_policy": "never",
+        "init": True,
+        "command": "sleep 1d",
+        "volumes": [f"./{name}:/{name}" for name in names],
+        "x-quorate": {"update": {"minHealthy": "1s"}},
+    }
+    backup = {"target": f"{target.BUCKET}-notes", "passwordSecret": "password", "credentialsSecret": "keys"}
+    secrets = {name: {"file": str(PROJECT / name)} for name in ("password", "keys")}
+    directory.mkdir()
+    file = directory / "compose.yaml"
+    file.write_text(json.dumps({"x-quorate": {"backup": backup}, "services": {"app": service}, "secrets": secrets}))
+    notes = partial(quorate, "compose", "-f", file)
+    for name in names:
+        (directory / name).touch()
+    notes("up")
+    notes("exec", "-T", "app", "sh", "-c", "echo one >/data.sqlite; echo two >/db")
+    notes("backup")
+    notes("down", "--volumes", "--directories")
+    for name in names:
+        (directory / name).unlink()
+
+    error = notes("restore", "--yes", fails=True)
+    expect("./db was backed up as a single file" in error, f"the restore did not name ./db:\n{error}")
+    (directory / "db").touch()
+    notes("restore", "--yes")
+    (directory / "db").unlink()
+    notes("up")
+    expect_equal("the files", notes("exec", "-T", "app", "cat", "/data.sqlite", "/db").split(), ["one", "two"])
+    notes("down", "--volumes", "--directories")
+    return "single files that the project lacks are restored, and stay files"
+
+
 def main() -> None:
     target.set_up()
     for host in WORKERS:
         dockerfile = "FROM quorate-test/busybox:1\nVOLUME /declared\n"
         run("on", host, "DOCKER_BUILDKIT=0", "docker", "build", "-q", "-t", IMAGE, "-", stdin=dockerfile)
     write_project()
+    passed(check_single_files())
     for check in (check_in_place, check_after_down, check_failure, check_up_first, check_several_clusters):
         passed(check())
 

@@ -47,6 +47,8 @@ pub struct Diagnostic {
     pub key: String,
     /// Its position, and a message with the key and the consequence.
     pub problem: Problem,
+    /// Whether it stands for several keys that share a line, of which `key` is the first.
+    pub is_repeated: bool,
 }
 
 impl fmt::Display for Diagnostic {
@@ -166,7 +168,7 @@ impl Report {
         } else if self.seen.insert((key.clone(), message.clone())) {
             let problem = at.origin.problem(message.as_str());
             if !self.count_repeat(remark(&problem, message)) {
-                self.diagnostics.push(Diagnostic { level, key, problem });
+                self.diagnostics.push(Diagnostic { level, key, problem, is_repeated: false });
             }
         }
     }
@@ -199,6 +201,7 @@ impl Report {
     pub(crate) fn finish(mut self, strict: bool) -> Result<Vec<Diagnostic>, Problems> {
         for (index, others) in self.repeats.values().filter(|(_, others)| *others > 0) {
             if let Some(diagnostic) = self.diagnostics.get_mut(*index) {
+                diagnostic.is_repeated = true;
                 diagnostic.problem.message.push_str(&format!(" (this line is used {} times)", others + 1));
             }
         }

@@ -146,7 +146,7 @@ fn withheld(service: &Service, what: &str) -> Diagnostic {
     let message =
         format!("{name} keeps its tasks, so it gets {what} only with compose up --force-recreate {name}");
     let problem = service.problem("name", &message);
-    Diagnostic { level: Level::Warning, key: format!("services.{name}"), problem }
+    Diagnostic { level: Level::Warning, key: format!("services.{name}"), problem, is_repeated: false }
 }
 
 /// The project with only these jobs, and the secrets and configs that they use.

@@ -64,11 +64,6 @@ pub(super) fn was_healthy(plan: &PlanStackResponse) -> bool {
     jobs(plan).filter(is_in_file).all(|change| change.job.as_ref().is_some_and(is_healthy))
 }
 
-/// Whether a note stands for several keys that share a line. It has only the first of them, and only its message says so.
-fn is_repeated(note: &Diagnostic) -> bool {
-    note.problem.message.contains(" (this line is used ")
-}
-
 /// Whether the plan creates or changes what a note is about.
 pub(super) fn is_about_change(note: &Diagnostic, project: &Project, plan: &PlanStackResponse) -> bool {
     // A name may contain dots, so the longest that fits is the one.
@@ -77,7 +72,7 @@ pub(super) fn is_about_change(note: &Diagnostic, project: &Project, plan: &PlanS
         Some((service, if key.is_empty() { key } else { key.strip_prefix('.')? }))
     });
     let owner = owners.max_by_key(|(service, _)| service.name.len());
-    if is_repeated(note) {
+    if note.is_repeated {
         // A service that runs in the job of another is not among the owners.
         let key = owner.map(|(_, key)| key).or_else(|| note.key.splitn(3, '.').nth(2)).unwrap_or_default();
         return plan.changes.iter().any(is_created) || jobs(plan).any(|change| touches(diff(change), key));

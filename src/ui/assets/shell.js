@@ -1,6 +1,6 @@
 // What surrounds every page: navigation, the cluster's state, and the user.
 
-import { badge, cli, href, muted, navigation, notice, select } from "./components/basics.js";
+import { badge, cli, href, muted, navigation, notice, select, tabs } from "./components/basics.js";
 import { overlays } from "./components/dialog.js";
 import { icon } from "./components/icons.js";
 import { clusterState, connection, logOut, token } from "./data/connection.js";
@@ -9,7 +9,7 @@ import { status } from "./data/status.js";
 import { keepWatching, objects } from "./data/store.js";
 import { h } from "./lib/dom.js";
 import { retain } from "./lib/render.js";
-import { SECTIONS, currentPage, currentPath } from "./routes.js";
+import { NAVIGATION, currentEntry, currentPage, currentPath } from "./routes.js";
 
 function namespacePicker() {
   const known = retain("namespaces", () => new Set(grantedNamespaces())).add(namespace());
@@ -88,6 +88,18 @@ function banner() {
   );
 }
 
+/** The other lists of the navigation's entry. The page of one object has tabs of its own. */
+function sectionTabs() {
+  const sections = NAVIGATION[currentEntry()] ?? [];
+  const current = sections.find(({ path }) => path === currentPath().join("/"));
+  if (!current || sections.length < 2) return false;
+  return tabs(
+    "Sections",
+    current.title,
+    sections.map(({ title, path }) => [title, href(path)]),
+  );
+}
+
 /** @param {Responses["AuthService/WhoAmI"]} user */
 export function shell(user) {
   const [section, space, name] = currentPath();
@@ -111,11 +123,11 @@ export function shell(user) {
       h("a.brand", { href: href() }, h("img", { src: "logo.svg", alt: "", width: 26, height: 26 }), "Quorate"),
       h(
         "nav",
-        navigation("Main", section),
-        SECTIONS.map(({ path, title, key }) =>
+        navigation("Main", currentEntry()),
+        Object.entries(NAVIGATION).map(([title, [{ path, key }]]) =>
           h(
             "a",
-            { href: href(path), "aria-current": path === section && "page" },
+            { href: href(path), "aria-current": title === currentEntry() && "page" },
             icon(title),
             title,
             h("kbd", { "aria-hidden": "true" }, `g ${key}`),
@@ -135,7 +147,7 @@ export function shell(user) {
         muted(user.credential === "none" ? "No authentication" : user.name),
         Boolean(token()) && h("button.link", { onclick: logOut }, "Log out"),
       ),
-      h("main.stack", { key, tabindex: -1, updated }, banner(), currentPage()),
+      h("main.stack", { key, tabindex: -1, updated }, banner(), sectionTabs(), currentPage()),
     ),
     overlays(),
   );

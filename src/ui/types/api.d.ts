@@ -204,6 +204,8 @@ interface StackService {
   verdict: string;
   message?: string;
   image?: string;
+  task?: string;
+  counts?: Job["counts"];
 }
 
 interface StackOperation {
@@ -230,19 +232,37 @@ interface StackRevision {
   changedJobs?: string[];
   commit?: string;
   hasSources?: boolean;
-  jobs?: { name: string; version: number; images?: string[]; files?: Record<string, string> }[];
+  jobs?: RevisionJob[];
   secrets?: Record<string, number>;
   configs?: Record<string, number>;
 }
 
+interface RevisionJob {
+  name: string;
+  version: number;
+  images?: string[];
+  files?: Record<string, string>;
+}
+
+interface Approval {
+  dangers?: { message: string }[];
+  created?: string[];
+  updated?: string[];
+  removed?: string[];
+}
+
 interface StackSources {
+  composeFiles?: string[];
+  profiles?: string[];
   files?: { name: string; content?: string }[];
   variables?: Record<string, string>;
 }
 
 interface Source extends Named {
   settings: {
-    url: string;
+    url?: string;
+    hostKeys?: string[];
+    caPem?: string;
     gitRef?: string;
     path?: string;
     files?: string[];
@@ -260,6 +280,13 @@ interface Source extends Named {
   webhookPath: string;
   credentialKind?: string;
   runs?: SourceRun[];
+  options?: { envFiles?: string[]; sharesWith?: string };
+  variableNames?: string[];
+  givenAgeRecipients?: string[];
+  approval?: Approval;
+  webhookTime?: string;
+  refusedWebhookTime?: string;
+  etag?: string;
   author?: string;
 }
 
@@ -274,6 +301,8 @@ interface SourceRun {
   endTime?: string;
   stackRevision?: number;
   historyRewritten?: boolean;
+  changedJobs?: string[];
+  approvedBy?: string;
   log?: string;
   logOffset?: string;
 }
@@ -292,6 +321,9 @@ interface NodeUsage extends Resources {
   tasks?: (Resources & { taskId?: string })[];
 }
 interface Condition {
+  kind: string;
+  reason?: string;
+  service?: string;
   severity: string;
   subject: string;
   message: string;
@@ -317,6 +349,7 @@ interface Route {
   acme?: boolean;
 }
 interface Problem {
+  file?: string;
   line?: number;
   column?: number;
   rendered: string;
@@ -324,7 +357,7 @@ interface Problem {
 interface Service extends Named {
   vip?: string;
   networks?: { name: string }[];
-  endpoints?: { ready?: boolean }[];
+  endpoints?: { ready?: boolean; nodeAddress?: string; ports?: TaskPort[] }[];
   ingress?: { port: number; container: number; count?: number; udp?: boolean; hostIp?: string }[];
   routes?: Route[];
 }
@@ -463,6 +496,7 @@ interface SurvivalGap extends Partial<CheckedService> {
   remedy?: string;
 }
 interface SurvivalReport {
+  promise?: string;
   verdict?: string;
   summary: string;
   services?: CheckedService[];
@@ -542,6 +576,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "SecretService/CreateSecret": { secret: DataObject };
   "SecretService/ListSecrets": { secrets?: DataObject[] };
   "SecretService/RotateSecret": { secret: DataObject; unchanged?: boolean; updatedJobs?: Record<string, number> };
+  "SourceService/ApproveSource": object;
   "SourceService/CreateSource": { source: Source; webhookSecret?: string };
   "SourceService/DeleteSource": object;
   "SourceService/GetSource": { source: Source };
@@ -549,6 +584,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "SourceService/PauseSource": object;
   "SourceService/ResumeSource": object;
   "SourceService/SyncSource": object;
+  "SourceService/UpdateSource": { source: Source; webhookSecret?: string };
   "StackService/ApplyStack": { changes?: StackChange[]; warnings?: string[] };
   "StackService/BackupStack": Started;
   "StackService/CheckStack": { report: SurvivalReport };
@@ -561,6 +597,7 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "StackService/ListStacks": { stacks?: Stack[] };
   "StackService/RestoreStack": Started & { restores?: { source: StackBackup; node: string; warnings?: string[] }[] };
   "StackService/RollbackStack": { changes?: StackChange[]; warnings?: string[]; restored: number };
+  "StackService/UpdateStackImages": { changes?: StackChange[]; warnings?: string[] };
   "StackService/PlanStackRemoval": {
     waves?: { jobs: string[] }[];
     secrets?: string[];

@@ -1,8 +1,8 @@
 // Changes to a source that exists.
 
-import { bind, field, href, notice } from "../components/basics.js";
+import { bind, facts, field, href, muted, notice } from "../components/basics.js";
 import { action } from "../components/dialog.js";
-import { sourceCommand } from "../components/sources.js";
+import { commitView, dangerList, sourceCommand } from "../components/sources.js";
 import { write } from "../data/api.js";
 import { isPaused } from "../data/sources.js";
 import { h } from "../lib/dom.js";
@@ -16,7 +16,7 @@ const EFFECTS = {
 };
 
 /** @param {Source} source @param {keyof typeof EFFECTS} verb */
-const control = (source, verb) =>
+export const control = (source, verb) =>
   action(`${verb} source`, ["write", "source", source.namespace], () => ({
     title: `${verb} source ${shortName(source)}`,
     body: h("p", {}, EFFECTS[verb]),
@@ -28,6 +28,30 @@ const control = (source, verb) =>
 /** @param {Source} source */
 export const sourceControls = (source) =>
   isPaused(source) ? control(source, "Resume") : [control(source, "Sync"), control(source, "Pause")];
+
+/** It approves the run that the user has seen, so the cluster refuses it after a newer commit. @param {Source} source */
+export function approve(source) {
+  const { namespace, name, approval, runs: [run] = [] } = source;
+  if (!approval || !run) return undefined;
+  const describe = () => ({
+    title: `Approve a commit of ${shortName(source)}`,
+    body: [
+      h("p", {}, muted("Commit "), commitView(run.commit, source)),
+      notice("warn", h("strong", {}, "It makes changes that can lose data"), dangerList(approval)),
+      facts({
+        Creates: approval.created?.join(", "),
+        Updates: approval.updated?.join(", "),
+        Removes: approval.removed?.join(", "),
+      }),
+      muted("To decline it, push a commit without these changes."),
+    ],
+    confirm: "Approve and deploy",
+    command: sourceCommand("approve", source),
+    method: /** @type {const} */ ("SourceService/ApproveSource"),
+    request: { namespace, name, run: run.number },
+  });
+  return action("Approve", ["write", "source", namespace], describe, true);
+}
 
 /** @param {Named} source */
 export const removeSource = ({ namespace, name }) =>

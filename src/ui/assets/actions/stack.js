@@ -1,12 +1,13 @@
 // Changes to a stack. Each is one request, which the cluster carries out.
 
-import { bind, checkbox, code, field, href, muted, notice } from "../components/basics.js";
+import { ago, bind, checkbox, code, field, href, menu, muted, notice } from "../components/basics.js";
 import { action, refusal } from "../components/dialog.js";
-import { stackPlanView } from "../components/plan.js";
+import { isUnchanged, stackPlanView } from "../components/plan.js";
+import { commitView } from "../components/sources.js";
 import { loaded } from "../components/states.js";
 import { query, write } from "../data/api.js";
 import { getSource, isPaused } from "../data/sources.js";
-import { operate, serviceName } from "../data/stacks.js";
+import { listRevisions, operate, serviceName, supportsEdits } from "../data/stacks.js";
 import { h } from "../lib/dom.js";
 import { shortName, word } from "../lib/format.js";
 
@@ -25,7 +26,7 @@ function followsSource(stack) {
  * @param {"Start" | "Stop" | "Restart" | "Unpause"} label
  * @param {string[]} verdicts Those of the services that are selected at first. Without one, there is no button.
  */
-function lifecycle(stack, label, verdicts) {
+export function lifecycle(stack, label, verdicts) {
   const { services = [] } = stack;
   const isSuggested = (/** @type {StackService} */ { verdict }) => verdicts.includes(word(verdict));
   if (!services.some(isSuggested)) return false;
@@ -85,6 +86,23 @@ const scale = (stack, jobs) =>
     };
   });
 
+/** @param {Named} stack @param {number} [number] */
+function restoredRevision(stack, number) {
+  const revision = listRevisions(stack).data?.find((one) => one.number === number);
+  return h(
+    "div.field",
+    {},
+    h(
+      "p",
+      {},
+      `Restores revision ${number}`,
+      revision && [", deployed ", ago(revision.createTime), ` by ${revision.author}`],
+      ".",
+    ),
+    revision?.commit && h("p", {}, muted("Commit "), commitView(revision.commit, getSource(stack).data)),
+  );
+}
+
 /** @param {Named} stack @param {number} [number] By default, the cluster chooses the revision. */
 export const rollBack = ({ namespace, name }, number) =>
   action(number ? "Restore" : "Roll back", ["write", "job", namespace], () => {
@@ -95,9 +113,9 @@ export const rollBack = ({ namespace, name }, number) =>
     return {
       title: `Roll back ${shortName(stack)}`,
       body: loaded(plan, ({ changes = [], warnings = [] }) => [
-        h("p", {}, `Restores revision ${restored}, as a new revision.`),
+        restoredRevision(stack, restored),
         warnings.map((warning) => notice("warn", warning)),
-        stackPlanView(changes.filter((change) => word(change.action) !== "unchanged")),
+        stackPlanView(changes),
       ]),
       commands: restored ? [compose(stack, "rollback", String(restored))] : [],
       async perform() {
@@ -106,6 +124,48 @@ export const rollBack = ({ namespace, name }, number) =>
       },
     };
   });
+
+/** Updates only services that the plan has shown, and that the user leaves selected. @param {Stack} stack */
+export function updateImages({ namespace, name, services = [] }, isPrimary = false) {
+  if (!supportsEdits()) return undefined;
+  const stack = { namespace, name };
+  /** @type {import("../components/dialog.js").Describe} */
+  const describe = (input) => {
+    // It is read once, because registries count the lookups.
+    const plan = query("StackService/UpdateStackImages", { ...stack, validateOnly: true }, Infinity);
+    const moved = (plan.data?.changes ?? []).filter((change) => change.kind === "job" && !isUnchanged(change));
+    const isChosen = (/** @type {{name: string}} */ job) => Boolean((input[job.name] ??= "on"));
+    const chosen = moved.filter(isChosen);
+    const names = services.filter(({ job }) => chosen.some((one) => one.name === job)).map((service) => service.name);
+    return {
+      title: `Update the images of ${shortName(stack)}`,
+      body: loaded(plan, ({ warnings = [] }) => [
+        h(
+          "p",
+          {},
+          moved.length ? "These services have a newer image under the same tag." : "Every image is up to date.",
+        ),
+        warnings.map((warning) => notice("warn", warning)),
+        moved.length > 1 &&
+          h(
+            "div.wrap.choices",
+            {},
+            moved.map((job) => checkbox(input, job.name, job.name)),
+          ),
+        chosen.length > 0 && stackPlanView(chosen),
+      ]),
+      commands: names.length ? [compose(stack, "update", ...names)] : [],
+      async perform() {
+        if (!plan.data) throw plan.error ?? refusal("The plan is not ready yet.");
+        // An empty list would mean all services.
+        if (!names.length) throw refusal("There is nothing to update.");
+        const { warnings = [] } = await write("StackService/UpdateStackImages", { ...stack, services: names });
+        return [`Updating ${names.join(", ")}.`, ...warnings].join(" ");
+      },
+    };
+  };
+  return action("Update images", ["write", "job", namespace], describe, isPrimary);
+}
 
 /** @param {Responses["StackService/PlanStackRemoval"]} plan */
 const removedNames = ({ waves = [], secrets = [], configs = [], networks = [] }) =>
@@ -146,7 +206,7 @@ const remove = (stack) =>
       async perform(report) {
         const request = Object.fromEntries(flags.map((flag) => [flag, true]));
         const warnings = await operate("StackService/RemoveStack", stack, request, report);
-        if (location.hash === href("stacks", namespace, name)) location.hash = href("stacks");
+        if (`${location.hash}/`.startsWith(href("stacks", namespace, name, ""))) location.hash = href("stacks");
         return [`Removed ${shortName(stack)}.`, ...warnings].join(" ");
       },
       danger: true,
@@ -159,12 +219,17 @@ export function stackActions(stack, jobs) {
   // A service that has completed, such as a migration, would do its work again.
   const active = ["progressing", "started", "healthy", "stalled", "failed", "paused"];
   return [
-    lifecycle(stack, "Start", ["stopped"]),
-    lifecycle(stack, "Unpause", ["paused"]),
-    lifecycle(stack, "Stop", active),
-    lifecycle(stack, "Restart", active),
-    replicated.length > 0 && scale(stack, replicated),
+    menu("More", [
+      lifecycle(stack, "Start", ["stopped"]),
+      lifecycle(stack, "Unpause", ["paused"]),
+      lifecycle(stack, "Restart", active),
+      lifecycle(stack, "Stop", active),
+      replicated.length > 0 && scale(stack, replicated),
+      stack.revision && updateImages(stack),
+      remove(stack),
+    ]),
+    // Starting is all that a stack at rest needs.
+    stack.health === "STACK_HEALTH_STOPPED" && lifecycle(stack, "Start", ["stopped"]),
     Number(stack.revision) > 1 && rollBack(stack),
-    remove(stack),
   ];
 }

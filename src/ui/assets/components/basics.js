@@ -143,6 +143,44 @@ export function navigation(label, current) {
   return { "aria-label": label, updated };
 }
 
+/** @param {string} label @param {string} current @param {[title: string, address: string][]} pages */
+export const tabs = (label, current, pages) =>
+  h(
+    "nav.tabs",
+    navigation(label, current),
+    pages.map(([title, address]) =>
+      h("a", { key: title, href: address, "aria-current": title === current && "page" }, title),
+    ),
+  );
+
+/** Content that is hidden until the user opens it. @param {string} summary @param {Child} content */
+export const disclosure = (summary, content) =>
+  h("details", {}, h("summary", {}, summary), h("div.stack", {}, content));
+
+/** A button that opens a list of buttons. @param {string} label @param {Child} buttons */
+export function menu(label, buttons) {
+  const state = retain(["menu", label], (signal) => {
+    const created = { isOpen: false };
+    const close = () => {
+      created.isOpen = false;
+      redraw();
+    };
+    addEventListener("click", close, { signal });
+    addEventListener("keyup", (event) => event.key === "Escape" && close(), { signal });
+    return created;
+  });
+  const onclick = (/** @type {Event} */ event) => {
+    state.isOpen = !state.isOpen;
+    event.stopPropagation();
+  };
+  return h(
+    "div.menu",
+    { key: label },
+    h("button.button", { "aria-expanded": String(state.isOpen), onclick }, label),
+    state.isOpen && h("div.card", {}, buttons),
+  );
+}
+
 /** @param {string} label @param {VNode} input */
 export const field = (label, input) => h("label.field", {}, h("span", {}, label), input);
 

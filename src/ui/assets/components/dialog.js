@@ -11,7 +11,7 @@ import { cli, muted, notice } from "./basics.js";
 /** @typedef {{command: string[], method: Method, request: object}} Write */
 /** An outcome that stays on screen until the user closes it. @typedef {{title: string, body: Child}} Receipt */
 /** Several calls. `perform` may report its steps, and return its outcome. @typedef {{commands: string[][], perform: (report: (step: string) => void) => Promise<string | (() => Receipt) | void>}} Procedure */
-/** @typedef {{title: string, body: Child, danger?: boolean} & (Write | Procedure)} Action */
+/** `confirm` labels the dialog's button, if the button that opens it does not. @typedef {{title: string, body: Child, confirm?: string, danger?: boolean} & (Write | Procedure)} Action */
 /** @typedef {(input: Record<string, string>) => Action} Describe */
 
 /** @type {{label: string, describe: Describe, input: Record<string, string>, busy?: boolean, step?: string, error?: string, hasShownError?: boolean, element?: HTMLDialogElement} | undefined} */
@@ -65,7 +65,7 @@ const showOnce = (state) => (/** @type {HTMLDialogElement} */ element) => {
 /** @param {NonNullable<typeof open>} state */
 function dialog(state) {
   const described = state.describe(state.input);
-  const { title, body, danger } = described;
+  const { title, body, confirm = state.label, danger } = described;
   const commands = "perform" in described ? described.commands : [described.command];
   const report = (/** @type {string} */ step) => {
     state.step = step;
@@ -125,7 +125,7 @@ function dialog(state) {
         h(
           `button.button.${danger ? "danger" : "primary"}`,
           { "aria-disabled": state.busy && "true" },
-          state.busy ? "Working…" : state.label,
+          state.busy ? "Working…" : confirm,
         ),
       ),
     ),

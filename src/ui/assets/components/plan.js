@@ -2,8 +2,8 @@
 
 import { h } from "../lib/dom.js";
 import { count, word } from "../lib/format.js";
-import { badge, muted, notice } from "./basics.js";
-import { diff } from "./diff.js";
+import { badge, disclosure, muted, notice } from "./basics.js";
+import { diff, shortDiff } from "./diff.js";
 
 /** @param {string} name @param {Plan} plan */
 export function planView(name, plan) {
@@ -39,7 +39,7 @@ export function planView(name, plan) {
     ),
     plan.failures?.map((failure) => notice("bad", failure.summary)),
     plan.warnings?.map((warning) => notice("warn", warning)),
-    plan.version ? diff(plan.diff) : h("details", {}, h("summary", {}, "All fields"), diff(plan.diff)),
+    plan.version ? shortDiff(plan.diff) : disclosure("All fields", diff(plan.diff)),
   );
 }
 
@@ -52,15 +52,29 @@ const ACTIONS = {
   orphan: { word: "not in the file, kept", tone: "warn" },
 };
 
-/** @param {StackChange[]} changes */
-export const stackPlanView = (changes) =>
-  changes.map(({ kind, name, action, plan, warnings = [] }) =>
-    plan
-      ? planView(name, { ...plan, warnings: [...new Set([...warnings, ...(plan.warnings ?? [])])] })
-      : h(
-          "div.field.change",
-          {},
-          h("div.spread", {}, h("span", {}, muted(kind), " ", name), badge(ACTIONS[word(action)])),
-          warnings.map((warning) => notice("warn", warning)),
-        ),
-  );
+/** @param {StackChange} change */
+const changeView = ({ kind, name, action, plan, warnings = [] }) =>
+  plan
+    ? planView(name, { ...plan, warnings: [...new Set([...warnings, ...(plan.warnings ?? [])])] })
+    : h(
+        "div.field.change",
+        {},
+        h("div.spread", {}, h("span", {}, muted(kind), " ", name), badge(ACTIONS[word(action)])),
+        warnings.map((warning) => notice("warn", warning)),
+      );
+
+/** @param {StackChange} change */
+export const isUnchanged = ({ action }) => action === "STACK_ACTION_UNCHANGED";
+
+/** What changes, jobs first. The jobs that stay are only named. @param {StackChange[]} changes */
+export function stackPlanView(changes) {
+  const listed = changes.filter((change) => !isUnchanged(change) || change.warnings);
+  const kept = changes.filter((change) => change.kind === "job" && !listed.includes(change));
+  const jobsFirst = listed.toSorted((a, b) => Number(b.kind === "job") - Number(a.kind === "job"));
+  return [
+    listed.length ? jobsFirst.map(changeView) : h("p.change", {}, "No service changes."),
+    listed.length > 0 &&
+      kept.length > 0 &&
+      h("p.muted.change", {}, `Unchanged: ${kept.map(({ name }) => name).join(", ")}`),
+  ];
+}

@@ -17,6 +17,10 @@ export function portText({ address, port, container, count = 1, udp }) {
   return `${port ? `${host}${range(port, count)} → ` : ""}${range(container, count)}${udp ? "/udp" : ""}`;
 }
 
+/** @param {string} url */
+export const externalLink = (url, text = url) =>
+  h("a.url", { href: url, target: "_blank", rel: "noopener noreferrer" }, text);
+
 /** A link, unless the route has no single host or the gateway's port is unknown. @param {Route} route */
 export function routeLink({ host = "*", path = "/", acme, tlsSecret }) {
   const settings =
@@ -25,5 +29,5 @@ export function routeLink({ host = "*", path = "/", acme, tlsSecret }) {
   const [scheme, standard, port] =
     acme || tlsSecret ? ["https", 443, settings.httpsPort] : ["http", 80, settings.httpPort];
   const url = `${scheme}://${host}${port && port !== standard ? `:${port}` : ""}${path}`;
-  return host.includes("*") ? code(url) : h("a.url", { href: url, target: "_blank", rel: "noopener noreferrer" }, url);
+  return host.includes("*") ? code(url) : externalLink(url);
 }

@@ -1,15 +1,16 @@
 // The files of a stack's revision, and the differences between two revisions.
 
+import { projectOf, textsOf } from "../data/drafts.js";
 import { getRevision, revisionWithFiles } from "../data/stacks.js";
 import { h } from "../lib/dom.js";
 import { retain } from "../lib/render.js";
 import { bind, card, cli, code, muted, select } from "./basics.js";
-import { guardedButton, missingPermission } from "./dialog.js";
-import { diff, textDiff, versionDiff } from "./diff.js";
+import { missingPermission } from "./dialog.js";
+import { changedEntries, textsDiff, versionDiff } from "./diff.js";
 import { empty, loaded } from "./states.js";
 
 /** Files are as confidential as secrets. @param {Named} stack */
-const filesObstacle = ({ namespace }) =>
+export const filesObstacle = ({ namespace }) =>
   missingPermission(["write", "job", namespace]) ||
   missingPermission(["use", "secret", namespace]) ||
   missingPermission(["use", "config", namespace]);
@@ -17,17 +18,10 @@ const filesObstacle = ({ namespace }) =>
 /** @param {StackRevision[]} revisions @returns {[string, string][]} */
 const choices = (revisions) => revisions.map(({ number }) => [String(number), `Revision ${number}`]);
 
-/** The text of each file, by name. @param {StackSources} sources */
-function texts({ files = [], variables = {} }) {
-  const all = new Map(files.map(({ name, content = "" }) => [name, content]));
-  const assignments = Object.entries(variables).map(([name, value]) => `${name}=${value}\n`);
-  return assignments.length ? all.set("(variables)", assignments.sort().join("")) : all;
-}
-
 /** @param {Named} stack @param {StackRevision} revision @param {(texts: Map<string, string>) => Child} view */
 const withFiles = (stack, revision, view) =>
   revision.hasSources
-    ? loaded(revisionWithFiles(stack, revision), ({ sources = {} }) => view(texts(sources)))
+    ? loaded(revisionWithFiles(stack, revision), ({ sources }) => view(textsOf(projectOf(sources))))
     : empty(`The files of revision ${revision.number} are not stored`);
 
 /** @param {[string, string]} file */
@@ -44,73 +38,81 @@ function fileView([name, text]) {
   );
 }
 
-/** Each read is audited, so there is none until the user asks. @param {Named} stack @param {StackRevision[]} revisions */
+/** @param {Named} stack @param {StackRevision[]} revisions At least one. */
 export function filesCard(stack, revisions) {
   const { namespace, name } = stack;
+  const obstacle = filesObstacle(stack);
+  if (obstacle) return empty("Access denied", obstacle);
   const state = retain(["stack files", namespace, name], () => ({ number: "" }));
-  const chosen = revisions.find(({ number }) => String(number) === state.number);
-  const toggle = () => (state.number = chosen ? "" : String(revisions[0].number));
+  const chosen = revisions.find(({ number }) => String(number) === state.number) ?? revisions[0];
+  const number = String(chosen.number);
   return card(
     "Files",
-    chosen && withFiles(stack, chosen, (files) => h("div.stack.padded", {}, [...files].map(fileView))),
+    withFiles(stack, chosen, (files) => h("div.stack.padded", {}, [...files].map(fileView))),
     [
-      chosen && cli("compose", "-p", name, "-n", namespace, "history", state.number, "--sources"),
-      chosen && select("Revision of the files", bind(state, "number"), choices(revisions)),
-      guardedButton(chosen ? "Hide files" : "Show files", !chosen && filesObstacle(stack), toggle, { key: "toggle" }),
+      cli("compose", "-p", name, "-n", namespace, "history", number, "--sources"),
+      select("Revision of the files", { ...bind(state, "number"), value: number }, choices(revisions)),
     ],
   );
 }
 
-/** @param {Map<string, string>} before @param {Map<string, string>} after @returns {FieldDiff[]} */
-const changedEntries = (before, after) =>
-  [...new Set([...after.keys(), ...before.keys()])]
-    .map((path) => ({ path, old: before.get(path), new: after.get(path) }))
-    .filter((entry) => entry.old !== entry.new);
+/** An image with a digest as short as Docker shows it. @param {string} image */
+const shortImage = (image) => image.replace(/(@sha256:\w{12})\w+/, "$1");
 
-/** What a revision records, which outlasts the versions of its jobs. @param {StackRevision} revision */
-function contents({ commit, jobs = [], secrets = {}, configs = {} }) {
-  /** @type {Map<string, string>} */
-  const all = new Map(commit ? [["commit", commit]] : []);
-  for (const { name, version, images = [], files = {} } of jobs) {
-    all.set(`job ${name}`, [`version ${version}`, ...images].join(", "));
-    for (const [path, upload] of Object.entries(files)) all.set(`${path} of ${name}`, upload);
-  }
-  for (const [name, version] of Object.entries(secrets)) all.set(`secret ${name}`, `version ${version}`);
-  for (const [name, version] of Object.entries(configs)) all.set(`config ${name}`, `version ${version}`);
-  return all;
+/** What differs in a job, as far as revisions record it. That outlasts the job's versions. @param {RevisionJob} [old] @param {RevisionJob} [next] */
+function jobChanges(old, next) {
+  if (!old || !next) return [old ? "removed" : "added"];
+  const [before, after] = [old, next].map(({ images = [] }) => images.map(shortImage).join(", "));
+  const [oldFiles, nextFiles] = [old, next].map(({ files = {} }) => new Map(Object.entries(files)));
+  const changes = [
+    ...(before === after ? [] : [`image ${before} → ${after}`]),
+    ...changedEntries(oldFiles, nextFiles).map(({ path }) => `other content in ${path}`),
+  ];
+  return changes.length || old.version === next.version ? changes : ["updated"];
 }
 
-/** @param {StackRevision} from @param {StackRevision} to @param {Job[]} jobs */
+/** The fields are read only on request. @param {Job} job @param {number} from @param {number} to */
+function jobFields(job, from, to) {
+  const state = retain(["job fields", job.name, from, to], () => ({ isOpen: false }));
+  const onclick = () => (state.isOpen = !state.isOpen);
+  return [
+    " ",
+    h("button.link", { "aria-expanded": String(state.isOpen), onclick }, state.isOpen ? "Hide fields" : "Show fields"),
+    state.isOpen && versionDiff(job, from, to),
+  ];
+}
+
+/** One line for each job, secret and config that differs. @param {StackRevision} from @param {StackRevision} to @param {Job[]} jobs */
 function objectDifferences(from, to, jobs) {
-  const entries = changedEntries(contents(from), contents(to));
   const earlier = Math.min(Date.parse(from.createTime), Date.parse(to.createTime));
-  const fields = jobs.map((job) => {
-    const [old, next] = [from, to].map((revision) => revision.jobs?.find(({ name }) => name === job.name)?.version);
+  const names = new Set([to, from].flatMap((revision) => revision.jobs?.map(({ name }) => name) ?? []));
+  const jobLines = [...names].flatMap((name) => {
+    const [old, next] = [from, to].map((revision) => revision.jobs?.find((job) => job.name === name));
+    const changes = jobChanges(old, next);
     // A job that was deleted and created again has other versions under the same numbers.
-    const isSameJob = Date.parse(job.createTime) <= earlier;
-    if (!old || !next || old === next || !isSameJob) return false;
-    return h("div.field.change", { key: job.name }, h("h3", {}, job.name), versionDiff(job, old, next));
+    const job = jobs.find((one) => one.name === name && Date.parse(one.createTime) <= earlier);
+    const fields = job && old && next && jobFields(job, old.version, next.version);
+    return changes.length ? h("li", { key: name }, h("strong", {}, name), ": ", changes.join("; "), fields) : [];
   });
-  return [h("div.change", {}, diff(entries.length ? entries : undefined)), fields];
+  const dataLines = /** @type {const} */ (["secret", "config"]).flatMap((kind) => {
+    const [old, next] = [from, to].map(
+      (revision) => new Map(Object.entries(revision[`${kind}s`] ?? {}).map(([name, version]) => [name, `${version}`])),
+    );
+    const effect = (/** @type {FieldDiff} */ entry) => (!entry.old ? "added" : entry.new ? "another value" : "removed");
+    return changedEntries(old, next).map((entry) => h("li", {}, muted(`${kind} `), `${entry.path}: ${effect(entry)}`));
+  });
+  const lines = [...jobLines, ...dataLines];
+  return h("ul.field.change.breakable", {}, lines.length ? lines : h("li.muted", {}, "No service differs."));
 }
 
 /** @param {Named} stack @param {StackRevision} from @param {StackRevision} to */
 function fileDifferences(stack, from, to) {
   const obstacle = filesObstacle(stack);
   if (obstacle) return muted("The files are not compared. ", obstacle);
-  const compare = (/** @type {Map<string, string>} */ before, /** @type {Map<string, string>} */ after) => {
-    const changed = changedEntries(before, after);
-    if (!changed.length) return muted("No file differs.");
-    return changed.map((file) =>
-      h("div.field", { key: file.path }, h("h3", {}, code(file.path)), textDiff(file.old, file.new)),
-    );
-  };
-  return withFiles(stack, from, (before) =>
-    withFiles(stack, to, (after) => retain(["file differences", from, to], () => compare(before, after))),
-  );
+  return withFiles(stack, from, (before) => withFiles(stack, to, (after) => textsDiff(before, after)));
 }
 
-/** @param {Named} stack @param {StackRevision[]} revisions At least two. @param {Job[]} jobs */
+/** Reading files is audited, so it waits until the user asks. @param {Named} stack @param {StackRevision[]} revisions At least two. @param {Job[]} jobs */
 export function differencesCard(stack, revisions, jobs) {
   const state = retain(["stack differences", stack.namespace, stack.name], () => ({ from: "", to: "" }));
   const [from, to] = [state.from, state.to].map((chosen) => revisions.find(({ number }) => String(number) === chosen));

@@ -1,11 +1,11 @@
 // The state of a source, its runs and their output.
 
 import { can } from "../data/session.js";
-import { runWithLog } from "../data/sources.js";
+import { runWithLog, webhookUrl } from "../data/sources.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration, shortName, word } from "../lib/format.js";
 import { retain } from "../lib/render.js";
-import { ago, badge, card, cli, href, muted, nodeLink, notice } from "./basics.js";
+import { ago, badge, card, cli, copyField, href, muted, nodeLink, notice } from "./basics.js";
 import { empty, loaded } from "./states.js";
 import { table } from "./table.js";
 
@@ -16,6 +16,7 @@ const TONES = {
   pending: "busy",
   deploying: "busy",
   running: "busy",
+  "awaiting approval": "warn",
   drifted: "warn",
   paused: "warn",
   interrupted: "warn",
@@ -45,22 +46,34 @@ export function commitView(id, source) {
   return id && h("span.breakable", {}, commitId(id), " ", subject);
 }
 
-/** What the cluster says about a source. @param {Source} source */
-export const sourceNotice = (source) =>
-  (source.message || source.drift) &&
-  notice(
-    sourceStatus(source).tone,
-    // An error quotes its line, and points into it.
-    h(source.message?.includes("\n") ? "pre" : "p", {}, source.message),
-    source.drift && [
-      h("strong", {}, "Drift"),
-      h(
-        "ul",
-        { "aria-label": "Drift" },
-        source.drift.map((change) => h("li", {}, change)),
-      ),
-    ],
+/** The repository without its server, and the ref. @param {Source} source */
+export function repositoryName({ settings: { url, gitRef }, options }) {
+  const name = url?.replace(/^\w+:\/\/[^/]*\/|^[^/]*:|\.git\/?$/g, "") || `that of ${options?.sharesWith}`;
+  return gitRef ? `${name} @ ${gitRef}` : name;
+}
+
+/** @param {Approval} approval */
+export const dangerList = ({ dangers = [] }) =>
+  h(
+    "ul.bullets",
+    { "aria-label": "Dangerous changes" },
+    dangers.map(({ message }) => h("li", {}, message)),
   );
+
+/** What a forge needs, right after the secret was made. @param {Source} source @param {string} [secret] */
+export const webhookFields = (source, secret) => [
+  copyField("Webhook URL", webhookUrl(source)),
+  secret && copyField("Webhook secret", secret),
+  muted(
+    "To deploy without waiting for a poll, add a push webhook to the repository. The forge must be able to reach this address.",
+  ),
+  notice(
+    "warn",
+    secret
+      ? "Copy the webhook secret now. It is not shown again."
+      : "The response had no webhook secret. Edit the source to make a new one.",
+  ),
+];
 
 /** @param {Source} source @param {SourceRun} run */
 function output(source, run) {
@@ -98,7 +111,14 @@ export function deployLog(source) {
       "Commit",
       (run) => [commitView(run.commit, source), run.historyRewritten && h("small.muted", {}, "history rewritten")],
     ],
-    ["Result", (run) => badge(withTone(word(run.state, 3)))],
+    [
+      "Result",
+      (run) => [
+        badge(withTone(word(run.state, 3))),
+        run.approvedBy && h("small.muted", {}, `approved by ${run.approvedBy}`),
+      ],
+    ],
+    ["Changed", ({ changedJobs }) => changedJobs?.join(", ")],
     ["Revision", ({ stackRevision }) => stackRevision],
     ["Node", ({ node }) => nodeLink(node)],
     ["Started", ({ startTime }) => ago(startTime)],

@@ -4,8 +4,8 @@ import { status } from "../data/status.js";
 import { memoize } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
 import { count, natural } from "../lib/format.js";
-import { badge, card, muted, notice } from "./basics.js";
-import { loaded } from "./states.js";
+import { badge, card, cli, muted, notice } from "./basics.js";
+import { empty, loaded } from "./states.js";
 import { table } from "./table.js";
 
 /** @typedef {(service: CheckedService) => Child} Label */
@@ -139,20 +139,35 @@ const gapCard = ({ gaps, omittedGaps }, label) =>
 export const forecastNotice = ({ verdict, summary }) =>
   notice(statusOf(verdict).tone, h("strong", {}, "Forecast"), summary);
 
+/** Nothing can survive the only machine, which is no fault unless a stack has promised to. @param {SurvivalReport} report */
+const isSingleMachine = ({ scenarios = [], promise }) =>
+  !promise && scenarios.filter(({ kind }) => kind === "machine").length === 1;
+
+const singleMachineView = () =>
+  empty(
+    "This cluster has one machine",
+    "If it dies, everything stops until it is back, and only a backup saves its data. With three machines, services move by themselves. This prints the command that adds one:",
+    cli("cluster", "token", "create", "--role", "manager"),
+  );
+
 /** @param {Loadable<{report: SurvivalReport}>} source @param {Label} label @param {Child} command */
-export const survivalCards = (source, label, command) => [
-  card(
-    "If a machine dies",
-    loaded(source, ({ report }) => [
-      h(
-        "div.padded.stack",
-        {},
-        source.error && notice("warn", `This report is out of date: ${source.error.message}`),
-        notice(statusOf(report.verdict).tone, report.summary),
-      ),
-      matrix(report, label),
-    ]),
-    command,
-  ),
-  source.data && gapCard(source.data.report, label),
-];
+export function survivalCards(source, label, command) {
+  if (source.data && isSingleMachine(source.data.report))
+    return card("If a machine dies", singleMachineView(), command);
+  return [
+    card(
+      "If a machine dies",
+      loaded(source, ({ report }) => [
+        h(
+          "div.padded.stack",
+          {},
+          source.error && notice("warn", `This report is out of date: ${source.error.message}`),
+          notice(statusOf(report.verdict).tone, report.summary),
+        ),
+        matrix(report, label),
+      ]),
+      command,
+    ),
+    source.data && gapCard(source.data.report, label),
+  ];
+}

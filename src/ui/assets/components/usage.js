@@ -162,8 +162,8 @@ export function resourceCard(namespace, jobs) {
     ...resourceColumns("CPU", "cpuMillis"),
     ...resourceColumns("Memory", "memoryBytes"),
   ];
-  return (
-    rows.length > 0 &&
-    card("CPU and memory", table("Usage of each service", rows, columns, { key: ({ job }) => job.name }))
+  return card(
+    "CPU and memory",
+    rows.length ? table("Usage of each service", rows, columns, { key: ({ job }) => job.name }) : empty("Nothing runs"),
   );
 }

@@ -7,7 +7,7 @@ import { socketStream } from "./socket.js";
 import { stream } from "./transport.js";
 
 /** @typedef {{request: object, service?: string}} LogSource */
-/** @typedef {{key: number, time: number, origin: string, text: string, kind: "stdout" | "stderr" | "notice"}} LogEntry */
+/** @typedef {{key: number, time: number, origin: string, service?: string, text: string, kind: "stdout" | "stderr" | "notice"}} LogEntry */
 
 const MAX_LINES = 2000;
 const FRACTION = /\.\d+/;
@@ -56,7 +56,7 @@ export function readLogs(sources, signal) {
           const origin = service ? `${service}[${line.slot ?? 0}]` : line.task;
           const kind = line.stream === "LOG_STREAM_STDERR" ? "stderr" : "stdout";
           latest.set(line.task, time);
-          entries.push({ key: nextKey++, time, origin, text: decode(line), kind });
+          entries.push({ key: nextKey++, time, origin, service, text: decode(line), kind });
         }
         for (const { task = "", text } of notices) {
           const time = latest.get(task) ?? Math.max(0, ...latest.values());

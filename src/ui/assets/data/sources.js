@@ -1,14 +1,18 @@
 // Sources: the Git repositories that stacks follow.
 
 import { STALE, attempt, poll, query } from "./api.js";
-import { clusterState, connection } from "./connection.js";
+import { clusterState, clusterVersion, connection } from "./connection.js";
 import { can, identity, namespace as selectedNamespace } from "./session.js";
 import { ApiError } from "./transport.js";
 
 const SOURCES_VERSION = 4;
+const OPTIONS_VERSION = 5;
 const LOG_INTERVAL_MS = 1000;
 
-export const supportsSources = () => (connection.status?.clusterVersion ?? 0) >= SOURCES_VERSION;
+export const supportsSources = () => clusterVersion() >= SOURCES_VERSION;
+
+/** Whether sources take variables, env files and an age key, and can share a repository. */
+export const supportsSourceOptions = () => clusterVersion() >= OPTIONS_VERSION;
 
 /** Why a read would fail. It is then not sent, because other pages ask too and denials are audited. @param {string} namespace */
 function refusal(namespace) {
@@ -21,13 +25,16 @@ function refusal(namespace) {
 }
 
 /** @returns {Loadable<Source[]>} */
-export function listSources() {
-  const namespace = selectedNamespace();
+export function listSources(namespace = selectedNamespace()) {
   const refused = refusal(namespace);
   if (refused) return { error: refused };
   const { data, error } = query("SourceService/ListSources", { namespace, ...STALE });
   return { data: data && (data.sources ?? []), error };
 }
+
+/** Those known so far of a namespace that a user is typing. @param {string} namespace */
+export const sourcesIn = (namespace) =>
+  listSources(can("read", "source") ? "" : namespace).data?.filter((source) => source.namespace === namespace) ?? [];
 
 /** @param {Named} source @returns {Loadable<Source>} */
 export function getSource({ namespace, name }) {

@@ -1,30 +1,48 @@
 // Reads stacks, and asks the cluster to change them.
 
 import { STALE, call, list, query, write } from "./api.js";
-import { namespace as selectedNamespace } from "./session.js";
+import { clusterVersion } from "./connection.js";
+import { can, namespace as selectedNamespace } from "./session.js";
 import { ApiError } from "./transport.js";
 
 /** A status also changes with time alone, so the cluster's revision is not enough to go by. */
 const STATUS_INTERVAL_MS = 500;
 
+const EDITS_VERSION = 5;
+
+/** Whether the cluster checks a deployment's base revision, and updates images without files. */
+export const supportsEdits = () => clusterVersion() >= EDITS_VERSION;
+
 /** The name in the Compose file. @param {Job} job */
 export const serviceName = (job) => job.spec.labels?.["quorate.service"] ?? job.name;
+
+/** The name of its stack, if it has one. @param {Job} job */
+export const stackOf = (job) => job.spec.jobOptions?.stack;
 
 /** A command of `quorate compose run`, which must not run again with its stack. @param {Job} job */
 export const isOneOff = (job) => Boolean(job.spec.taskOptions?.oneOff);
 
-export const listStacks = () =>
-  list("StackService/ListStacks", { namespace: selectedNamespace() }, (page) => page.stacks);
+export const listStacks = (namespace = selectedNamespace()) =>
+  list("StackService/ListStacks", { namespace }, (page) => page.stacks);
+
+/** Those known so far of a namespace that a user is typing. @param {string} namespace */
+export function stacksIn(namespace) {
+  const scope = can("read", "job") ? "" : namespace;
+  const stacks = can("read", "job", scope) ? listStacks(scope).data : undefined;
+  return stacks?.filter((stack) => stack.namespace === namespace) ?? [];
+}
 
 /** @param {Named} stack */
 export const getStack = ({ namespace, name }) =>
   query("StackService/GetStack", { namespace, name, ...STALE }, STATUS_INTERVAL_MS);
 
-/** @param {Named} stack */
-export const revisionsOf = ({ namespace, name }) =>
-  query("StackService/ListStackRevisions", { namespace, name, ...STALE }).data?.revisions ?? [];
+/** Newest first. @param {Named} stack @returns {Loadable<StackRevision[]>} */
+export function listRevisions({ namespace, name }) {
+  const { data, error } = query("StackService/ListStackRevisions", { namespace, name, ...STALE });
+  return { data: data && (data.revisions ?? []), error };
+}
 
-/** @param {Named} stack @param {StackRevision} revision */
+/** @param {Named} stack @param {{number: number}} revision */
 export const getRevision = ({ namespace, name }, { number }) =>
   query("StackService/GetStackRevision", { namespace, name, number, ...STALE });
 

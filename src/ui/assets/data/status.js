@@ -1,7 +1,7 @@
 // What the state of a task, job, deployment or node means to a user, and why it is so.
 
 import { memoize } from "../lib/collections.js";
-import { count, fullName, word } from "../lib/format.js";
+import { count, fullName, roundDelays, word } from "../lib/format.js";
 
 const FAILED = ["failed", "rejected", "orphaned"];
 const ENDED = new Set(
@@ -30,7 +30,10 @@ export const taskStatus = memoize((/** @type {Task} */ task) => {
 });
 
 /** @param {Task} task */
-export function taskReason(task) {
+export const taskReason = (task) => roundDelays(reportedReason(task));
+
+/** @param {Task} task */
+function reportedReason(task) {
   if (taskStatus(task).word === "pending" && task.attempt && !task.placementFailure)
     return task.reason ?? `waiting to retry after ${count(task.attempt, "failure")}`;
   if (isActive(task) && task.nodeDown) return `node ${task.node} is down`;
@@ -95,6 +98,7 @@ const BY_REASON = {
 
 /** @param {Job} job @param {JobHealth} judged */
 function faultStatus({ counts }, { health, reason = "" }) {
+  if (reason === "cannot-start") return status("cannot start", health === "STACK_HEALTH_DOWN" ? "bad" : "warn");
   if (health === "STACK_HEALTH_DOWN")
     return reason === "unplaceable" && !counts.ready ? status("pending", "warn") : status("failing", "bad");
   return BY_REASON[reason] ?? status("degraded", "warn");
@@ -109,7 +113,7 @@ function faultStatus({ counts }, { health, reason = "" }) {
 export function jobStatus(job, verdicts) {
   const { counts, deployment } = job;
   const judged = verdicts?.get(fullName(job));
-  const why = judged?.message;
+  const why = judged?.message && roundDelays(judged.message);
   if (job.status === "JOB_STATUS_FAILED") return { ...status("failed", "bad"), why };
   if (job.status !== "JOB_STATUS_ACTIVE" || !verdicts) return status(word(job.status), "idle");
   if (isTemplate(job)) return status("active", "good");

@@ -1,13 +1,14 @@
 // Turns a job file or a Compose file into plans, and applies exactly those plans.
 
-import { fullName, shortName } from "../lib/format.js";
+import { fullName, items, shortName } from "../lib/format.js";
 import { call, write } from "./api.js";
 import { ApiError } from "./transport.js";
 
-/** @typedef {{namespace: string, fileName: string, content: string, variables: string[]}} JobFile */
+/** @import {Draft} from "./drafts.js" */
+
+/** @typedef {ReturnType<typeof requestOf>} FileRequest */
 /** @typedef {{spec: JobSpec, plan: Plan}} Planned */
-/** @typedef {{projectName: string, removeOrphans: boolean}} StackOptions */
-/** @typedef {{spec: Named, changes: StackChange[], survival?: SurvivalReport}} PlannedStack */
+/** `existing` is the stack that pasted files would replace. @typedef {{spec: Named, changes: StackChange[], survival?: SurvivalReport, existing?: Stack}} PlannedStack */
 /** @typedef {{jobs?: Planned[], stack?: PlannedStack, isCompose?: boolean, errors?: Problem[], warnings?: Problem[], notes?: Problem[]}} Outcome */
 
 /** @param {Blob} file */
@@ -53,24 +54,50 @@ export const looksLikeCompose = (text) => /^services *:/m.test(text) && !text.in
 /** A job file's variables are those of `--var`. Compose reads the lines as they are, like `.env`. @param {string[]} lines */
 export const assignments = (lines) => lines.map((line) => line.trim()).filter(Boolean);
 
-/** @param {JobFile} file @param {StackOptions} options @returns {Promise<Outcome>} */
-async function planCompose(file, options) {
-  const {
-    spec,
-    changes = [],
-    survival,
-    ...problems
-  } = await call("JobFileService/PlanComposeFile", { ...file, ...options });
+/** @param {Draft} draft @param {string} namespace @param {string} fileName */
+export function requestOf({ files: [main, ...further], ...draft }, namespace, fileName) {
+  return {
+    namespace,
+    fileName,
+    content: main.content,
+    variables: draft.variables.split("\n"),
+    projectName: draft.projectName.trim(),
+    removeOrphans: Boolean(draft.removeOrphans),
+    files: further.map(({ name, content }) => ({ name: name.trim(), content })),
+    overrideFiles: further.filter(({ isOverride }) => isOverride).map(({ name }) => name.trim()),
+    profiles: items(draft.profiles),
+    baseRevision: draft.base?.number,
+  };
+}
+
+/** @param {FileRequest} request @returns {Promise<Outcome>} */
+export async function planCompose(request) {
+  for (const { content } of [request, ...request.files]) checkSize(new Blob([content]));
+  if (request.files.some(({ name }) => !name))
+    throw new Error("A file has no name: enter the path by which the Compose file refers to it.");
+  const { spec, changes = [], survival, ...problems } = await call("JobFileService/PlanComposeFile", request);
   return { ...problems, stack: spec && { spec, changes, survival }, isCompose: true };
 }
 
-/** @param {JobFile} typed @param {StackOptions} options @returns {Promise<Outcome>} */
-export async function planFile(typed, options) {
-  checkSize(new Blob([typed.content]));
-  if (looksLikeCompose(typed.content)) return planCompose(typed, options);
-  const file = { ...typed, variables: assignments(typed.variables) };
+/** The name may be in the file, so only the plan says which stack is meant. @param {FileRequest} request @returns {Promise<Outcome>} */
+async function planPasted(request) {
+  const outcome = await planCompose(request);
+  if (!outcome.stack) return outcome;
+  const { namespace, name } = outcome.stack.spec;
+  const found = await call("StackService/GetStack", { namespace, name }).catch((error) => {
+    if (ApiError.from(error).code !== "not_found") throw error;
+  });
+  return { ...outcome, stack: { ...outcome.stack, existing: found?.stack } };
+}
+
+/** @param {FileRequest} request @returns {Promise<Outcome>} */
+export async function planFile(request) {
+  const { namespace, fileName, content } = request;
+  checkSize(new Blob([content]));
+  if (looksLikeCompose(content)) return planPasted(request);
+  const file = { namespace, fileName, content, variables: assignments(request.variables) };
   const { jobs: specs = [], errors, warnings, isCompose } = await call("JobFileService/ParseJobFile", file);
-  if (isCompose) return planCompose(typed, options);
+  if (isCompose) return planPasted(request);
   if (errors) return { errors };
   const jobs = [];
   for (const spec of inDependencyOrder(specs)) {
@@ -90,7 +117,7 @@ export async function planFile(typed, options) {
 /** @param {ApiError} error */
 const whyRefused = (error) =>
   ["ETAG_MISMATCH", "JOB_EXISTS"].includes(error.reason ?? "")
-    ? "A job or its image has changed since the plan. Plan again."
+    ? "The stack, a job or an image has changed since the plan. Plan again."
     : error.message;
 
 /** Returns the warnings that the plan did not have. @param {PlannedStack} stack */

@@ -29,6 +29,24 @@ export function duration(seconds) {
   return `${Math.max(0, Math.floor(seconds))}s`;
 }
 
+/** Agents report a delay to the millisecond, as in "restarting in 51s200ms". */
+export const roundDelays = (message = "") => message.replace(/\b(in (?:\d+m)?\d+s)\d+ms\b/g, "$1");
+
+/** A duration of the API, such as "5400s", as "1h 30m". @param {string} value */
+export function exactDuration(value) {
+  const seconds = parseFloat(value);
+  const parts = { h: Math.floor(seconds / 3600), m: Math.floor(seconds / 60) % 60, s: Math.round(seconds % 60) };
+  const named = Object.entries(parts).flatMap(([unit, amount]) => (amount ? `${amount}${unit}` : []));
+  return named.join(" ") || "0s";
+}
+
+/** The parts of a list that a user has typed. */
+export const items = (text = "", separator = ",") =>
+  text
+    .split(separator)
+    .map((item) => item.trim())
+    .filter(Boolean);
+
 export const firstLine = (text = "") => text.split("\n", 1)[0];
 
 /** The local time of day. @param {string | number} time */

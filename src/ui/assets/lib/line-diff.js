@@ -1,10 +1,10 @@
-// Compares two texts by line.
+// Compares and merges texts by line.
 
 /** `number` counts in the old text for a removed line, and otherwise in the new one. @typedef {{kind: "same" | "removed" | "added", text: string, number: number}} Line */
 
 /** Bounds time and memory. Beyond it, all lines between the first and the last change count as replaced. */
 const MAX_CELLS = 4_000_000;
-const CONTEXT_LINES = 3;
+const CONTEXT_LINES = 2;
 
 /** Each line keeps its ending, so that a change of that alone is a difference. @param {string} text @returns {string[]} */
 const split = (text) => text.match(/[^\n]*\n|[^\n]+/g) ?? [];
@@ -72,4 +72,40 @@ export function hunks(before, after) {
     wasShown = isShown;
   });
   return found;
+}
+
+/** Lines that take the place of those from `start` to before `end`. @typedef {{start: number, end: number, lines: string[]}} Edit */
+
+/** @param {string[]} old @param {string[]} next */
+function edits(old, next) {
+  /** @type {Edit[]} */
+  const found = [];
+  let position = 0;
+  let wasSame = true;
+  for (const { kind, text } of align(old, next)) {
+    if (kind !== "same" && wasSame) found.push({ start: position, end: position, lines: [] });
+    if (kind !== "added") position += 1;
+    if (kind === "removed") found[found.length - 1].end = position;
+    if (kind === "added") found[found.length - 1].lines.push(text);
+    wasSame = kind === "same";
+  }
+  return found;
+}
+
+/** Combines two edits of `base`. Where they overlap, `mine` wins. @param {string} base @param {string} mine @param {string} theirs */
+export function merge(base, mine, theirs) {
+  const lines = split(base);
+  const myEdits = edits(lines, split(mine));
+  const isAlsoMine = (/** @type {Edit} */ edit) => myEdits.some((my) => JSON.stringify(my) === JSON.stringify(edit));
+  const overlaps = (/** @type {Edit} */ edit) =>
+    !base || myEdits.some((my) => my.start < edit.end && edit.start < my.end);
+  const theirEdits = edits(lines, split(theirs)).filter((edit) => !isAlsoMine(edit));
+  const kept = myEdits.length ? theirEdits.filter((edit) => !overlaps(edit)) : theirEdits;
+  // From the end, so that the positions of the remaining edits stay valid.
+  for (const edit of [...myEdits, ...kept].sort((a, b) => b.start - a.start || b.end - a.end))
+    lines.splice(edit.start, edit.end - edit.start, ...edit.lines);
+  const isUnterminated = (/** @type {string} */ line, /** @type {number} */ index) =>
+    index < lines.length - 1 && !line.endsWith("\n");
+  const text = lines.map((line, index) => (isUnterminated(line, index) ? `${line}\n` : line)).join("");
+  return { text, hasOverlap: kept.length < theirEdits.length };
 }

@@ -15,8 +15,8 @@ import {
   jobLink,
   meter,
   muted,
-  navigation,
   notice,
+  tabs,
 } from "../components/basics.js";
 import { imageOf, jobProgress, stackLink } from "../components/jobs.js";
 import { logs } from "../components/logs.js";
@@ -151,8 +151,8 @@ export const jobPage = (namespace, name, tab = "") =>
     if (!job) return notFound(`Job ${name}`);
     const tasks = tasksOf(taskSource(job), job);
     const status = jobStatus(job, jobVerdicts(job).data);
-    const tabs = isTemplate(job) ? TEMPLATE_TABS : TABS;
-    const current = Object.keys(tabs).find((title) => title.toLowerCase() === tab) ?? "Summary";
+    const views = isTemplate(job) ? TEMPLATE_TABS : TABS;
+    const current = Object.keys(views).find((title) => title.toLowerCase() === tab) ?? "Summary";
     // Watches do not carry these.
     const plain = job.spec.service && !job.spec.jobOptions?.dependsOn;
     const { waitingFor, nodesWaitingForQuota, template, runOf, failureReason } =
@@ -179,16 +179,10 @@ export const jobPage = (namespace, name, tab = "") =>
             ` to run on ${count(nodesWaitingForQuota, "more node")}`,
           ),
         ),
-      h(
-        "nav.tabs",
-        navigation("Job", current),
-        Object.keys(tabs).map((title) =>
-          h(
-            "a",
-            { href: href("jobs", namespace, name, title.toLowerCase()), "aria-current": title === current && "page" },
-            title,
-          ),
-        ),
+      tabs(
+        "Job",
+        current,
+        Object.keys(views).map((title) => [title, href("jobs", namespace, name, title.toLowerCase())]),
       ),
       current === "Summary" &&
         facts({
@@ -206,6 +200,6 @@ export const jobPage = (namespace, name, tab = "") =>
         job.status === "JOB_STATUS_ACTIVE" &&
         job.deployment &&
         deploymentCard(job, job.deployment, tasks),
-      h("div.stack", { key: current }, tabs[current](job, tasks)),
+      h("div.stack", { key: current }, views[current](job, tasks)),
     ];
   });

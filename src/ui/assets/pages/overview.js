@@ -1,8 +1,9 @@
 // Quorum and capacity, and what is failing and why.
 
+import { approve } from "../actions/source.js";
 import { ago, badge, card, cli, heading, href, jobLink, meter, muted, nodeLink } from "../components/basics.js";
-import { jobProgress, jobRows, noJobs, submitLink } from "../components/jobs.js";
-import { sourceLink, sourceStatus } from "../components/sources.js";
+import { jobProgress, jobRows, noJobs, stackLink, submitLink } from "../components/jobs.js";
+import { sourceStatus } from "../components/sources.js";
 import { shown, stackPageLink, worstCondition } from "../components/stacks.js";
 import { loaded } from "../components/states.js";
 import { table } from "../components/table.js";
@@ -12,7 +13,7 @@ import { managers, replication } from "../data/managers.js";
 import { quotaStatus, quotas } from "../data/quotas.js";
 import { namespace } from "../data/session.js";
 import { listSources } from "../data/sources.js";
-import { listStacks } from "../data/stacks.js";
+import { listStacks, serviceName, stackOf } from "../data/stacks.js";
 import { activeCount, nodeStatus, severity } from "../data/status.js";
 import { jobVerdicts, listedNodes, objects } from "../data/store.js";
 import { usages } from "../data/usage.js";
@@ -61,22 +62,23 @@ function readyTile(label, page, items, all, good) {
   );
 }
 
-/** @param {string} label @param {keyof Resources} resource @param {(value: number) => string} format */
-function capacityTile(label, resource, format) {
-  const nodes = listedNodes().data?.filter((node) => node.status === "NODE_STATUS_READY" && node.eligible) ?? [];
-  const [used, total] = [
-    sum(nodes, (node) => node.reserved?.[resource]),
-    sum(nodes, (node) => node.allocatable?.[resource]),
-  ];
+/** What is in use, or what is reserved until nodes have measured that. @param {string} name @param {keyof Resources} resource @param {(value: number) => string} format */
+function loadTile(name, resource, format) {
+  const nodes = listedNodes().data?.filter((node) => node.status === "NODE_STATUS_READY") ?? [];
   const byNode = usages();
-  const samples = nodes.flatMap(({ name }) => byNode?.get(name) ?? []);
-  const measured = samples.length > 0 && `${format(sum(samples, (sample) => sample[resource]))} in use`;
+  const measured = nodes.filter((node) => byNode?.get(node.name));
+  const reserved = sum(nodes, (node) => node.reserved?.[resource]);
+  const isMeasured = measured.length > 0;
+  const amount = isMeasured ? sum(measured, (node) => byNode?.get(node.name)?.[resource]) : reserved;
+  const total = isMeasured
+    ? sum(measured, (node) => node.capacity?.[resource])
+    : sum(nodes, (node) => node.allocatable?.[resource]);
   return tile(
-    label,
+    `${name} ${isMeasured ? "in use" : "reserved"}`,
     "nodes",
-    total ? `${Math.round((100 * used) / total)}%` : "–",
-    total ? [share(format(used), format(total)), h("br"), measured] : "",
-    meter(used, total, used > 0.9 * total ? "warn" : "busy"),
+    total ? `${Math.round((100 * amount) / total)}%` : "–",
+    total ? [share(format(amount), format(total)), isMeasured && [h("br"), `${format(reserved)} reserved`]] : "",
+    meter(amount, total, amount > 0.9 * total ? "warn" : "busy"),
   );
 }
 
@@ -94,27 +96,40 @@ function siteProblems() {
 /** @param {ReturnType<typeof jobRows>} jobs */
 function attention(jobs) {
   const nodes = listedNodes().data;
+  const troubled = (jobs.data ?? []).filter((row) => severity(row) < 2);
+  const services = new Set(troubled.map(({ job }) => `${job.namespace}/${stackOf(job)} ${serviceName(job)}`));
+  const isToldByJob = (/** @type {Stack} */ stack) =>
+    stack.conditions?.every(({ service }) => services.has(`${fullName(stack)} ${service}`));
   const problems = [
     ...managers()
       .filter((manager) => manager.tone === "bad")
       .map((manager) => ({ ...manager, kind: "manager", link: h("a.name", { href: href("topology") }, manager.name) })),
     ...(nodes ?? []).map((node) => ({ ...nodeStatus(node), kind: "node", name: node.name, link: nodeLink(node.name) })),
-    ...(listStacks().data ?? []).map((stack) => ({
-      ...shown(stack.health),
-      why: worstCondition(stack),
-      kind: "stack",
-      name: fullName(stack),
-      link: stackPageLink(stack),
-    })),
+    ...(listStacks().data ?? [])
+      .filter((stack) => !isToldByJob(stack))
+      .map((stack) => ({
+        ...shown(stack.health),
+        why: worstCondition(stack),
+        kind: "stack",
+        name: fullName(stack),
+        link: stackPageLink(stack),
+      })),
     ...(listSources().data ?? []).map((source) => ({
       ...sourceStatus(source),
-      why: firstLine(source.message),
+      why: source.approval
+        ? h("div.spread", {}, source.approval.dangers?.[0].message, approve(source))
+        : firstLine(source.message),
       kind: "source",
       name: fullName(source),
-      link: sourceLink(source),
+      link: stackPageLink(source),
     })),
     ...siteProblems(),
-    ...(jobs.data ?? []).map((row) => ({ ...row, kind: "job", name: fullName(row.job), link: jobLink(row.job) })),
+    ...troubled.map((row) => ({
+      ...row,
+      kind: stackOf(row.job) ? ["in stack ", stackLink(row.job)] : "job",
+      name: fullName(row.job),
+      link: jobLink(row.job),
+    })),
     ...(quotas().data ?? []).map((quota) => ({
       ...quotaStatus(quota),
       kind: "quota",
@@ -181,8 +196,8 @@ export function overviewPage() {
         (node) => Number(node.status === "NODE_STATUS_READY"),
       ),
       readyTile("Tasks", "tasks", objects("job").data, activeCount, (job) => job.counts.ready),
-      capacityTile("CPU reserved", "cpuMillis", cpu),
-      capacityTile("Memory reserved", "memoryBytes", bytes),
+      loadTile("CPU", "cpuMillis", cpu),
+      loadTile("Memory", "memoryBytes", bytes),
     ),
     card("Needs attention", attention(jobs)),
     card("Recent changes", recent, h("a", { href: href("jobs") }, "All jobs")),

@@ -1,12 +1,12 @@
 // How jobs are reached: names, virtual addresses, ingress ports and gateway routes.
 
+import { listServices } from "../components/addresses.js";
 import { badge, cli, code, heading, jobLink, muted } from "../components/basics.js";
 import { progress } from "../components/jobs.js";
 import { portText, routeLink } from "../components/ports.js";
 import { conditionNotice, shown } from "../components/stacks.js";
 import { empty } from "../components/states.js";
 import { listing } from "../components/table.js";
-import { list } from "../data/api.js";
 import { gatewayRoutes } from "../data/gateway.js";
 import { namespace } from "../data/session.js";
 import { fullName, shortName } from "../lib/format.js";
@@ -54,10 +54,9 @@ function routeTable(namespace, belongs) {
 
 /** @param {string} namespace @param {(service: Named) => boolean} belongs */
 export function serviceTables(namespace, belongs) {
-  const { data, error } = list("NetworkService/ListServices", { namespace }, (page) => page.services);
+  const { data, error } = listServices(namespace);
   const services = data?.filter(belongs);
   return {
-    hasRoutes: Boolean(services?.some((service) => service.routes)),
     services: listing(
       "Services",
       { data: services, error },
@@ -86,10 +85,13 @@ export function servicesPage() {
   const { services, routes } = serviceTables(namespace(), () => true);
   const { conditions = [], routes: listed = [], totalRoutes = 0 } = gatewayRoutes(namespace()).data ?? {};
   return [
-    heading("Services and routes", { tools: cli("service", "ls") }),
+    heading("Addresses", {
+      about: "How services are reached: by visitors through routes and ports, and by each other.",
+      tools: cli("service", "ls"),
+    }),
     conditions.map(conditionNotice),
-    services,
     routes,
+    services,
     listed.length < totalRoutes && muted(`Showing ${listed.length} of ${totalRoutes} routes. Select a namespace.`),
   ];
 }

@@ -204,6 +204,7 @@ interface StackService {
   verdict: string;
   message?: string;
   image?: string;
+  reason?: string;
   task?: string;
   counts?: Job["counts"];
 }

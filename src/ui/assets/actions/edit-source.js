@@ -42,19 +42,22 @@ function conflictNotice(base, newest, onclick) {
 /** @param {Source} source @param {Record<string, string>} input */
 const unsetVariables = ({ variableNames = [] }, input) => variableNames.filter((name) => input[`unset ${name}`]);
 
-/** The flags for what has changed. A command cannot say all that the form can. @param {Source} base @param {Record<string, string>} input */
+/** The command for what has changed. There is none if a field was emptied, which no flag says. @param {Source} base @param {Record<string, string>} input */
 function commands(base, input) {
   const before = untouched(base);
   const changed = Object.entries(input).filter(([name, value]) => value !== (before[name] ?? ""));
-  const isCleared = changed.some(([name, value]) => !value || (name === "login" && value === "none"));
+  const isEmptied = changed.some(([name, value]) => !value && name !== "allowBuild");
+  const isChanged = (/** @type {string} */ name) => input[name] !== before[name];
   const flags = [
-    ...(input.url === before.url || input.sharesWith ? [] : ["--url", input.url.trim()]),
-    ...flagsOf({ ...Object.fromEntries(changed), url: input.url }),
-    ...unsetVariables(base, input).flatMap((name) => ["--unset-var", name]),
-    ...(input.allowBuild === before.allowBuild ? [] : ["--allow-build"]),
-    ...(input.rotate ? ["--rotate-webhook-secret"] : []),
-  ];
-  return flags.length && !isCleared && !input.deleteAgeKey ? [sourceCommand("update", base, ...flags)] : [];
+    isChanged("url") && !input.sharesWith && ["--url", input.url.trim()],
+    flagsOf({ ...Object.fromEntries(changed), url: input.url }),
+    unsetVariables(base, input).flatMap((name) => ["--unset-var", name]),
+    isChanged("allowBuild") && `--allow-build=${Boolean(input.allowBuild)}`,
+    isChanged("login") && input.login === "none" && "--no-credentials",
+    input.deleteAgeKey && !input.ageKey && "--no-age-key",
+    input.rotate && "--rotate-webhook-secret",
+  ].flatMap((words) => words || []);
+  return flags.length && !isEmptied ? [sourceCommand("update", base, ...flags)] : [];
 }
 
 /** @param {Source} base @param {Record<string, string>} input */

@@ -85,7 +85,7 @@ export function variablesOf(input) {
   return Object.keys(values).length ? values : undefined;
 }
 
-/** The flags of `source add` and `source update`. Keys and values appear only as names. @param {Record<string, string>} input */
+/** The flags of `source add` and `source update`. Keys and variables appear only as the names of files. @param {Record<string, string>} input */
 export function flagsOf(input) {
   const { settings, credentials, options, ageKey } = requestParts(input);
   return Object.entries({
@@ -94,7 +94,7 @@ export function flagsOf(input) {
     path: settings.path,
     file: settings.files,
     "env-file": options?.envFiles,
-    var: Object.keys(parseVariables(input.variables ?? "").values),
+    "var-file": input.variables?.trim() && "VARIABLES_FILE",
     profile: settings.profiles,
     policy: settings.policies,
     interval: settings.interval,
@@ -104,7 +104,7 @@ export function flagsOf(input) {
     "ssh-key": credentials?.sshKey && "KEY_FILE",
     "host-key": settings.hostKeys,
     "git-ca": settings.caPem && "CA_FILE",
-    "age-key": ageKey && "AGE_KEY_FILE",
+    "age-key-file": ageKey && "AGE_KEY_FILE",
   }).flatMap(([flag, values]) => [values].flat().flatMap((value) => (value ? [`--${flag}`, value] : [])));
 }
 

@@ -154,7 +154,7 @@ export function updateImages({ namespace, name, services = [] }, isPrimary = fal
           ),
         chosen.length > 0 && stackPlanView(chosen),
       ]),
-      commands: names.length ? [compose(stack, "update", ...names)] : [],
+      commands: names.length ? [compose(stack, "up", "--pull", "always", ...names)] : [],
       async perform() {
         if (!plan.data) throw plan.error ?? refusal("The plan is not ready yet.");
         // An empty list would mean all services.

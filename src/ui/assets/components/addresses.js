@@ -14,17 +14,24 @@ export const listServices = (namespace) => list("NetworkService/ListServices", {
 export const visibleServices = (namespace) =>
   (can("read", "network", namespace) ? listServices(namespace).data : undefined) ?? [];
 
+const isLoopback = (address = "") => /^127\.|^::1$/.test(address);
+
 /** A port need not speak HTTP, but most do. @param {string | undefined} host @param {number} port @param {boolean} [udp] */
 function portLink(host, port, udp) {
   const address = host?.includes(":") ? `[${host}]:${port}` : `${host ?? "port "}${host ? ":" : ""}${port}`;
-  const isReachable = host && !udp && !/^127\.|^::1$/.test(host);
+  const isReachable = host && !udp && !isLoopback(host);
   return isReachable ? externalLink(`http://${address}/`, address) : code(`${address}${udp ? "/udp" : ""}`);
 }
 
 /** @param {Service} service @returns {[key: string, link: Child][]} */
-function publishedPorts({ name, ingress = [], endpoints = [] }) {
+function publishedPorts({ name, ingress = [], endpoints = [], routes = [] }) {
   const endpoint = endpoints.find(({ ready }) => ready) ?? endpoints[0];
-  const hostPorts = (endpoint?.ports ?? []).flatMap(({ host, ...rest }) => (host ? { ...rest, port: host } : []));
+  // The gateway may reach a task through a port of its own.
+  const isGateways = (/** @type {TaskPort} */ { hostIp, container }) =>
+    isLoopback(hostIp) && routes.some(({ port }) => port === container);
+  const hostPorts = (endpoint?.ports ?? []).flatMap((one) =>
+    one.host && !isGateways(one) ? { ...one, port: one.host } : [],
+  );
   return [...ingress, ...hostPorts].map(({ port, hostIp, udp }) => {
     const isOnEveryAddress = !hostIp || ["0.0.0.0", "::"].includes(hostIp);
     return [`${name} ${port} ${udp}`, portLink(isOnEveryAddress ? endpoint?.nodeAddress : hostIp, port, udp)];

@@ -2,7 +2,7 @@
 
 import { STALE, query } from "../data/api.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { count, shortDigests } from "../lib/format.js";
 import { hunks } from "../lib/line-diff.js";
 import { retain } from "../lib/render.js";
 import { withoutSopsMetadata } from "../lib/sops.js";
@@ -23,8 +23,8 @@ export function diff(fields) {
         "li",
         {},
         h("div.wrap", {}, code(field.path), field.replacesTasks && muted("replaces tasks")),
-        field.old && h("del.bad", {}, field.old),
-        field.new && h("ins.good", {}, field.new),
+        field.old && h("del.bad", {}, shortDigests(field.old)),
+        field.new && h("ins.good", {}, shortDigests(field.new)),
       ),
     ),
   );

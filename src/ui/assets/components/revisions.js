@@ -3,6 +3,7 @@
 import { projectOf, textsOf } from "../data/drafts.js";
 import { getRevision, revisionWithFiles } from "../data/stacks.js";
 import { h } from "../lib/dom.js";
+import { shortDigests } from "../lib/format.js";
 import { retain } from "../lib/render.js";
 import { bind, card, cli, code, muted, select } from "./basics.js";
 import { missingPermission } from "./dialog.js";
@@ -56,13 +57,10 @@ export function filesCard(stack, revisions) {
   );
 }
 
-/** An image with a digest as short as Docker shows it. @param {string} image */
-const shortImage = (image) => image.replace(/(@sha256:\w{12})\w+/, "$1");
-
 /** What differs in a job, as far as revisions record it. That outlasts the job's versions. @param {RevisionJob} [old] @param {RevisionJob} [next] */
 function jobChanges(old, next) {
   if (!old || !next) return [old ? "removed" : "added"];
-  const [before, after] = [old, next].map(({ images = [] }) => images.map(shortImage).join(", "));
+  const [before, after] = [old, next].map(({ images = [] }) => images.map(shortDigests).join(", "));
   const [oldFiles, nextFiles] = [old, next].map(({ files = {} }) => new Map(Object.entries(files)));
   const changes = [
     ...(before === after ? [] : [`image ${before} → ${after}`]),

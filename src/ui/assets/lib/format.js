@@ -32,6 +32,9 @@ export function duration(seconds) {
 /** Agents report a delay to the millisecond, as in "restarting in 51s200ms". */
 export const roundDelays = (message = "") => message.replace(/\b(in (?:\d+m)?\d+s)\d+ms\b/g, "$1");
 
+/** Cuts image digests to the twelve digits that Docker shows. @param {string} text */
+export const shortDigests = (text) => text.replace(/\b(sha256:[0-9a-f]{12})[0-9a-f]{52}\b/g, "$1");
+
 /** A duration of the API, such as "5400s", as "1h 30m". @param {string} value */
 export function exactDuration(value) {
   const seconds = parseFloat(value);

@@ -9,7 +9,7 @@ import { table } from "../components/table.js";
 import { readLogs } from "../data/logs.js";
 import { can } from "../data/session.js";
 import { listRevisions } from "../data/stacks.js";
-import { failingTask } from "../data/status.js";
+import { failingTask, status } from "../data/status.js";
 import { someTasks, tasksOf } from "../data/store.js";
 import { h } from "../lib/dom.js";
 import { count, roundDelays } from "../lib/format.js";
@@ -99,6 +99,18 @@ function deployedFacts(stack, source) {
   });
 }
 
+/** A service that has begun to crash still has the verdict "started". @type {Record<string, Status>} */
+const BY_REASON = {
+  restarting: status("restarting", "bad"),
+  "crash-loop": status("crashing", "bad"),
+  "cannot-start": status("cannot start", "bad"),
+  unhealthy: status("unhealthy", "bad"),
+  "rolled-back": status("rolled back", "warn"),
+};
+
+/** @param {StackService} service */
+const serviceStatus = ({ verdict, reason = "" }) => BY_REASON[reason] ?? shown(verdict);
+
 /** @param {Stack} stack */
 function serviceCard(stack) {
   const { namespace, services, conditions = [] } = stack;
@@ -109,7 +121,7 @@ function serviceCard(stack) {
   /** @type {Column<StackService>[]} */
   const columns = [
     ["Service", ({ name, job }) => h("a.name", { href: href("jobs", namespace, job) }, name)],
-    ["Status", ({ verdict }) => badge(shown(verdict))],
+    ["Status", (service) => badge(serviceStatus(service))],
     ["Replicas", replicas],
     ["Image or program", ({ image = "" }) => h("span.clip.wide", { title: image }, code(image.split("@")[0]))],
     ["Details", (service) => (isExplained(service) ? "" : roundDelays(service.message))],

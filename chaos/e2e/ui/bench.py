@@ -28,7 +28,7 @@ def start(cluster: Cluster, nodes: int, jobs: int) -> None:
     cluster.spawn("fleet", f"agent fleet --count {nodes} --managers {cluster.address('m1', 'agents')}")
     cluster.env["QUORATE_MANAGERS"] = cluster.address("m1")
     until("the nodes", lambda: len(cluster.attempt("node ls -q").stdout.split()) == nodes)
-    job = f"apiVersion: quorate/v1\nruntime: fake\nimage: app:1\nreplicas: {TASKS_PER_JOB}\n"
+    job = f"apiVersion: quorate/v1\nruntime: fake\nstack: apps\nimage: app:1\nreplicas: {TASKS_PER_JOB}\n"
     cluster.run("run - -d", "---\n".join(f"{job}name: app-{number}\n" for number in range(jobs)))
     until("the tasks", lambda: all(job.get("converged") for job in cluster.json("job ls")["jobs"]), 300)
 
@@ -69,6 +69,7 @@ def main() -> None:
             ("topology", ".box .square", "", cordon, "cordoned"),
             ("jobs", "td", "app-0", scale, f"/{TASKS_PER_JOB + 1} ready"),
             ("jobs/default/app-0", "td", "app-0[0]", scale, f"of {TASKS_PER_JOB + 1}"),
+            ("stacks/default/apps", "td", "app-0", scale, f"/{TASKS_PER_JOB + 1} ready"),
             ("tasks", "footer", f"of {tasks}", scale, f"of {tasks + 1}"),
             ("nodes", "td", node, cordon, "cordoned"),
         ):

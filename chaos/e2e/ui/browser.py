@@ -20,6 +20,7 @@ FLAGS = [
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ]
 DESKTOP = (1280, 800)
+PHONE = (390, 844)
 CLONE_NEWNET = 0x4000_0000
 IS_ON_SCREEN = "link => { const box = link.getBoundingClientRect(); return box.left >= 0 && box.right <= innerWidth }"
 
@@ -54,8 +55,9 @@ def chromium(home: Path) -> Iterator[Browser]:
 class Tab:
     """A page with its own storage, which records script errors and policy violations."""
 
-    def __init__(self, browser: Browser, screenshots: Path | None = None) -> None:
-        self.page = browser.new_page(viewport={"width": DESKTOP[0], "height": DESKTOP[1]}, reduced_motion="reduce")
+    def __init__(self, browser: Browser, screenshots: Path | None = None, size: tuple[int, int] = DESKTOP) -> None:
+        self.page = browser.new_page(viewport={"width": size[0], "height": size[1]}, reduced_motion="reduce")
+        self.size = size
         self.browser = browser
         self.screenshots = screenshots
         self.faults: list[str] = []
@@ -63,7 +65,11 @@ class Tab:
         self.page.on("console", lambda line: self.faults.append(line.text) if "Security Policy" in line.text else None)
 
     def another(self) -> "Tab":
-        return Tab(self.browser, self.screenshots)
+        return Tab(self.browser, self.screenshots, self.size)
+
+    def resize(self, size: tuple[int, int]) -> None:
+        self.size = size
+        self.page.set_viewport_size({"width": size[0], "height": size[1]})
 
     def go(self, path: str) -> None:
         self.page.evaluate("path => { location.hash = '#/' + path }", path)
@@ -77,6 +83,14 @@ class Tab:
 
     def button(self, name: str) -> Locator:
         return self.page.get_by_role("button", name=name, exact=True).last
+
+    def open_tab(self, title: str) -> None:
+        self.page.locator(".tabs").get_by_role("link", name=title, exact=True).click()
+
+    def choose(self, name: str) -> None:
+        """Presses a button of the page's menu."""
+        self.button("More").click()
+        self.page.locator(".menu").get_by_role("button", name=name, exact=True).click()
 
     def sees(self, *texts: str, within: str = "") -> None:
         for text in texts:
@@ -94,6 +108,7 @@ class Tab:
         dialog = self.page.get_by_role("dialog")
         for text in (f"quorate {command}", *texts):
             expect(dialog).to_contain_text(text)
+        expect(self.button(name)).to_be_in_viewport()
         self.look(f"dialog-{name}")
         self.button(name).click()
         expect(dialog).to_have_count(0)
@@ -114,3 +129,4 @@ class Tab:
             assert self.page.evaluate("() => document.documentElement.scrollWidth") <= width, (
                 f"{name} is wider than {width} px"
             )
+        self.resize(self.size)

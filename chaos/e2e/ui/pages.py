@@ -47,7 +47,9 @@ def every_page(cluster: Cluster, tab: Tab) -> None:
         ("", "manifest for mailer:3 not found", "memory", "awaiting promotion"),
         ("topology", "leader", "lag 0", "Zone b", "shop-web[5]", "Waiting for a node"),
         ("stacks", "Compose project", "shop", "running"),
-        ("stacks/default/shop", "shop/api:2.1", "shop.test"),
+        ("stacks/default/shop", "shop/api:2.1", "shop.test", "Promote"),
+        ("stacks/default/shop/addresses", "shop.test", "Endpoints"),
+        ("stacks/default/shop/edit", "are not stored"),
         ("jobs", "team/wiki", "4/4 ready"),
         ("jobs/default/shop-web", "Tasks of version 1", "Tasks of version 2"),
         ("jobs/default/shop-web/versions", '"shop/web:1.4"', '"shop/web:1.5"'),
@@ -68,6 +70,42 @@ def every_page(cluster: Cluster, tab: Tab) -> None:
         tab.sees(*texts)
         assert SECRET not in tab.page.content()
         tab.look(path.replace("/", "-") or "overview")
+
+
+def six_entries_lead_to_every_list(_: Cluster, tab: Tab) -> None:
+    entries = tab.named("Main").get_by_role("link")
+    expect(entries).to_have_count(6)
+    reached = set()
+    for entry in entries.all():
+        entry.click()
+        expect(entry).to_have_attribute("aria-current", "page")
+        reached |= {link.get_attribute("href") for link in (entry, *tab.named("Sections").get_by_role("link").all())}
+    lists = "stacks sources services jobs tasks nodes topology survival quotas volumes secrets incidents audit"
+    assert reached == {"#/", *(f"#/{path}" for path in lists.split())}, reached
+
+
+def texts_are_merged_and_shortened(_: Cluster, tab: Tab) -> None:
+    def call(module: str, function: str, *args: object) -> object:
+        script = "async ([module, name, args]) => (await import(`./lib/${module}.js`))[name](...args)"
+        return tab.page.evaluate(script, [module, function, list(args)])
+
+    for base, mine, theirs, text, has_overlap in (
+        ("a\nb\n", "A\nb\n", "a\nB\n", "A\nB\n", False),
+        ("a\nb\n", "A\nb\n", "A\nb\n", "A\nb\n", False),
+        ("a\nb\nc\n", "A\nb\nc\n", "x\nb\nC\n", "A\nb\nC\n", True),
+        ("a\n", "a\nmine\n", "a\ntheirs\n", "a\ntheirs\nmine\n", False),
+        ("a\nb\n", "a\nB", "a\nb\nc\n", "a\nB\nc\n", False),
+        ("a\nb\nc\n", "a\nc\n", "a\nB\nc\n", "a\nc\n", True),
+    ):
+        assert call("line-diff", "merge", base, mine, theirs) == {"text": text, "hasOverlap": has_overlap}, text
+    value = "ENC[AES256_GCM,data:AAAA,iv:BBBB,tag:0123456789abcdef==,type:str]"
+    for text, short in (
+        (f"key: {value}\nsops:\n    mac: {value}\n    version: 3.9.0\n", "key: ENC[01234567…]\n"),
+        (f"KEY={value}\nsops_mac={value}\n", "KEY=ENC[01234567…]\n"),
+        ("sops:\n  image: sops:3\n", "sops:\n  image: sops:3\n"),
+    ):
+        assert call("sops", "withoutSopsMetadata", text) == short, text
+    assert call("format", "roundDelays", "restarting in 51s200ms") == "restarting in 51s"
 
 
 def site_without_certificate(cluster: Cluster, tab: Tab) -> None:
@@ -261,6 +299,8 @@ STEPS = (
     login,
     empty_and_loading,
     every_page,
+    six_entries_lead_to_every_list,
+    texts_are_merged_and_shortened,
     site_without_certificate,
     protected_volumes,
     markup_stays_text,

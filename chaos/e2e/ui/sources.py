@@ -1,4 +1,4 @@
-"""Adds a source in Chromium, follows its pushes, rolls back and sets a secret, with Docker and a Git server."""
+"""Adds and edits a source in Chromium, and follows, approves and rolls back its pushes, with Docker and a Git server."""
 
 import argparse
 import hashlib
@@ -15,7 +15,7 @@ from playwright.sync_api import expect
 from e2e.harness.checks import passed
 from e2e.harness.cluster import until
 from e2e.harness.local_cluster import LocalCluster, local_cluster
-from e2e.ui.browser import Tab, chromium, isolate_network, trust
+from e2e.ui.browser import DESKTOP, PHONE, Tab, chromium, isolate_network, trust
 from e2e.ui.git_server import TOKEN, GitServer, git_server
 from e2e.ui.workload import MARKUP, SECRET
 
@@ -23,7 +23,7 @@ STACK = "stacks/default/shop"
 SOURCE = "sources/default/shop"
 
 
-def shop(release: str) -> str:
+def shop(release: str, volume: str = "data") -> str:
     return f"""\
 # {MARKUP}
 services:
@@ -35,7 +35,9 @@ services:
     command: [sleep, 1h]
     environment:
       RELEASE: {release}
+      REGION: ${{REGION:-}}
     secrets: [key]
+    volumes: [{volume}:/data]
     deploy:
       resources:
         reservations: {{cpus: '0.05', memory: 32M}}
@@ -43,6 +45,8 @@ services:
       update: {{minHealthy: 100ms}}
 secrets:
   key: {{external: true}}
+volumes:
+  {volume}: {{}}
 """
 
 
@@ -78,6 +82,7 @@ class Scene:
 
 
 def sees_state(tab: Tab, state: str) -> None:
+    tab.go(STACK)
     expect(tab.named("Source").locator(".badge")).to_have_text(state, timeout=90_000)
 
 
@@ -100,6 +105,7 @@ def a_source_is_added_and_shows_its_webhook_secret_once(scene: Scene, tab: Tab) 
     tab.named("Directory").fill("../elsewhere")
     tab.named("Login").select_option("token")
     tab.named("Token").fill(TOKEN)
+    tab.named("Variables").fill(f"REGION={SECRET}")
     tab.page.get_by_label("Start paused").check()
     tab.page.get_by_text("More settings").click()
     tab.named("Poll interval in seconds").fill("3600")
@@ -111,6 +117,7 @@ def a_source_is_added_and_shows_its_webhook_secret_once(scene: Scene, tab: Tab) 
         within="Add a source",
     )
     assert TOKEN not in tab.page.content()
+    assert SECRET not in tab.page.content()
     tab.look("source-form")
     tab.named("Directory").fill("")
     tab.button("Add source").click()
@@ -132,41 +139,48 @@ def resuming_deploys_the_stack(scene: Scene, tab: Tab) -> None:
     tab.act("Resume source", "source resume shop -n default")
     scene.wait_for_release("one")
     scene.wait_for_output("cat /run/secrets/key", f"{SECRET} grüße")
-    tab.sees(f"{commit} Open the shop", "succeeded", within="Runs")
+    scene.wait_for_output("env", f"REGION={SECRET}")
+    tab.sees(f"{commit} Open the shop", "succeeded", "shop-web", within="Runs")
     tab.sees("web", within="Output of run 1")
     tab.look("source")
     tab.page.get_by_role("link", name="shop", exact=True).click()
     sees_state(tab, "synced")
-    tab.sees(commit, within="History")
+    tab.sees(f"{commit} Open the shop")
+    tab.look("source-summary")
 
 
 def usage_is_beside_the_reservations(_: Scene, tab: Tab) -> None:
+    tab.open_tab("Usage")
     tab.sees("0.05 cores", "32 MiB", within="CPU and memory")
     expect(tab.page.locator('[data-label="Memory used"]')).to_have_text(re.compile(r"\d [KM]iB"))
     tab.go("")
-    tab.sees("iB in use")
+    tab.sees("Memory in use", "32 MiB reserved")
 
 
 def a_push_is_a_revision_with_a_file_and_differences(scene: Scene, tab: Tab) -> None:
     tab.go(STACK)
     commit = scene.push(MARKUP, shop("two"))
     scene.wait_for_release("two")
-    tab.sees(f"{commit} {MARKUP}", within="History")
     sees_state(tab, "synced")
-    tab.button("Show files").click()
+    tab.open_tab("Source")
+    expect(tab.named("Encryption and webhook")).to_contain_text(re.compile(r"Last webhook\d+s ago"))
+    tab.open_tab("Files")
     tab.sees("compose.yaml", "RELEASE: two", MARKUP, within="Files")
     tab.named("Revision of the files").select_option("1")
     tab.sees("RELEASE: one", within="Files")
+    tab.open_tab("History")
+    tab.sees(f"{commit} {MARKUP}", within="History")
     tab.button("Compare revisions").click()
     expect(tab.page.locator(".lines del")).to_have_text(["RELEASE: one"])
     expect(tab.page.locator(".lines ins")).to_have_text(["RELEASE: two"])
-    tab.sees(commit, "replaces tasks", within="Differences")
+    tab.button("Show fields").click()
+    tab.sees("shop-web: updated", "replaces tasks", within="Differences")
     expect(tab.page.locator("main :is(img, b)")).to_have_count(0)
     tab.look("source-stack")
 
 
 def drift_is_shown_until_a_sync(_: Scene, tab: Tab) -> None:
-    tab.button("Scale").click()
+    tab.choose("Scale")
     tab.named("web").fill("2")
     tab.confirm("Scale", "compose -p shop -n default scale web=2")
     sees_state(tab, "drifted")
@@ -174,33 +188,93 @@ def drift_is_shown_until_a_sync(_: Scene, tab: Tab) -> None:
     tab.look("source-drift")
     tab.act("Sync source", "source sync shop -n default")
     sees_state(tab, "synced")
-    expect(tab.named("CPU and memory").locator('[data-label="Tasks"]')).to_have_text("1")
+    tab.sees("1/1 ready", within="Services")
 
 
 def a_broken_commit_is_reported_with_its_line(scene: Scene, tab: Tab) -> None:
     commit = scene.push("Break the file", shop("broken").replace("restart: always", "restart: sometimes"))
     sees_state(tab, "failed")
-    tab.sees(commit, "compose.yaml:7", within="Deploy log")
+    tab.sees("The newest commit has failed", commit, "compose.yaml:7")
     tab.look("source-failed")
+    tab.page.get_by_role("link", name="Deploy log").click()
+    tab.sees(commit, "compose.yaml:7", within="Deploy log")
     tab.button("Show run 1").click()
     tab.sees("web", within="Output of run 1")
-    for path, card in (("", "Needs attention"), ("sources", "Sources")):
+    for path, card in (("", "Needs attention"), ("stacks", "Stacks"), ("sources", "Sources")):
         tab.go(path)
         tab.sees("shop", "failed", within=card)
-    tab.look("sources")
+        tab.look(f"source-failed-{card}")
     scene.wait_for_release("two")
 
 
 def a_rollback_pauses_the_source(scene: Scene, tab: Tab) -> None:
-    tab.go(STACK)
+    tab.go(f"{STACK}/history")
     tab.named("Revisions").get_by_role("button", name="Restore").last.click()
-    tab.confirm("Restore", "compose -p shop -n default rollback 1", "RELEASE", "pauses source shop")
+    tab.confirm("Restore", "compose -p shop -n default rollback 1", "Open the shop", "RELEASE", "pauses source")
     sees_state(tab, "paused")
     scene.wait_for_release("one")
     scene.git.commit("Fix the file", shop("three"))
     tab.act("Resume source", "source resume shop -n default")
     scene.wait_for_release("three")
     sees_state(tab, "synced")
+
+
+def a_dangerous_commit_waits_for_approval(scene: Scene, tab: Tab) -> None:
+    for size, volume in ((PHONE, "renamed"), (DESKTOP, "renamed-again")):
+        tab.resize(size)
+        before = scene.cluster.running("shop-web")[0]["id"]
+        commit = scene.push("Rename the volume", shop("approved", volume))
+        for path in ("", "stacks", "sources", STACK):
+            tab.go(path)
+            tab.sees("awaiting approval")
+            expect(tab.button("Approve")).to_be_visible()
+            tab.look(f"approval-{path.replace('/', '-') or 'overview'}")
+        assert scene.cluster.running("shop-web")[0]["id"] == before
+        tab.button("Approve").click()
+        tab.confirm("Approve and deploy", "source approve shop", commit, "/data", "Updatesweb")
+        sees_state(tab, "synced")
+        assert scene.cluster.running("shop-web")[0]["id"] != before
+    tab.open_tab("Source")
+    tab.sees("approved by ops", within="Runs")
+
+
+def an_edit_of_the_source_keeps_one_made_meanwhile(scene: Scene, tab: Tab) -> None:
+    tab.go(STACK)
+    tab.button("Edit").click()
+    tab.named("Variables").fill("REGION")
+    tab.button("Save").click()
+    tab.sees("Line 1 of the variables", within="Edit source shop")
+    tab.named("Variables").fill("REGION='north east'")
+    scene.cluster.run("source update shop --interval 2h")
+    tab.button("Save").click()
+    tab.sees("Someone else has changed the source", "7200", within="Edit source shop")
+    tab.look("source-conflict")
+    tab.button("Continue from these settings").click()
+    tab.confirm("Save", "source update shop --var-file VARIABLES_FILE")
+    scene.wait_for_output("env", "REGION=north east")
+    sees_state(tab, "synced")
+    assert scene.cluster.json("source inspect shop")["settings"]["interval"] == "7200s"
+
+
+def a_second_source_shares_the_repository(scene: Scene, tab: Tab) -> None:
+    tab.go("stacks")
+    tab.button("Add source").click()
+    tab.named("Stack name").fill("shop")
+    tab.sees("Stack shop exists", within="Add a source")
+    tab.named("Stack name").fill("staging")
+    tab.named("Repository").select_option("shop")
+    expect(tab.named("Repository URL")).to_have_count(0)
+    tab.look("source-sharing")
+    tab.button("Add source").click()
+    tab.sees("The webhook of source shop", within="Added source staging")
+    tab.button("Done").click()
+    scene.cluster.wait_running("staging-web", 1)
+    tab.button("Edit").click()
+    tab.named("Variables").fill("REGION=test")
+    tab.confirm("Save", "source update staging")
+    until("the variable", lambda: "REGION=test" in scene.cluster.attempt("exec staging-web -- env").stdout)
+    scene.cluster.run("source rm staging --yes")
+    scene.cluster.run("compose -p staging down --yes")
 
 
 def a_secret_gets_a_new_value_from_a_file(scene: Scene, tab: Tab) -> None:
@@ -226,13 +300,16 @@ def a_reader_changes_nothing_and_sees_no_file(scene: Scene, tab: Tab) -> None:
         ("sources", "Add source"),
         ("secrets", "Create secret", "Set value"),
         (SOURCE, "Remove source"),
-        (STACK, "Sync source", "Pause source", "Roll back", "Show files"),
+        (f"{STACK}/source", "Sync source", "Pause source", "Roll back", "Edit"),
     ):
         other.go(path)
         for button in buttons:
             expect(other.button(button)).to_be_disabled()
+    other.open_tab("Files")
+    other.sees("Access denied")
+    other.open_tab("History")
     other.button("Compare revisions").click()
-    other.sees("The files are not compared", "job shop-web", within="Differences")
+    other.sees("The files are not compared", "shop-web", within="Differences")
     other.page.close()
 
 
@@ -245,12 +322,13 @@ def an_older_cluster_has_stacks_without_sources(_: Scene, tab: Tab) -> None:
     tab.sees("Sources need cluster version 4")
     expect(tab.button("Add source")).to_have_count(0)
     tab.go(STACK)
-    tab.sees("web", within="Status")
+    tab.sees("web", within="Services")
     expect(tab.named("Source")).to_have_count(0)
     tab.page.unroute("**/GetRaftStatus")
 
 
 def removing_the_source_keeps_the_stack(scene: Scene, tab: Tab) -> None:
+    tab.open_tab("Source")
     tab.act("Pause source", "source pause shop -n default")
     sees_state(tab, "paused")
     tab.go(SOURCE)
@@ -258,7 +336,7 @@ def removing_the_source_keeps_the_stack(scene: Scene, tab: Tab) -> None:
     tab.named("Type shop to confirm").fill("shop")
     tab.confirm("Remove source", "source rm shop -n default", "age key")
     tab.sees("No sources yet")
-    scene.wait_for_release("three")
+    scene.wait_for_release("approved")
 
 
 STEPS = (
@@ -270,6 +348,9 @@ STEPS = (
     drift_is_shown_until_a_sync,
     a_broken_commit_is_reported_with_its_line,
     a_rollback_pauses_the_source,
+    a_dangerous_commit_waits_for_approval,
+    an_edit_of_the_source_keeps_one_made_meanwhile,
+    a_second_source_shares_the_repository,
     a_secret_gets_a_new_value_from_a_file,
     a_reader_changes_nothing_and_sees_no_file,
     an_older_cluster_has_stacks_without_sources,

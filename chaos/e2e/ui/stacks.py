@@ -56,6 +56,14 @@ def plan(tab: Tab, text: str, variables: str = "") -> None:
     tab.button("Plan").click()
 
 
+def replace_shop(tab: Tab) -> None:
+    tab.sees("Stack shop exists")
+    expect(tab.button("Deploy")).to_be_disabled()
+    tab.page.get_by_label("Replace stack shop").check()
+    tab.look("compose-replace")
+    tab.button("Deploy").click()
+
+
 def release_of_web(cluster: LocalCluster) -> str:
     return cluster.attempt("exec shop-web -- wget -qO- http://127.0.0.1:8080/").stdout.strip()
 
@@ -79,7 +87,7 @@ def a_file_that_needs_a_machine_is_refused_at_its_line(cluster: LocalCluster, ta
         (head + "    build: .\n", "compose.yaml:5:5", "builds are not available here"),
         (head + "    networks: [edge]\nnetworks: {edge: {external: true}}\n", "compose.yaml:5:", "edge"),
         (head + "    volumes: [old:/old]\nvolumes: {old: {external: true}}\n", "compose.yaml:6:", "does not exist"),
-        (head + "    env_file: web.env\n", "compose.yaml:5:5", "local files are not available here"),
+        (head + "    env_file: web.env\n", "compose.yaml:5:", "web.env"),
     ):
         plan(tab, text)
         tab.sees(*errors, within="Errors")
@@ -95,10 +103,11 @@ def a_pasted_stack_is_deployed(cluster: LocalCluster, tab: Tab) -> None:
     tab.sees("Stack in namespace default")
     wait_until_deployed(cluster, "1")
     url = f"http://shop.test:{cluster.port('gateway', 'http')}/"
-    expect(tab.named("Routes").get_by_role("link", name=url)).to_have_attribute("href", url)
+    expect(tab.page.locator(".heading").get_by_role("link", name=url)).to_have_attribute("href", url)
     until("the gateway at that port", lambda: terminals.is_listening(cluster.port("gateway", "http")))
+    tab.sees("exited with 0", within="Services")
+    tab.open_tab("Data")
     tab.sees("shop_uploads", "shop_cache", within="Volumes")
-    tab.sees("exited with 0", within="Status")
     expect(tab.page.locator(".heading")).to_contain_text("healthy")
 
 
@@ -108,7 +117,7 @@ def the_command_line_and_the_page_follow_each_other_without_a_restart(cluster: L
     (cluster.home / ".env").write_text("RELEASE=1\nKEY=hunter2\n")
     cluster.run("compose up")
     plan(tab, SHOP, "RELEASE=1\nKEY=hunter2")
-    tab.button("Deploy").click()
+    replace_shop(tab)
     tab.sees("Stack in namespace default")
     tab.go("jobs/default/shop-web/spec")
     tab.sees("apiVersion: quorate/v1", "$$RELEASE", within="Spec")
@@ -124,6 +133,7 @@ def the_command_line_and_the_page_follow_each_other_without_a_restart(cluster: L
 
 def check_merged_logs(tab: Tab) -> None:
     tab.go(STACK)
+    tab.open_tab("Logs")
     tab.sees("web[0]release 1", "seeded", *(f"{name}[0]{name} 2" for name in WORKERS), within="Output")
     times = re.findall(r"^\d\d:\d\d:\d\d", tab.named("Output").inner_text(), re.MULTILINE)
     assert len(times) > 2 * len(WORKERS)
@@ -133,7 +143,7 @@ def check_merged_logs(tab: Tab) -> None:
 
 def logs_are_merged_by_time(_: LocalCluster, tab: Tab) -> None:
     check_merged_logs(tab)
-    tab.look("stack")
+    tab.look("stack-logs")
     tab.named("Service").select_option("shop-web")
     expect(tab.named("Output")).not_to_contain_text("worker1")
     tab.sees("release 1", within="Output")
@@ -207,16 +217,17 @@ def a_terminal_works_on_a_follower_and_after_a_failover(cluster: LocalCluster, t
 def an_update_is_rolled_back(cluster: LocalCluster, tab: Tab) -> None:
     plan(tab, SHOP, "RELEASE=2\nKEY=hunter2")
     tab.sees("1 task to replace")
-    tab.button("Deploy").click()
+    replace_shop(tab)
     wait_until_deployed(cluster, "2")
     tab.act("Roll back", f"{COMPOSE} rollback 1", "RELEASE")
     wait_until_deployed(cluster, "1")
     assert cluster.json("job inspect shop-worker1")["job"]["version"] == 1
+    tab.open_tab("History")
     tab.sees("rollback to 1", within="History")
 
 
 def services_are_scaled_and_restarted(cluster: LocalCluster, tab: Tab) -> None:
-    tab.button("Scale").click()
+    tab.choose("Scale")
     tab.named("worker1").fill("2")
     tab.confirm("Scale", f"{COMPOSE} scale worker1=2")
     cluster.wait_running("shop-worker1", 2)
@@ -227,22 +238,24 @@ def services_are_scaled_and_restarted(cluster: LocalCluster, tab: Tab) -> None:
 
 
 def act_on_web(tab: Tab, action: str) -> None:
-    tab.button(action).click()
+    tab.choose(action)
     for name in ("seed", *WORKERS):
         tab.page.get_by_role("checkbox", name=name).uncheck()
     tab.confirm(action, f"{COMPOSE} {action.lower()} web")
 
 
 def a_stopped_service_is_a_condition_until_it_is_started(_: LocalCluster, tab: Tab) -> None:
+    tab.open_tab("Summary")
     act_on_web(tab, "Stop")
-    tab.sees("service web", "quorate compose -p shop start web", within="Conditions")
+    tab.sees("service web", "it is stopped", within="Conditions")
     tab.look("stack-conditions")
     for path in ("", "stacks"):
         tab.go(path)
         tab.sees("down", "service web: it is stopped")
     tab.look("stacks")
     tab.go(STACK)
-    act_on_web(tab, "Start")
+    tab.named("Conditions").get_by_role("button", name="Start").click()
+    tab.confirm("Start", f"{COMPOSE} start web")
     expect(tab.page.locator(".heading")).to_contain_text("healthy")
 
 
@@ -253,7 +266,7 @@ def a_stack_and_a_volume_are_backed_up_and_restored(cluster: LocalCluster, tab: 
     def wait_for(text: str) -> None:
         until(f"the note {text}", lambda: cluster.attempt("exec shop-web -- cat /uploads/note").stdout.strip() == text)
 
-    tab.go(STACK)
+    tab.go(f"{STACK}/data")
     tab.button("List backups").click()
     tab.sees("has no backup target", within="Backups")
     cluster.run("secret create restic -", "hunter2")
@@ -300,7 +313,7 @@ def a_failing_job_shows_its_output(cluster: LocalCluster, tab: Tab) -> None:
 def removal_deletes_volumes_only_on_request(cluster: LocalCluster, tab: Tab) -> None:
     def remove(*, with_volumes: bool) -> list[str]:
         tab.go(STACK)
-        tab.button("Remove").click()
+        tab.choose("Remove")
         tab.page.get_by_role("checkbox", name="shop_cache").set_checked(with_volumes)
         tab.named("Type shop to confirm").fill("shop")
         tab.confirm("Remove", f"{COMPOSE} down", "shop_key")
@@ -311,6 +324,32 @@ def removal_deletes_volumes_only_on_request(cluster: LocalCluster, tab: Tab) -> 
     assert remove(with_volumes=False) == ["shop_cache", "shop_uploads"]
     cluster.run("compose up web")
     assert remove(with_volumes=True) == []
+
+
+def a_pasted_project_reads_further_files_and_its_variables(cluster: LocalCluster, tab: Tab) -> None:
+    service = "image: quorate-test/busybox:1, pull_policy: never, init: true, command: [sleep, 1h]"
+    main = f"name: blog\nservices:\n  app: {{{service}, env_file: [.env, app.env], secrets: [key]}}\n"
+    tab.go("submit")
+    tab.named("File content").fill(main + "secrets: {key: {file: keys/app}}\n")
+    tab.page.get_by_label("Variables").fill("FIRST=variable")
+    for name, content in (("app.env", "SECOND=file"), ("keys/app", "secret")):
+        tab.button("Add file").click()
+        expect(tab.named("File name")).to_have_attribute("placeholder", re.compile("Its path"))
+        expect(tab.named("File content")).to_be_empty()
+        tab.named("File name").fill(name)
+        tab.named("File content").fill(content)
+    tab.button("Plan").click()
+    tab.sees("blog-app", within="Plan for stack blog")
+    tab.look("compose-files")
+    tab.button("Deploy").click()
+    show = "exec blog-app -- sh -c 'echo $FIRST $SECOND $(cat /run/secrets/key)'"
+    until("the values", lambda: cluster.attempt(show).stdout.strip() == "variable file secret")
+    tab.button("Edit").click()
+    expect(tab.page.get_by_label("Variables")).to_have_value("FIRST=variable\n")
+    tab.page.get_by_label("Variables").fill("FIRST=edited")
+    tab.button("Plan").click()
+    tab.button("Deploy").click()
+    until("the edited value", lambda: cluster.attempt(show).stdout.strip() == "edited file secret")
 
 
 STEPS = (
@@ -328,6 +367,7 @@ STEPS = (
     a_stack_and_a_volume_are_backed_up_and_restored,
     a_failing_job_shows_its_output,
     removal_deletes_volumes_only_on_request,
+    a_pasted_project_reads_further_files_and_its_variables,
     terminals.terminals_work_through_the_shipped_load_balancers,
 )
 

@@ -27,7 +27,7 @@ def machines_against_services(cluster: Cluster, tab: Tab) -> None:
     cluster.submit("till-web", stack="till", image="web:1", replicas=3)
     cluster.submit("till-printer", stack="till", image="printer:1", placement={"constraints": ["node.name == n3"]})
     report = json.loads(cluster.attempt("compose -p till check -o json").stdout)
-    tab.go("stacks/default/till")
+    tab.go("stacks/default/till/survival")
     expect(cell(tab, "till-printer", "n3")).to_contain_text("stays down")
     expect(cell(tab, "till-printer", "n1")).to_be_empty()
     expect(cell(tab, "till-web", "n1")).to_contain_text("continues")

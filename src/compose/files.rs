@@ -11,8 +11,9 @@ use quorate_jobfile::sops;
 use quorate_model::secret::MAX_VALUE_BYTES;
 
 use crate::decrypt::{Decryptor, Encrypted, Syntax};
+use crate::given::Store;
 use crate::report::Report;
-use crate::root;
+use crate::root::{self, AccessLog};
 use crate::tree::Node;
 
 /// Limits of a directory whose files travel as configs.
@@ -31,7 +32,10 @@ pub(crate) struct Files {
     pub(crate) working_directory: PathBuf,
     /// Nothing outside it is read or probed.
     pub(crate) root: Option<PathBuf>,
+    pub(crate) access_log: AccessLog,
     pub(crate) decryptor: Decryptor,
+    /// What is read instead of the disk, unless that is `enabled`.
+    pub(crate) given: Store,
 }
 
 /// A file with its metadata.
@@ -53,11 +57,13 @@ pub(crate) enum Found {
 
 impl Files {
     fn escapes(&self, path: &Path) -> bool {
-        self.enabled && self.root.as_ref().is_some_and(|directory| !root::contains(directory, path))
+        self.enabled
+            && self.root.as_ref().is_some_and(|directory| self.access_log.follow(directory, path).is_none())
     }
 
+    /// It is asked of the mounts of services that are not selected too, so it does not count as a use of the path.
     fn can_reach(&self, path: &Path) -> bool {
-        self.enabled && !self.escapes(path)
+        self.enabled && self.root.as_ref().is_none_or(|directory| root::resolve(directory, path).is_some())
     }
 
     /// Whether the path stays inside the root directory; an error if not.
@@ -77,20 +83,29 @@ impl Files {
 
     /// Whether to read a file that is found by its name. A link out of the root must be reported, and not skipped.
     pub(crate) fn is_candidate(&self, path: &Path) -> bool {
+        if !self.enabled {
+            return self.given.file(path).is_some();
+        }
         self.escapes(path) || self.is_file(path)
     }
 
     pub(crate) fn exists(&self, path: &Path) -> bool {
+        if !self.enabled {
+            return self.is_file(path) || self.given.has_directory(path);
+        }
         // Other errors are reported when the file is read.
-        self.enabled && (self.escapes(path) || path.try_exists().unwrap_or(true))
+        self.escapes(path) || path.try_exists().unwrap_or(true)
     }
 
     pub(crate) fn is_file(&self, path: &Path) -> bool {
-        self.can_reach(path) && path.is_file()
+        if !self.enabled {
+            return self.given.file(path).is_some() || self.given.has_single_file(path);
+        }
+        !self.escapes(path) && path.is_file()
     }
 
     pub(crate) fn is_directory(&self, path: &Path) -> bool {
-        self.can_reach(path) && path.is_dir()
+        self.enabled && !self.escapes(path) && path.is_dir()
     }
 
     /// Whether the path is a socket, a pipe or a device, which only its own machine has.
@@ -100,12 +115,19 @@ impl Files {
 
     /// Whether a small file has text in it, as a configuration does.
     pub(crate) fn is_text(&self, path: &Path) -> bool {
+        if !self.enabled {
+            return self.is_file(path);
+        }
         self.can_reach(path)
             && read(path).is_ok_and(|file| !file.content.is_empty() && !file.content.contains(&0))
     }
 
     /// Whether `path` is reached from the directory `outer` without a symbolic link.
     pub(crate) fn lies_within(&self, path: &Path, outer: &Path) -> bool {
+        if !self.enabled {
+            // A link would have been deployed as a mount of its own.
+            return path == outer || !self.exists(path);
+        }
         self.can_reach(outer)
             && self.can_reach(path)
             && !path.ancestors().take_while(|one| *one != outer).any(Path::is_symlink)
@@ -114,15 +136,34 @@ impl Files {
     /// The path as messages show it.
     pub(crate) fn show(&self, path: &Path) -> String {
         let short = path.strip_prefix(&self.working_directory).ok().filter(|rest| rest.file_name().is_some());
-        short.unwrap_or(path).display().to_string()
+        let shown = short.map(Path::to_owned).or_else(|| self.given.relative(path));
+        shown.as_deref().unwrap_or(path).display().to_string()
     }
 
-    /// Whether files can be read at all; an error if not.
+    /// Whether the project's files can be mounted; an error if not.
     pub(crate) fn available(&self, at: &Node, report: &mut Report) -> bool {
-        if !self.enabled {
-            report.error(at, "local files are not available here: deploy with `quorate compose up`");
+        let is_available = self.enabled || self.given.is_edit();
+        if !is_available {
+            let remedy =
+                "use a named volume, a config or a path of the node, or deploy with `quorate compose up`";
+            report.error(at, format!("local files are not available here: {remedy}"));
         }
-        self.enabled
+        is_available
+    }
+
+    /// A file that was given in place of the disk; an error if it was not.
+    fn given_file(&self, path: &Path, at: &Node, report: &mut Report) -> Option<&Arc<Source>> {
+        let Some(file) = self.given.file(path) else {
+            let name = self.show(path);
+            if at.origin.at.is_some() {
+                let remedy = format!("add {name} to the files, or deploy with `quorate compose up`");
+                report.error(at, format!("local files are not available here: {remedy}"));
+            } else {
+                report.extend(Problem::of_file(&name, "it is not among the files: add it").into());
+            }
+            return None;
+        };
+        report.afford(at, file.text.len()).then_some(file)
     }
 
     /// Whether a path that deploying needs exists; an error or warning if not.
@@ -130,8 +171,9 @@ impl Files {
         if !self.admit(path, at, report) {
             return false;
         }
-        if !self.available(at, report) || self.exists(path) {
-            return self.enabled;
+        // A file that was not given is reported when it is read.
+        if !self.enabled || self.exists(path) {
+            return true;
         }
         let message = format!("{} does not exist: create it, or correct the path", self.show(path));
         if self.allow_missing {
@@ -145,8 +187,11 @@ impl Files {
     /// Reads and decodes a text file that `at` refers to.
     pub(crate) fn source(&self, path: &Path, at: &Node, report: &mut Report) -> Option<Arc<Source>> {
         // The fixed cost bounds the number of files.
-        if !self.available(at, report) || !self.admit(path, at, report) || !report.afford(at, 8 << 10) {
+        if !self.admit(path, at, report) || !report.afford(at, 8 << 10) {
             return None;
+        }
+        if !self.enabled {
+            return self.given_file(path, at, report).cloned();
         }
         let name = self.show(path);
         match Source::read(&path.to_string_lossy(), Some(Format::Yaml)) {
@@ -166,6 +211,9 @@ impl Files {
 
     /// Reads the value of a secret or config.
     pub(crate) fn content(&self, path: &Path, at: &Node, report: &mut Report) -> Option<Vec<u8>> {
+        if !self.enabled {
+            return self.given_file(path, at, report).map(|file| file.text.clone().into_bytes());
+        }
         if !self.require(path, at, report) {
             return None;
         }
@@ -176,6 +224,10 @@ impl Files {
 
     /// The text of a file that has ciphertext. Whoever reads the other files reports what is wrong with them.
     pub(crate) fn ciphertext(&self, path: &Path) -> Option<Source> {
+        if !self.enabled {
+            let file = self.given.file(path).filter(|file| sops::is_encrypted(&file.text));
+            return file.map(|file| Source::clone(file));
+        }
         if !self.is_file(path) {
             return None;
         }
@@ -197,6 +249,12 @@ impl Files {
         report: &mut Report,
     ) -> Result<Vec<u8>, String> {
         let name = report.redactor.redact(&file.source.name);
+        if !self.enabled {
+            let remedy = "give its plain text, or deploy with `quorate compose up`";
+            let message = format!("the SOPS file {name} cannot be decrypted here: {remedy}{advice}");
+            report.ciphertext_error(at, &message);
+            return Err(message);
+        }
         self.decryptor.decrypt(file, output).map_err(|failure| {
             let message = failure.message(&name) + advice;
             if self.needs_keys {
@@ -209,7 +267,7 @@ impl Files {
     }
 
     pub(crate) fn inspect(&self, path: &Path) -> Found {
-        if self.escapes(path) || !self.exists(path) {
+        if !self.can_reach(path) || !self.exists(path) {
             return Found::Nothing;
         }
         let found =

@@ -1,10 +1,13 @@
 //! What a project was loaded from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use quorate_jobfile::document::Source;
+
+use crate::load::{WITHHELD, discover::PROJECT_NAME};
+use crate::names;
 
 /// The files of a project and the variables that they use. `.env` is not among the files: it may be shared with other
 /// programs, and hold the values of secrets.
@@ -14,6 +17,18 @@ pub struct Sources {
     pub files: Vec<Arc<Source>>,
     /// The variables that the Compose files substitute or pass on.
     pub variables: BTreeMap<String, String>,
+    /// The names of the Compose files that were merged, in order.
+    pub compose_files: Vec<String>,
+    /// The enabled profiles.
+    pub profiles: Vec<String>,
+    /// The variables that the files substitute, and that have neither a value nor a default.
+    pub unset: BTreeSet<String>,
+    /// The decrypted variables that are left out of `variables`.
+    pub(crate) withheld: BTreeSet<String>,
+    /// The variables that came with the text of a project, and not from one of its files.
+    pub(crate) entered: BTreeSet<String>,
+    /// Compose's name of the project, which the names of its volumes start with.
+    pub(crate) project_name: String,
 }
 
 impl fmt::Debug for Sources {
@@ -24,6 +39,18 @@ impl fmt::Debug for Sources {
 }
 
 impl Sources {
+    /// The variables with which the files can be loaded again. A decrypted one has a fixed text in place of its value.
+    #[must_use]
+    pub fn stored_variables(&self) -> BTreeMap<String, String> {
+        let withheld = self.withheld.iter().map(|name| (name.clone(), WITHHELD.to_owned()));
+        let mut all: BTreeMap<String, String> = withheld.chain(self.variables.clone()).collect();
+        let differs_from_stack = names::slug(&self.project_name).as_str() != self.project_name;
+        if differs_from_stack {
+            all.insert(PROJECT_NAME.to_owned(), self.project_name.clone());
+        }
+        all
+    }
+
     pub(crate) fn add_file(&mut self, file: &Arc<Source>) {
         if self.files.iter().all(|known| known.name != file.name) {
             self.files.push(Arc::clone(file));
@@ -47,8 +74,8 @@ mod tests {
         for (name, text) in [
             ("compose.yaml", main),
             ("db.yaml", "services: {db: {image: db}}"),
-            ("web.env", "A=1"),
-            (".env", "TAG=2\nMODE=live\nKEY=k\nUNUSED=${KEY}"),
+            ("web.env", "A=${B}"),
+            (".env", "B=1\nTAG=2\nMODE=live\nKEY=k\nUNUSED=${KEY}"),
         ] {
             std::fs::write(directory.path().join(name), text).unwrap();
         }
@@ -59,6 +86,7 @@ mod tests {
             Vec::from_iter(sources.files.iter().map(|file| &file.name)),
             ["compose.yaml", "db.yaml", "web.env"]
         );
-        assert_eq!(Vec::from_iter(sources.variables.keys()), ["MODE", "TAG"]);
+        assert_eq!(Vec::from_iter(sources.variables.keys()), ["B", "MODE", "TAG"]);
+        assert_eq!(sources.compose_files, ["compose.yaml"]);
     }
 }

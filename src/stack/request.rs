@@ -60,7 +60,9 @@ pub fn with_sources(spec: StackSpec, project: &Project) -> StackSpec {
             files: files
                 .map(|file| api::StackSourceFile { name: file.name.clone(), content: file.text.clone() })
                 .collect(),
-            variables: sources.variables.clone(),
+            variables: sources.stored_variables(),
+            compose_files: sources.compose_files.clone(),
+            profiles: sources.profiles.clone(),
         }
     });
     let fits = |sources: &api::StackSources| {

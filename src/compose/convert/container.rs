@@ -7,9 +7,9 @@ use quorate_model::container::STOP_SIGNALS;
 use quorate_model::stack::CONTAINER_SERVICE_LABEL;
 
 use super::{Context, Draft, builds, copy, deploy, literal, sealed, swarm};
-use crate::Build;
 use crate::files::{is_url, join};
 use crate::tree::Node;
+use crate::{Build, CONTAINER_PROJECT_LABEL};
 
 pub(super) fn image<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, container: Name) {
     let service = draft.service;
@@ -25,7 +25,7 @@ pub(super) fn image<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, container: 
         );
     }
     let Some(build) = service.get("build") else { return };
-    if !cx.files.enabled {
+    if !cx.files.enabled && !cx.files.given.is_edit() {
         let message =
             "builds are not available here: name only a published image, or deploy with `quorate compose up`";
         return cx.report.error(build, message);
@@ -125,7 +125,7 @@ fn as_under_compose(cx: &Context<'_>, Draft { name, service, job }: &mut Draft<'
         job.put("engine.imageShell", true);
     }
     // Docker Compose itself acts only on containers that have more of its labels.
-    let labels = [("com.docker.compose.project", cx.model.name.as_str()), (CONTAINER_SERVICE_LABEL, *name)];
+    let labels = [(CONTAINER_PROJECT_LABEL, cx.model.name.as_str()), (CONTAINER_SERVICE_LABEL, *name)];
     for (key, value) in labels.into_iter().filter(|_| !deploy::is_for_swarm(cx, service)) {
         *job.slot("containerLabels").slot(key) = service.with(value);
     }

@@ -5,8 +5,8 @@ use std::path::Path;
 use quorate_model::secret::{DataKind, check_object};
 
 use super::{Context, Draft, copy, encrypted};
-use crate::Data;
 use crate::tree::Node;
+use crate::{Data, given};
 
 const KINDS: [(DataKind, &str); 2] = [(DataKind::Secret, "secrets"), (DataKind::Config, "configs")];
 const MAX_OBJECTS: usize = 2000;
@@ -28,7 +28,14 @@ pub(super) fn declare(cx: &mut Context<'_>) {
 }
 
 fn content(cx: &mut Context<'_>, kind: DataKind, node: &Node) -> Option<Vec<u8>> {
+    let is_edit = cx.files.given.is_edit();
     match (node.get("file"), node.entry("content"), node.get("environment")) {
+        (Some(file), None, None) if is_edit && cx.files.given.file(Path::new(file.text())).is_none() => {
+            return Some(given::placeholder(file.text()).into_bytes());
+        }
+        (None, None, Some(variable)) if is_edit => {
+            return Some(given::placeholder(variable.text()).into_bytes());
+        }
         (Some(file), None, None) => {
             return match encrypted::read(cx, kind, node) {
                 Some(outcome) => outcome.ok(),

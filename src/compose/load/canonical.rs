@@ -92,7 +92,7 @@ impl Canonical<'_> {
         Ok(())
     }
 
-    fn scalar(&self, node: &mut Node, shape: Shape) -> Result<(), String> {
+    fn scalar(&mut self, node: &mut Node, shape: Shape) -> Result<(), String> {
         let text = node.scalar()?;
         node.value = match shape {
             Shape::Bool => scalar::flag(&text)?.into(),
@@ -109,7 +109,10 @@ impl Canonical<'_> {
             Shape::Path if !is_url(&text) => {
                 node.relative |= !text.starts_with(['/', '~']);
                 let path = match text.strip_prefix('~') {
-                    Some(rest) => join(Path::new(self.home?), rest.trim_start_matches('/')),
+                    Some(rest) => {
+                        self.report.record_variable("HOME", self.home?);
+                        join(Path::new(self.home?), rest.trim_start_matches('/'))
+                    }
                     None => join(self.directory, &text),
                 };
                 path.display().to_string().into()
@@ -180,7 +183,7 @@ impl Canonical<'_> {
     }
 
     /// Resolves what depends on the file's directory. [`checked_develop`] does the rest, and reports the mistakes.
-    fn watched_paths(&self, develop: &mut Node) {
+    fn watched_paths(&mut self, develop: &mut Node) {
         for rule in develop.each_mut("watch") {
             rule.retain(&|name, value| name != "path" || !value.is_empty());
             let _reported_later = rule.entry_mut("path").map(|path| self.scalar(path, Shape::Path));

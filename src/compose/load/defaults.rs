@@ -1,5 +1,6 @@
 //! Fills in what the merged files imply.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -19,6 +20,7 @@ pub(super) fn of_project(
     report: &mut Report,
 ) {
     let mut lookup = |at: &Node, name: &str, is_secret: bool| {
+        report.note_if_empty(name, environment.get(name).map(String::as_str));
         let value = environment.get(name).filter(|value| report.afford(at, value.len()))?;
         if !is_secret {
             report.record_variable(name, value);
@@ -102,6 +104,20 @@ fn service(service: &mut Node) {
     }
 }
 
+/// The variables that were entered in place of a `.env`, as the `env_file` at `item`.
+fn entered_variables(item: &Node, environment: &Environment, report: &mut Report) -> Vec<(String, Node)> {
+    let mut values = Vec::new();
+    for (name, value) in environment {
+        if report.sources.entered.contains(name)
+            && report.afford(item, name.len() + value.len() + item.weight())
+        {
+            report.record_variable(name, value);
+            values.push((name.clone(), interpolate::inherited(item, name, value, report)));
+        }
+    }
+    values
+}
+
 /// Reads a service's `env_file` and `label_file`. Values in the Compose file take precedence.
 pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &Files, report: &mut Report) {
     // What one service decrypts must not affect another, whose job would then depend on the selection.
@@ -118,15 +134,24 @@ pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &
             if !matches!(format.text(), "" | "raw") {
                 report.error(format, "unknown format: use raw, or remove it");
             }
-            let is_optional = item.at("required").is(false);
-            if is_optional && !files.enabled {
-                report
-                    .unsupported(item, "local files are not available here, so this optional one is skipped");
-            }
-            if (is_optional && !files.exists(path)) || !files.require(path, item, report) {
+            if target == "environment" && files.given.is_missing_dotenv(path) {
+                values.extend(entered_variables(item, environment, report));
                 continue;
             }
+            let is_optional = item.at("required").is(false);
+            let is_absent = if files.enabled { !files.exists(path) } else { !files.is_candidate(path) };
+            if is_optional && is_absent {
+                if !files.enabled && !files.given.is_edit() {
+                    report.warn(item, "this optional file is skipped: add it to the files if it is needed");
+                }
+                continue;
+            }
+            if !files.require(path, item, report) {
+                continue;
+            }
+            let used = RefCell::new(Vec::new());
             let outer = |name: &str| {
+                used.borrow_mut().extend(environment.get_key_value(name));
                 environment.get(name).cloned().or_else(|| service.at(target).entry(name)?.scalar().ok())
             };
             if let Some(source) = files.source(path, item, report) {
@@ -142,6 +167,9 @@ pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &
                 let file =
                     EnvFile { source: &source, reference: item, raw, outer: &outer, may_name_stack: false };
                 file.read(files, &mut values, report);
+            }
+            for (name, value) in used.into_inner() {
+                report.record_variable(name, value);
             }
         }
         for (name, value) in values {

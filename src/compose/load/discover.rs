@@ -51,16 +51,21 @@ pub(crate) fn input(
     let mut variables = options.environment.clone();
     if files.enabled {
         variables.entry("PWD".to_owned()).or_insert_with(|| here.display().to_string());
+    } else {
+        report.sources.entered.extend(variables.keys().cloned());
     }
     if let Some(source) = &options.env_text {
         let mut values = BTreeMap::new();
         dotenv::parse(source, None, false, &|name| variables.get(name).cloned(), &mut values, report);
         for (name, node) in values {
-            variables.entry(name).or_insert_with(|| node.text().to_owned());
+            let value = files.given.entered(&name, node, report);
+            variables.entry(name).or_insert(value);
         }
     }
     let mut paths = Vec::new();
-    if given.is_none() {
+    if !files.enabled {
+        paths.extend(options.files.iter().map(|name| Some(join(here, name))));
+    } else if given.is_none() {
         let mut named_at = Node::default();
         if options.files.is_empty() {
             // This `.env` can set COMPOSE_FILE.
@@ -86,6 +91,7 @@ pub(crate) fn input(
             None => sources.extend(Source::read_all("-", Some(Format::Yaml))?.into_iter().map(Arc::new)),
         }
     }
+    report.sources.compose_files = sources.iter().map(|source| source.name.clone()).collect();
     let mut documents: Vec<Node> = sources.iter().flat_map(|source| yaml::parse(source, report)).collect();
     if let Some(source) = &options.overlay {
         documents.extend(overlay(source, &variables, report));
@@ -97,9 +103,8 @@ pub(crate) fn input(
         .filter(|name| !name.is_empty())
         .cloned();
     let name = set.or_else(|| written_name(&documents, &variables, report));
-    let name = names::project(
-        &name.unwrap_or_else(|| directory.file_name().unwrap_or_default().display().to_string()),
-    );
+    let of_directory = || Some(directory.file_name().filter(|_| files.enabled)?.display().to_string());
+    let name = names::project(&name.or_else(of_directory).unwrap_or_default());
     report.check()?;
     let file = sources.first().map_or("compose", |source| &source.name);
     if documents.is_empty() {
@@ -114,6 +119,16 @@ pub(crate) fn input(
     }
     variables.insert(PROJECT_NAME.to_owned(), name.clone());
     Ok(Input { name, directory, environment: variables, documents })
+}
+
+/// Whether [`input`] has a Compose file to read.
+pub(crate) fn has_files(options: &Options, files: &Files) -> bool {
+    let report = &mut Report::default();
+    let here = &files.working_directory;
+    let start = options.project_directory.as_ref().map_or_else(|| here.clone(), |path| join(here, path));
+    let variables = environment(files, &options.environment, &[], &start, report);
+    let is_named = !options.files.is_empty() || variables.contains_key("COMPOSE_FILE");
+    is_named || select(options, &variables, &start, files, report).is_ok()
 }
 
 /// In a file, a name without a value unsets the variable. As a flag, it leaves the file's value alone.
@@ -254,10 +269,23 @@ fn read_variables(
     let mut values = BTreeMap::new();
     let decrypted_before = report.decrypted.clone();
     for path in named.iter().chain(&standard) {
+        // An edit has the variables of such a file, and not the file.
+        if files.given.is_edit() && !files.is_candidate(Path::new(path.text())) {
+            continue;
+        }
         if let Some(source) = files.source(Path::new(path.text()), path, report) {
             let file =
                 EnvFile { source: &source, reference: path, raw: false, outer: &lookup, may_name_stack };
             file.read(files, &mut values, report);
+        }
+    }
+    for (name, node) in values.iter().filter(|(_, node)| !files.enabled && !node.is_decrypted()) {
+        let is_hidden = outer.get(name).is_some_and(|value| value != node.text());
+        if is_hidden && report.sources.entered.contains(name) {
+            report.warn(
+                node,
+                format!("${{{name}}} is taken from the variables, where it differs: change both"),
+            );
         }
     }
     // `sops exec-env` sets the same values. Making secrets of them would replace the tasks of an unchanged project.

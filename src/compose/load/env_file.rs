@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_jobfile::document::Source;
+use quorate_jobfile::{document::Source, sops};
 use serde_json::Value;
 
 use super::dotenv;
@@ -11,6 +11,7 @@ use crate::decrypt::{Encrypted, Syntax};
 use crate::files::Files;
 use crate::report::Report;
 use crate::tree::{Lines, Node};
+use crate::{given, names};
 
 pub(super) struct EnvFile<'a> {
     pub(super) source: &'a Source,
@@ -28,6 +29,9 @@ impl EnvFile<'_> {
         let Some(file) = Encrypted::recognize(self.source) else {
             return dotenv::parse(self.source, None, self.raw, self.outer, values, report);
         };
+        if files.given.is_edit() && file.syntax != Syntax::Binary {
+            return read_as_deployed(&file, values, report);
+        }
         let start = Lines::of(self.source).at(0);
         let at = if self.reference.origin.at.is_some() { self.reference } else { &start };
         let is_dotenv = matches!(file.syntax, Syntax::Dotenv | Syntax::Binary);
@@ -59,14 +63,34 @@ impl EnvFile<'_> {
             return;
         }
         if file.syntax != Syntax::Binary {
-            let variables =
-                file.entries.iter().filter(|(name, _)| dotenv::is_name(name) && !name.starts_with("sops_"));
-            for (name, (line, written)) in variables {
-                values.insert((*name).to_owned(), lines.at(*line).with(*written));
+            for (name, line, written) in written_variables(file) {
+                values.insert(name.to_owned(), lines.at(line).with(written));
             }
         } else if self.may_name_stack {
             let message = "this SOPS file cannot be decrypted, and may set COMPOSE_PROJECT_NAME: name the stack with -p";
             report.ciphertext_error(&lines.at(0), message);
+        }
+    }
+}
+
+/// The name, line and text of each variable, as far as they show without the key.
+fn written_variables<'a>(file: &'a Encrypted<'_>) -> impl Iterator<Item = (&'a str, usize, &'a str)> {
+    let own = file.entries.iter().filter(|(name, _)| dotenv::is_name(name) && !name.starts_with("sops_"));
+    own.map(|(name, (line, written))| (*name, *line, *written))
+}
+
+/// For an edit, which has no key. A value's placeholder changes with its ciphertext.
+fn read_as_deployed(file: &Encrypted<'_>, values: &mut BTreeMap<String, Node>, report: &mut Report) {
+    let lines = Lines::of(file.source);
+    for (name, line, written) in written_variables(file) {
+        let mut node = lines.at(line).with(written);
+        if sops::is_encrypted(written) {
+            node.value = given::placeholder(&format!("{name} {}", names::hash(written))).into();
+            node.origin.is_decrypted = true;
+        }
+        if report.afford(&node, node.weight()) {
+            report.track_variable(name, &node);
+            values.insert(name.to_owned(), node);
         }
     }
 }

@@ -1,6 +1,8 @@
 //! `JobFileService`: the command line's parsers, applied to the request alone.
 
 mod compose;
+mod edit;
+mod text;
 
 use std::sync::Arc;
 
@@ -150,7 +152,13 @@ fn load(request: &pb::ParseJobFileRequest, namespace: Option<Name>) -> Result<Jo
 fn problem(problem: Problem) -> pb::JobFileProblem {
     let line = problem.line as u32;
     let column = problem.column as u32;
-    pb::JobFileProblem { line, column, rendered: problem.to_string(), message: problem.message }
+    pb::JobFileProblem {
+        line,
+        column,
+        rendered: problem.to_string(),
+        message: problem.message,
+        ..Default::default()
+    }
 }
 
 #[cfg(test)]

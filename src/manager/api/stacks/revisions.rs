@@ -12,7 +12,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::sources;
+use super::{input::Stack, sources};
 use crate::{core::Core, request};
 
 pub(super) async fn list(
@@ -78,6 +78,29 @@ pub(super) fn find<'a>(
         };
         ApiError::new(Reason::ResourceNotFound, text)
     })
+}
+
+/// Checks that the revision on which a request is based, if any, is the stack's newest.
+pub(super) fn check_base(view: &State, stack: &Stack) -> Result<(), ApiError> {
+    let Stack { namespace, name, rest, .. } = stack;
+    let Some(base) = rest.base_revision else { return Ok(()) };
+    let newest = view.stack_revision(namespace, name.as_str());
+    let number = newest.map_or(0, |newest| newest.number);
+    if number == base {
+        return Ok(());
+    }
+    let author = newest.map_or("", |newest| newest.author.as_str());
+    let why = match (number, base) {
+        (0, _) => format!("no longer has revision {base}, because it was removed: deploy it as a new stack"),
+        (_, 0) => {
+            format!("exists already, as revision {number} by {author}: edit it, or choose another name")
+        }
+        _ => format!(
+            "is at revision {number}, which {author} deployed, and not at {base}: repeat the edit on that revision"
+        ),
+    };
+    let error = ApiError::new(Reason::EtagMismatch, format!("stack {namespace}/{name} {why}"));
+    Err(error.with("revision", number.to_string()).with("author", author))
 }
 
 pub(super) fn spec_of(job: &StackJob) -> Result<JobSpec, ApiError> {

@@ -37,6 +37,19 @@ async fn try_seal(core: &Core, context: &str, sources: &pb::StackSources) -> Res
     Ok(SealedSources { key_id: key.id().to_owned(), data: data.into() })
 }
 
+/// Whether a request is an edit whose files or variables differ from the stored ones, even if no object does.
+pub(super) async fn are_edited(core: &Core, view: &State, stack: &Stack) -> bool {
+    let Some(sent) = stack.rest.sources.as_ref().filter(|_| stack.rest.base_revision.is_some()) else {
+        return false;
+    };
+    let Some(newest) = view.stack_revision(&stack.namespace, stack.name.as_str()) else { return false };
+    let sorted = |mut sources: pb::StackSources| {
+        sources.files.sort_by(|one, other| one.name.cmp(&other.name));
+        sources
+    };
+    open(core, view, newest).await.ok().map(sorted) != Some(sorted(sent.clone()))
+}
+
 /// The sources of a revision, unless the cluster has replaced a lost key since they were sealed.
 pub(super) fn readable<'a>(view: &State, revision: &'a StackRevision) -> Option<&'a SealedSources> {
     let keyring = view.keyring()?;

@@ -1,6 +1,7 @@
 //! `JobFileService`: pasted Compose files and exported jobs.
 
 use quorate_compose::{Cluster, Form, Options};
+use quorate_wire::status::Reason;
 use serde_json::{Value, json};
 
 use super::harness::{Api, spec};
@@ -41,6 +42,29 @@ async fn a_pasted_file_leaves_the_jobs_of_the_last_release_as_they_are() {
         actions(&api.ok("PlanComposeFile", json!({"content": SHOP})).await),
         ["STACK_ACTION_UNCHANGED"]
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_edits_one_is_stored_even_if_it_is_a_comment_and_the_other_is_refused() {
+    let cluster = SecureCluster::start(1).await;
+    let api = Api::admin(&cluster, 0);
+    let edit = |comment: &str, base: u32| json!({"content": format!("{SHOP}# {comment}\n"), "projectName": "shop", "baseRevision": base});
+    let plan = async |request| json!({"spec": api.ok("PlanComposeFile", request).await["spec"].take()});
+    let first = plan(edit("first", 0)).await;
+    api.ok("ApplyStack", first.clone()).await;
+    assert_eq!(api.call("ApplyStack", first).await.unwrap_err().reason, Reason::EtagMismatch);
+    assert_eq!(api.ok("ApplyStack", plan(edit("first", 1)).await).await["stackRevision"], 1);
+
+    let edits = [plan(edit("ann", 1)).await, plan(edit("bob", 1)).await];
+    let outcomes = futures::future::join_all(edits.map(|edit| api.call("ApplyStack", edit))).await;
+    let refusals: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).collect();
+    assert_eq!(Vec::from_iter(refusals.iter().map(|error| error.reason)), [Reason::EtagMismatch]);
+    let stored = api.ok("GetStackRevision", json!({"name": "shop", "includeSources": true})).await;
+    assert!(refusals[0].message.contains(stored["revision"]["author"].as_str().unwrap()));
+    let winner = if outcomes[0].is_ok() { "ann" } else { "bob" };
+    assert_eq!(stored["sources"]["files"][0]["content"], edit(winner, 1)["content"]);
+    assert_eq!([&stored["revision"]["number"], &stored["revision"]["jobs"][0]["version"]], [2, 1]);
+    assert_eq!(api.call("PlanComposeFile", edit("late", 1)).await.unwrap_err().reason, Reason::EtagMismatch);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -42,6 +42,13 @@ pub(super) fn concluded(state: &State, revision: &StackRevision) -> StackRevisio
     concluded
 }
 
+/// Whether a user has stopped or paused a job, or some of its tasks.
+#[must_use]
+pub fn is_held_by_user(state: &State, job: &Job) -> bool {
+    job.status == JobStatus::Stopped
+        || state.tasks_of(job.id).any(|task| task.is_live() && task.status.is_suspended())
+}
+
 /// Whether every replica of a service has exited with 0, and is not restarted.
 #[must_use]
 pub fn has_exited(state: &State, job: &Job) -> bool {

@@ -144,6 +144,36 @@ fn a_full_history_loses_old_revisions_and_then_sources_but_refuses_nothing() {
 }
 
 #[test]
+fn a_pull_without_files_keeps_the_files_and_leaves_changes_by_hand_out_of_its_revision() {
+    let mut lab = Lab::newest();
+    let sources = Some(SealedSources { data: vec![1].into(), ..Default::default() });
+    let first = plan(&lab, &[service("web", "web:1"), service("db", "db:1")]);
+    lab.done(Action::Apply(StackApply { sources: sources.clone(), ..first }).into()).unwrap();
+    lab.done(Command::ApplyJob { spec: Arc::new(service("db", "db:2")), expect: None }).unwrap();
+
+    let digest = format!("sha256:{:064}", 1);
+    let restart = pb::RolloutRestart {
+        namespace: namespace().to_string(),
+        job: "web".to_owned(),
+        expect: None,
+        digests: service("web", "")
+            .containers
+            .keys()
+            .map(|name| (name.to_string(), digest.clone()))
+            .collect(),
+    };
+    let writes = Vec::from_iter(write_of(&pb::rollout_operation::Kind::Restart(restart).into(), None));
+    let pull = StackApply { writes, ..plan(&lab, &[]) };
+    lab.done(Action::Apply(pull).into()).unwrap();
+    let newest = lab.state.stack_revision(&namespace(), "shop").unwrap();
+    assert_eq!(
+        (newest.number, &newest.changed_jobs, &newest.sources),
+        (2, &vec!["web".to_owned()], &sources)
+    );
+    assert!(!is_recorded(&lab.state, &namespace(), "shop"));
+}
+
+#[test]
 fn a_revision_keeps_an_upload_that_no_job_version_has_any_more() {
     let mut lab = Lab::newest();
     let built = format!("{}default/web:1", quorate_model::image::PREFIX);

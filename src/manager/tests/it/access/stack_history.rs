@@ -150,6 +150,24 @@ async fn a_rollback_moves_the_pins_of_tags_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_image_update_that_cannot_look_up_a_tag_says_so_and_writes_nothing() {
+    let cluster = SecureCluster::start(1).await;
+    let api = Api::admin(&cluster, 0);
+    let mut web = spec("default", "web");
+    web["containers"]["app"] = json!({"image": "web:1"});
+    api.ok("ApplyStack", json!({"spec": {"name": "shop", "jobs": [web]}})).await;
+    let response = api.ok("UpdateStackImages", json!({"name": "shop", "services": ["web"]})).await;
+    assert_eq!([&response["changes"], &response["stackRevision"]], [&Value::Null, &json!(1)]);
+    assert!(response["warnings"][0].as_str().unwrap().contains("web:1 is not updated"));
+    for request in [json!({"name": "gone"}), json!({"name": "shop", "services": ["gone"]})] {
+        assert_eq!(
+            api.call("UpdateStackImages", request).await.unwrap_err().reason,
+            Reason::ResourceNotFound
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_keeps_the_retention_of_backups() {
     let cluster = SecureCluster::start(1).await;
     let api = Api::admin(&cluster, 0);

@@ -13,6 +13,7 @@ mod baseline;
 mod data;
 mod entry;
 mod evaluation;
+mod failures;
 mod gap;
 mod impact;
 mod losses;

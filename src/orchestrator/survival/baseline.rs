@@ -20,7 +20,7 @@ use quorate_state::{
 };
 
 use super::{
-    Inputs, data,
+    Inputs, data, failures,
     gap::{Gap, Kind},
     placement,
     settle::Purpose,
@@ -125,7 +125,13 @@ impl<'a> Baseline<'a> {
             return Some(placement::of_explanation(&why).after("its update fits on no machine"));
         }
         if is_deploying && service.ready.iter().any(|task| !job.is_current(task.version)) {
-            return Some(Gap::pending(Kind::Tasks, "it is being updated"));
+            let updating = Gap::pending(Kind::Tasks, "it is being updated");
+            return Some(match failures::of_job(view, job, self.inputs.now) {
+                Some(failure) => Gap::pending(Kind::Tasks, failure.message)
+                    .after(&updating.message)
+                    .needing(failure.remedy),
+                None => updating,
+            });
         }
         let replicas = slots(service.ready.iter().copied()).len();
         if service.spec.kind.is_batch() || replicas >= view.desired_count(job) as usize {
@@ -152,15 +158,18 @@ impl<'a> Baseline<'a> {
         let message = format!("it needs {}, which is not running", service_name(job));
         let gap =
             Gap::fatal(Kind::Dependency, message, "start that service, or make the dependency optional");
-        (!service.ready.is_empty()).then_some(Gap { follows: Some(job.id), ..gap })
+        let with_cause =
+            || failures::with_cause(Gap { follows: Some(job.id), ..gap }, view, service.job, self.inputs.now);
+        (!service.ready.is_empty()).then(with_cause)
     }
 
     fn why_not_ready(&self, service: &Service<'_>) -> Gap {
         let view = self.view;
         let job = service.job;
-        let of_tasks = |message: String| {
-            Gap::fatal(Kind::Tasks, message, format!("see quorate job status {}", job.name))
-        };
+        let see_status = format!("see quorate job status {}", job.name);
+        let of_tasks = |message: String| Gap::fatal(Kind::Tasks, message, &see_status);
+        let stuck = |message: &str| of_tasks(message.to_owned()).needing(&see_status);
+        let failure = || failures::of_job(view, job, self.inputs.now);
         for group in self.groups_of(service) {
             let transfer =
                 group.names().find_map(|name| transfers::active(view, job.namespace.as_str(), name));
@@ -169,11 +178,12 @@ impl<'a> Baseline<'a> {
             }
         }
         if let Some(awaited) = view.unmet_dependencies(job).first() {
-            return Gap::fatal(
+            let gap = Gap::fatal(
                 Kind::Dependency,
                 format!("it waits for {awaited}"),
                 "get that service running first",
             );
+            return failures::with_cause(gap, view, job, self.inputs.now);
         }
         let unready = view.tasks_of(job.id).filter(|task| !view.is_ready(task));
         let Some(task) = unready.max_by_key(|task: &&Arc<Task>| (task.is_live(), task.id)) else {
@@ -182,15 +192,22 @@ impl<'a> Baseline<'a> {
         };
         let home = task.node.or(view.pinned_node(task)).and_then(|node| view.node(node));
         match home {
-            _ if !task.is_live() => of_tasks(with_reason("its task has ended", &task.status.reason)),
+            _ if !task.is_live() => {
+                let message = with_reason("its task has ended", &task.status.reason);
+                failure()
+                    .map_or_else(|| of_tasks(message.clone()), |gap| Gap { message: message.clone(), ..gap })
+            }
             Some(node) if node.status == NodeStatus::Down => {
                 Gap::fatal(Kind::Tasks, format!("{} is down", node.name), "bring that machine back")
             }
-            _ if startup::is_failing(view, task) => of_tasks("its task keeps failing".to_owned()),
-            _ if task.is_unplaced() => placement::of_pending(view, task),
-            _ if task.status.is_suspended() => of_tasks("its container is paused or stopped".to_owned()),
-            _ if task.status.unknown => of_tasks("its runtime does not respond".to_owned()),
-            _ => of_tasks("its task is starting".to_owned()),
+            _ if startup::is_failing(view, task) => {
+                failure().unwrap_or_else(|| stuck("its task keeps failing"))
+            }
+            // It may only be waiting out the delay after a failure.
+            _ if task.is_unplaced() => failure().unwrap_or_else(|| placement::of_pending(view, task)),
+            _ if task.status.is_suspended() => stuck("its container is paused or stopped"),
+            _ if task.status.unknown => stuck("its runtime does not respond"),
+            _ => failure().unwrap_or_else(|| of_tasks("its task is starting".to_owned())),
         }
     }
 }

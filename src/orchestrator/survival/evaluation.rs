@@ -115,7 +115,7 @@ fn anticipate(gaps: &mut Vec<Gap>, later: &[Gap]) {
     }
     for gap in gaps.iter_mut().filter(|gap| gap.is_awaited) {
         if gap.is_fatal() || !later.iter().any(|other| other.kind == gap.kind) {
-            *gap = Gap { follows: gap.follows, ..Gap::pending(gap.kind, gap.message.clone()) };
+            *gap = gap.being_closed();
         }
     }
 }

@@ -52,6 +52,8 @@ pub(super) struct Gap {
     pub(super) remedy: String,
     /// Whether it counts as pending while the cluster is closing it.
     pub(super) is_awaited: bool,
+    /// Whether something has failed, so that the cluster's next attempt will probably fail too.
+    pub(super) needs_attention: bool,
     /// The job whose own gap is the cause. A report that counts that one leaves this one out.
     pub(super) follows: Option<JobId>,
 }
@@ -64,6 +66,7 @@ impl Gap {
             message: message.into(),
             remedy: remedy.into(),
             is_awaited: true,
+            needs_attention: false,
             follows: None,
         }
     }
@@ -79,6 +82,17 @@ impl Gap {
         }
     }
 
+    /// The same cause, where it calls for this remedy and not for patience.
+    pub(super) fn needing(self, remedy: impl Into<String>) -> Self {
+        Self { remedy: remedy.into(), needs_attention: true, ..self }
+    }
+
+    /// The same cause, where a simulation has closed it. That assumes that every attempt succeeds.
+    pub(super) fn being_closed(&self) -> Self {
+        let pending = Self { follows: self.follows, ..Self::pending(self.kind, self.message.clone()) };
+        if self.needs_attention { pending.needing(&self.remedy) } else { pending }
+    }
+
     /// The same cause, as part of a longer message.
     pub(super) fn after(self, introduction: &str) -> Self {
         Self { message: format!("{introduction}: {}", self.message), ..self }
@@ -86,7 +100,7 @@ impl Gap {
 
     /// The same cause, where the service survives it.
     pub(super) fn tolerated(self) -> Self {
-        Self::warning(self.kind, self.message, self.remedy)
+        Self { needs_attention: self.needs_attention, ..Self::warning(self.kind, self.message, self.remedy) }
     }
 
     pub(super) fn is_fatal(&self) -> bool {

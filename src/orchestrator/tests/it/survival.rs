@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_model::{
     HealthState, ImagePull, JobKind, JobSpec, Name, NodeId, NodeStatus, Port, RestartCondition, TaskHealth,
-    TaskStatus, Volume, VolumeOptions,
+    TaskState, TaskStatus, Volume, VolumeOptions,
     options::{Dependency, Route, StandbyOptions},
 };
 use quorate_orchestrator::{
@@ -249,6 +249,23 @@ fn a_slow_start_is_pending_and_then_counts_twice() {
     assert_eq!(impact(&check(&s), "n0", "web").start_time.unwrap().seconds, 40);
     s.cluster.tell(task.id, status(HealthState::Unhealthy));
     expect(&check(&s), "Fails Fatal:tasks:web@");
+}
+
+#[test]
+fn only_a_start_without_failures_is_left_to_the_cluster() {
+    let waits = |s: &Scenario| Vec::from_iter(check(s).gaps.iter().map(|gap| gap.remedy.starts_with("wait")));
+    for failure in [TaskState::Rejected, TaskState::Failed] {
+        let mut s = machines();
+        let job = s.cluster.submit(in_shop(pinned(service(1))));
+        s.cluster.submit(in_shop(pinned(needing("web", named("proxy", service(1))))));
+        s.cluster.settle();
+        assert_eq!(waits(&s), [true, true]);
+        let task = s.cluster.live(job)[&0].id;
+        s.cluster.end(task, failure);
+        assert_eq!(waits(&s), [false, false], "{:?}", check(&s).gaps);
+        s.cluster.settle();
+        assert_eq!(waits(&s), [false, false], "{:?}", check(&s).gaps);
+    }
 }
 
 #[test]

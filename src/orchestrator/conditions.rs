@@ -10,6 +10,7 @@ mod condition;
 mod deployments;
 mod dns;
 mod exits;
+pub(crate) mod files;
 pub(crate) mod floating;
 pub(crate) mod gateways;
 mod image_updates;
@@ -60,6 +61,7 @@ const CHECKS: &[(&str, Check)] = &[
     ("proxy", machine::proxies),
     ("placement", machine::groups),
     ("limit", limits::check),
+    ("files", files::check),
     ("image", images::check),
     ("image-update", image_updates::check),
     ("backup", backups::check),

@@ -24,6 +24,7 @@ pub use quorate_runtime::{Cause, Exit, Fault, FaultClass, Observed};
 pub use halt::Halt;
 pub use health::Verdict;
 pub(crate) use history::needs_report;
+pub(crate) use history::append_event;
 use history::with_event;
 pub use outage::{Outage, Presence};
 

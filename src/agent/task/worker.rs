@@ -26,7 +26,7 @@ use crate::task::core::Core;
 use crate::task::ledger::{Contents, TaskEntry};
 use crate::task::runner::{GroupRunner, Intent, Runner};
 use crate::task::step::group::Members;
-use crate::task::step::{Halt, Record};
+use crate::task::step::{Halt, Record, append_event};
 pub(crate) use measure::TaskInfo;
 
 /// Maximum terminal tasks kept for their logs, in addition to live tasks.
@@ -134,7 +134,7 @@ impl Worker {
     pub(crate) fn record_event(&self, task: TaskId, kind: TaskEventKind, code: Option<i32>, detail: &str) {
         let detail = Some(detail).filter(|text| !text.is_empty()).map(Into::into);
         let event = TaskEvent { kind, at: self.core.clock.now(), code, detail };
-        self.core.amend(task, |status| status.with_event(event));
+        self.core.amend(task, |status| append_event(status, event));
     }
 
     /// Persists the changes and notifies the runners.

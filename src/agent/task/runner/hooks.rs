@@ -7,6 +7,7 @@ use quorate_runtime::Fault;
 
 use super::Runner;
 use crate::task::health::command;
+use crate::task::step::append_event;
 
 impl Runner {
     /// Runs one postStart hook, unless the container must stop first.
@@ -63,7 +64,7 @@ impl Runner {
                         code: None,
                         detail,
                     };
-                    self.core.amend(self.id, |status| status.with_event(event));
+                    self.core.amend(self.id, |status| append_event(status, event));
                     self.stop_hooks_done = hooks.len();
                 }
                 // The runtime has failed, so the next attempt to stop repeats this hook.

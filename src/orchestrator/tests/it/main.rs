@@ -43,6 +43,7 @@ mod restart;
 mod rollout;
 mod scale;
 mod scenario;
+mod shortfall;
 mod sources;
 mod stack_operations;
 mod stack_restores;

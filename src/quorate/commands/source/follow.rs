@@ -13,8 +13,9 @@ use crate::cli::global::Progress;
 use crate::cli::print::say;
 use crate::cli::wait::display::{Display, succeeded};
 use crate::cli::wait::poll;
+use crate::commands::job::warn;
 use crate::render::source as render;
-use crate::render::words::span;
+use crate::render::words::{printable, span};
 
 /// What the default time limit adds to that of a run, for fetching and restoring.
 const MARGIN: Duration = Duration::from_secs(600);
@@ -67,6 +68,7 @@ pub(super) async fn run(context: &Context, written: &Source) -> Result<(), Failu
     let mut display = Display::new(context);
     let mut cursor = Cursor::after(&written.runs);
     let mut include_logs = !matches!(display, Display::Quiet);
+    let mut awaited = String::new();
     let check = async || -> Result<Option<Source>, Failure> {
         let source = match get(context, GetSourceRequest { include_logs, ..read_request(&key) }).await {
             Err(failure) if failure.exit == exit::DENIED && include_logs => {
@@ -79,6 +81,12 @@ pub(super) async fn run(context: &Context, written: &Source) -> Result<(), Failu
         for line in cursor.advance(&source.runs) {
             show(context, &mut display, &line);
         }
+        // The run has ended, so only the message says what is left.
+        let has_run = source.runs.first().is_some_and(|run| run.state() == SourceRunState::Succeeded);
+        if has_run && source.state() == SourceState::Deploying && awaited != source.message {
+            show(context, &mut display, &printable(&source.message));
+            awaited.clone_from(&source.message);
+        }
         let is_busy = matches!(source.state(), SourceState::Pending | SourceState::Deploying);
         Ok((!is_busy).then_some(source))
     };
@@ -86,7 +94,13 @@ pub(super) async fn run(context: &Context, written: &Source) -> Result<(), Failu
     let hint = format!("quorate source inspect {name}    check progress");
     tokio::select! {
         source = Box::pin(poll::until(context, Some(limit), &what, &hint, check)) => {
-            succeeded(context, &conclude(&source?)?);
+            let source = source?;
+            let conclusion = conclude(&source)?;
+            if source.state() == SourceState::Synced {
+                succeeded(context, &conclusion);
+            } else {
+                warn(&context.global, &conclusion);
+            }
             Ok(())
         }
         Ok(()) = tokio::signal::ctrl_c() => {
@@ -104,11 +118,15 @@ fn show(context: &Context, display: &mut Display, line: &str) {
     }
 }
 
-/// The success message or the error for a source that is no longer deploying.
+/// The last message or the error for a source that is no longer deploying.
 fn conclude(source: &Source) -> Result<String, Failure> {
     let name = render::name(source);
     let (code, outcome) = match source.state() {
-        SourceState::Synced | SourceState::Drifted => {
+        // Like `compose up` with a conflict, this is no failure: repeating the command would not help.
+        SourceState::Drifted => {
+            return Ok(printable(&format!("source {name} is not synced: {}", source.message)));
+        }
+        SourceState::Synced => {
             return Ok(format!(
                 "source {name} has deployed commit {}",
                 short_commit(&source.deployed_commit)
@@ -116,6 +134,7 @@ fn conclude(source: &Source) -> Result<String, Failure> {
         }
         SourceState::Failed => (exit::FAILED, "has failed"),
         SourceState::Unavailable => (exit::UNAVAILABLE, "is unavailable"),
+        SourceState::AwaitingApproval => (exit::CONFLICT, "awaits approval, and has changed nothing"),
         SourceState::Paused => (exit::CONFLICT, "was paused while waiting"),
         _ => (exit::ERROR, "has a state that this version does not know"),
     };
@@ -167,6 +186,9 @@ mod tests {
         };
         let states =
             [SourceState::Synced, SourceState::Failed, SourceState::Unavailable, SourceState::Paused];
+        let drifted =
+            Source { state: SourceState::Drifted.into(), message: "why".into(), ..Source::default() };
+        assert!(conclude(&drifted).is_ok_and(|message| message.ends_with("is not synced: why")));
         assert_eq!(states.map(code), [None, Some(4), Some(9), Some(7)]);
     }
 }

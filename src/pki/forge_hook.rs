@@ -35,7 +35,7 @@ fn key(secret: &str) -> hmac::Key {
 
 /// How a request shows that its sender knows the secret.
 pub enum Proof {
-    /// The HMAC-SHA256 of the body.
+    /// The HMAC-SHA256 of the body, or of the payload in its form.
     Signature(Vec<u8>),
     /// The secret itself.
     Token(Vec<u8>),
@@ -59,10 +59,32 @@ impl Proof {
     #[must_use]
     pub fn matches(&self, secret: &str, body: &[u8]) -> bool {
         match self {
-            Self::Signature(tag) => hmac::verify(&key(secret), body, tag).is_ok(),
+            Self::Signature(tag) => {
+                let covers = |signed: &[u8]| hmac::verify(&key(secret), signed, tag).is_ok();
+                // GitHub signs a form as it is sent. Gitea and Forgejo sign the payload before they encode it.
+                covers(body) || form_payload(body).is_some_and(|payload| covers(&payload))
+            }
             Self::Token(token) => secret.as_bytes().ct_eq(token.as_slice()).into(),
         }
     }
+}
+
+/// The value of a URL-encoded form whose only field is `payload`.
+fn form_payload(body: &[u8]) -> Option<Vec<u8>> {
+    let mut encoded = body.strip_prefix(b"payload=")?.iter().copied();
+    let mut payload = Vec::new();
+    while let Some(byte) = encoded.next() {
+        payload.push(match byte {
+            b'+' => b' ',
+            b'%' => {
+                let mut decoded = [0];
+                hex::decode_to_slice([encoded.next()?, encoded.next()?], &mut decoded).ok()?;
+                decoded[0]
+            }
+            other => other,
+        });
+    }
+    Some(payload)
 }
 
 #[cfg(test)]
@@ -96,6 +118,19 @@ mod tests {
     #[test]
     fn a_sha1_signature_does_not_hide_the_other_headers() {
         assert!(Proof::from_header("x-hub-signature", b"sha1=00").is_none());
+    }
+
+    #[test]
+    fn a_form_is_signed_as_it_is_sent_or_by_its_payload() {
+        let form = "payload=%7B%22a+b%22%3A%22%2B%C3%A9%22%7D";
+        for signed in [form, "{\"a b\":\"+é\"}"] {
+            let signature = sign("secret", signed.as_bytes());
+            assert!(accepts(SIGNATURE_HEADER, &signature, "secret", form));
+            assert!(!accepts(SIGNATURE_HEADER, &signature, "other", form));
+            for end in ["%", "%7", "%zz", "&more=1"] {
+                assert!(!accepts(SIGNATURE_HEADER, &signature, "secret", &format!("{form}{end}")), "{end}");
+            }
+        }
     }
 
     #[test]

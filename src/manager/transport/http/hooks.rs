@@ -1,12 +1,13 @@
-//! The route for the webhooks of Git forges. The source's secret is the only credential, and the body is never parsed.
+//! The route for the webhooks of Git forges. The source's secret is the only credential, and the payload is never parsed.
 
 mod prompts;
+mod refusals;
 
 use std::sync::Arc;
 
 use axum::{
     extract::{Path, Request, State},
-    http::StatusCode,
+    http::{HeaderMap, StatusCode},
     routing::post,
 };
 use futures::FutureExt as _;
@@ -15,12 +16,12 @@ use quorate_wire::status::{ApiError, Reason};
 use tonic::{Status, metadata::MetadataMap, service::Routes, transport::Channel};
 use tower::ServiceExt as _;
 
-use self::prompts::Prompts;
+use self::{prompts::Prompts, refusals::Refusals};
 use super::{check_header_size, discard, error::HttpError, read_body};
 use crate::{
     core::{Core, routing::Router},
     keys,
-    request::{RETRY_AFTER, leader::LeaderRequest},
+    request::{FORWARDED_BY, RETRY_AFTER, leader::LeaderRequest},
     transport::front::{Front, OPEN_BYTES},
 };
 
@@ -31,6 +32,7 @@ struct Hooks {
     router: Router,
     front: Front,
     prompts: Prompts,
+    refusals: Refusals,
 }
 
 /// A webhook that this manager has verified.
@@ -50,7 +52,13 @@ impl LeaderRequest for Verified {
 
 /// Adds the route outside the guard and the check of `Host`: a forge has no token, and uses a public name.
 pub(crate) fn add_to(routes: Routes, core: &Core, router: &Router, front: Front) -> Routes {
-    let hooks = Hooks { core: core.clone(), router: router.clone(), front, prompts: Prompts::new(core) };
+    let hooks = Hooks {
+        core: core.clone(),
+        router: router.clone(),
+        front,
+        prompts: Prompts::new(core),
+        refusals: Refusals::new(core, router),
+    };
     let path = format!("{PREFIX}/{{namespace}}/{{name}}");
     routes.into_axum_router().route(&path, post(receive).with_state(Arc::new(hooks))).into()
 }
@@ -69,7 +77,9 @@ async fn receive(
         .find_map(|(header, value)| Proof::from_header(header.as_str(), value.as_bytes()));
     let Some(proof) = proof else {
         discard(&parts.headers, body).await;
-        return Err(refused().into());
+        let is_forwarded = parts.headers.contains_key(FORWARDED_BY);
+        let why = if is_forwarded { "another manager has refused it" } else { "it has no signature" };
+        return Err(hooks.refusals.refuse(&namespace, &name, why).into());
     };
     let account = hooks.front.anonymous_account(&parts);
     let _open = account.charge(OPEN_BYTES)?;
@@ -80,7 +90,9 @@ async fn receive(
             hooks.front.count_failure(&parts)?;
             // The source or its secret may be newer than this manager's state.
             hooks.catch_up().boxed().await?;
-            hooks.verify(&namespace, &name, &proof, &body).ok_or_else(refused)?
+            let refuse =
+                || hooks.refusals.refuse(&namespace, &name, "it is not signed with the source's secret");
+            hooks.verify(&namespace, &name, &proof, &body).ok_or_else(refuse)?
         }
     };
     let verified = Verified { namespace, name, signature: forge_hook::sign(&secret, &[]) };
@@ -116,13 +128,11 @@ impl Hooks {
 /// Posts to the same route on the leader, which checks the signature against the newest secret.
 async fn forward(channel: Channel, request: tonic::Request<Verified>) -> Result<tonic::Response<()>, Status> {
     let (metadata, _, Verified { namespace, name, signature }) = request.into_parts();
-    let mut hook = axum::http::Request::post(format!("{PREFIX}/{namespace}/{name}"))
-        .header(SIGNATURE_HEADER, signature)
-        .body(tonic::body::Body::empty())
-        .map_err(|error| ApiError::new(Reason::Internal, error.to_string()))?;
-    hook.headers_mut().extend(metadata.into_headers());
-    let response = channel.oneshot(hook).await.map_err(|error| Status::from_error(Box::new(error)))?;
-    match response.status() {
+    let signature =
+        signature.parse().map_err(|_| ApiError::new(Reason::Internal, "a signature is no header"))?;
+    let mut headers = metadata.into_headers();
+    headers.insert(SIGNATURE_HEADER, signature);
+    match post_to(channel, &namespace, &name, headers).await? {
         StatusCode::ACCEPTED => Ok(tonic::Response::new(())),
         StatusCode::UNAUTHORIZED => Err(refused().into()),
         other => {
@@ -130,6 +140,21 @@ async fn forward(channel: Channel, request: tonic::Request<Verified>) -> Result<
             Err(ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER).into())
         }
     }
+}
+
+/// Posts an empty webhook to another manager.
+async fn post_to(
+    channel: Channel,
+    namespace: &str,
+    name: &str,
+    headers: HeaderMap,
+) -> Result<StatusCode, Status> {
+    let mut hook = axum::http::Request::post(format!("{PREFIX}/{namespace}/{name}"))
+        .body(tonic::body::Body::empty())
+        .map_err(|error| ApiError::new(Reason::Internal, error.to_string()))?;
+    hook.headers_mut().extend(headers);
+    let response = channel.oneshot(hook).await.map_err(|error| Status::from_error(Box::new(error)))?;
+    Ok(response.status())
 }
 
 fn refused() -> ApiError {

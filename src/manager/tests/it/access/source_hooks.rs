@@ -13,7 +13,7 @@ use tower::ServiceExt as _;
 use super::{harness::Api, sources::source};
 use crate::{
     ca::cluster::SecureCluster,
-    cluster::{Cluster, channel},
+    cluster::{Cluster, channel, until},
 };
 
 const BODY: &[u8] = b"\xff is not JSON";
@@ -54,7 +54,7 @@ async fn a_follower_accepts_each_forge_once_the_prompt_is_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_write_nothing_and_replays_share_writes() {
+async fn refusals_prompt_nothing_and_replays_share_writes() {
     let cluster = SecureCluster::start(1).await;
     let api = Api::admin(&cluster, 0);
     let mut request = source(json!({}));
@@ -81,6 +81,28 @@ async fn refusals_write_nothing_and_replays_share_writes() {
     api.ok("PauseSource", json!({"name": "shop"})).await;
     assert_eq!(post(&forge, "shop", "x-gitlab-token", &secret).await, 202);
     assert_eq!(prompts(&cluster).await, written);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refusal_by_a_follower_is_recorded_once() {
+    let cluster = SecureCluster::start(3).await;
+    let follower = cluster.follower().await;
+    let api = Api::admin(&cluster, follower);
+    let secret = secret_of(&api.ok("CreateSource", source(json!({}))).await);
+    let refused_at =
+        async || api.ok("GetSource", json!({"name": "shop"})).await["source"]["refusedWebhookTime"].take();
+    assert_eq!(refused_at().await, Value::Null);
+
+    let forge = cluster.api(follower, &cluster.anonymous());
+    assert_eq!(post(&forge, "shop", "x-gitlab-token", "wrong").await, 401);
+    let first =
+        until("the record of the refusal", async || Some(refused_at().await).filter(Value::is_string)).await;
+    for manager in 0..3 {
+        let forge = cluster.api(manager, &cluster.anonymous());
+        assert_eq!(post(&forge, "shop", "x-unrelated", "").await, 401);
+    }
+    assert_eq!(post(&forge, "shop", "x-gitlab-token", &secret).await, 202);
+    assert_eq!(refused_at().await, first);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

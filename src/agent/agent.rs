@@ -165,7 +165,11 @@ impl Agent {
             Arc::clone(&worker),
             config.security.clone(),
             node.clone(),
-            Sources::new(data_dir.as_ref().map(DataDir::sources), config.runtimes.docker.as_ref()),
+            Sources::new(
+                data_dir.as_ref().map(DataDir::sources),
+                config.runtimes.docker.as_ref(),
+                config.sources.clone(),
+            ),
             tasks.child("relays"),
         ));
         let session_worker = Arc::clone(&worker);

@@ -2,6 +2,7 @@
 
 mod network;
 pub(crate) mod settings;
+mod sources;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use quorate_runtime::fake::FakeStore;
 use thiserror::Error;
 
 pub use self::network::NetworkConfig;
+pub use self::sources::{Proxy, SourcesConfig};
 
 /// The hard limit on tasks per agent, which bounds its memory. Further tasks are rejected.
 pub const MAX_TASKS: usize = 10_000;
@@ -87,6 +89,8 @@ pub struct AgentConfig {
     pub secrets_dir: Option<PathBuf>,
     /// Whether secrets and the gateway's certificates are kept on disk, for a reboot without managers.
     pub keep_secrets: bool,
+    /// How it reaches the Git servers of sources.
+    pub sources: SourcesConfig,
     /// Cluster networking.
     pub network: NetworkConfig,
 }
@@ -197,6 +201,7 @@ mod tests {
             pressure: None,
             secrets_dir: None,
             keep_secrets: false,
+            sources: SourcesConfig::default(),
             network: Default::default(),
         }
     }

@@ -144,6 +144,7 @@ fn member(config: &FleetConfig, node: Name, number: u32, store: &FakeStore) -> A
         pressure: None,
         secrets_dir: None,
         keep_secrets: false,
+        sources: crate::config::SourcesConfig::default(),
         network: config
             .network_map
             .map(|scope| NetworkConfig::simulated(scope, address.into()))

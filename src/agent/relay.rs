@@ -152,6 +152,7 @@ impl Relays {
         let refusals = Arc::new(Semaphore::new(MAX_REFUSED));
         let log_permits = Semaphore::new(MAX_LOGS);
         let transfer_permits = Semaphore::new(MAX_TRANSFERS);
+        sources.expire_cache(&tasks);
         Self {
             core,
             worker,

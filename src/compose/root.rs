@@ -1,14 +1,37 @@
 //! Decides whether a path stays inside a directory, without looking at anything outside it.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// As in Linux.
 const MAX_LINKS: usize = 40;
 
-/// Whether following `path` never leaves `root`. Neither the path nor the targets of its links need to exist.
-pub(crate) fn contains(root: &Path, path: &Path) -> bool {
-    path.is_absolute() && follow(root, root, path, &mut 0).is_some()
+/// The paths inside a root directory that were looked for, whether or not they exist. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct AccessLog(Arc<Mutex<BTreeSet<PathBuf>>>);
+
+impl AccessLog {
+    /// Records and returns where `path` leads, unless following it leaves `root`.
+    #[allow(clippy::must_use_candidate, reason = "recording is enough for some callers")]
+    pub fn follow(&self, root: &Path, path: &Path) -> Option<PathBuf> {
+        let reached = resolve(root, path)?;
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(reached.clone());
+        Some(reached)
+    }
+
+    /// Whether `path`, or one below it, was looked for.
+    #[must_use]
+    pub fn has_within(&self, path: &Path) -> bool {
+        let paths = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        paths.range(path.to_owned()..).next().is_some_and(|next| next.starts_with(path))
+    }
+}
+
+/// Where `path` leads, unless following it leaves `root`. Neither the path nor the targets of its links need to exist.
+pub(crate) fn resolve(root: &Path, path: &Path) -> Option<PathBuf> {
+    path.is_absolute().then(|| follow(root, root, path, &mut 0))?
 }
 
 /// Where `path` leads from the directory `from`.

@@ -24,6 +24,7 @@ pub(crate) fn effective(config: &AgentConfig) -> Value {
         pressure,
         secrets_dir,
         keep_secrets,
+        sources,
         network,
     } = config;
     let data_dir = match storage {
@@ -61,6 +62,7 @@ pub(crate) fn effective(config: &AgentConfig) -> Value {
         "devices": runtimes.devices,
         "secrets_dir": secrets_dir,
         "keep_secrets": keep_secrets,
+        "sources": { "proxy": sources.proxy.as_ref().map(ToString::to_string), "no_proxy": sources.no_proxy },
         "network": network_settings,
         "logs": { "max_size": logs.file_bytes, "max_files": logs.files },
         "orphan_grace": format_duration(*orphan_grace),

@@ -3,10 +3,13 @@
 //! Neither the forge nor the repository is trusted, so every program runs in a sandbox. Git has the forge's credentials,
 //! the worker has the cluster's, and neither sees the other's.
 
+mod address;
+mod cache;
 mod checkout;
 mod diagnosis;
 mod failure;
 mod git;
+mod placeholders;
 mod process;
 mod refs;
 mod report;
@@ -19,18 +22,22 @@ mod tests;
 mod tree;
 mod worker;
 
+use std::convert::Infallible;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_base::sync::lock;
+use quorate_base::{Clock, TaskGroup, TaskKind};
 use quorate_wire::agent::relay_request::Body;
-use quorate_wire::agent::{FoundCommit, GitRemote, SourceDeployment, SourceFault, SourceOrder};
+use quorate_wire::agent::{FoundCommit, SourceDeployment, SourceFault, SourceOrder};
+use tokio::time::timeout_at;
 
-use super::destination::Destination;
 use super::{Ended, Outbound};
-use crate::config::DockerConfig;
+use crate::config::{DockerConfig, SourcesConfig};
+use cache::Cache;
+use checkout::Checkout;
 use failure::Failure;
 use git::Git;
 use report::Report;
@@ -43,12 +50,15 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Carries out the orders of sources.
 #[derive(Debug)]
 pub(crate) struct Sources {
-    /// Holds a directory for each order in progress.
+    /// Holds a directory for each order in progress, and for each cached repository.
     dir: PathBuf,
+    cache: Arc<Cache>,
+    config: SourcesConfig,
     executable: PathBuf,
     docker_socket: Option<PathBuf>,
     limits: Limits,
@@ -59,12 +69,15 @@ pub(crate) struct Sources {
 
 impl Sources {
     /// Removes what an earlier agent has left in `dir`. An agent without a data directory uses the temporary one.
-    pub(crate) fn new(dir: Option<PathBuf>, docker: Option<&DockerConfig>) -> Self {
+    pub(crate) fn new(dir: Option<PathBuf>, docker: Option<&DockerConfig>, config: SourcesConfig) -> Self {
         if let Some(dir) = &dir {
             run_dir::remove_leftovers(dir);
         }
+        let dir = dir.unwrap_or_else(std::env::temp_dir);
         Self {
-            dir: dir.unwrap_or_else(std::env::temp_dir),
+            cache: Arc::new(Cache::new(dir.clone())),
+            config,
+            dir,
             // Unlike its path, this is still the running program after an upgrade.
             executable: format!("/proc/{}/exe", std::process::id()).into(),
             docker_socket: docker.and_then(quorate_runtime::docker::local_socket),
@@ -102,10 +115,9 @@ impl Sources {
 
     async fn attempt(&self, order: &SourceOrder, report: &Report, switch: Switch) -> Result<(), Failure> {
         let remote = order.remote.as_ref().ok_or_else(|| Failure::forge("the source has no repository"))?;
-        admit(remote).await?;
         let dir = RunDir::create(&self.dir, switch)?;
-        let git = Git::new(&dir, remote)?;
         let Some(deployment) = &order.deployment else {
+            let git = Git::new(&dir, remote.clone(), &self.config).await?;
             let resolved = tokio::time::timeout(self.poll_timeout, Box::pin(repository::resolve(&git))).await;
             let id = resolved.map_err(|_| Failure::forge(diagnosis::SILENT))??;
             report.found(FoundCommit { id, ..FoundCommit::default() });
@@ -114,51 +126,41 @@ impl Sources {
         let docker_socket = self.docker_socket.as_deref().filter(|_| deployment.allow_build);
         let worker =
             Worker { dir: &dir, executable: &self.executable, docker_socket, order, deployment, report };
-        let limit = FETCH_TIMEOUT.min(Duration::from_millis(deployment.timeout_ms));
-        let fetched = tokio::time::timeout(limit, Box::pin(self.fetch(&git, deployment, report))).await;
-        match fetched.map_err(|_| diagnosis::slow_fetch(limit))? {
-            Ok(()) => Box::pin(worker.deploy()).await,
-            Err(refusal) if refusal.fault == SourceFault::Commit && deployment.is_unsettled => {
-                Box::pin(worker.restore(refusal.message)).await
-            }
-            Err(failure) => Err(failure),
-        }
-    }
-
-    async fn fetch(
-        &self,
-        git: &Git<'_>,
-        deployment: &SourceDeployment,
-        report: &Report,
-    ) -> Result<(), Failure> {
         let SourceDeployment { commit, previous_commit, .. } = deployment;
+        let limit = FETCH_TIMEOUT.min(Duration::from_millis(deployment.timeout_ms));
+        let deadline = Clock::system().monotonic().saturating_add(limit).instant();
+        let slow = |_| diagnosis::slow_fetch(limit);
+        let mut checkout = Box::new(Checkout::new(self, &dir, &order.namespace, remote));
         report.log(&format!("Fetching commit {commit}"));
-        report.found(repository::fetch(git, commit, previous_commit, self.limits).await?);
-        let submodules = repository::check_out(git, commit, self.limits).await?;
-        let root = git.dir.checkout();
-        let project = deployment.path.clone();
-        let owner = git.dir.apparent_root();
-        let prepared =
-            quorate_base::tasks::compute(move || checkout::prepare(&root, &project, &submodules, owner));
-        for warning in prepared.await.map_err(std::io::Error::other)?? {
-            report.log(&warning);
+        let fetching = Box::pin(checkout.add_commit(commit, previous_commit, report));
+        match timeout_at(deadline, fetching).await.map_err(slow)? {
+            Err(refusal) if refusal.fault == SourceFault::Commit && deployment.is_unsettled => {
+                return Box::pin(worker.restore(refusal.message)).await;
+            }
+            fetched => fetched?,
+        }
+        // Only the worker may read the Compose files, so it says which submodules they use.
+        while let Some(wanted) = Box::pin(worker.deploy(&checkout)).await? {
+            let fetching = Box::pin(checkout.add_submodules(&wanted, report));
+            if !timeout_at(deadline, fetching).await.map_err(slow)? {
+                return Err(Failure::node(
+                    "the deployment asked for an unknown submodule: see the run's log",
+                ));
+            }
         }
         Ok(())
     }
-}
 
-/// Git runs in the node's network, which a confined caller must not reach through a name that resolves to it.
-async fn admit(remote: &GitRemote) -> Result<(), Failure> {
-    if !remote.confined {
-        return Ok(());
+    /// Drops cached repositories when they expire, even if no further order comes.
+    pub(super) fn expire_cache(&self, tasks: &TaskGroup) {
+        let cache = Arc::downgrade(&self.cache);
+        tasks.spawn(TaskKind::best_effort("source cache"), async move {
+            while cache.upgrade().map(|cache| cache.trim()).is_some() {
+                tokio::time::sleep(EXPIRY_INTERVAL).await;
+            }
+            Ok::<(), Infallible>(())
+        });
     }
-    let host = quorate_model::source::host(&remote.url).unwrap_or_default();
-    if Destination::resolve(host).await.map_err(Failure::node)?.is_node_local() {
-        return Err(Failure::forge(format!(
-            "{host} leads to the node itself or to a link-local address: use another URL, or let an admin update the source"
-        )));
-    }
-    Ok(())
 }
 
 /// Has the worker reach this machine's manager without its advertised address, which a NAT may not route back. Of the

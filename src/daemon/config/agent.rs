@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use quorate_agent::config::{
     AgentConfig, DEFAULT_MAX_TASKS, DockerConfig, LogLimits, MAX_TASKS, ORPHAN_GRACE, Pressure,
-    ProcessConfig, RuntimeConfig, STANDBY_AFTER, ShimCommand, Storage,
+    ProcessConfig, Proxy, RuntimeConfig, STANDBY_AFTER, ShimCommand, SourcesConfig, Storage,
 };
 use quorate_daemon_shared::plaintext;
 use quorate_jobfile::document::Problems;
@@ -41,6 +41,8 @@ pub(super) const SCHEMA: Schema = Schema {
         "docker.outage_grace",
         "secrets_dir",
         "keep_secrets",
+        "sources.proxy",
+        "sources.no_proxy",
         "network.enabled",
         "network.interface",
         "network.address",
@@ -133,6 +135,10 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
     let orphan_grace = layers.get("orphan_grace", fields::duration).unwrap_or(ORPHAN_GRACE);
     let secrets_dir = layers.get("secrets_dir", fields::text).map(PathBuf::from);
     let keep_secrets = layers.get("keep_secrets", fields::flag).unwrap_or(false);
+    let sources = SourcesConfig {
+        proxy: layers.get("sources.proxy", |node| Proxy::parse(&fields::text(node)?)),
+        no_proxy: layers.get("sources.no_proxy", list).unwrap_or_default(),
+    };
     let pressure = pressure(layers);
     // Simulated nodes have no resource pressure.
     let measured = runtimes.docker.is_some() || runtimes.process.is_some();
@@ -153,6 +159,7 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
         standby_after: STANDBY_AFTER,
         secrets_dir,
         keep_secrets,
+        sources,
         network,
     };
     Some(Loaded { config, log, tls, admin })

@@ -128,6 +128,8 @@ fn every_agent_key_works_from_the_environment() {
         docker.outage_grace = "9s"
         secrets_dir = "memory"
         keep_secrets = true
+        sources.proxy = "http://proxy:3128"
+        sources.no_proxy = ["forge.internal", "10.0.0.9"]
         volumes_dir = "/volumes"
         network.enabled = false
         network.interface = "eth1"

@@ -232,6 +232,7 @@ impl DevCluster {
             standby_after: STANDBY_AFTER,
             secrets_dir: None,
             keep_secrets: false,
+            sources: quorate_agent::config::SourcesConfig::default(),
             network: quorate_agent::config::NetworkConfig::in_process(true),
             pressure: Some(PRESSURE),
         }

@@ -1,82 +1,163 @@
-//! Makes a checkout the same on every node, and finds what only stands in for content.
+//! The files of a commit, with those of the submodules that the project uses.
 
-use std::collections::BTreeMap;
-use std::fs::{self, Metadata, Permissions};
-use std::io;
-use std::os::unix::fs::{PermissionsExt as _, lchown};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use quorate_wire::agent::GitRemote;
+
 use super::failure::Failure;
+use super::git::Git;
+use super::report::Report;
+use super::repository::Repository;
+use super::run_dir::RunDir;
+use super::tree::Usage;
+use super::{Sources, address, placeholders};
 
-const LFS_HEADER: &[u8] = b"version https://git-lfs.github.com/spec/v1";
-const MAX_LFS_POINTER_BYTES: u64 = 1024;
-const MAX_WARNINGS: usize = 20;
+/// Of those that are fetched. The others cost nothing.
+const MAX_SUBMODULES: usize = 100;
+const LFS_REASON: &str = "it is a Git LFS file, which sources do not fetch: commit its content";
 
-/// Refuses submodules and LFS pointers in the project. Those elsewhere are removed, and named in the returned warnings.
-/// The files get the user and group of `owner`.
-pub(super) fn prepare(
-    root: &Path,
-    project: &str,
-    submodules: &[PathBuf],
-    owner: (u32, u32),
-) -> Result<Vec<String>, Failure> {
-    let project = root.join(project);
-    // The worker reports a path that is missing or leaves the repository.
-    let project = project.canonicalize().ok().filter(|real| real.starts_with(root)).unwrap_or(project);
-    let mut warnings = Vec::new();
-    for (path, kind) in normalize_tree(root, submodules, owner)? {
-        let name = path.strip_prefix(root).unwrap_or(&path).display();
-        if path.starts_with(&project) || project.starts_with(&path) {
-            return Err(Failure::commit(format!(
-                "{name} is {kind}, which sources do not fetch: commit its content, or set --path to a directory without it"
-            )));
-        }
-        fs::remove_file(&path).or_else(|_| fs::remove_dir(&path))?;
-        if warnings.len() < MAX_WARNINGS {
-            warnings.push(format!("warning: {name} is left out, because it is {kind}"));
-        }
-    }
-    Ok(warnings)
+/// A submodule that was not asked for yet.
+struct Pending {
+    /// The index of the repository that has it.
+    parent: usize,
+    /// Its path in that repository.
+    path: PathBuf,
+    directory: PathBuf,
+    commit: String,
 }
 
-/// Returns the placeholders that it has met, and what each is. It follows no link.
-fn normalize_tree(
-    root: &Path,
-    submodules: &[PathBuf],
-    owner: (u32, u32),
-) -> io::Result<BTreeMap<PathBuf, &'static str>> {
-    let submodules: std::collections::BTreeSet<PathBuf> =
-        submodules.iter().map(|path| root.join(path)).collect();
-    let mut placeholders = BTreeMap::new();
-    let mut pending = vec![root.to_owned()];
-    while let Some(path) = pending.pop() {
-        let metadata = path.symlink_metadata()?;
-        normalize(&path, &metadata, owner)?;
-        if submodules.contains(&path) {
-            placeholders.insert(path, "a submodule");
-        } else if metadata.is_dir() {
-            for entry in fs::read_dir(&path)? {
-                pending.push(entry?.path());
+pub(super) struct Checkout<'a> {
+    sources: &'a Sources,
+    dir: &'a RunDir,
+    namespace: &'a str,
+    remote: &'a GitRemote,
+    repositories: Vec<Repository<'a>>,
+    /// How many repositories were begun, including those that have failed.
+    attempts: usize,
+    usage: Usage,
+    /// By the path from the checkout's root, like `unfetched`.
+    pending: BTreeMap<String, Pending>,
+    /// The submodules that were asked for, and could not be fetched.
+    failed: Vec<String>,
+    /// Why a path has no content.
+    pub(super) unfetched: BTreeMap<String, String>,
+}
+
+impl<'a> Checkout<'a> {
+    pub(super) fn new(
+        sources: &'a Sources,
+        dir: &'a RunDir,
+        namespace: &'a str,
+        remote: &'a GitRemote,
+    ) -> Self {
+        Self {
+            sources,
+            dir,
+            namespace,
+            remote,
+            repositories: Vec::new(),
+            attempts: 0,
+            usage: Usage::default(),
+            pending: BTreeMap::new(),
+            failed: Vec::new(),
+            unfetched: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn missing_submodules(&self) -> Vec<String> {
+        let all: BTreeSet<&String> = self.pending.keys().chain(&self.failed).collect();
+        all.into_iter().cloned().collect()
+    }
+
+    /// Writes the source's own commit, and reports it as soon as it is fetched.
+    pub(super) async fn add_commit(
+        &mut self,
+        commit: &str,
+        previous: &str,
+        report: &Report,
+    ) -> Result<(), Failure> {
+        let repository = self.open(self.remote.clone(), commit).await?;
+        let text = Box::pin(repository.fetch(&mut self.usage)).await?;
+        report.found(Box::pin(repository.describe(&text, previous)).await);
+        Box::pin(self.check_out(repository, self.dir.checkout())).await
+    }
+
+    /// Writes these submodules, up to the first that fails. Returns false if none of them was pending.
+    pub(super) async fn add_submodules(&mut self, paths: &[String], report: &Report) -> bool {
+        let mut has_tried = false;
+        for path in paths {
+            let Some(pending) = self.pending.remove(path) else { continue };
+            has_tried = true;
+            report.log(&format!("Fetching submodule {path} at commit {}", pending.commit));
+            if let Err(failure) = Box::pin(self.add_submodule(pending)).await {
+                let reason = format!("it is a submodule that cannot be fetched: {}", failure.message);
+                self.unfetched.insert(path.clone(), reason);
+                self.failed.push(path.clone());
+                break;
             }
-        } else if is_lfs_pointer(&path, &metadata)? {
-            placeholders.insert(path, "a Git LFS file");
         }
+        has_tried
     }
-    Ok(placeholders)
-}
 
-/// Owners and modes are part of a job's files, and could be inherited from the data directory's group or ACL.
-fn normalize(path: &Path, metadata: &Metadata, (user, group): (u32, u32)) -> io::Result<()> {
-    lchown(path, Some(user), Some(group))?;
-    if metadata.is_symlink() {
-        return Ok(());
+    async fn add_submodule(&mut self, pending: Pending) -> Result<(), Failure> {
+        if self.repositories.len() > MAX_SUBMODULES {
+            return Err(Failure::commit(format!("a project can use at most {MAX_SUBMODULES} submodules")));
+        }
+        let parent = &self.repositories[pending.parent];
+        let written = parent.submodule_url(&pending.path).await?;
+        let written = written.ok_or_else(|| Failure::commit("add its path and URL to .gitmodules"))?;
+        // The URL is not quoted, because it may have a password.
+        let url = address::absolute(&parent.git.remote.url, &written)
+            .map_err(|why| Failure::commit(format!("its URL in .gitmodules {why}")))?;
+        let mut first_failure = None;
+        for remote in address::remotes(self.remote, &url, &pending.commit) {
+            match Box::pin(self.fetch(remote, &pending.commit)).await {
+                Ok(repository) => return Box::pin(self.check_out(repository, pending.directory)).await,
+                Err(failure) => first_failure = first_failure.or(Some(failure)),
+            }
+        }
+        let why = first_failure.map_or_else(
+            || "SSH is used only for the source's own server: give it an HTTPS URL".to_owned(),
+            |failure| failure.message,
+        );
+        Err(Failure::commit(format!("{url}: {why}")))
     }
-    let is_executable = metadata.permissions().mode() & 0o100 != 0;
-    fs::set_permissions(path, Permissions::from_mode(if is_executable { 0o755 } else { 0o644 }))
-}
 
-fn is_lfs_pointer(path: &Path, metadata: &Metadata) -> io::Result<bool> {
-    Ok(metadata.is_file()
-        && metadata.len() < MAX_LFS_POINTER_BYTES
-        && fs::read(path)?.starts_with(LFS_HEADER))
+    async fn fetch(&mut self, remote: GitRemote, commit: &str) -> Result<Repository<'a>, Failure> {
+        let repository = self.open(remote, commit).await?;
+        Box::pin(repository.fetch(&mut self.usage)).await?;
+        Ok(repository)
+    }
+
+    async fn open(&mut self, remote: GitRemote, commit: &str) -> Result<Repository<'a>, Failure> {
+        self.attempts += 1;
+        let git = Git::new(self.dir, remote, &self.sources.config).await?;
+        Ok(Repository {
+            cached: self.sources.cache.of(self.namespace, &git.remote, commit),
+            git,
+            name: format!("content-{}.git", self.attempts),
+            commit: commit.to_owned(),
+            limits: self.sources.limits,
+        })
+    }
+
+    async fn check_out(&mut self, repository: Repository<'a>, directory: PathBuf) -> Result<(), Failure> {
+        self.sources.cache.trim();
+        let submodules = repository.check_out(&directory, &mut self.usage).await?;
+        let owner = self.dir.apparent_root();
+        let root = directory.clone();
+        let removed = quorate_base::tasks::compute(move || placeholders::remove(&root, &submodules, owner));
+        let removed = removed.await.map_err(std::io::Error::other)??;
+        let prefix = directory.strip_prefix(self.dir.checkout()).unwrap_or(&directory);
+        let name = |path: &Path| prefix.join(path).to_string_lossy().into_owned();
+        self.unfetched.extend(removed.lfs_files.iter().map(|path| (name(path), LFS_REASON.to_owned())));
+        for (path, commit) in removed.submodules {
+            let parent = self.repositories.len();
+            self.pending
+                .insert(name(&path), Pending { parent, directory: directory.join(&path), path, commit });
+        }
+        self.repositories.push(repository);
+        Ok(())
+    }
 }

@@ -15,6 +15,10 @@ pub(super) const NO_COMMIT: &str =
 const UNRESOLVED: &str = "the forge's host name cannot be resolved: check the URL and the nodes' DNS";
 const UNREACHABLE: &str =
     "cannot connect to the forge: check the URL, that the forge is up, and that nodes can reach it";
+const NO_PROXY: &str =
+    "the node's proxy is unknown, or refuses the connection to the forge: check the agent's sources.proxy";
+/// How curl reports a redirect that it has not followed.
+const REDIRECT_SIGN: &str = "returned error: 30";
 
 /// How the errors of the programs that set up a sandbox begin.
 const SANDBOX_PROGRAMS: [&str; 5] = ["bwrap: ", "setpriv: ", "unshare: ", "mount: ", "sandbox: "];
@@ -34,6 +38,10 @@ const SANDBOX_PROBLEMS: &[(&[&str], &str)] = &[
 /// Parts of errors in lower case, and what they mean. The first match counts.
 const FORGE_PROBLEMS: &[(&[&str], &str)] = &[
     (
+        &["resolve proxy", "connect tunnel failed", "from proxy after connect", "returned error: 407"],
+        NO_PROXY,
+    ),
+    (
         &["host key verification failed", "no matching host key"],
         "the forge's SSH host key is not the pinned one: verify its key, then set --host-key",
     ),
@@ -47,8 +55,8 @@ const FORGE_PROBLEMS: &[(&[&str], &str)] = &[
         "the forge refused the credentials: set --git-token-file to a token that may read the repository, and check --git-user",
     ),
     (
-        &["returned error: 30"],
-        "the forge redirects to another address, which is not followed: set --url to the clone URL, usually ending in .git",
+        &[REDIRECT_SIGN],
+        "the forge redirects to another server or to no repository, which is not followed: set --url to the clone URL",
     ),
     (
         &["certificate ", "server verification failed", "ssl ca cert"],
@@ -99,11 +107,17 @@ fn of_sandbox(line: &str) -> Failure {
     Failure::node(format!("cannot start a sandbox ({}): {remedy}", words.join(" ")))
 }
 
+pub(super) fn is_redirect(output: &Output) -> bool {
+    !output.succeeded() && own_lines(&output.errors).any(|line| line.contains(REDIRECT_SIGN))
+}
+
 pub(super) fn of_forge(errors: &str) -> Failure {
     let text = own_lines(errors).collect::<Vec<_>>().join("\n").to_lowercase();
     match FORGE_PROBLEMS.iter().find(|(signs, _)| signs.iter().any(|sign| text.contains(sign))) {
         // Another node may have a way to the forge.
-        Some((_, message)) if [UNRESOLVED, UNREACHABLE].contains(message) => Failure::node(*message),
+        Some((_, message)) if [UNRESOLVED, UNREACHABLE, NO_PROXY].contains(message) => {
+            Failure::node(*message)
+        }
         Some((_, message)) => Failure::forge(*message),
         None => Failure::forge(format!(
             "cannot read the repository ({}): check the URL, the credentials and the forge",

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use quorate_base::sync::lock;
-use quorate_wire::agent::{FoundCommit, SourceOrder, SourceOutcome, SourceReport};
+use quorate_wire::agent::{FoundCommit, SourceOrder, SourceOutcome, SourceReport, SourceResult};
 
 use super::failure::Failure;
 use super::git::basic_credentials;
@@ -18,6 +18,7 @@ const MIN_SECRET_BYTES: usize = 6;
 pub(super) struct Report {
     secrets: Vec<String>,
     pending: Mutex<SourceReport>,
+    result: Mutex<Option<SourceResult>>,
 }
 
 impl Report {
@@ -29,10 +30,11 @@ impl Report {
         }
         if let Some(deployment) = &order.deployment {
             values.extend([deployment.api_token.clone(), deployment.age_identity.clone()]);
+            values.push(deployment.other_age_identities.clone());
         }
         let lines = values.iter().flat_map(|value| value.lines());
         let secrets = lines.filter(|line| line.len() >= MIN_SECRET_BYTES).map(str::to_owned).collect();
-        Self { secrets, pending: Mutex::default() }
+        Self { secrets, pending: Mutex::default(), result: Mutex::default() }
     }
 
     pub(super) fn log(&self, line: &str) {
@@ -61,13 +63,19 @@ impl Report {
         std::mem::take(&mut *lock(&self.pending))
     }
 
+    /// What the last worker has found out for the next runs.
+    pub(super) fn set_result(&self, result: Option<SourceResult>) {
+        *lock(&self.result) = result;
+    }
+
     /// The last report.
-    pub(super) fn finish(&self, result: Result<(), Failure>) -> SourceReport {
-        let failed = result.err().map(|failure| SourceOutcome {
-            fault: failure.fault.into(),
-            message: self.clean(&failure.message).chars().take(MAX_MESSAGE_CHARS).collect(),
-        });
-        SourceReport { outcome: Some(failed.unwrap_or_default()), ..self.take() }
+    pub(super) fn finish(&self, end: Result<(), Failure>) -> SourceReport {
+        let mut outcome = SourceOutcome { result: lock(&self.result).take(), ..SourceOutcome::default() };
+        if let Err(failure) = end {
+            outcome.fault = failure.fault.into();
+            outcome.message = self.clean(&failure.message).chars().take(MAX_MESSAGE_CHARS).collect();
+        }
+        SourceReport { outcome: Some(outcome), ..self.take() }
     }
 
     fn clean(&self, text: &str) -> String {

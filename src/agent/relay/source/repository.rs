@@ -1,22 +1,24 @@
 //! The git commands that resolve a ref, fetch a commit and check it out.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_wire::agent::FoundCommit;
 
+use super::cache::{Cached, pack_files};
 use super::failure::Failure;
 use super::git::{Git, run};
 use super::process::Output;
 use super::sandbox::CHECKOUT;
-use super::tree::{self, Limits};
+use super::tree::{self, Limits, Submodules, Usage};
 use super::{diagnosis, refs};
 
-/// The repository with the commit's files.
-const CONTENT: &str = "content.git";
-/// The repository with its ancestors, without their files.
+/// The repository with the commit's ancestors, without their files.
 const HISTORY: &str = "history.git";
 const HISTORY_DEPTH: usize = 200;
+/// Most pushes have few commits.
+const HISTORY_STEPS: [usize; 3] = [4, 20, HISTORY_DEPTH];
 /// These bound the search for a force-push on a forge that cannot leave files out.
 const HISTORY_BYTES: u64 = 32 << 20;
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,113 +37,161 @@ pub(super) async fn resolve(git: &Git<'_>) -> Result<String, Failure> {
     }
     args.push("origin");
     args.extend(candidates.iter().map(String::as_str));
-    let output = run(git.connected(None)?, &args).await?;
+    let output = git.request(None, &args).await?;
     if !output.succeeded() {
         return Err(diagnosis::of_forge(&output.errors));
     }
     refs::select(&git.remote.git_ref, &output.text())
 }
 
-pub(super) async fn fetch(
-    git: &Git<'_>,
-    commit: &str,
-    previous: &str,
-    limits: Limits,
-) -> Result<FoundCommit, Failure> {
-    if !refs::is_commit_id(commit) {
-        return Err(Failure::commit(format!("{commit:?} is not a full commit ID")));
+/// One commit, in a repository of the run.
+pub(super) struct Repository<'a> {
+    pub(super) git: Git<'a>,
+    /// Its directory within the run's.
+    pub(super) name: String,
+    pub(super) commit: String,
+    pub(super) cached: Arc<Cached>,
+    pub(super) limits: Limits,
+}
+
+impl Repository<'_> {
+    /// Returns the text of the commit object.
+    pub(super) async fn fetch(&self, usage: &mut Usage) -> Result<String, Failure> {
+        let commit = self.commit.as_str();
+        if !refs::is_commit_id(commit) {
+            return Err(Failure::commit(format!("{commit:?} is not a full commit ID")));
+        }
+        let path = self.init(&self.name).await?;
+        let _turn = self.cached.turn(commit).await;
+        let seed = self.cached.seed(path.clone(), commit).await;
+        if seed.as_ref().is_some_and(|seed| seed.has(commit)) {
+            return self.read_commit().await;
+        }
+        let room = self.limits.bytes.saturating_sub(usage.fetched_bytes);
+        let text = Box::pin(self.download(room)).await.inspect_err(|_| self.cached.note_failure())?;
+        let bytes: u64 = pack_files(&path)?.iter().map(|(_, size)| size).sum();
+        usage.fetched_bytes += bytes.saturating_sub(seed.as_ref().map_or(0, |seed| seed.bytes()));
+        self.cached.keep(path, seed, commit).await;
+        Ok(text)
     }
-    init(git, CONTENT, commit).await?;
-    let mut output = download(git, CONTENT, limits.bytes, &["--depth=1", "origin", commit]).await?;
-    if output.errors.contains("unadvertised object") {
-        // With Git's first protocol, which a plain SSH server speaks, only refs can be requested.
-        let git_ref = git.remote.git_ref.as_str();
-        let wanted = format!("+{}:refs/wanted", if git_ref.is_empty() { "HEAD" } else { git_ref });
-        let args = if refs::is_commit_id(git_ref) {
-            // The greatest depth means all history. Having one rules out the dumb protocol, which writes many files.
-            vec!["--depth=2147483647", "origin", "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"]
-        } else {
-            vec!["--depth=1", "origin", wanted.as_str()]
+
+    async fn download(&self, max_bytes: u64) -> Result<String, Failure> {
+        let mut output = self.request(&self.name, max_bytes, &["--depth=1", "origin", &self.commit]).await?;
+        if output.errors.contains("unadvertised object") {
+            // With Git's first protocol, which a plain SSH server speaks, only refs can be requested.
+            let git_ref = self.git.remote.git_ref.as_str();
+            let wanted = format!("+{}:refs/wanted", if git_ref.is_empty() { "HEAD" } else { git_ref });
+            let args = if refs::is_commit_id(git_ref) {
+                // The greatest depth means all history. Having one rules out the dumb protocol, which writes many files.
+                vec!["--depth=2147483647", "origin", "+refs/heads/*:refs/heads/*", "+refs/tags/*:refs/tags/*"]
+            } else {
+                vec!["--depth=1", "origin", wanted.as_str()]
+            };
+            output = self.request(&self.name, max_bytes, &args).await?;
+        }
+        if !output.succeeded() {
+            return Err(diagnosis::of_fetch(&output.errors, self.limits));
+        }
+        self.read_commit().await
+    }
+
+    async fn read_commit(&self) -> Result<String, Failure> {
+        let object = self.run(&["cat-file", "commit", &self.commit]).await?;
+        if object.succeeded() { Ok(object.text()) } else { Err(Failure::forge(diagnosis::NO_COMMIT)) }
+    }
+
+    /// `text` is the commit object, and `previous` the commit that was deployed before.
+    pub(super) async fn describe(&self, text: &str, previous: &str) -> FoundCommit {
+        let (headers, message) = text.split_once("\n\n").unwrap_or((text, ""));
+        let is_child = headers.lines().any(|line| line.strip_prefix("parent ") == Some(previous));
+        let needs_history = refs::is_commit_id(previous) && previous != self.commit && !is_child;
+        let history_rewritten = needs_history && {
+            let search = || async {
+                let search = Box::pin(self.is_rewritten(previous));
+                tokio::time::timeout(HISTORY_TIMEOUT, search).await == Ok(Some(true))
+            };
+            *self.cached.verdict(&self.commit, previous).get_or_init(search).await
         };
-        output = download(git, CONTENT, limits.bytes, &args).await?;
+        let subject = message.lines().next().unwrap_or_default().to_owned();
+        FoundCommit { id: self.commit.clone(), subject, history_rewritten }
     }
-    if !output.succeeded() {
-        return Err(diagnosis::of_fetch(&output.errors, limits));
-    }
-    let object = run(git.local(CONTENT)?, &["cat-file", "commit", commit]).await?;
-    if !object.succeeded() {
-        return Err(Failure::forge(diagnosis::NO_COMMIT));
-    }
-    let text = object.text();
-    let (headers, message) = text.split_once("\n\n").unwrap_or((text.as_str(), ""));
-    let is_child = headers.lines().any(|line| line.strip_prefix("parent ") == Some(previous));
-    let needs_history = refs::is_commit_id(previous) && previous != commit && !is_child;
-    let history_rewritten = needs_history && {
-        let search = Box::pin(is_rewritten(git, commit, previous));
-        tokio::time::timeout(HISTORY_TIMEOUT, search).await == Ok(Some(true))
-    };
-    let subject = message.lines().next().unwrap_or_default().to_owned();
-    Ok(FoundCommit { id: commit.to_owned(), subject, history_rewritten })
-}
 
-/// Writes the commit's files, unless they exceed the limits. Returns the paths of its submodules.
-pub(super) async fn check_out(git: &Git<'_>, commit: &str, limits: Limits) -> Result<Vec<PathBuf>, Failure> {
-    let listing = run(git.local(CONTENT)?, &["ls-tree", "-r", "-t", "-l", "-z", commit]).await?;
-    if listing.is_truncated() {
-        return Err(limits.too_many_files());
+    /// Writes the commit's files into `directory`, unless they exceed the limits.
+    pub(super) async fn check_out(&self, directory: &Path, usage: &mut Usage) -> Result<Submodules, Failure> {
+        let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", &self.commit]).await?;
+        if listing.is_truncated() {
+            return Err(self.limits.too_many_files());
+        }
+        if !listing.succeeded() {
+            return Err(diagnosis::of_checkout(&listing.errors));
+        }
+        let submodules = tree::check(&listing.stdout, self.limits, usage)?;
+        let mut sandbox = self.git.local(&self.name)?;
+        sandbox.writable(&self.git.dir.directory(directory)?, CHECKOUT);
+        let args = ["--work-tree", CHECKOUT, "read-tree", "--reset", "-u", &self.commit];
+        let output = run(sandbox, &args).await?;
+        if output.succeeded() { Ok(submodules) } else { Err(diagnosis::of_checkout(&output.errors)) }
     }
-    if !listing.succeeded() {
-        return Err(diagnosis::of_checkout(&listing.errors));
-    }
-    let submodules = tree::check(&listing.stdout, limits)?;
-    let mut sandbox = git.local(CONTENT)?;
-    sandbox.writable(&git.dir.directory(git.dir.checkout())?, CHECKOUT);
-    let output = run(sandbox, &["--work-tree", CHECKOUT, "read-tree", "--reset", "-u", commit]).await?;
-    if output.succeeded() { Ok(submodules) } else { Err(diagnosis::of_checkout(&output.errors)) }
-}
 
-async fn init(git: &Git<'_>, repository: &str, commit: &str) -> Result<(), Failure> {
-    let format = if commit.len() == refs::SHA256_DIGITS { "sha256" } else { "sha1" };
-    let mut sandbox = git.local(repository)?;
-    sandbox.read_only(&git.dir.file("attributes", ATTRIBUTES)?, "/run/template/info/attributes");
-    let output =
-        run(sandbox, &["init", "--quiet", "--bare", "--template=/run/template", "--object-format", format])
-            .await?;
-    if output.succeeded() {
-        return Ok(());
+    /// The URL that the commit's `.gitmodules` has for a path.
+    pub(super) async fn submodule_url(&self, path: &Path) -> Result<Option<String>, Failure> {
+        let blob = format!("{}:.gitmodules", self.commit);
+        let text = self.run(&["config", "--no-includes", "--null", "--list", "--blob", &blob]).await?.text();
+        let settings = || text.split('\0').filter_map(|setting| setting.split_once('\n'));
+        let path = path.to_string_lossy();
+        let with_path = settings().filter(|(_, value)| value.trim_end_matches('/') == path);
+        let section = with_path.filter_map(|(key, _)| key.strip_suffix(".path")).next_back();
+        let key = section.map(|section| format!("{section}.url"));
+        Ok(settings().rfind(|(one, _)| Some(*one) == key.as_deref()).map(|(_, url)| url.to_owned()))
     }
-    Err(Failure::node(format!("git cannot create a repository: {}", diagnosis::cause(&output.errors))))
-}
 
-async fn download(git: &Git<'_>, repository: &str, max_bytes: u64, args: &[&str]) -> Result<Output, Failure> {
-    let mut sandbox = git.connected(Some(repository))?;
-    sandbox.limit_files(max_bytes);
-    let mut all = vec!["fetch", "--no-progress"];
-    all.extend_from_slice(args);
-    run(sandbox, &all).await
-}
-
-/// Whether `commit` does not descend from `previous`, if that can be known.
-async fn is_rewritten(git: &Git<'_>, commit: &str, previous: &str) -> Option<bool> {
-    init(git, HISTORY, commit).await.ok()?;
-    let ancestors = history(git, commit, commit).await?;
-    if ancestors.contains(previous) {
-        return Some(false);
+    async fn run(&self, args: &[&str]) -> Result<Output, Failure> {
+        run(self.git.local(&self.name)?, args).await
     }
-    // A list that is shorter than the depth was not cut off by it.
-    if ancestors.lines().count() < HISTORY_DEPTH {
-        return Some(true);
-    }
-    let since_fork = history(git, previous, &format!("{previous}..{commit}")).await?;
-    (since_fork.lines().count() < HISTORY_DEPTH).then_some(true)
-}
 
-/// Fetches the recent ancestors of `tip`, and lists the commits of `range`.
-async fn history(git: &Git<'_>, tip: &str, range: &str) -> Option<String> {
-    let depth = format!("--depth={HISTORY_DEPTH}");
-    let args = [depth.as_str(), "--filter=tree:0", "origin", tip];
-    download(git, HISTORY, HISTORY_BYTES, &args).await.ok().filter(Output::succeeded)?;
-    let sandbox = git.local(HISTORY).ok()?;
-    let listed = run(sandbox, &["rev-list", range]).await.ok()?;
-    listed.succeeded().then(|| listed.text())
+    async fn init(&self, repository: &str) -> Result<PathBuf, Failure> {
+        let format = if self.commit.len() == refs::SHA256_DIGITS { "sha256" } else { "sha1" };
+        let mut sandbox = self.git.local(repository)?;
+        sandbox.read_only(&self.git.dir.file("attributes", ATTRIBUTES)?, "/run/template/info/attributes");
+        let args = ["init", "--quiet", "--bare", "--template=/run/template", "--object-format", format];
+        let output = run(sandbox, &args).await?;
+        if output.succeeded() {
+            return Ok(self.git.dir.path().join(repository));
+        }
+        Err(Failure::node(format!("git cannot create a repository: {}", diagnosis::cause(&output.errors))))
+    }
+
+    async fn request(&self, repository: &str, max_bytes: u64, args: &[&str]) -> Result<Output, Failure> {
+        let mut all = vec!["fetch", "--no-progress"];
+        all.extend_from_slice(args);
+        Box::pin(self.git.request(Some((repository, max_bytes)), &all)).await
+    }
+
+    /// Whether the commit does not descend from `previous`, if that can be known.
+    async fn is_rewritten(&self, previous: &str) -> Option<bool> {
+        let commit = self.commit.as_str();
+        // A forge that cannot leave files out then sends only those that differ.
+        self.cached.seed(self.init(HISTORY).await.ok()?, commit).await;
+        for depth in HISTORY_STEPS {
+            let ancestors = self.history(commit, depth, commit).await?;
+            if ancestors.contains(previous) {
+                return Some(false);
+            }
+            // A list that is shorter than the depth was not cut off by it.
+            if ancestors.lines().count() < depth {
+                return Some(true);
+            }
+        }
+        let since_fork = self.history(previous, HISTORY_DEPTH, &format!("{previous}..{commit}")).await?;
+        (since_fork.lines().count() < HISTORY_DEPTH).then_some(true)
+    }
+
+    /// Fetches the recent ancestors of `tip`, and lists the commits of `range`.
+    async fn history(&self, tip: &str, depth: usize, range: &str) -> Option<String> {
+        let depth = format!("--depth={depth}");
+        let args = [depth.as_str(), "--filter=tree:0", "origin", tip];
+        self.request(HISTORY, HISTORY_BYTES, &args).await.ok().filter(Output::succeeded)?;
+        let listed = run(self.git.local(HISTORY).ok()?, &["rev-list", range]).await.ok()?;
+        listed.succeeded().then(|| listed.text())
+    }
 }

@@ -1,6 +1,8 @@
 //! Orders with real git and bubblewrap. A shell script stands in for the worker.
 
+mod caching;
 mod forge;
+mod submodules;
 
 use std::fs;
 
@@ -22,7 +24,10 @@ impl Node {
         let dir = tempfile::tempdir().unwrap();
         let executable = dir.path().join("worker");
         fs::write(&executable, format!("#!/bin/sh -e\n{script}\n: >>/var/tmp/outcome\n")).unwrap();
-        let sources = Sources { executable, ..Sources::new(Some(dir.path().join("sources")), None) };
+        let sources = Sources {
+            executable,
+            ..Sources::new(Some(dir.path().join("sources")), None, SourcesConfig::default())
+        };
         Self { dir, sources }
     }
 
@@ -98,7 +103,7 @@ async fn a_problem_of_the_forge_reads_the_same_at_every_poll() {
         (GitRemote { token: "wrong-token".to_owned(), ..forge.remote("app", "") }, "refused the credentials"),
         (forge.remote("app", "next"), "no branch or tag \"next\""),
         (forge.remote("app", ""), "no default branch"),
-        (forge.remote("moved", ""), "redirects"),
+        (forge.remote("away", ""), "redirects"),
     ] {
         let report = node.serve(remote.clone(), None).await;
         assert_fails(&report, SourceFault::Forge, text);
@@ -222,23 +227,29 @@ async fn a_commit_past_a_limit_is_refused_and_an_unsettled_stack_restored() {
 }
 
 #[tokio::test]
-async fn submodules_and_lfs_pointers_are_never_deployed() {
+async fn a_renamed_repository_is_followed() {
     let forge = Forge::start().await;
-    let first = forge.commit("media/video", "version https://git-lfs.github.com/spec/v1\n");
-    forge.git(&format!("update-index --add --cacheinfo 160000,{first},site/theme"));
-    let commit = forge.commit("app/a", "1");
-    let node = Node::new("test ! -e /checkout/media/video; test ! -e /checkout/site/theme");
-    let at = |path: &str| SourceDeployment { path: path.to_owned(), ..run_of(&commit) };
-    for (path, text) in [
-        ("", "media/video is a Git LFS"),
-        ("site", "site/theme is a submodule"),
-        ("site/theme/x", "submodule"),
-    ] {
-        assert_fails(&node.deploy(&forge, at(path)).await, SourceFault::Commit, text);
+    let commit = forge.commit("a", "1");
+    let node = Node::new("");
+    for deployment in [None, Some(run_of(&commit))] {
+        assert_eq!(success(&node.serve(forge.remote("moved", ""), deployment).await).id, commit);
     }
-    let report = node.deploy(&forge, at("app")).await;
-    assert_eq!(success(&report).id, commit);
-    assert!(report.log.contains("site/theme is left out"));
+}
+
+#[tokio::test]
+async fn a_forge_is_reached_through_the_nodes_proxy_unless_it_is_exempt() {
+    // It serves a request for an absolute URL too, as a proxy does.
+    let proxy = Forge::start().await;
+    let commit = proxy.commit("a", "1");
+    let closed = quorate_base::test_util::ReservedPort::new().unwrap();
+    let remote = GitRemote { url: format!("http://{}/app", closed.addr()), ..proxy.remote("", "") };
+    let mut node = Node::new("");
+    node.sources.config.proxy = Some(crate::config::Proxy::parse(&proxy.remote("", "").url).unwrap());
+    for deployment in [None, Some(run_of(&commit))] {
+        assert_eq!(success(&node.serve(remote.clone(), deployment).await).id, commit);
+    }
+    node.sources.config.no_proxy = vec!["127.0.0.1".to_owned()];
+    assert_fails(&node.serve(remote, None).await, SourceFault::Node, "cannot connect");
 }
 
 #[tokio::test]
@@ -256,7 +267,8 @@ async fn an_abandoned_order_leaves_no_process_and_no_file() {
     let lock = held().unwrap();
     assert!(lock.try_lock().is_err());
     drop(order);
-    until(|| lock.try_lock().is_ok() && runs().next().is_none()).await;
+    // The cache stays.
+    until(|| lock.try_lock().is_ok() && runs().count() == 1).await;
 }
 
 #[test]
@@ -274,6 +286,6 @@ async fn the_files_of_a_crashed_agent_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let left = dir.path().join("source-1");
     fs::create_dir_all(left.join("checkout")).unwrap();
-    let _sources = Sources::new(Some(dir.path().to_owned()), None);
+    let _sources = Sources::new(Some(dir.path().to_owned()), None, SourcesConfig::default());
     until(|| !left.exists()).await;
 }

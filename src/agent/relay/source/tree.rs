@@ -1,5 +1,6 @@
 //! Checks the size of a commit before it is checked out. A small fetch can unpack to any size.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
@@ -35,13 +36,23 @@ impl Limits {
     }
 }
 
-/// Reads the output of `git ls-tree -r -t -l -z`, and returns the paths of the submodules.
-pub(super) fn check(listing: &[u8], limits: Limits) -> Result<Vec<PathBuf>, Failure> {
+/// What a commit and its submodules have taken of the limits.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    pub(super) fetched_bytes: u64,
+    bytes: u64,
+    files: usize,
+    directories: usize,
+}
+
+/// The commit of each submodule, by its path.
+pub(super) type Submodules = BTreeMap<PathBuf, String>;
+
+/// Reads the output of `git ls-tree -r -t -l -z`, and adds it to `usage` unless that would exceed the limits.
+pub(super) fn check(listing: &[u8], limits: Limits, usage: &mut Usage) -> Result<Submodules, Failure> {
     let damaged = || Failure::commit("the commit's tree is damaged: check the repository with `git fsck`");
-    let mut bytes = 0_u64;
-    let mut files = 0_usize;
-    let mut directories = 0_usize;
-    let mut submodules = Vec::new();
+    let Usage { fetched_bytes, mut bytes, mut files, mut directories } = *usage;
+    let mut submodules = Submodules::new();
     for entry in listing.split(|byte| *byte == 0).filter(|entry| !entry.is_empty()) {
         let tab = entry.iter().position(|byte| *byte == b'\t').ok_or_else(damaged)?;
         let header = String::from_utf8_lossy(&entry[..tab]);
@@ -52,12 +63,19 @@ pub(super) fn check(listing: &[u8], limits: Limits) -> Result<Vec<PathBuf>, Fail
                 bytes = bytes.saturating_add(size.parse().map_err(|_| damaged())?);
             }
             [_, "tree", ..] => directories += 1,
-            [_, "commit", ..] => submodules.push(PathBuf::from(OsStr::from_bytes(&entry[tab + 1..]))),
+            [_, "commit", id, _] => {
+                directories += 1;
+                submodules.insert(OsStr::from_bytes(&entry[tab + 1..]).into(), id.to_owned());
+            }
             _ => return Err(damaged()),
         }
     }
-    if files.max(directories + submodules.len()) > limits.files {
+    if files.max(directories) > limits.files {
         return Err(limits.too_many_files());
     }
-    if bytes > limits.bytes { Err(limits.too_large("checked out")) } else { Ok(submodules) }
+    if bytes > limits.bytes {
+        return Err(limits.too_large("checked out"));
+    }
+    *usage = Usage { fetched_bytes, bytes, files, directories };
+    Ok(submodules)
 }

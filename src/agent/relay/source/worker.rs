@@ -11,6 +11,7 @@ use prost::Message as _;
 use quorate_wire::agent::{SourceDeployment, SourceFault, SourceOrder, SourceOutcome, SourceWork};
 use tokio::process::Command;
 
+use super::checkout::Checkout;
 use super::failure::Failure;
 use super::report::Report;
 use super::run_dir::RunDir;
@@ -20,6 +21,7 @@ use super::{diagnosis, process};
 /// The five minutes that restoring may take, and some time to report. The worker keeps its own deadlines.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(315);
 const OUTCOME_FILE: &str = "outcome";
+const WANTED_FILE: &str = "wanted";
 const MAX_OUTCOME_BYTES: u64 = 1 << 20;
 /// A panic, an abort for lack of memory or stack, and a segmentation fault. The same commit would cause them again.
 const CRASH_CODES: [i32; 3] = [101, 134, 139];
@@ -37,17 +39,26 @@ pub(super) struct Worker<'a> {
 /// How a worker has ended, unless with a failure.
 enum End {
     Deployed,
+    /// It has done nothing, because it needs these submodules.
+    Wants(Vec<String>),
     /// It gave no outcome, for this reason, and may have changed the stack.
     Broken(&'static str),
 }
 
 impl Worker<'_> {
-    pub(super) async fn deploy(&self) -> Result<(), Failure> {
+    /// Returns the submodules that must be added to the checkout first, if there are any.
+    pub(super) async fn deploy(&self, checkout: &Checkout<'_>) -> Result<Option<Vec<String>>, Failure> {
         let limit = Duration::from_millis(self.deployment.timeout_ms).saturating_add(RESTORE_TIMEOUT);
-        match self.run("deploy", self.work(), limit).await? {
-            End::Deployed => Ok(()),
+        let work = SourceWork {
+            unfetched: checkout.unfetched.clone(),
+            missing_submodules: checkout.missing_submodules(),
+            ..self.work()
+        };
+        match self.run("deploy", work, limit).await? {
+            End::Deployed => Ok(None),
+            End::Wants(submodules) => Ok(Some(submodules)),
             End::Broken(reason) => {
-                self.restore(format!("deploying the commit {reason}: see the run's log")).await
+                self.restore(format!("deploying the commit {reason}: see the run's log")).await.map(|()| None)
             }
         }
     }
@@ -57,7 +68,7 @@ impl Worker<'_> {
         let deployment = Some(SourceDeployment { is_unsettled: true, ..self.deployment.clone() });
         let work = SourceWork { deployment, refusal: refusal.clone(), ..self.work() };
         Err(match self.run("restore", work, RESTORE_TIMEOUT).await? {
-            End::Deployed => Failure::commit(refusal),
+            End::Deployed | End::Wants(_) => Failure::commit(refusal),
             End::Broken(reason) => Failure::node(format!("{refusal}; restoring the stack {reason}")),
         })
     }
@@ -69,7 +80,8 @@ impl Worker<'_> {
             deployment: Some(self.deployment.clone()),
             checkout: CHECKOUT.to_owned(),
             outcome_file: format!("/var/tmp/{OUTCOME_FILE}"),
-            refusal: String::new(),
+            wanted_file: format!("/var/tmp/{WANTED_FILE}"),
+            ..SourceWork::default()
         }
     }
 
@@ -83,7 +95,15 @@ impl Worker<'_> {
             return Ok(End::Broken("did not end in time"));
         };
         let output = output?;
-        match read_outcome(&scratch.join(OUTCOME_FILE)) {
+        let wanted_file = scratch.join(WANTED_FILE);
+        if let Some(wanted) = read(&wanted_file).filter(|_| output.succeeded()) {
+            std::fs::remove_file(wanted_file)?;
+            return Ok(End::Wants(String::from_utf8_lossy(&wanted).split('\0').map(str::to_owned).collect()));
+        }
+        let mut outcome =
+            read(&scratch.join(OUTCOME_FILE)).and_then(|bytes| SourceOutcome::decode(bytes.as_slice()).ok());
+        self.report.set_result(outcome.as_mut().and_then(|outcome| outcome.result.take()));
+        match outcome {
             Some(outcome) if outcome.fault() != SourceFault::Unspecified => {
                 Err(Failure { fault: outcome.fault(), message: outcome.message })
             }
@@ -121,11 +141,11 @@ impl Worker<'_> {
     }
 }
 
-fn read_outcome(path: &Path) -> Option<SourceOutcome> {
+fn read(path: &Path) -> Option<Vec<u8>> {
     // The sandbox could have left a link or a pipe there.
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
     let file = OpenOptions::new().read(true).custom_flags(flags.bits()).open(path).ok()?;
     let mut bytes = Vec::new();
     file.take(MAX_OUTCOME_BYTES).read_to_end(&mut bytes).ok()?;
-    SourceOutcome::decode(bytes.as_slice()).ok()
+    Some(bytes)
 }

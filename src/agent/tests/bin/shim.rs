@@ -42,6 +42,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
         pressure: None,
         secrets_dir: None,
         keep_secrets: false,
+        sources: quorate_agent::config::SourcesConfig::default(),
         network: Default::default(),
     };
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {

@@ -33,6 +33,7 @@ pub(crate) fn config(dir: &Path, manager: &str, runtimes: RuntimeConfig) -> Agen
         pressure: None,
         secrets_dir: None,
         keep_secrets: false,
+        sources: quorate_agent::config::SourcesConfig::default(),
         network: Default::default(),
     }
 }

@@ -50,6 +50,7 @@ impl Fixture {
         let config = AgentConfig {
             secrets_dir: None,
             keep_secrets: false,
+            sources: quorate_agent::config::SourcesConfig::default(),
             network: Default::default(),
             node: name("n1"),
             storage,

@@ -45,6 +45,7 @@ fn config(storage: Storage, store: &FakeStore, managers: &[&str]) -> AgentConfig
         pressure: None,
         secrets_dir: None,
         keep_secrets: false,
+        sources: quorate_agent::config::SourcesConfig::default(),
         network: Default::default(),
     }
 }

@@ -3,6 +3,8 @@
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -18,7 +20,14 @@ const AUTHORIZATION: &str = "Basic Z2l0OmZvcmdlLXRva2Vu";
 pub(super) struct Forge {
     dir: TempDir,
     address: std::net::SocketAddr,
+    traffic: Arc<Traffic>,
     _tasks: TaskGroup,
+}
+
+#[derive(Default)]
+struct Traffic {
+    sent_bytes: AtomicUsize,
+    logins: AtomicUsize,
 }
 
 impl Forge {
@@ -26,16 +35,29 @@ impl Forge {
         let dir = tempfile::tempdir().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let router: axum::Router = axum::Router::new().fallback(respond).with_state(dir.path().to_owned());
+        let traffic = Arc::<Traffic>::default();
+        let state = (dir.path().to_owned(), Arc::clone(&traffic));
+        let router: axum::Router = axum::Router::new().fallback(respond).with_state(state);
         let tasks = TaskGroup::new("forge", |failure| eprintln!("{failure}"));
         tasks.spawn(TaskKind::best_effort("http"), async move { axum::serve(listener, router).await });
-        let forge = Self { dir, address, _tasks: tasks };
+        let forge = Self { dir, address, traffic, _tasks: tasks };
         forge.git("init -b main");
         forge.git("config uploadpack.allowFilter true");
         forge
     }
 
-    /// The path `moved` redirects, `silent` never responds, and `old` speaks Git's first protocol.
+    /// The bytes of the responses since the last call.
+    pub(super) fn take_sent_bytes(&self) -> usize {
+        self.traffic.sent_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    /// How many requests had credentials.
+    pub(super) fn logins(&self) -> usize {
+        self.traffic.logins.load(Ordering::Relaxed)
+    }
+
+    /// The paths `moved` and `away` redirect, `silent` never responds, `public` needs no token, and `old` speaks Git's first
+    /// protocol.
     pub(super) fn remote(&self, path: &str, git_ref: &str) -> GitRemote {
         let url = format!("http://{}/{path}", self.address);
         GitRemote { url, git_ref: git_ref.to_owned(), token: TOKEN.to_owned(), ..GitRemote::default() }
@@ -64,14 +86,32 @@ fn git(dir: &Path) -> Command {
     command
 }
 
-async fn respond(State(dir): State<PathBuf>, uri: Uri, headers: HeaderMap, request: Bytes) -> Response {
+fn gunzip(bytes: &[u8]) -> Vec<u8> {
+    let mut child =
+        Command::new("gzip").arg("-d").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(bytes).unwrap();
+    child.wait_with_output().unwrap().stdout
+}
+
+async fn respond(
+    State((dir, traffic)): State<(PathBuf, Arc<Traffic>)>,
+    uri: Uri,
+    headers: HeaderMap,
+    request: Bytes,
+) -> Response {
     if uri.path().starts_with("/silent") {
         std::future::pending::<()>().await;
     }
     if uri.path().starts_with("/moved") {
         return Redirect::permanent("/app/info/refs?service=git-upload-pack").into_response();
     }
-    if headers.get("authorization").is_none_or(|value| value != AUTHORIZATION) {
+    if uri.path().starts_with("/away") {
+        return Redirect::permanent("http://localhost:1/app/info/refs?service=git-upload-pack")
+            .into_response();
+    }
+    let login = headers.get("authorization");
+    traffic.logins.fetch_add(usize::from(login.is_some()), Ordering::Relaxed);
+    if login.is_none_or(|value| value != AUTHORIZATION) && !uri.path().starts_with("/public") {
         return StatusCode::UNAUTHORIZED.into_response();
     }
     let is_greeting = uri.path().ends_with("/info/refs");
@@ -79,10 +119,12 @@ async fn respond(State(dir): State<PathBuf>, uri: Uri, headers: HeaderMap, reque
     command.args(["upload-pack", "--stateless-rpc"]).args(is_greeting.then_some("--advertise-refs")).arg(".");
     command.env("GIT_PROTOCOL", if uri.path().starts_with("/old") { "version=0" } else { "version=2" });
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let request = if headers.contains_key("content-encoding") { gunzip(&request) } else { request.into() };
     child.stdin.take().unwrap().write_all(&request).unwrap();
     let output = child.wait_with_output().unwrap().stdout;
     let (kind, preamble) =
         if is_greeting { ("advertisement", "001e# service=git-upload-pack\n0000") } else { ("result", "") };
     let body = [preamble.as_bytes(), output.as_slice()].concat();
+    traffic.sent_bytes.fetch_add(body.len(), Ordering::Relaxed);
     ([("content-type", format!("application/x-git-upload-pack-{kind}"))], body).into_response()
 }

@@ -53,6 +53,7 @@ pub(super) async fn start(manager: &Manager, dir: &std::path::Path) -> Agent {
         pressure: None,
         secrets_dir: None,
         keep_secrets: false,
+        sources: quorate_agent::config::SourcesConfig::default(),
         network: Default::default(),
     };
     Agent::start(config, Clock::system(), group()).await.unwrap()

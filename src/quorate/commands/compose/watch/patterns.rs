@@ -52,7 +52,7 @@ impl Filter {
     }
 
     /// Whether a directory need not be read at all.
-    pub(super) fn skips(&self, directory: &Path) -> bool {
+    pub(crate) fn skips(&self, directory: &Path) -> bool {
         self.ignored
             .iter()
             .any(|patterns| patterns.matches(directory) && !patterns.may_except_within(directory))

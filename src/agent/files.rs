@@ -3,6 +3,7 @@
 //! Files that no container writes become a copy on the node, one for each upload. Others are merged into a volume, by a record
 //! of what was delivered before. Both go through [`deliver`].
 
+mod commit;
 mod database;
 mod deliver;
 mod merge;
@@ -28,6 +29,7 @@ use quorate_pki::Checksum;
 use quorate_runtime::docker::copied_paths;
 use quorate_runtime::{Fault, Work};
 
+use self::commit::Writer;
 use self::deliver::{Conflict, Conflicts};
 use self::record::Delivery;
 pub(crate) use self::staging::{Staged, remove_unused_mount_points};
@@ -144,7 +146,7 @@ impl Files {
         &self,
         volumes: &Volumes,
         work: &Work,
-        Wanted { files, volume, .. }: &Wanted,
+        Wanted { index, files, volume }: &Wanted,
     ) -> Result<(PathBuf, Conflicts), Fault> {
         if files.version.is_empty() {
             let whole_volume = volume.as_ref().filter(|_| files.path.is_empty());
@@ -167,6 +169,15 @@ impl Files {
         // A job that is gone a moment later must not count as another user of the files.
         let owner = work.options.one_off.as_ref().map_or(work.unit.job.as_str(), |one_off| &one_off.job);
         let job = format!("{}/{owner}", work.unit.namespace);
+        // `compose run --user` must not take the files from the service.
+        let may_own =
+            volume.is_some() && !work.spec.mounts[*index].read_only && work.options.one_off.is_none();
+        let mut writer = None;
+        if may_own && self.brings_commit(&turn, &data, &job, &delivery, &files.version).await? {
+            let name = format!("{job}/{}", work.unit.container);
+            writer = volumes.unprivileged_user(work).await?.map(|owner| Writer { name, owner });
+        }
+        let inner = Some(files.path.clone()).filter(|path| path != SINGLE_FILE);
         let source = self.store.source(&files.version);
         let earlier_records = self.earlier_records.clone();
         let name = volume;
@@ -177,13 +188,34 @@ impl Files {
                 std::fs::create_dir_all(&directory)?;
             }
             let copied = volume.map(|volume| copied_paths(&earlier_records, &volume)).unwrap_or_default();
-            deliver::once(&directory, &job, delivery, &copied, || source.open(&sealed))
+            let conflicts =
+                deliver::once(&directory, &job, delivery, &copied, writer.as_ref(), || source.open(&sealed))?;
+            if let Some((writer, path)) = writer.zip(inner) {
+                writer.create_directory(&directory, path.as_bytes())?;
+            }
+            Ok(conflicts)
         });
         let conflicts = conflicts.await?;
         if let Some(name) = name {
             volumes.after_delivery(&turn, name);
         }
         Ok((data, conflicts))
+    }
+
+    /// Whether a delivery is due, and is a commit's. Only then is the engine asked for the container's user.
+    async fn brings_commit(
+        &self,
+        turn: &Turn,
+        data: &Path,
+        job: &str,
+        delivery: &Delivery,
+        version: &str,
+    ) -> Result<bool, Fault> {
+        let source = self.store.source(version);
+        let data = data.to_owned();
+        let job = job.to_owned();
+        let delivery = delivery.clone();
+        blocking(turn, move || Ok(deliver::is_due(&data, &job, &delivery)? && source.is_commit()?)).await
     }
 }
 

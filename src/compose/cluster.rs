@@ -15,7 +15,8 @@ pub enum Form {
     Released,
 }
 
-/// Whether the jobs of the current form have what cluster version 4 has added.
+/// Whether the jobs of the current form have what cluster version 4 has added. No later change of the conversion needs an
+/// edition, because fingerprints keep the jobs that are deployed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Edition {
     /// They do.
@@ -55,6 +56,8 @@ pub struct Cluster {
     pub node_paths: BTreeSet<PathBuf>,
     /// The project's paths that deployed jobs mount as single files. They stay files on a machine that lacks them.
     pub single_files: BTreeSet<String>,
+    /// The project's paths whose deployed read-only copies may stay if this machine lacks them.
+    pub kept_copies: BTreeSet<String>,
     /// Whether backups are to fill the stack's volumes, so that this machine need not have the paths that those hold.
     pub is_restoring: bool,
 }

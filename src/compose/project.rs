@@ -217,6 +217,8 @@ pub struct Upload {
     pub name: Name,
     /// The name of the secret for its confidential files.
     pub secret: String,
+    /// Whether its encrypted files are decrypted, if a service that mounts it says so.
+    pub decrypts: Option<bool>,
     /// The first mount of it.
     pub origin: Origin,
 }

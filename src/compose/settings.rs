@@ -7,6 +7,7 @@ pub(crate) const SHARED_PATHS: &str = "sharedPaths";
 /// The paths whose content is not worth keeping.
 pub(crate) const SCRATCH_PATHS: &str = "scratchPaths";
 pub(crate) const ONE_MACHINE: &str = "oneMachine";
+pub(crate) const DECRYPT: &str = "decrypt";
 pub(crate) const HTTPS_ROUTES: &str = "httpsRoutes";
 pub(crate) const MIDDLEWARES: &str = "middlewares";
 pub(crate) const SERVERS_TRANSPORTS: &str = "serversTransports";
@@ -63,7 +64,7 @@ pub(crate) struct Setting {
     pub(crate) meaning: &'static str,
 }
 
-pub(crate) const SETTINGS: [Setting; 6] = [
+pub(crate) const SETTINGS: [Setting; 7] = [
     Setting {
         name: ONE_MACHINE,
         places: &[Place::Project, Place::Service],
@@ -82,7 +83,16 @@ pub(crate) const SETTINGS: [Setting; 6] = [
         meaning: "Has no effect in a volume. Set it in a service.",
     },
     Setting {
-        name: "decrypt",
+        name: DECRYPT,
+        places: &[Place::Project, Place::Service],
+        kind: Kind::Bool,
+        default: None,
+        example: "false",
+        meaning: "Whether the SOPS files that the service mounts from the project are decrypted. If unset they are, unless an \
+                  earlier release has deployed them encrypted.",
+    },
+    Setting {
+        name: DECRYPT,
         places: &[Place::Secret],
         kind: Kind::Flag,
         default: Some("true"),

@@ -136,6 +136,7 @@ impl Blobs {
             memory_left -= memory;
             whole.packs.extend(part.packs);
             whole.adds_only |= part.adds_only;
+            whole.origin = whole.origin.or(part.origin);
         }
         Ok(whole)
     }

@@ -40,7 +40,7 @@ pub(crate) async fn exists(client: &Client, namespace: &str, reference: &str) ->
     let image = CheckImageRequest {
         namespace: namespace.to_owned(),
         reference: reference.to_owned(),
-        listings: Vec::new(),
+        ..CheckImageRequest::default()
     };
     Box::pin(is_stored(client, &image)).await
 }

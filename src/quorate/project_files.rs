@@ -2,6 +2,8 @@
 
 mod cache;
 pub(crate) mod data;
+mod decrypt;
+mod listing;
 mod pack;
 mod scan;
 mod send;
@@ -13,9 +15,12 @@ use std::path::PathBuf;
 
 use prost::Message as _;
 use prost::bytes::Bytes;
-use quorate_model::files::{FileEntry, HALF_TAG, SealedFiles};
+use quorate_base::Timestamp;
+use quorate_model::files::{FileEntry, FileKind, HALF_TAG, SealedFiles};
 use quorate_pki::Checksum;
+use quorate_wire::common::FileOrigin;
 
+pub(crate) use self::listing::Listing;
 pub(crate) use self::scan::scan;
 pub(crate) use self::send::send;
 
@@ -28,7 +33,12 @@ pub(crate) struct Tree {
     /// In the order of their paths.
     entries: Vec<FileEntry>,
     /// Whether it has no files of its own, as in a checkout that lacks the data. It then deletes none.
-    adds_only: bool,
+    pub(crate) adds_only: bool,
+    /// Whether the path does not exist.
+    pub(crate) is_missing: bool,
+    /// The positions of the entries that have ciphertext of SOPS.
+    encrypted: Vec<usize>,
+    pub(crate) origin: Option<FileOrigin>,
     /// The contents of the sealed entries, in order.
     sealed: Vec<Bytes>,
     /// The contents of small files that have just changed. They may well change again before they are sent, as a log does.
@@ -47,6 +57,25 @@ impl Tree {
     /// One that delivers nothing and deletes nothing, like a directory that is missing.
     pub(crate) fn nothing() -> Self {
         Self { adds_only: true, ..Self::default() }
+    }
+
+    /// Gives a missing path an empty directory. That makes the upload its own, and not one that `compose up` has made too.
+    pub(crate) fn create_if_missing(&mut self, now: Timestamp) {
+        if self.entries.is_empty() {
+            self.is_missing = true;
+            let modified_ns = i64::try_from(now.as_millis()).unwrap_or_default().saturating_mul(1_000_000);
+            let kind = FileKind::Directory.into();
+            self.entries.push(FileEntry { kind, mode: 0o755, modified_ns, ..FileEntry::default() });
+        }
+    }
+
+    /// Whether the upload `version` is what `compose up` and earlier releases make of this missing path.
+    pub(crate) fn is_missing_as_in(&self, version: &str) -> bool {
+        self.is_missing && version.ends_with(&Self::nothing().tag())
+    }
+
+    pub(crate) fn has(&self, path: &[u8]) -> bool {
+        self.entries.binary_search_by(|entry| entry.path.as_ref().cmp(path)).is_ok()
     }
 
     /// The tag of its upload.
@@ -76,6 +105,10 @@ impl Tree {
 
 /// Whether two uploads differ in their times at most.
 pub(crate) fn has_same_content(one: &str, other: &str) -> bool {
-    let content = |version: &str| version.len().saturating_sub(HALF_TAG);
-    one.get(..content(one)) == other.get(..content(other))
+    content_of(one) == content_of(other)
+}
+
+/// The part of an upload's name that does not depend on the times of its files.
+pub(crate) fn content_of(version: &str) -> &str {
+    version.get(..version.len().saturating_sub(HALF_TAG)).unwrap_or(version)
 }

@@ -53,6 +53,7 @@ mod tty;
 mod tuning;
 mod unused;
 mod uploaded;
+mod user;
 mod volumes;
 mod writers;
 

@@ -13,6 +13,7 @@ use quorate_model::files::{FileEntry, FileKind};
 use quorate_model::secret::MAX_VALUE_BYTES;
 use quorate_runtime::docker::copy_time;
 
+use super::commit::{self, Writer};
 use super::database::{Databases, Entries};
 use super::merge::{Step, attributes, decide, is_same};
 use super::record::{Delivery, Record};
@@ -44,6 +45,11 @@ pub(super) fn keep_inode(data: &Path, file: &Handle) -> io::Result<()> {
     fs::write(mounted.join(file.inode()?.to_string()), "")
 }
 
+/// Whether [`once`] is going to open the upload.
+pub(super) fn is_due(data: &Path, job: &str, delivery: &Delivery) -> io::Result<bool> {
+    Ok(Record::load(&delivery_record::file(data))?.is_none_or(|record| record.is_due(job, delivery)))
+}
+
 /// Delivers an upload into `data`, unless the record shows that it is not due. Returns the paths that are in conflict. `copied`
 /// lists what release 0.2.0 has copied there.
 pub(super) fn once(
@@ -51,6 +57,7 @@ pub(super) fn once(
     job: &str,
     delivery: Delivery,
     copied: &[PathBuf],
+    writer: Option<&Writer>,
     open: impl FnOnce() -> io::Result<Upload>,
 ) -> io::Result<Conflicts> {
     let state = delivery_record::directory(data);
@@ -64,7 +71,7 @@ pub(super) fn once(
         return Ok([(Vec::new(), Conflict::Shared)].into());
     }
     let tree = Tree::open(data)?;
-    let upload = open()?;
+    let mut upload = open()?;
     let is_adoption = record.is_none() && !tree.names(b"")?.is_empty();
     let delivered = match &record {
         Some(record) => record.entries.iter().map(|entry| (entry.path.to_vec(), entry.clone())).collect(),
@@ -72,6 +79,9 @@ pub(super) fn once(
         // An empty volume takes the owner and the mode of the user's directory.
         None => tree.entry(b"")?.map(|root| (Vec::new(), root)).into_iter().collect(),
     };
+    let is_first = record.is_none();
+    let mut record = record.unwrap_or_default();
+    commit::adapt(&mut upload, &mut record, &delivered, &tree, writer)?;
     let incoming = state.join("incoming");
     let _left_by_a_crash = fs::remove_dir_all(&incoming);
     fs::create_dir_all(&incoming)?;
@@ -81,7 +91,7 @@ pub(super) fn once(
         incoming: Tree::open(&incoming)?,
         removed: state.join("removed"),
         mounted: state.join(MOUNTED_DIR),
-        is_first: record.is_none(),
+        is_first,
         is_adoption,
         delivered,
         conflicts: Conflicts::new(),
@@ -89,7 +99,6 @@ pub(super) fn once(
     let merged = merge.run(&incoming);
     let _swept_next_time = fs::remove_dir_all(&incoming);
     merged?;
-    let mut record = record.unwrap_or_default();
     record.entries = merge.delivered.into_values().collect();
     record.add(job, delivery);
     record.save(&delivery_record::file(data))?;
@@ -159,8 +168,12 @@ impl Merge<'_> {
     fn changed(&self) -> Vec<Vec<u8>> {
         let wanted = &self.upload.entries;
         let is_changed = |path: &&Vec<u8>| match (self.delivered.get(*path), wanted.get(*path)) {
-            (Some(_), None) => !path.is_empty() && !self.upload.adds_only,
-            (Some(_), Some(_)) if self.upload.adds_only && !self.is_first => false,
+            (Some(_), None) => {
+                !path.is_empty() && !self.upload.adds_only && !self.upload.spared.contains(*path)
+            }
+            (Some(delivered), Some(wanted)) if self.upload.adds_only && !self.is_first => {
+                self.upload.origin.is_commit && (delivered.uid, delivered.gid) != (wanted.uid, wanted.gid)
+            }
             (delivered, wanted) => delivered != wanted,
         };
         let all: BTreeSet<&Vec<u8>> = self.delivered.keys().chain(wanted.keys()).collect();

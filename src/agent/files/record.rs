@@ -26,6 +26,30 @@ pub(super) struct Record {
     /// The uploads before the last one, oldest first.
     #[prost(string, repeated, tag = "4")]
     earlier: Vec<String>,
+    /// Set once a commit was delivered.
+    #[prost(message, optional, tag = "5")]
+    pub(super) commits: Option<Commits>,
+}
+
+/// What the deliveries of commits must remember.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Commits {
+    /// Whether the last upload was a commit's.
+    #[prost(bool, tag = "1")]
+    pub(super) is_last: bool,
+    /// Whether the directory was in use before the first commit.
+    #[prost(bool, tag = "2")]
+    pub(super) is_taken_over: bool,
+    /// The paths that other uploads have delivered, and no commit since.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub(super) foreign: Vec<Vec<u8>>,
+    /// The container whose user and group the files get. Empty for root.
+    #[prost(string, tag = "4")]
+    pub(super) user_of: String,
+    #[prost(uint32, tag = "5")]
+    pub(super) uid: u32,
+    #[prost(uint32, tag = "6")]
+    pub(super) gid: u32,
 }
 
 /// An upload, and the task that brings it.

@@ -167,6 +167,7 @@ impl Store {
                 listing.packs.iter().filter_map(|pack| Some((blob.digest.clone(), pack.blob.clone()?))),
             );
             whole.adds_only |= listing.adds_only;
+            whole.origin = whole.origin.or(listing.origin);
             whole.packs.extend(listing.packs);
         }
         files::check(&whole.packs).map_err(Fault::permanent)?;

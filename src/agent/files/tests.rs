@@ -10,8 +10,9 @@ use quorate_model::files::{FileEntry, FileKind, FileListing, FilePack, SINGLE_FI
 use quorate_model::options::FilesOptions;
 use quorate_pki::Checksum;
 use quorate_runtime::docker::copy_time;
-use quorate_wire::common::ImageBlob;
+use quorate_wire::common::{FileOrigin, ImageBlob};
 
+use super::commit::Writer;
 use super::record::Delivery;
 use super::tree::Tree;
 use super::upload::Source;
@@ -24,6 +25,9 @@ struct Volume {
     root: tempfile::TempDir,
     task: u64,
     copied: Vec<PathBuf>,
+    /// That of the next uploads.
+    origin: Option<FileOrigin>,
+    writer: Option<Writer>,
 }
 
 /// `dir/` is a directory, `path -> target` a link, and `path=content` a file.
@@ -54,7 +58,7 @@ impl Volume {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("data")).unwrap();
-        Self { root, task: 0, copied: Vec::new() }
+        Self { root, task: 0, copied: Vec::new(), origin: None, writer: None }
     }
 
     fn path(&self, path: &str) -> PathBuf {
@@ -71,18 +75,36 @@ impl Volume {
         self.deliver("web", self.task, entries, false)
     }
 
+    /// The next uploads are commits, for a container of this name and user.
+    fn follow_git(&mut self, container: &str, user: u32) {
+        self.origin = Some(FileOrigin { is_commit: true, ..FileOrigin::default() });
+        self.writer = (user != 0).then(|| Writer { name: container.to_owned(), owner: (user, user) });
+    }
+
+    /// The recorded owners, which only root can apply.
+    fn owners(&self) -> Vec<u32> {
+        let file = crate::volumes::delivery_record::file(&self.root.path().join("data"));
+        super::record::Record::load(&file).unwrap().unwrap().entries.iter().map(|entry| entry.uid).collect()
+    }
+
     fn deliver(&self, job: &str, task: u64, entries: &[&str], adds_only: bool) -> Vec<String> {
         let store = tempfile::tempdir().unwrap();
         let (listed, contents): (Vec<FileEntry>, String) =
             [&["/"], entries].concat().into_iter().map(entry).unzip();
         fs::write(store.path().join("pack"), &contents).unwrap();
         let blob = Some(ImageBlob { digest: "pack".into(), size_bytes: contents.len() as u64 });
-        let listing = FileListing { packs: vec![FilePack { blob, entries: listed }], adds_only };
+        let listing = FileListing {
+            packs: vec![FilePack { blob, entries: listed }],
+            adds_only,
+            origin: self.origin.clone(),
+        };
         fs::write(store.path().join("listing"), listing.encode_to_vec()).unwrap();
         let source = Source { listing: store.path().join("listing"), packs: store.path().to_owned() };
         let delivery = Delivery { upload: entries.join(" "), task, ..Delivery::default() };
         let data = self.root.path().join("data");
-        let conflicts = deliver::once(&data, job, delivery, &self.copied, || source.open(&[])).unwrap();
+        let conflicts =
+            deliver::once(&data, job, delivery, &self.copied, self.writer.as_ref(), || source.open(&[]))
+                .unwrap();
         conflicts.into_keys().map(|path| String::from_utf8(path).unwrap()).collect()
     }
 
@@ -262,4 +284,50 @@ fn a_missing_single_file_does_not_become_a_directory() {
     assert!(is_mountable("./data"));
     volume.write(SINGLE_FILE, "rows");
     assert!(is_mountable("./data.sqlite"));
+}
+
+#[test]
+fn a_commit_removes_only_what_commits_have_delivered() {
+    let mut volume = Volume::new();
+    let working_tree = ["albums/", "albums/a=1", "both=1"];
+    for _rollback in 0..2 {
+        volume.origin = None;
+        volume.up(&working_tree);
+        volume.follow_git("web", 0);
+        assert!(volume.up(&["both=2", "new=1"]).is_empty());
+        assert_eq!(volume.list(), ["albums/", "albums/a=1", "both=2", "new=1"]);
+        assert!(volume.up(&["other=1"]).is_empty());
+        assert_eq!(volume.list(), ["albums/", "albums/a=1", "other=1"]);
+    }
+}
+
+#[test]
+fn a_commit_removes_what_a_commit_of_an_earlier_release_has_delivered() {
+    let mut volume = Volume::new();
+    let earlier_commit = "deleted-by-the-next-commit=1".to_owned();
+    volume.up(&[earlier_commit.as_str()]);
+    volume.origin = Some(FileOrigin { is_commit: true, earlier_commit, ..FileOrigin::default() });
+    volume.up(&["new=1"]);
+    assert_eq!(volume.list(), ["new=1"]);
+}
+
+#[test]
+fn a_commits_files_belong_to_the_first_unprivileged_writer() {
+    let mut volume = Volume::new();
+    for (container, user, expected) in [("root", 0, 0), ("web", 7, 7), ("other", 8, 7), ("web", 9, 9)] {
+        volume.follow_git(container, user);
+        volume.task += 1;
+        volume.deliver("web", volume.task, &[".gitkeep="], true);
+        assert_eq!(volume.owners(), [expected; 2], "{container}");
+    }
+}
+
+#[test]
+fn a_takeover_keeps_owners() {
+    let mut volume = Volume::new();
+    volume.up(&["a=1"]);
+    volume.follow_git("web", 7);
+    volume.up(&["a=2", "b=1"]);
+    let before = nix::unistd::geteuid().as_raw();
+    assert_eq!(volume.owners(), [before, before, 7]);
 }

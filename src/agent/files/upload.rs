@@ -1,6 +1,6 @@
 //! An upload that the node has fetched, and the contents of its files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
@@ -10,6 +10,7 @@ use prost::Message as _;
 use prost::bytes::Bytes;
 use quorate_model::files::{FileKind, FileListing, SealedFiles, packed_bytes};
 use quorate_pki::Checksum;
+use quorate_wire::common::FileOrigin;
 
 use super::database::Entries;
 
@@ -27,6 +28,9 @@ pub(super) struct Upload {
     /// The entries by path. Every file has its digest.
     pub(super) entries: Entries,
     pub(super) adds_only: bool,
+    pub(super) origin: FileOrigin,
+    /// The paths that stay although it lacks them.
+    pub(super) spared: BTreeSet<Vec<u8>>,
     contents: BTreeMap<Vec<u8>, Content>,
     listing: PathBuf,
 }
@@ -37,9 +41,17 @@ enum Content {
 }
 
 impl Source {
+    fn read(&self) -> io::Result<FileListing> {
+        Ok(FileListing::decode(fs::read(&self.listing)?.as_slice())?)
+    }
+
+    pub(super) fn is_commit(&self) -> io::Result<bool> {
+        Ok(self.read()?.origin.is_some_and(|origin| origin.is_commit))
+    }
+
     /// `sealed` is the value of the upload's secret, if it has one.
     pub(super) fn open(self, sealed: &[u8]) -> io::Result<Upload> {
-        let FileListing { packs, adds_only } = FileListing::decode(fs::read(&self.listing)?.as_slice())?;
+        let FileListing { packs, adds_only, origin } = self.read()?;
         let mut entries = Entries::new();
         let mut contents = BTreeMap::new();
         for pack in packs {
@@ -74,7 +86,8 @@ impl Source {
         if sealed.next().is_some() {
             return Err(mismatch());
         }
-        Ok(Upload { entries, adds_only, contents, listing: self.listing })
+        let origin = origin.unwrap_or_default();
+        Ok(Upload { entries, adds_only, origin, spared: BTreeSet::new(), contents, listing: self.listing })
     }
 }
 

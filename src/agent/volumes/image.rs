@@ -45,6 +45,11 @@ impl Volumes {
         Ok(!paths.is_empty())
     }
 
+    /// The user and group that the container is going to run as, unless that is root.
+    pub(crate) async fn unprivileged_user(&self, work: &Work) -> Result<Option<(u32, u32)>, Fault> {
+        self.ask(Box::pin(self.engine.unprivileged_user(work))).await
+    }
+
     /// Reports the image volumes of a new container to the leader.
     pub(crate) fn report_image_volumes(&self) {
         self.reports_asked.send_modify(|asked| *asked += 1);

@@ -6,8 +6,10 @@ use std::path::Path;
 use quorate_jobfile::sops;
 use quorate_model::secret::DataKind;
 
-use super::Context;
+use super::{Context, local};
+use crate::Project;
 use crate::decrypt::{self, Encrypted};
+use crate::settings::DECRYPT;
 use crate::tree::{Lines, Node};
 
 /// Checks the values that the selected services use, wherever they came from.
@@ -73,6 +75,36 @@ pub(super) fn read(cx: &mut Context<'_>, kind: DataKind, declared: &Node) -> Opt
         cx.report.redactor.add_file(&text);
     }
     Some(outcome)
+}
+
+/// The `decrypt` of the services that mount `root` or a part of it. They share its files, so `false` prevails.
+pub(super) fn choice_for_mount(cx: &mut Context<'_>, root: &Path) -> Option<bool> {
+    let is_part =
+        |mount: &Node| local::is_local(mount) && Path::new(mount.at("source").text()).starts_with(root);
+    let mut choices = Vec::new();
+    for (_, service) in cx.active_services() {
+        let choice = service.at("x-quorate").get(DECRYPT).unwrap_or(cx.setting(DECRYPT));
+        if choice.is_null() || !service.at("volumes").items().iter().any(is_part) {
+            continue;
+        }
+        if !choice.is(true) && !choice.is(false) {
+            cx.report.error(choice, "expected true or false");
+        }
+        choices.push(choice.is(true));
+    }
+    choices.into_iter().min()
+}
+
+impl Project {
+    /// The plaintext of a mounted file, or why it cannot be decrypted. `None` if it is no file of SOPS. It blocks.
+    #[must_use]
+    pub fn decrypt_file(&self, path: &Path) -> Option<Result<Vec<u8>, String>> {
+        let files = &self.input.as_ref()?.files;
+        let source = files.ciphertext(path)?;
+        let encrypted = Encrypted::recognize(&source)?;
+        let outcome = files.decryptor.decrypt(&encrypted, encrypted.syntax);
+        Some(outcome.map_err(|failure| failure.message(&source.name)))
+    }
 }
 
 fn is_unused_extension(key: &str) -> bool {

@@ -120,6 +120,7 @@ fn add_sidecar<'a>(cx: &mut Context<'a>, host: &mut Draft<'a>, name: &'a str) {
         merge::deep(host.job.slot("volumes"), volumes);
     }
     extend(cx, &mut job, service);
+    job.remove(settings::DECRYPT);
     *host.job.slot("containers").slot(key.as_str()) = job;
 }
 
@@ -173,6 +174,7 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
     super::image_updates::restrict(cx, &mut job, service);
     protection::lift(cx, &mut job);
     extend(cx, &mut job, service);
+    job.remove(settings::DECRYPT);
     paths::declare(cx, &mut job);
     protection::name_secrets(cx, &mut job);
     for (key, expected) in [("stack", &cx.project.name), ("name", &job_name)] {

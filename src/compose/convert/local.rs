@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use quorate_model::files::{SINGLE_FILE, is_file_name};
 
 use super::mounts::{self, Mounts};
-use super::{Context, Draft, deploy, literal};
+use super::{Context, Draft, deploy, encrypted, literal};
 use crate::files::join;
 use crate::tree::Node;
 use crate::{SOURCE_LABEL, Upload, names};
@@ -31,10 +31,13 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, a
     let owner = owner(cx, draft.service, mount);
     let may_be_created = mount.at("bind.create_host_path").is(true) && !is_file_name(path);
     let is_restored = |owner: &Path| cx.cluster.is_restoring && !is_per_node(cx, owner);
-    let is_provided =
-        owner.as_deref().is_some_and(|owner| may_be_created || has_volume(cx, owner) || is_restored(owner));
+    let is_provided = match &owner {
+        Some(owner) => may_be_created || has_volume(cx, owner) || is_restored(owner),
+        None => cx.cluster.kept_copies.contains(&relative(cx, path)),
+    };
     // A file that a service writes, such as a SQLite database, is data like a directory.
-    let may_be_on_node = owner.is_some() || !is_file_name(path);
+    let is_from_git = cx.files.root.is_some();
+    let may_be_on_node = owner.is_some() || !is_file_name(path) || is_from_git;
     let is_deferred = cx.defers_missing_paths && may_be_on_node;
     if !is_provided && !is_deferred && !cx.files.require(path, mount, cx.report) {
         return mounts::bind(cx, draft, mount, false);
@@ -194,12 +197,14 @@ fn options(cx: &mut Context<'_>, mount: &Node, path: &Path, root: &Path) -> Node
     let source = relative(cx, root);
     if !cx.project.uploads.iter().any(|known| known.source == source) {
         let skipped = volumes_below(cx, root).into_iter().chain(hidden_below(cx, root)).collect();
+        let decrypts = encrypted::choice_for_mount(cx, root);
         cx.project.uploads.push(Upload {
             name: names::of_path(&format!("{}/{source}", cx.project.name)),
             secret: format!("{}.sealed", object_name(cx, root)),
             source: source.clone(),
             path: root.to_owned(),
             skipped,
+            decrypts,
             origin: mount.origin.clone(),
         });
     }

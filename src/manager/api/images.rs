@@ -1,5 +1,6 @@
 //! `ImageService`. The leader serves every call about uploads, so that an upload stays on one manager.
 
+mod entries;
 mod rows;
 
 use std::sync::Arc;
@@ -104,6 +105,12 @@ impl ImageApi {
             response.present = !blobs.is_empty()
                 && self.blobs.touch(&namespace, &digests(&blobs), self.core.clock.now()).await;
             response.replicated = response.present && self.replicator.majority_has(&namespace, &blobs).await;
+            if let Some(offset) = request.entries_offset.filter(|_| image.files && response.present) {
+                let whole = self.blobs.listing(&namespace, &image.blobs).await?;
+                let (page, has_more) = entries::page(whole, offset as usize);
+                response.listing = Some(page);
+                response.has_more_entries = has_more;
+            }
         }
         if !request.listings.is_empty() {
             check_blobs("listings", &request.listings).map_err(invalid)?;

@@ -155,7 +155,7 @@ mod tests {
         let tag = files::tag(&entries, false, |bytes| sha256(bytes).unwrap());
         let check = |tag: &str, content: &[u8]| {
             let packs = vec![FilePack { blob: Some(store(root.path(), content)), entries: entries.to_vec() }];
-            project_files(root.path(), tag, &FileListing { packs, adds_only: false })
+            project_files(root.path(), tag, &FileListing { packs, ..FileListing::default() })
         };
         assert_eq!(check(&tag, b"ab"), Ok(()));
         assert!(check(&tag, b"ax").unwrap_err().contains("does not hold"));

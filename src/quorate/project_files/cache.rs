@@ -12,6 +12,8 @@ use std::path::{Path, PathBuf};
 pub(super) struct Known {
     pub(super) digest: String,
     pub(super) is_secret: bool,
+    /// Whether it has ciphertext of SOPS.
+    pub(super) is_encrypted: bool,
 }
 
 /// Changes whenever the file does. No program can set the change time back.
@@ -34,8 +36,14 @@ impl Cache {
         let text = file.as_ref().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
         let parse = |line: &str| {
             let (stamp, rest) = line.split_once(' ')?;
-            let (digest, is_secret) = rest.split_once(' ')?;
-            Some((stamp.to_owned(), Known { digest: digest.to_owned(), is_secret: is_secret.parse().ok()? }))
+            let (digest, rest) = rest.split_once(' ')?;
+            let (is_secret, is_encrypted) = rest.split_once(' ')?;
+            let known = Known {
+                digest: digest.to_owned(),
+                is_secret: is_secret.parse().ok()?,
+                is_encrypted: is_encrypted.parse().ok()?,
+            };
+            Some((stamp.to_owned(), known))
         };
         Self { file, stored: text.lines().filter_map(parse).collect(), seen: BTreeMap::new() }
     }
@@ -52,8 +60,8 @@ impl Cache {
     pub(super) fn save(self) {
         let Some(file) = self.file.filter(|_| self.seen != self.stored) else { return };
         let mut text = String::new();
-        for (stamp, Known { digest, is_secret }) in self.seen {
-            let _infallible = writeln!(text, "{stamp} {digest} {is_secret}");
+        for (stamp, Known { digest, is_secret, is_encrypted }) in self.seen {
+            let _infallible = writeln!(text, "{stamp} {digest} {is_secret} {is_encrypted}");
         }
         if let Err(error) = quorate_daemon_shared::user_files::write_private(&file, &text) {
             tracing::debug!(%error, "cannot save the digests of project files");

@@ -93,6 +93,9 @@ pub(super) fn divide(tree: &Tree) -> Result<Blobs, String> {
     if tree.adds_only {
         listings.entry(0).or_default().adds_only = true;
     }
+    if tree.origin.is_some() {
+        listings.entry(0).or_default().origin.clone_from(&tree.origin);
+    }
     for bytes in listings.into_values().map(|listing| listing.encode_to_vec()) {
         blobs
             .listings

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use prost::bytes::Bytes;
 use quorate_base::Timestamp;
 use quorate_compose::{is_placeholder, is_secret_content};
+use quorate_jobfile::sops;
 use quorate_model::explain::abbreviate;
 use quorate_model::files::{FileEntry, FileKind, MAX_BYTES, MAX_ENTRIES, MAX_FILES, SINGLE_FILE};
 use quorate_model::secret::MAX_VALUE_BYTES;
@@ -22,7 +23,7 @@ const RECENT_SECONDS: i64 = 5;
 /// The memory for the contents of such files.
 const RECENT_BYTES: usize = 64 << 20;
 /// What a file adds to the size of the secret, beyond its content.
-const SEALED_OVERHEAD: u64 = 4;
+pub(super) const SEALED_OVERHEAD: u64 = 4;
 const TOO_LARGE: &str = "only `quorate compose up` sends more, for a directory of a service that stays on one node; mount a smaller \
      directory, or build it into an image";
 
@@ -159,8 +160,11 @@ fn identify(
                 None if entry.size_bytes > MAX_VALUE_BYTES as u64 => identify_large(&path, &metadata)?,
                 None => {
                     let content = fs::read(&path).map_err(|error| unreadable(&path, &error))?;
-                    let known =
-                        Known { digest: digest(&content), is_secret: is_secret_content(&path, &content) };
+                    let known = Known {
+                        digest: digest(&content),
+                        is_secret: is_secret_content(&path, &content),
+                        is_encrypted: has_ciphertext(&content),
+                    };
                     entry.size_bytes = content.len() as u64;
                     if is_recent && recent_bytes < RECENT_BYTES {
                         recent_bytes += content.len();
@@ -171,6 +175,9 @@ fn identify(
             };
             entry.digest = known.digest.clone();
             is_secret = known.is_secret;
+            if known.is_encrypted {
+                tree.encrypted.push(tree.entries.len());
+            }
             if !is_recent {
                 cache.insert(stamp(&metadata), known);
             }
@@ -181,22 +188,30 @@ fn identify(
     Ok(secret)
 }
 
+/// Binary files, which are most of the bytes, are passed over quickly.
+fn has_ciphertext(content: &[u8]) -> bool {
+    content.utf8_chunks().next().is_some_and(|text| sops::is_encrypted(text.valid()))
+}
+
 fn identify_large(path: &Path, listed: &Metadata) -> Result<Known, String> {
     let hash = || -> io::Result<(Known, Metadata)> {
         let mut file = File::open(path)?;
         let mut is_secret = None;
+        let mut is_encrypted = false;
         let mut checksum = Checksum::default();
         let mut buffer = vec![0; 256 << 10];
         loop {
             match file.read(&mut buffer)? {
                 0 => {
                     return Ok((
-                        Known { digest: checksum.hex(), is_secret: is_secret == Some(true) },
+                        Known { digest: checksum.hex(), is_secret: is_secret == Some(true), is_encrypted },
                         file.metadata()?,
                     ));
                 }
                 length => {
                     is_secret.get_or_insert_with(|| is_secret_content(path, &buffer[..length]));
+                    // The value of a binary file is longer than the buffer, but the encrypted MAC at its end is not.
+                    is_encrypted = is_encrypted || has_ciphertext(&buffer[..length]);
                     checksum.update(&buffer[..length]);
                 }
             }

@@ -52,7 +52,7 @@ pub(crate) async fn send(
     let upload = CheckImageRequest {
         namespace: namespace.to_owned(),
         reference: version.to_owned(),
-        listings: Vec::new(),
+        ..CheckImageRequest::default()
     };
     if Box::pin(is_stored(client, &upload)).await? {
         return Ok(());

@@ -127,3 +127,48 @@ fn a_confidential_file_that_is_too_large_is_reported_and_keeps_no_other_out() {
     assert_eq!(tree.sealed, ["secret"]);
     assert!(tree.warnings[0].contains("unencrypted"), "{:?}", tree.warnings);
 }
+
+const CIPHERTEXT: &str = "key: ENC[AES256_GCM,data:YQ==,iv:Yg==,tag:Yw==,type:str]\n";
+
+#[test]
+fn plaintext_travels_only_in_the_secret() {
+    let root = tempfile::tempdir().unwrap();
+    for name in ["a.env", "foreign", "large", "z"] {
+        write(root.path(), name, CIPHERTEXT, 0o644);
+    }
+    write(root.path(), "private", "mine", 0o600);
+    let mut tree = read(root.path());
+    let rest = tree.decrypt(&|path| {
+        Some(match path.file_name()?.to_str()? {
+            "foreign" => Err("no key".to_owned()),
+            "large" => Ok(vec![0; quorate_model::secret::MAX_VALUE_BYTES]),
+            name => Ok(format!("plain {name}").into_bytes()),
+        })
+    });
+    assert_eq!(rest.iter().map(|one| one.path.clone()).collect::<Vec<_>>(), ["foreign", "large"]);
+    assert_eq!(tree.sealed, ["plain a.env", "mine", "plain z"]);
+    let packed: u64 = divide(&tree).unwrap().packs.values().map(|(size, _)| size).sum();
+    assert!(packed <= 2 * CIPHERTEXT.len() as u64);
+    assert!(tree.entries.iter().filter(|entry| entry.sealed).all(|entry| entry.digest.is_empty()));
+}
+
+#[test]
+fn only_ciphertext_that_an_earlier_release_has_delivered_is_kept() {
+    let root = tempfile::tempdir().unwrap();
+    write(root.path(), "key", CIPHERTEXT, 0o644);
+    let tree = read(root.path());
+    let kept = FileOrigin { keeps_ciphertext: true, ..FileOrigin::default() };
+    let size = CIPHERTEXT.len() as u64;
+    for (path, size_bytes, origin, expected) in [
+        ("key", size, None, true),
+        ("key", size + 4, None, true),
+        ("key", 5, None, false),
+        ("other", size, None, false),
+        ("key", size, Some(FileOrigin::default()), false),
+        ("other", 5, Some(kept), true),
+    ] {
+        let entries = [(path.into(), FileEntry { size_bytes, ..FileEntry::default() })].into();
+        let deployed = Listing { entries, adds_only: false, origin };
+        assert_eq!(tree.had_ciphertext_in(&deployed, &|_| Some(Ok(b"key: a".to_vec()))), expected);
+    }
+}

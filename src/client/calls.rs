@@ -122,6 +122,17 @@ macro_rules! calls {
             }
         }
     };
+    (@request Write UpdateStackImagesRequest) => {
+        impl ApiRequest for api::UpdateStackImagesRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn asks_registry(&self) -> bool {
+                true
+            }
+        }
+    };
     (@request Write ApplyStackRequest) => {
         impl ApiRequest for api::ApplyStackRequest {
             fn simulates_losses(&self) -> bool {
@@ -506,6 +517,10 @@ calls! {
     Read list_sources(ListSourcesRequest) -> ListSourcesResponse, SourceServiceClient;
     /// Has a source deploy its newest commit.
     Write sync_source(SyncSourceRequest) -> SyncSourceResponse, SourceServiceClient;
+    /// Lets a source deploy a commit that awaits approval.
+    Write approve_source(ApproveSourceRequest) -> ApproveSourceResponse, SourceServiceClient;
+    /// Deploys the images that the tags of a stack point to now.
+    Write update_stack_images(UpdateStackImagesRequest) -> UpdateStackImagesResponse, StackServiceClient;
     /// Stops a source from deploying.
     Write pause_source(PauseSourceRequest) -> PauseSourceResponse, SourceServiceClient;
     /// Lets a paused source deploy again.

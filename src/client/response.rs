@@ -89,6 +89,8 @@ responses!(
     GetSourceResponse,
     ListSourcesResponse,
     SyncSourceResponse,
+    ApproveSourceResponse,
+    UpdateStackImagesResponse,
     PauseSourceResponse,
     ResumeSourceResponse,
     DeleteSourceResponse,

@@ -19,6 +19,9 @@ pub const ENGINE_OUTAGE: &str = "engine-outage";
 /// The agent reads the Git repositories of sources, and deploys their commits.
 pub const SOURCES: &str = "sources";
 
+/// The agent's runs know a source's variables, keys and fingerprints. A cluster has it if its version can store those.
+pub const SOURCE_INPUTS: &str = "source-inputs";
+
 /// The node's engine discards memory limits, because the kernel has no memory controller. It is stated in this sense because
 /// older agents say nothing.
 pub const NO_MEMORY_LIMITS: &str = "no-memory-limits";

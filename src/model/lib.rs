@@ -19,6 +19,7 @@ pub mod device;
 pub mod explain;
 pub mod fencing;
 pub mod files;
+pub mod fingerprint;
 pub mod group;
 pub mod health;
 pub mod ids;

@@ -83,6 +83,13 @@ impl Redactor {
         }
     }
 
+    /// A redactor that leaves some of the values readable.
+    #[must_use]
+    pub fn without(mut self, is_readable: impl Fn(&str) -> bool) -> Self {
+        self.values.retain(|value| !is_readable(value));
+        self
+    }
+
     /// Adds a file, and what looks like a value in its lines.
     pub fn add_file(&mut self, text: &str) {
         self.add(text);

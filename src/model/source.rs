@@ -4,10 +4,10 @@
 mod tests;
 mod url;
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use quorate_base::time::format_duration;
-use quorate_proto::api::{SourceCredentials, SourceSettings};
+use quorate_proto::api::{SourceCredentials, SourceOptions, SourceSettings};
 
 pub use self::url::{Transport, host, transport};
 use crate::{InvalidList, Name, proto};
@@ -16,13 +16,15 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(180);
 const INTERVALS: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(24 * 3600);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const TIMEOUTS: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_secs(6 * 3600);
-/// Of files, profiles, policies and host keys, each.
+/// Of files, env files, profiles, policies and host keys, each.
 const MAX_ITEMS: usize = 16;
 /// Of a ref, a path, a profile or a user name.
 const MAX_TEXT_BYTES: usize = 255;
 const MAX_HOST_KEY_BYTES: usize = 3 << 10;
 const MAX_CA_BYTES: usize = 32 << 10;
 const MAX_CREDENTIAL_BYTES: usize = 16 << 10;
+const MAX_VARIABLES: usize = 200;
+const MAX_VARIABLE_BYTES: usize = 32 << 10;
 const HOST_KEY_TYPES: [&str; 5] =
     ["ssh-ed25519", "ssh-rsa", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521"];
 
@@ -88,6 +90,54 @@ pub fn accept(mut settings: SourceSettings) -> Result<SourceSettings, InvalidLis
         *value = Some(proto::duration(span));
     }
     errors.into_result().map(|()| settings)
+}
+
+/// Validates the options that go with accepted settings.
+///
+/// # Errors
+/// Every invalid field.
+pub fn accept_options(
+    settings: &SourceSettings,
+    mut options: SourceOptions,
+) -> Result<SourceOptions, InvalidList> {
+    let mut errors = InvalidList::default();
+    accept_list("options.env_files", &mut options.env_files, &mut errors, |file| {
+        compose_file(&settings.path, file)
+    });
+    if !options.shares_with.is_empty()
+        && let Err(invalid) = Name::parse("", &options.shares_with)
+    {
+        errors.push("options.shares_with", invalid.reason);
+    }
+    errors.into_result().map(|()| options)
+}
+
+/// Checks the variables of a source.
+///
+/// # Errors
+/// The limits that they exceed. No error quotes a value, or a name that is invalid: it may be a misplaced value.
+pub fn check_variables(variables: &BTreeMap<String, String>) -> Result<(), InvalidList> {
+    let mut errors = InvalidList::default();
+    let bytes: usize = variables.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if variables.len() > MAX_VARIABLES || bytes > MAX_VARIABLE_BYTES {
+        let reason = format!(
+            "at most {MAX_VARIABLES} are allowed, with {} KiB in all: put the others in an env file of the repository",
+            MAX_VARIABLE_BYTES >> 10
+        );
+        errors.push("variables", reason);
+    }
+    let is_name = |name: &String| {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+        !name.is_empty() && name.len() <= MAX_TEXT_BYTES && name.chars().all(is_allowed)
+    };
+    if !variables.keys().all(is_name) {
+        errors.push("variables", "a name must consist of letters, digits, '_', '.' and '-'");
+    } else if variables.contains_key("PATH") {
+        errors.push("variables.PATH", "would choose the programs of the node: use another name");
+    } else if let Some((name, _)) = variables.iter().find(|(_, value)| value.contains('\0')) {
+        errors.push(format!("variables.{name}"), "must not contain NUL");
+    }
+    errors.into_result()
 }
 
 /// Checks that credentials suit accepted settings, and returns their kind: `token`, `ssh-key`, or empty for none.

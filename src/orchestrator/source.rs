@@ -2,6 +2,8 @@
 
 mod drift;
 pub mod plan;
+mod shortfall;
 mod status;
 
 pub use self::status::{Detail, describe};
+pub(crate) use self::status::describe_approval;

@@ -33,13 +33,13 @@ impl Operation {
             Area::Notification(operation) => crate::notification::since(operation),
             Area::Intent(operation) => crate::stack_intent::since(operation),
             Area::Stack(operation) => crate::stack::since(operation),
+            Area::Source(operation) => crate::source::since(operation),
             Area::Clock(_)
             | Area::Device(_)
             | Area::Dns(_)
             | Area::Control(_)
             | Area::Image(_)
-            | Area::ImageUpdate(_)
-            | Area::Source(_) => ClusterVersion::V4,
+            | Area::ImageUpdate(_) => ClusterVersion::V4,
             _ => ClusterVersion::V2,
         }
     }

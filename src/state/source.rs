@@ -1,20 +1,24 @@
 //! Sources: Git repositories that stacks follow, and the runs that deploy their commits.
 
+mod baseline;
 mod edits;
 mod log;
 mod record;
 pub(crate) mod role;
 mod runs;
+mod sharing;
 pub(crate) mod stacks;
 #[cfg(test)]
 mod tests;
 
+use quorate_model::ClusterVersion;
+
 pub use self::{
     log::{MAX_LOG_BYTES, keep_tail},
-    record::{MAX_INTERRUPTIONS, MAX_RUNS, is_paused, is_stalled, one_line, running, settings},
+    record::{MAX_INTERRUPTIONS, MAX_RUNS, is_paused, is_stalled, one_line, options, running, settings},
     role::{grants, is_run_author},
     runs::time_limit,
-    stacks::{check_origin, down_data_node},
+    stacks::{check_origin, down_data_node, jobs_to_restore},
 };
 pub use crate::pb::source_operation::Action;
 use crate::{
@@ -65,6 +69,24 @@ pub fn command(namespace: &str, name: &str, action: Action) -> Command {
     SourceOperation { namespace: namespace.to_owned(), name: name.to_owned(), action: Some(action) }.into()
 }
 
+/// The cluster version from which an operation may be proposed.
+pub(crate) fn since(operation: &SourceOperation) -> ClusterVersion {
+    let is_new = match &operation.action {
+        Some(Action::Approve(_) | Action::Refusal(_)) => true,
+        Some(Action::Create(create)) => {
+            let mut keys = create.keys.iter();
+            create.options.is_some() || keys.any(|keys| keys.variables.is_some() || keys.given_identities.is_some())
+        }
+        Some(Action::Update(update)) => {
+            let has_values = update.variables.is_some() || update.given_identities.is_some();
+            has_values || update.options.is_some() || update.expect.is_some()
+        }
+        Some(Action::End(end)) => end.result.is_some(),
+        _ => false,
+    };
+    if is_new { ClusterVersion::V5 } else { ClusterVersion::V4 }
+}
+
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &SourceOperation) -> Result<Receipt, Rejection> {
     let SourceOperation { namespace, name, action } = operation;
     let found = find(tx.state, namespace, name).cloned();
@@ -74,8 +96,10 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &SourceOperation) -> Re
         Some(Action::Sync(_)) => edits::sync(tx, found?)?,
         Some(Action::Pause(_)) => edits::pause(tx, found?, "paused it"),
         Some(Action::Resume(_)) => edits::resume(tx, found?),
-        Some(Action::Delete(_)) => edits::delete(tx, found?),
-        Some(Action::Prompt(_)) => edits::prompt(tx, found?),
+        Some(Action::Delete(_)) => edits::delete(tx, found?)?,
+        Some(Action::Prompt(_)) => edits::prompt(tx, &found?),
+        Some(Action::Refusal(_)) => edits::record_refusal(tx, found?),
+        Some(Action::Approve(approve)) => edits::approve(tx, found?, approve.run)?,
         Some(Action::Problem(problem)) => runs::record_problem(tx, found?, problem)?,
         Some(Action::Begin(begin)) => runs::begin(tx, found?, begin)?,
         Some(Action::Progress(progress)) => runs::record_progress(tx, found?, progress)?,
@@ -95,6 +119,8 @@ pub(crate) fn summary(operation: &SourceOperation) -> String {
         Some(Action::Resume(_)) => "resume",
         Some(Action::Delete(_)) => "delete",
         Some(Action::Prompt(_)) => "record a webhook of",
+        Some(Action::Refusal(_)) => "record a refused webhook of",
+        Some(Action::Approve(_)) => "approve a commit of",
         Some(Action::Problem(_)) => "record the availability of",
         Some(Action::Begin(_)) => "begin a run of",
         Some(Action::Progress(_)) => "record the output of",

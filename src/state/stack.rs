@@ -2,6 +2,7 @@
 
 mod apply;
 mod contents;
+mod fingerprints;
 mod health;
 mod history;
 mod index;
@@ -13,12 +14,13 @@ mod transfers;
 
 use quorate_model::ClusterVersion;
 
+pub(crate) use self::contents::changed_jobs;
 pub(crate) use self::history::{adopt, adopt_all};
 pub(crate) use self::repin::record_pin;
 pub use self::{
     apply::{STALE_BASIS, basis, write_of},
     contents::{decode_spec, is_recorded, route_secrets, snapshot, versions},
-    health::{has_exited, was_healthy},
+    health::{has_exited, is_held_by_user, was_healthy},
     history::{MAX_REVISIONS, rollback_target},
     transfers::{awaited_restore, transfers_started_at},
 };
@@ -53,6 +55,7 @@ impl From<Action> for Command {
 pub(crate) fn since(operation: &StackOperation) -> ClusterVersion {
     match &operation.action {
         Some(Action::PlanSuccession(_) | Action::AdvanceSuccession(_)) => ClusterVersion::V5,
+        Some(Action::Apply(change)) if !change.fingerprints.is_empty() => ClusterVersion::V5,
         _ => ClusterVersion::V4,
     }
 }

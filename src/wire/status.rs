@@ -245,7 +245,7 @@ catalogue! {
     EncryptionRequired "ENCRYPTION_REQUIRED" FailedPrecondition Never 1 ["move the cluster to mTLS first"];
     /// The unlock key is malformed, outdated or from another cluster.
     WrongUnlockKey "WRONG_UNLOCK_KEY" InvalidArgument Never 5 ["check the key for typing errors"];
-    /// The caller is not allowed to perform this operation. Metadata: verb, resource, namespace.
+    /// The caller is not allowed to perform this operation. Metadata: verb, resource, namespace, permissions.
     PermissionDenied "PERMISSION_DENIED" PermissionDenied Never 8
         ["quorate auth whoami    show your identity and policies"];
     /// The manager is overloaded, or the caller exceeded its rate limit. Nothing was written.
@@ -465,6 +465,21 @@ fn bounded(list: &InvalidList) -> Vec<Invalid> {
         out.push(one);
     }
     out
+}
+
+/// The key of the metadata that lists all permissions that a caller lacks, each as `VERB RESOURCE`.
+const PERMISSIONS: &str = "permissions";
+
+/// All permissions that a refused caller lacks, each as `VERB RESOURCE`.
+pub fn missing_permissions(error: &ApiError) -> impl Iterator<Item = &str> {
+    error.metadata.get(PERMISSIONS).into_iter().flat_map(|list| list.split(','))
+}
+
+/// Replaces what [`missing_permissions`] returns, unless there are none.
+#[must_use]
+pub fn with_missing_permissions(error: ApiError, permissions: impl IntoIterator<Item = String>) -> ApiError {
+    let list = Vec::from_iter(permissions).join(",");
+    if list.is_empty() { error } else { error.with(PERMISSIONS, list) }
 }
 
 #[cfg(test)]

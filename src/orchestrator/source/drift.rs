@@ -18,7 +18,7 @@ pub(super) fn of(view: &State, source: &SourceRecord) -> Vec<String> {
     if source.deployed_commit.is_empty() || source.is_unsettled || running(source).is_some() {
         return Vec::new();
     }
-    let Some(deployed) = view.deployed_revision(source) else {
+    let Some(deployed) = view.source_baseline(source) else {
         return vec!["the deployed stack was removed".to_owned()];
     };
     let specs: Vec<JobSpec> = deployed.jobs.iter().filter_map(decode_spec).collect();
@@ -38,7 +38,7 @@ pub(super) fn of(view: &State, source: &SourceRecord) -> Vec<String> {
         }
     }
     for kind in [DataKind::Secret, DataKind::Config] {
-        changes.extend(rotations(view, kind, deployed, &current));
+        changes.extend(rotations(view, kind, &deployed, &current));
     }
     if changes.len() > MAX_CHANGES {
         let rest = changes.split_off(MAX_CHANGES);

@@ -12,7 +12,7 @@ use quorate_state::{
     pb::{SourceBegin, SourceEnd, SourceProblem, SourceProgress, SourceRecord},
     source::{MAX_INTERRUPTIONS, down_data_node, is_paused, is_stalled, one_line, running, settings},
 };
-use quorate_wire::api::SourceRunState;
+use quorate_wire::api::{SourceOptions, SourceRunState};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The seconds between the runs of a stalled source.
@@ -21,6 +21,12 @@ const STALLED_SECONDS: u64 = 300;
 const DATA_CHECK: Duration = Duration::from_secs(5);
 /// The seconds before a commit's next run, by the number of its interrupted ones.
 const BACKOFF_SECONDS: [u64; MAX_INTERRUPTIONS as usize] = [0, 0, 1, 5, 15, 60];
+/// The pause after a commit's first run that has failed without replacing anything. It doubles up to [`QUICK_RETRY_LIMIT`].
+const FIRST_RUN_RETRY: Duration = Duration::from_secs(10);
+const QUICK_RETRY_LIMIT: Duration = Duration::from_secs(300);
+/// These take about an hour, in which most pipelines have pushed their image.
+const QUICK_RETRIES: u32 = 16;
+const SLOW_RETRY: Duration = Duration::from_secs(3600);
 /// The pause after one failed poll. It doubles up to the source's interval.
 const FIRST_RETRY: Duration = Duration::from_secs(5);
 /// A new leader polls every source within this time, and at once those that had a webhook within it.
@@ -72,17 +78,22 @@ impl Step {
     }
 }
 
-/// When either of these changes, earlier polls no longer count.
+/// When one of these changes, earlier polls no longer count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Basis {
     generation: u64,
     interrupted_run: u64,
+    retries: u32,
 }
 
 impl Basis {
     fn of(source: &SourceRecord) -> Self {
         let interrupted = source.runs.iter().find(|run| run.state() == SourceRunState::Interrupted);
-        Self { generation: source.generation, interrupted_run: interrupted.map_or(0, |run| run.id) }
+        Self {
+            generation: source.generation,
+            interrupted_run: interrupted.map_or(0, |run| run.id),
+            retries: source.retries,
+        }
     }
 }
 
@@ -132,6 +143,7 @@ impl Planner {
                 progress: Some(SourceProgress { run_id: run.id, ..SourceProgress::default() }),
                 state: SourceRunState::Interrupted.into(),
                 message: "the leader changed during the run".to_owned(),
+                result: None,
             });
         }
         if self.basis != Basis::of(source) {
@@ -192,8 +204,12 @@ impl Planner {
     /// The nodes that could serve the source, best first. The one of the last run has the build cache.
     #[must_use]
     pub fn nodes<'a>(&self, view: &'a State, source: &SourceRecord) -> Vec<&'a Node> {
+        let is_outdated = |node: &Node| !node.facts.capabilities.contains(capability::SOURCE_INPUTS);
         let is_able = |node: &&Node| {
-            node.status == NodeStatus::Ready && node.facts.capabilities.contains(capability::SOURCES)
+            let would_ignore_settings = is_outdated(node) && has_new_settings(source);
+            node.status == NodeStatus::Ready
+                && node.facts.capabilities.contains(capability::SOURCES)
+                && !would_ignore_settings
         };
         let mut nodes: Vec<&Node> = view.nodes().map(|node| &**node).filter(is_able).collect();
         let seed = xxh3_64(source.key().as_bytes());
@@ -203,7 +219,7 @@ impl Planner {
             let failure = self.avoided.iter().position(|name| *name == node.name);
             let has_caches = source.runs.first().is_some_and(|run| run.node == node.name.as_str());
             let spread = xxh3_64(&(seed ^ u64::from(node.id.0)).to_le_bytes());
-            (lacks_engine, failure, !node.takes_tasks(), !has_caches, spread)
+            (lacks_engine, failure, is_outdated(node), !node.takes_tasks(), !has_caches, spread)
         });
         nodes
     }
@@ -237,12 +253,12 @@ impl Planner {
         let is_new = newest.is_none_or(|run| run.commit != head.commit);
         // If pushes could cancel builds, frequent ones would keep every commit from being deployed.
         let is_preparing = running(source).is_some_and(|run| run.stack_revision == 0);
-        let is_wanted = is_new || source.needs_run;
+        let is_retry = source.retries > 0 && running(source).is_none();
+        let is_wanted = is_new || source.needs_run || is_retry;
         if is_preparing || !is_wanted {
             return None;
         }
-        let interruptions = if is_new { 0 } else { source.interruptions as usize };
-        let backoff = BACKOFF_SECONDS.get(interruptions).copied().unwrap_or(STALLED_SECONDS);
+        let backoff = if is_new { Duration::ZERO } else { backoff(source) };
         let begin = SourceBegin {
             generation: source.generation,
             number: newest.map_or(1, |run| run.number.saturating_add(1)),
@@ -250,7 +266,27 @@ impl Planner {
             node: head.node.to_string(),
             ..SourceBegin::default()
         };
-        Some((self.basis_since.saturating_add(Duration::from_secs(backoff)), begin))
+        Some((self.basis_since.saturating_add(backoff), begin))
+    }
+}
+
+/// Whether it has settings that only an agent with [`capability::SOURCE_INPUTS`] knows.
+fn has_new_settings(source: &SourceRecord) -> bool {
+    let mut keys = source.keys.iter();
+    source.options.as_ref().is_some_and(|options| *options != SourceOptions::default())
+        || keys.any(|keys| keys.variables.is_some() || keys.given_identities.is_some())
+}
+
+/// The pause before the newest run's commit gets another one.
+fn backoff(source: &SourceRecord) -> Duration {
+    if source.needs_run {
+        let seconds = BACKOFF_SECONDS.get(source.interruptions as usize).copied();
+        Duration::from_secs(seconds.unwrap_or(STALLED_SECONDS))
+    } else if source.retries <= QUICK_RETRIES {
+        let doublings = source.retries.saturating_sub(1);
+        FIRST_RUN_RETRY.saturating_mul(2_u32.saturating_pow(doublings)).min(QUICK_RETRY_LIMIT)
+    } else {
+        SLOW_RETRY
     }
 }
 

@@ -1,5 +1,7 @@
 //! A source as the API returns it.
 
+use std::collections::BTreeSet;
+
 use quorate_base::time::Timestamp;
 use quorate_model::{Name, proto::timestamp, source::short_commit};
 use quorate_state::{
@@ -9,7 +11,7 @@ use quorate_state::{
 };
 use quorate_wire::api::{Source, SourceRun, SourceRunState, SourceState};
 
-use super::drift;
+use super::{drift, shortfall::Shortfall};
 
 /// How much of a source is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,15 +27,22 @@ pub enum Detail {
 /// A source with its state and drift.
 #[must_use]
 pub fn describe(view: &State, source: &SourceRecord, detail: Detail) -> Source {
-    let drift = drift::of(view, source);
-    let (state, message) = assess(view, source, !drift.is_empty());
+    let mut drift = drift::of(view, source);
+    let shortfall = Shortfall::of(view, source);
+    let (state, message) = assess(view, source, !drift.is_empty(), &shortfall);
+    drift.extend(shortfall.lines);
     let mut settings = settings(source).clone();
     if detail == Detail::Summary {
         settings.ca_pem.clear();
         settings.host_keys.clear();
     }
     let shown_runs = if detail == Detail::Summary { 1 } else { source.runs.len() };
-    let keys = source.keys.clone().unwrap_or_default();
+    let holder = view.source_holder(source);
+    let keys = holder.keys.clone().unwrap_or_default();
+    let own_keys = source.keys.clone().unwrap_or_default();
+    let given = [&keys, &own_keys].into_iter().flat_map(|keys| &keys.given_identities);
+    let given_recipients: BTreeSet<String> = given.flat_map(|sealed| sealed.names.clone()).collect();
+    let time = |ms: u64| (ms != 0).then(|| timestamp(Timestamp::from_millis(ms)));
     Source {
         namespace: source.namespace.clone(),
         name: source.name.clone(),
@@ -43,7 +52,7 @@ pub fn describe(view: &State, source: &SourceRecord, detail: Detail) -> Source {
         deployed_commit: source.deployed_commit.clone(),
         drift,
         age_recipient: keys.age_recipient,
-        webhook_path: format!("/hooks/sources/{}/{}", source.namespace, source.name),
+        webhook_path: format!("/hooks/sources/{}/{}", holder.namespace, holder.name),
         credential_kind: keys.credential_kind,
         runs: source
             .runs
@@ -53,6 +62,13 @@ pub fn describe(view: &State, source: &SourceRecord, detail: Detail) -> Source {
             .collect(),
         author: source.author.clone(),
         create_time: Some(timestamp(Timestamp::from_millis(source.created_ms))),
+        options: source.options.clone(),
+        variable_names: own_keys.variables.map(|sealed| sealed.names).unwrap_or_default(),
+        given_age_recipients: given_recipients.into_iter().collect(),
+        approval: source.approval.clone().filter(|_| state == SourceState::AwaitingApproval),
+        webhook_time: time(source.prompted_ms),
+        refused_webhook_time: time(source.refused_webhook_ms.max(holder.refused_webhook_ms)),
+        etag: if view.has_outcomes() { source.configured.to_string() } else { String::new() },
     }
 }
 
@@ -72,6 +88,8 @@ fn describe_run(view: &State, source: &SourceRecord, run: &SourceRunRecord, deta
         history_rewritten: run.history_rewritten,
         log: log.map(|log| log.text.clone()).unwrap_or_default(),
         log_offset: log.map_or(0, |log| log.offset),
+        changed_jobs: run.changed_jobs.clone(),
+        approved_by: run.approved_by.clone(),
     }
 }
 
@@ -91,8 +109,26 @@ fn promotion_advice(view: &State, source: &SourceRecord) -> Option<String> {
     Some(format!(". A canary waits for: quorate deployment promote {namespace}/{}", job.name))
 }
 
+fn describe_failure(source: &SourceRecord, run: &SourceRunRecord) -> String {
+    let commit = short_commit(&run.commit);
+    let cause = run.message.trim_end_matches('.');
+    let sync = command_line(source, "sync");
+    if source.retries > 0 {
+        format!("commit {commit} failed: {cause}. It will be tried again; to try now, run: {sync}")
+    } else {
+        format!("commit {commit} failed: {cause}. Push a fix, or run: {sync}")
+    }
+}
+
+/// Says why `run` waits, and what to do.
+pub(crate) fn describe_approval(source: &SourceRecord, run: &SourceRunRecord) -> String {
+    let commit = short_commit(&run.commit);
+    let approve = command_line(source, "approve");
+    format!("commit {commit} needs approval: {}. Push a fix, or run: {approve} --run {}", run.message, run.number)
+}
+
 /// Clients wait while a source is pending or deploying, so a sync must never show the result of an earlier run.
-fn assess(view: &State, source: &SourceRecord, has_drift: bool) -> (SourceState, String) {
+fn assess(view: &State, source: &SourceRecord, has_drift: bool, shortfall: &Shortfall) -> (SourceState, String) {
     if is_paused(source) {
         let resume = command_line(source, "resume");
         return (
@@ -101,6 +137,11 @@ fn assess(view: &State, source: &SourceRecord, has_drift: bool) -> (SourceState,
         );
     }
     if let Some(run) = running(source) {
+        // Most retries fail again at once, and must not make the state flicker.
+        let is_idle_retry = source.retries > 0 && run.stack_revision == 0;
+        if let Some(failed) = source.failure.as_ref().filter(|_| is_idle_retry) {
+            return (SourceState::Failed, describe_failure(source, failed));
+        }
         let advice = promotion_advice(view, source).unwrap_or_default();
         let message = format!("deploying commit {} on node {}{advice}", short_commit(&run.commit), run.node);
         return if source.needs_run {
@@ -125,12 +166,18 @@ fn assess(view: &State, source: &SourceRecord, has_drift: bool) -> (SourceState,
     } else if is_retry {
         (SourceState::Pending, format!("commit {commit} will be tried again: {cause}"))
     } else if run.state() == SourceRunState::Failed {
-        (SourceState::Failed, format!("commit {commit} failed: {cause}. Push a fix, or run: {sync}"))
+        (SourceState::Failed, describe_failure(source, run))
+    } else if source.approval.is_some() {
+        (SourceState::AwaitingApproval, describe_approval(source, run))
     } else if has_drift {
         (
             SourceState::Drifted,
             format!("the stack was changed after commit {commit}. To undo that, run: {sync}"),
         )
+    } else if let Some(advice) = shortfall.advice(source) {
+        (SourceState::Drifted, format!("commit {commit} is not wholly in effect: {advice}"))
+    } else if let Some(awaited) = shortfall.awaited() {
+        (SourceState::Deploying, format!("commit {commit} runs, but is not protected yet: {awaited}"))
     } else {
         (SourceState::Synced, format!("commit {commit} is deployed"))
     }

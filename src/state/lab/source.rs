@@ -29,8 +29,7 @@ impl Lab {
         self.on_source(Action::Create(pb::SourceCreate {
             settings: Some(settings),
             keys: Some(keys),
-            paused: false,
-        }))
+            paused: false, ..Default::default() }))
     }
 
     /// The source's record, or an empty one.
@@ -72,8 +71,7 @@ impl Lab {
         self.on_source(Action::End(pb::SourceEnd {
             progress,
             state: state.into(),
-            message: "why".to_owned(),
-        }))
+            message: "why".to_owned(), ..Default::default() }))
     }
 
     /// Writes one job of the stack, as a rollback unless `restores` is 0.

@@ -64,3 +64,11 @@ pub(super) fn keep_runs(tx: &mut Transaction<'_>, source: &mut SourceRecord, cou
     }
     source.runs.truncate(count);
 }
+
+/// Deletes the newest run, with its output.
+pub(super) fn drop_newest_run(tx: &mut Transaction<'_>, source: &mut SourceRecord) {
+    if !source.runs.is_empty() {
+        let run = source.runs.remove(0);
+        tx.delete::<SourceLog>(&key(&source.key(), run.number));
+    }
+}

@@ -6,7 +6,7 @@ use quorate_model::{
     caps::{Cap, Usage},
     task::cut,
 };
-use quorate_proto::api::{SourceRunState, SourceSettings};
+use quorate_proto::api::{SourceOptions, SourceRunState, SourceSettings};
 
 use crate::{
     Resource,
@@ -36,6 +36,13 @@ impl Resource for SourceRecord {
 pub fn settings(source: &SourceRecord) -> &SourceSettings {
     static UNSET: LazyLock<SourceSettings> = LazyLock::new(SourceSettings::default);
     source.settings.as_ref().unwrap_or(&UNSET)
+}
+
+/// The further settings of a source.
+#[must_use]
+pub fn options(source: &SourceRecord) -> &SourceOptions {
+    static UNSET: LazyLock<SourceOptions> = LazyLock::new(SourceOptions::default);
+    source.options.as_ref().unwrap_or(&UNSET)
 }
 
 /// Whether it is paused.

@@ -6,7 +6,7 @@ use quorate_model::{
     source::{short_commit, timeout},
     task::cut,
 };
-use quorate_proto::api::SourceRunState;
+use quorate_proto::{agent::SourceResult, api::SourceRunState};
 
 use super::{
     MAX_INTERRUPTIONS, MAX_RUNS, is_paused, is_stalled, log, one_line, role, running, settings, stacks,
@@ -74,6 +74,11 @@ pub(super) fn begin(
     }
     if previous.is_some_and(|run| run.commit != begin.commit) {
         source.interruptions = 0;
+        source.retries = 0;
+    }
+    // Retries must not push the other runs out of the history, so each replaces the one before.
+    if source.retries > 1 {
+        log::drop_newest_run(tx, &mut source);
     }
     let successor = format!("run {} of commit {} replaced it", begin.number, short_commit(&begin.commit));
     supersede(tx, &mut source, &successor);
@@ -89,11 +94,13 @@ pub(super) fn begin(
         node: begin.node.clone(),
         started_ms: tx.state.now().as_millis(),
         token_id: begin.token_id.clone(),
+        approved_by: source.approved_by.clone(),
         ..SourceRunRecord::default()
     };
     source.runs.insert(0, run);
     log::keep_runs(tx, &mut source, MAX_RUNS);
     source.needs_run = false;
+    source.approval = None;
     clear_problem(&mut source);
     tx.put(source);
     Ok(())
@@ -114,9 +121,13 @@ pub(super) fn end(
     mut source: SourceRecord,
     end: &SourceEnd,
 ) -> Result<(), Rejection> {
-    use SourceRunState::{Failed, Interrupted, Succeeded};
+    use SourceRunState::{AwaitingApproval, Failed, Interrupted, Succeeded};
     let state = end.state();
-    let is_outcome = matches!(state, Succeeded | Failed | Interrupted);
+    let result = end.result.as_ref();
+    let has_approval = result.is_some_and(|result| result.approval.is_some());
+    let is_outcome = matches!(state, Succeeded | Failed | Interrupted) || (state == AwaitingApproval && has_approval);
+    // Such a run fails only because it has held back the changes that failed earlier.
+    let is_in_effect = result.is_some_and(|result| result.is_in_effect);
     let Some(progress) = end.progress.as_ref().filter(|_| is_outcome) else {
         return Err(Rejection::new(ErrorKind::Invalid, "the end of the run has no outcome"));
     };
@@ -125,6 +136,7 @@ pub(super) fn end(
     // No commit becomes healthy without the stack's data, so this one gets another run once that is back.
     let (state, message) = if state == Failed
         && has_applied
+        && !is_in_effect
         && let Some(node) = stacks::down_data_node(tx.state, &source)
     {
         source.interruptions = source.interruptions.max(MAX_INTERRUPTIONS);
@@ -136,15 +148,44 @@ pub(super) fn end(
     // A sync that came during the run starts the count again.
     let counts = state == Interrupted && !source.needs_run;
     source.interruptions = if counts { source.interruptions.saturating_add(1) } else { 0 };
+    if state != Interrupted {
+        remember(&mut source, state, result);
+    }
     source.needs_run |= state == Interrupted;
+    if state == Succeeded || (state == Failed && is_in_effect && has_applied) {
+        let untouched = result.map(|result| result.untouched_jobs.as_slice()).unwrap_or_default();
+        stacks::settle(tx.state, &mut source, untouched);
+    }
+    let is_known_failure = is_in_effect && source.failure.is_some();
     if state == Succeeded {
         source.failure = None;
-        stacks::record_success(tx.state, &mut source);
-    } else if state == Failed || is_stalled(&source) {
+        source.deployed_commit = source.runs.first().map(|run| run.commit.clone()).unwrap_or_default();
+    } else if (state == Failed && !is_known_failure) || is_stalled(&source) {
         source.failure = source.runs.first().cloned();
     }
     tx.put(source);
     Ok(())
+}
+
+/// Keeps what a run that was not interrupted means for the next ones.
+fn remember(source: &mut SourceRecord, state: SourceRunState, result: Option<&SourceResult>) {
+    match result {
+        Some(result) => source.memory.clone_from(&result.memory),
+        // The agent of an earlier release has deployed the commit, so the fingerprints are outdated.
+        None if state == SourceRunState::Succeeded => source.memory = None,
+        None => {}
+    }
+    let is_retryable = state == SourceRunState::Failed && result.is_some_and(|result| result.is_retryable);
+    // A request that came during the run is for the next one.
+    let has_new_request = source.needs_run;
+    source.retries = if is_retryable && !has_new_request { source.retries.saturating_add(1) } else { 0 };
+    source.approval = result.and_then(|result| result.approval.clone());
+    let goes_on = is_retryable || source.approval.is_some();
+    source.is_requested &= has_new_request || goes_on;
+    if !is_retryable {
+        source.approved.clear();
+        source.approved_by.clear();
+    }
 }
 
 /// Ends the run in progress, if there is one.

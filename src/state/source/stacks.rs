@@ -3,7 +3,7 @@
 use quorate_model::{JobVersion, Name, NodeStatus};
 use quorate_proto::api::{SourceRunState, StackOrigin};
 
-use super::{edits, role, running, runs::running_mut};
+use super::{baseline, edits, role, running, runs::running_mut};
 use crate::{
     ErrorKind, Operation, Rejection, State,
     apply::Transaction,
@@ -54,23 +54,42 @@ pub(crate) fn commit_of(state: &State, change: &StackApply) -> String {
     source.and_then(running).map(|run| run.commit.clone()).unwrap_or_default()
 }
 
-/// Accounts for a change after which the stack's newest revision is `number`.
-pub(crate) fn record_change(tx: &mut Transaction<'_>, change: &StackApply, number: u32) {
+/// The jobs that the rollback of a failing run restores. `None` means all, because the changed ones are not known.
+#[must_use]
+pub fn jobs_to_restore<'a>(state: &State, source: &'a SourceRecord) -> Option<&'a [String]> {
+    let predates_upgrade = source.is_unsettled && source.unsettled_jobs.is_empty();
+    (state.has_outcomes() && !predates_upgrade).then_some(&source.unsettled_jobs)
+}
+
+/// Accounts for a change after which the stack's newest revision is `number`. `before` is the state without it.
+pub(crate) fn record_change(tx: &mut Transaction<'_>, before: &State, change: &StackApply, number: u32) {
     let Some(mut source) = tx.state.source(&change.namespace, &change.stack).cloned() else { return };
+    let restorable = jobs_to_restore(tx.state, &source).map(<[String]>::to_vec);
     let is_rollback = change.restores != 0;
     match (change.origin.is_some(), is_rollback) {
         (false, false) => {}
         (false, true) => {
             // A commit that fails later must not bring back the one that the user has rejected.
             source.fallback_revision = number;
-            source.is_unsettled = false;
+            mark_settled(&mut source);
             edits::pause(tx, source, &format!("rolled the stack back to revision {}", change.restores));
         }
         (true, false) => {
+            let changed =
+                if tx.state.has_outcomes() { changed_jobs(before, tx.state, change) } else { Vec::new() };
+            if let Some(mut unsettled) = restorable {
+                unsettled.extend_from_slice(&changed);
+                unsettled.sort();
+                unsettled.dedup();
+                source.is_unsettled = source.fallback_revision != 0 && !unsettled.is_empty();
+                source.unsettled_jobs = unsettled;
+            } else {
+                source.is_unsettled = source.fallback_revision != 0 && source.fallback_revision != number;
+            }
             if let Some(run) = running_mut(&mut source) {
                 run.stack_revision = number;
+                run.changed_jobs = changed;
             }
-            source.is_unsettled = source.fallback_revision != 0 && source.fallback_revision != number;
             tx.put(source);
         }
         (true, true) => {
@@ -79,12 +98,26 @@ pub(crate) fn record_change(tx: &mut Transaction<'_>, change: &StackApply, numbe
             let is_of_deployed_commit =
                 restored.is_some_and(|one| !one.commit.is_empty() && one.commit == source.deployed_commit);
             if source.deployed_revision == change.restores || is_of_deployed_commit {
-                source.deployed_revision = number;
+                let is_left_alone =
+                    |job: &str| restorable.as_ref().is_some_and(|all| all.iter().all(|one| one != job));
+                baseline::advance(tx.state, &mut source, number, is_left_alone);
             }
-            source.is_unsettled = false;
+            mark_settled(&mut source);
             tx.put(source);
         }
     }
+}
+
+/// Unlike those of the new revision, they do not include what was changed by hand since the previous one.
+fn changed_jobs(before: &State, after: &State, change: &StackApply) -> Vec<String> {
+    let Ok(namespace) = change.namespace.parse::<Name>() else { return Vec::new() };
+    let jobs = |state| stack::snapshot(state, &namespace, &change.stack).jobs;
+    stack::changed_jobs(&jobs(before), &jobs(after))
+}
+
+fn mark_settled(source: &mut SourceRecord) {
+    source.is_unsettled = false;
+    source.unsettled_jobs.clear();
 }
 
 fn find_revision<'a>(state: &'a State, source: &SourceRecord, number: u32) -> Option<&'a StackRevision> {
@@ -122,8 +155,8 @@ pub(super) fn choose_fallback(tx: &mut Transaction<'_>, source: &mut SourceRecor
     }
 }
 
-/// The newest run has succeeded. If its commit changed nothing, the stack's newest revision stands for it.
-pub(super) fn record_success(state: &State, source: &mut SourceRecord) {
+/// What the newest run has tried is in effect. If it changed nothing, the stack's newest revision stands for it.
+pub(super) fn settle(state: &State, source: &mut SourceRecord, untouched: &[String]) {
     let newest = source
         .namespace
         .parse::<Name>()
@@ -133,10 +166,10 @@ pub(super) fn record_success(state: &State, source: &mut SourceRecord) {
     if run.stack_revision == 0 {
         run.stack_revision = newest.map_or(0, |revision| revision.number);
     }
-    source.deployed_commit.clone_from(&run.commit);
-    source.deployed_revision = run.stack_revision;
-    source.fallback_revision = run.stack_revision;
-    source.is_unsettled = false;
+    let number = run.stack_revision;
+    baseline::advance(state, source, number, |job| untouched.iter().any(|one| one == job));
+    source.fallback_revision = number;
+    mark_settled(source);
 }
 
 /// Whether the stack's source needs a revision, which the history must then keep.
@@ -152,7 +185,9 @@ pub(crate) fn forget_revisions(state: &mut State, namespace: &str, stack: &str) 
     let Some(mut source) = state.source(namespace, stack).cloned() else { return };
     source.deployed_revision = 0;
     source.fallback_revision = 0;
-    source.is_unsettled = false;
+    source.drifted_jobs.clear();
+    source.memory = None;
+    mark_settled(&mut source);
     source.runs.iter_mut().for_each(|run| run.stack_revision = 0);
     state.put_unwatched(source);
 }

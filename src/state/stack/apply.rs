@@ -10,7 +10,7 @@ use crate::{
     access::audit_log,
     apply::{Transaction, job},
     pb::{
-        AuditContext, SecretRecord, StackApply, StackBasis, StackScale, StackWrite,
+        AuditContext, SecretRecord, StackApply, StackBasis, StackRevision, StackScale, StackWrite,
         stack_write::Command as Write,
     },
 };
@@ -70,19 +70,26 @@ pub(super) fn all_or_none(tx: &mut Transaction<'_>, change: &StackApply) -> Resu
     *tx.state = state;
     tx.events.append(&mut events);
     let number = tx.state.stack_revision(&namespace, &change.stack).map_or(0, |newest| newest.number);
-    crate::source::stacks::record_change(tx, change, number);
+    crate::source::stacks::record_change(tx, &before, change, number);
     Ok(Receipt::Resource { key: change.restores.to_string(), version: number.into(), unchanged: false })
 }
 
 fn is_stale(state: &State, namespace: &Name, stack: &str, basis: &StackBasis) -> bool {
     let services = || state.stack_services(namespace, stack);
     let mut data = basis.data_keys.iter().filter_map(|key| state.stored(SecretRecord::KIND, key));
+    // One that changes only the files edits no job.
+    let has_new_revision = || {
+        let newest = state.stack_revision(namespace, stack).map(StackRevision::key);
+        let stored = newest.and_then(|key| state.stored(StackRevision::KIND, &key));
+        stored.is_some_and(|stored| stored.changed.0 > basis.seen)
+    };
     services().count() != basis.services as usize
         || services().any(|job| job.edited.0 > basis.seen)
         || state
             .running_intents_of(namespace.as_str(), stack)
             .any(|intent| intent.recorded_revision > basis.seen)
         || data.any(|record| record.changed.0 > basis.seen)
+        || (state.has_outcomes() && has_new_revision())
 }
 
 fn run(tx: &mut Transaction<'_>, namespace: &Name, write: &StackWrite) -> Result<Receipt, Rejection> {

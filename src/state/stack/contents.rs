@@ -48,7 +48,7 @@ pub(super) fn are_same(one: &StackRevision, other: &StackRevision) -> bool {
 }
 
 /// The names of the jobs that differ, or that only one side has.
-pub(super) fn changed_jobs(old: &[StackJob], new: &[StackJob]) -> Vec<String> {
+pub(crate) fn changed_jobs(old: &[StackJob], new: &[StackJob]) -> Vec<String> {
     let old: BTreeSet<_> = old.iter().map(|job| (&job.name, &job.spec)).collect();
     let new: BTreeSet<_> = new.iter().map(|job| (&job.name, &job.spec)).collect();
     let mut names: Vec<String> = old.symmetric_difference(&new).map(|(name, _)| (*name).clone()).collect();

@@ -6,7 +6,7 @@ use quorate_model::{
     caps::{Cap, Usage},
 };
 
-use super::{contents, health};
+use super::{contents, fingerprints, health, repin};
 use crate::{
     Resource, State,
     apply::Transaction,
@@ -84,14 +84,32 @@ pub(crate) fn adopt(tx: &mut Transaction<'_>, namespace: &Name, stack: &str) {
     }
 }
 
-/// Adds a revision if the stack differs from its newest. `before` is the state without `change`.
+/// Adds a revision if the stack differs from its newest, or gets new files. `before` is the state without `change`.
 pub(super) fn record(tx: &mut Transaction<'_>, before: &State, namespace: &Name, change: &StackApply) {
-    let Some(found) = contents::unrecorded(tx.state, namespace, &change.stack) else { return };
     let previous = before.stack_revision(namespace, &change.stack);
+    let is_by_hand = tx.state.has_outcomes() && change.origin.is_none() && change.restores == 0;
+    if is_by_hand && change.sources.is_none() && repin::record_pull(tx, before, namespace, &change.stack) {
+        return;
+    }
+    // The files are sealed, so only the leader can compare them. It leaves out those that are not to be stored.
+    let has_new_files = is_by_hand && change.sources.is_some();
+    let found = if has_new_files {
+        Some(contents::snapshot(tx.state, namespace, &change.stack)).filter(|found| !found.jobs.is_empty())
+    } else {
+        contents::unrecorded(tx.state, namespace, &change.stack)
+    };
+    let Some(found) = found else {
+        if let Some(newest) = previous.filter(|_| !change.fingerprints.is_empty()) {
+            let fingerprints = fingerprints::after(change, &newest.jobs, &[newest]);
+            tx.put(StackRevision { fingerprints, ..newest.clone() });
+        }
+        return;
+    };
     if let Some(previous) = previous {
         tx.put(health::concluded(before, previous));
     }
     let restored = before.stack_revisions(namespace, &change.stack).find(|one| one.number == change.restores);
+    let earlier: Vec<&StackRevision> = restored.into_iter().chain(previous).collect();
     let added = StackRevision {
         number: previous.map_or(1, |previous| previous.number.saturating_add(1)),
         author: tx.edit.by.to_string(),
@@ -100,6 +118,7 @@ pub(super) fn record(tx: &mut Transaction<'_>, before: &State, namespace: &Name,
         commit: restored.map_or_else(|| commit_of(before, change), |restored| restored.commit.clone()),
         sources: restored.map_or(&change.sources, |restored| &restored.sources).clone(),
         changed_jobs: contents::changed_jobs(previous.map_or(&[], |previous| &previous.jobs), &found.jobs),
+        fingerprints: fingerprints::after(change, &found.jobs, &earlier),
         ..found
     };
     append(tx, namespace, added);

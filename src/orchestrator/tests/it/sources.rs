@@ -1,5 +1,7 @@
 //! The planner, state, drift and alerts of a source.
 
+mod runs;
+
 use std::time::Duration;
 
 use quorate_model::{JobKind, JobSpec, Name, Resources, capability, options::DataReference};

@@ -1,6 +1,9 @@
 //! Commands on the source of the stack `shop`, and the writes of its runs.
 
-use quorate_proto::api::{SourceRunState, SourceSettings, StackOrigin};
+use quorate_proto::{
+    agent::SourceResult,
+    api::{SourceRunState, SourceSettings, StackOrigin},
+};
 use quorate_state::{
     Command, pb,
     source::{Action, command, running},
@@ -21,7 +24,7 @@ impl Generator<'_> {
         let settings = Some(SourceSettings::default());
         let Some(source) = state.source("default", "shop") else {
             let keys = Some(pb::SourceKeys { key_id, ..Default::default() });
-            let create = Action::Create(pb::SourceCreate { settings, keys, paused: false });
+            let create = Action::Create(pb::SourceCreate { settings, keys, paused: false, ..Default::default() });
             return seed.is_multiple_of(CREATION_ODDS).then(|| command("default", "shop", create));
         };
         if !seed.is_multiple_of(STEP_ODDS) {
@@ -32,7 +35,7 @@ impl Generator<'_> {
         let log_offset = self.rng.below(12);
         let progress =
             pb::SourceProgress { run_id, log: "línea\n".into(), log_offset, ..Default::default() };
-        let action = match self.rng.below(24) {
+        let action = match self.rng.below(32) {
             0 => Action::Update(pb::SourceUpdate { settings, ..Default::default() }),
             1 => Action::Sync(pb::SourceSync {}),
             2 => Action::Pause(pb::SourcePause {}),
@@ -48,14 +51,26 @@ impl Generator<'_> {
                 ..Default::default()
             }),
             14..=15 => Action::Progress(progress),
-            16..=19 => Action::End(pb::SourceEnd {
-                progress: Some(progress),
-                state: self.enum_value::<SourceRunState>(),
-                message: "why".into(),
-            }),
+            16..=21 => Action::End(self.end_of_run(progress)),
+            22..=25 => Action::Approve(pb::SourceApprove { run: source.runs.first().map_or(0, |run| run.number) }),
+            26 => Action::Refusal(pb::SourceRefusal {}),
             _ => return Some(self.stack_of_run(run_id)),
         };
         Some(command("default", "shop", action))
+    }
+
+    fn end_of_run(&mut self, progress: pb::SourceProgress) -> pb::SourceEnd {
+        let waits = self.rng.chance(0.4);
+        let result = SourceResult {
+            is_in_effect: self.rng.chance(0.5),
+            untouched_jobs: vec![self.text(&["web", "db"])],
+            approval: waits.then(Default::default),
+            is_retryable: self.rng.chance(0.5),
+            ..Default::default()
+        };
+        let state = if waits { SourceRunState::AwaitingApproval.into() } else { self.enum_value::<SourceRunState>() };
+        let result = (waits || self.rng.chance(0.5)).then_some(result);
+        pb::SourceEnd { progress: Some(progress), state, message: "why".into(), result }
     }
 
     fn stack_of_run(&mut self, run_id: u64) -> Command {

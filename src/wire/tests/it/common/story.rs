@@ -352,7 +352,7 @@ fn source() -> Command {
     command(
         "default",
         "blog",
-        Action::Create(SourceCreate { settings: Some(settings), keys: Some(keys), paused: false }),
+        Action::Create(SourceCreate { settings: Some(settings), keys: Some(keys), paused: false, ..Default::default() }),
     )
 }
 

@@ -10,7 +10,7 @@ use quorate_state::{
 };
 use quorate_wire::{
     api::namespace,
-    status::{ApiError, Reason},
+    status::{ApiError, Reason, missing_permissions, with_missing_permissions},
 };
 
 use super::caller::{Caller, Credential};
@@ -230,6 +230,10 @@ pub(super) enum Rules {
 
 /// Checks a spec that the caller submits.
 pub(super) fn check_submission(view: &State, caller: &Caller, spec: &JobSpec) -> Result<(), ApiError> {
+    check_until_first(view, caller, spec).map_err(|error| with_all_missing(error, view, caller, spec))
+}
+
+fn check_until_first(view: &State, caller: &Caller, spec: &JobSpec) -> Result<(), ApiError> {
     check_spec(view, caller, spec, Rules::All).or_else(|error| {
         // A hook is a command in the tasks that stay.
         let rules = if backups::changes_hooks(view, spec) { Rules::Inputs } else { Rules::Stored };
@@ -295,10 +299,42 @@ fn check_spec_with(
     rules: Rules,
     allows: impl Fn(Permission, Option<&str>) -> bool,
 ) -> Result<(), ApiError> {
-    let missing = spec::missing(view, spec, &allows)
-        .or_else(|| (rules == Rules::All).then(|| change::missing(view, spec, &allows))?)
-        .or_else(|| (rules != Rules::Stored).then(|| change::missing_for_volumes(view, spec, &allows))?);
+    let missing = first_missing(view, spec, rules, allows);
     missing.map_or(Ok(()), |missing| Err(lacking(caller, spec, &missing)))
+}
+
+fn first_missing<'a>(
+    view: &State,
+    spec: &'a JobSpec,
+    rules: Rules,
+    allows: impl Fn(Permission, Option<&str>) -> bool,
+) -> Option<spec::Requirement<'a>> {
+    spec::missing(view, spec, &allows)
+        .or_else(|| (rules == Rules::All).then(|| change::missing(view, spec, &allows))?)
+        .or_else(|| (rules != Rules::Stored).then(|| change::missing_for_volumes(view, spec, &allows))?)
+}
+
+/// Completes the refusal of a submission with the other permissions that it needs, so that one correction is enough.
+fn with_all_missing(mut error: ApiError, view: &State, caller: &Caller, spec: &JobSpec) -> ApiError {
+    let mut missing: Vec<spec::Requirement<'_>> = Vec::new();
+    loop {
+        let allows = |permission: Permission, space: Option<&str>| {
+            caller.grants.allows(permission, space) || missing.iter().any(|one| one.permission == permission)
+        };
+        let next = first_missing(view, spec, Rules::All, allows).or_else(|| backups::missing(view, spec, allows));
+        // A requirement that no permission meets would be found for ever.
+        match next.filter(|next| missing.iter().all(|one| one.permission != next.permission)) {
+            Some(next) => missing.push(next),
+            None => break,
+        }
+    }
+    let named: Vec<String> = missing_permissions(&error).map(str::to_owned).collect();
+    missing.retain(|one| !named.contains(&one.permission.to_string()));
+    let others: Vec<String> = missing.iter().map(|one| format!("\"{}\" for {}", one.permission, one.field)).collect();
+    if !others.is_empty() {
+        error.message.push_str(&format!(". It also lacks {}", others.join(", and ")));
+    }
+    with_missing_permissions(error, named.into_iter().chain(missing.iter().map(|one| one.permission.to_string())))
 }
 
 fn lacking(caller: &Caller, spec: &JobSpec, missing: &spec::Requirement<'_>) -> ApiError {
@@ -331,7 +367,8 @@ fn denied(caller: &Caller, permission: Permission, space: Option<&str>, why: &st
 }
 
 fn denial(text: String, permission: Permission) -> ApiError {
-    ApiError::new(Reason::PermissionDenied, text)
+    let error = ApiError::new(Reason::PermissionDenied, text)
         .with("verb", permission.verb())
-        .with("resource", permission.resource())
+        .with("resource", permission.resource());
+    with_missing_permissions(error, [permission.to_string()])
 }

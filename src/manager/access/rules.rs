@@ -148,6 +148,8 @@ rules! { |c, r|
         Once ApplyStack(ApplyStackRequest) => stack(c, r.spec.unwrap_or_default());
         Once RollbackStack(RollbackStackRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).needs(ReadJob)
             .detail(flag(&format!("to revision {}", r.number), r.number != 0)).dry_run(r.validate_only);
+        Once UpdateStackImages(UpdateStackImagesRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).needs(ReadJob)
+            .dry_run(r.validate_only);
         No ListStackRevisions(ListStackRevisionsRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
         Around GetStackRevision(GetStackRevisionRequest) => stack_revision(c, &r);
         No PlanStackRemoval(PlanStackRemovalRequest) => stack_removal(c, &r);
@@ -176,11 +178,13 @@ rules! { |c, r|
         No GetStackOperation(GetStackOperationRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
     }
     SourceService {
-        Once CreateSource(CreateSourceRequest) => sources::configure(c, &r.namespace, &r.name, &r.settings.unwrap_or_default());
-        Once UpdateSource(UpdateSourceRequest) => sources::configure(c, &r.namespace, &r.name, &r.settings.unwrap_or_default());
+        Once CreateSource(CreateSourceRequest) => sources::configure(c, &r.namespace, &r.name, r.settings, r.options);
+        Once UpdateSource(UpdateSourceRequest) => sources::configure(c, &r.namespace, &r.name, r.settings, r.options);
         No GetSource(GetSourceRequest) => sources::get(c, &r);
         No ListSources(ListSourcesRequest) => c.listing(&r.namespace, "").needs(ReadSource);
         Once SyncSource(SyncSourceRequest) => sources::controls(c.object(&r.namespace, &r.name).needs(WriteSource));
+        Once ApproveSource(ApproveSourceRequest) => sources::controls(c.object(&r.namespace, &r.name).needs(WriteSource)
+            .detail(format!("run {}", r.run)));
         Once PauseSource(PauseSourceRequest) => c.object(&r.namespace, &r.name).needs(WriteSource);
         Once ResumeSource(ResumeSourceRequest) => sources::controls(c.object(&r.namespace, &r.name).needs(WriteSource));
         Once DeleteSource(DeleteSourceRequest) => sources::controls(c.object(&r.namespace, &r.name).needs(DeleteSource));

@@ -6,7 +6,7 @@ use quorate_model::{ClusterVersion, Invalid, Name};
 use quorate_orchestrator::source::{Detail, describe};
 use quorate_state::{
     State,
-    pb::{SourceDelete, SourcePause, SourceRecord, SourceResume, SourceSync},
+    pb::{SourceApprove, SourceDelete, SourcePause, SourceRecord, SourceResume, SourceSync},
     source::{self, Action},
 };
 use quorate_wire::{
@@ -44,7 +44,7 @@ pub(super) fn server(context: &Context<'_>) -> SourceServiceServer<SourceApi> {
 }
 
 writes!(CreateSourceRequest, UpdateSourceRequest, DeleteSourceRequest);
-writes!(SyncSourceRequest, PauseSourceRequest, ResumeSourceRequest);
+writes!(ApproveSourceRequest, SyncSourceRequest, PauseSourceRequest, ResumeSourceRequest);
 
 /// The source that a request names.
 struct Target {
@@ -83,6 +83,13 @@ impl SourceApi {
         let target = Target::parse(&request.namespace, &request.name)?;
         let (meta, source) = self.control(target, &request.request_id, Action::Sync(SourceSync {})).await?;
         Ok(pb::SyncSourceResponse { meta: Some(meta), source: Some(source) })
+    }
+
+    async fn approve(&self, request: pb::ApproveSourceRequest) -> Result<pb::ApproveSourceResponse, ApiError> {
+        let target = Target::parse(&request.namespace, &request.name)?;
+        let approve = Action::Approve(SourceApprove { run: request.run });
+        let (meta, source) = self.control(target, &request.request_id, approve).await?;
+        Ok(pb::ApproveSourceResponse { meta: Some(meta), source: Some(source) })
     }
 
     async fn pause(&self, request: pb::PauseSourceRequest) -> Result<pb::PauseSourceResponse, ApiError> {
@@ -143,7 +150,7 @@ impl SourceService for SourceApi {
         request: Request<pb::CreateSourceRequest>,
     ) -> Result<Response<pb::CreateSourceResponse>, Status> {
         keys::require_private(&self.core, None)?;
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, settings::version_to_create(request.get_ref())).await?;
         on_leader!(self.create(request), SourceServiceClient::create_source)
     }
 
@@ -152,7 +159,7 @@ impl SourceService for SourceApi {
         request: Request<pb::UpdateSourceRequest>,
     ) -> Result<Response<pb::UpdateSourceResponse>, Status> {
         keys::require_private(&self.core, None)?;
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, settings::version_to_update(request.get_ref())).await?;
         on_leader!(self.update(request), SourceServiceClient::update_source)
     }
 
@@ -162,6 +169,14 @@ impl SourceService for SourceApi {
     ) -> Result<Response<pb::SyncSourceResponse>, Status> {
         version_gate::reach(&self.core, ClusterVersion::V4).await?;
         on_leader!(self.sync(request), SourceServiceClient::sync_source)
+    }
+
+    async fn approve_source(
+        &self,
+        request: Request<pb::ApproveSourceRequest>,
+    ) -> Result<Response<pb::ApproveSourceResponse>, Status> {
+        version_gate::reach(&self.core, ClusterVersion::V5).await?;
+        on_leader!(self.approve(request), SourceServiceClient::approve_source)
     }
 
     async fn pause_source(

@@ -3,6 +3,7 @@
 mod backups;
 mod commit;
 mod draft;
+mod fingerprints;
 mod images;
 mod input;
 mod job_health;
@@ -19,6 +20,7 @@ mod status;
 mod stepwise;
 mod survey;
 mod takeover;
+mod update_images;
 
 use futures::FutureExt as _;
 use quorate_model::ClusterVersion;
@@ -52,6 +54,7 @@ pub(super) fn server(context: &Context<'_>) -> StackServiceServer<JobApi> {
 }
 
 writes!(ApplyStackRequest, RollbackStackRequest, BackupStackRequest, RestoreStackRequest);
+writes!(UpdateStackImagesRequest);
 impl LeaderRequest for pb::PlanStackRequest {}
 
 impl LeaderRequest for pb::GetStackTakeoverRequest {
@@ -75,6 +78,9 @@ impl JobApi {
         version_gate::require(&self.core, "stacks").await?;
         if spec.is_some_and(input::needs_stored_stacks) {
             version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        }
+        if spec.is_some_and(|spec| spec.base_revision.is_some()) {
+            version_gate::reach(&self.core, ClusterVersion::V5).await?;
         }
         for job in spec.map(|spec| spec.jobs.as_slice()).unwrap_or_default() {
             version_gate::check(&self.core, Some(job)).await?;
@@ -259,6 +265,24 @@ impl StackService for JobApi {
         let id = request.get_ref().request_id.clone();
         self.router
             .write(request, |body| self.roll_back(body).boxed(), forward)
+            .await
+            .map_err(with_request_id(id))
+    }
+
+    async fn update_stack_images(
+        &self,
+        request: Request<pb::UpdateStackImagesRequest>,
+    ) -> Result<Response<pb::UpdateStackImagesResponse>, Status> {
+        version_gate::reach(&self.core, ClusterVersion::V5).await?;
+        let forward = async |channel, request| {
+            StackServiceClient::new(channel)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .update_stack_images(request)
+                .await
+        };
+        let id = request.get_ref().request_id.clone();
+        self.router
+            .write(request, |body| self.update_images(body).boxed(), forward)
             .await
             .map_err(with_request_id(id))
     }

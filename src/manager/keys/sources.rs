@@ -1,4 +1,6 @@
-//! The credentials, webhook secret and age identity of a source, which are stored sealed.
+//! The credentials, webhook secret, variables and age identities of a source, which are stored sealed.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -7,7 +9,7 @@ use quorate_pki::{
     forge_hook,
     keyring::{DataKey, KeyError, Zeroizing},
 };
-use quorate_state::pb::{SourceKeys, SourceRecord};
+use quorate_state::pb::{SealedValue, SourceKeys, SourceRecord, SourceVariables};
 use quorate_wire::{api::SourceCredentials, status::ApiError};
 
 use super::internal;
@@ -15,6 +17,8 @@ use super::internal;
 const CREDENTIALS: &str = "credentials";
 const WEBHOOK_SECRET: &str = "webhook-secret";
 const AGE_IDENTITY: &str = "age-identity";
+const GIVEN_IDENTITIES: &str = "given-identities";
+const VARIABLES: &str = "variables";
 
 /// A value opens only for its source and purpose.
 fn context(namespace: &str, name: &str, purpose: &str) -> String {
@@ -43,11 +47,23 @@ impl Sealer<'_> {
             webhook_secret: self.new_webhook_secret()?,
             age_identity: self.seal(AGE_IDENTITY, age.identity.as_bytes())?,
             age_recipient: age.recipient,
+            ..SourceKeys::default()
         })
     }
 
     pub(crate) fn credentials(&self, credentials: &SourceCredentials) -> Result<Bytes, ApiError> {
         self.seal(CREDENTIALS, &credentials.encode_to_vec())
+    }
+
+    pub(crate) fn variables(&self, values: BTreeMap<String, String>) -> Result<SealedValue, ApiError> {
+        let names = values.keys().cloned().collect();
+        Ok(SealedValue { data: self.seal(VARIABLES, &SourceVariables { values }.encode_to_vec())?, names })
+    }
+
+    pub(crate) fn given_identities(&self, given: &[AgeKey]) -> Result<SealedValue, ApiError> {
+        let lines: Vec<&str> = given.iter().map(|key| key.identity.as_str()).collect();
+        let names = given.iter().map(|key| key.recipient.clone()).collect();
+        Ok(SealedValue { data: self.seal(GIVEN_IDENTITIES, lines.join("\n").as_bytes())?, names })
     }
 
     pub(crate) fn new_webhook_secret(&self) -> Result<Bytes, ApiError> {
@@ -61,6 +77,10 @@ impl Sealer<'_> {
 
 /// Their fields are empty for a public repository.
 pub(crate) fn credentials(source: &SourceRecord, key: &DataKey) -> Result<SourceCredentials, ApiError> {
+    // Sharing deletes them.
+    if source.keys.as_ref().is_some_and(|keys| keys.credentials.is_empty()) {
+        return Ok(SourceCredentials::default());
+    }
     let encoded = open(source, key, CREDENTIALS, |keys| &keys.credentials)?;
     SourceCredentials::decode(encoded.as_slice()).map_err(|_| internal(KeyError::Undecryptable))
 }
@@ -73,6 +93,29 @@ pub(crate) fn webhook_secret(source: &SourceRecord, key: &DataKey) -> Result<Str
 pub(crate) fn age_identity(source: &SourceRecord, key: &DataKey) -> Result<String, ApiError> {
     let text = open(source, key, AGE_IDENTITY, |keys| &keys.age_identity)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+/// The age identities that users have given to a source, one on each line.
+pub(crate) fn given_identities(source: &SourceRecord, key: &DataKey) -> Result<String, ApiError> {
+    let text = open_optional(source, key, GIVEN_IDENTITIES, |keys| keys.given_identities.as_ref())?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+pub(crate) fn variables(source: &SourceRecord, key: &DataKey) -> Result<BTreeMap<String, String>, ApiError> {
+    let encoded = open_optional(source, key, VARIABLES, |keys| keys.variables.as_ref())?;
+    let decoded = SourceVariables::decode(encoded.as_slice()).map_err(|_| internal(KeyError::Undecryptable))?;
+    Ok(decoded.values)
+}
+
+/// Empty if the source has no such value.
+fn open_optional(
+    source: &SourceRecord,
+    key: &DataKey,
+    purpose: &str,
+    field: fn(&SourceKeys) -> Option<&SealedValue>,
+) -> Result<Zeroizing<Vec<u8>>, ApiError> {
+    let Some(sealed) = source.keys.as_ref().and_then(field) else { return Ok(Zeroizing::default()) };
+    key.open(&context(&source.namespace, &source.name, purpose), &sealed.data).map_err(internal)
 }
 
 fn open(

@@ -9,7 +9,7 @@ use quorate_state::{
     source,
     volume::backups::targets::is_node_host,
 };
-use quorate_wire::api::{GetSourceRequest, SourceSettings};
+use quorate_wire::api::{GetSourceRequest, SourceOptions, SourceSettings};
 
 use super::{flag, valid_name};
 use crate::access::check::Check;
@@ -22,8 +22,16 @@ pub(super) fn get(check: &mut Check<'_>, request: &GetSourceRequest) {
 }
 
 /// The stored settings count too: an update keeps the age key, and a retried creation returns the webhook secret.
-pub(super) fn configure(check: &mut Check<'_>, namespace: &str, name: &str, settings: &SourceSettings) {
+pub(super) fn configure(
+    check: &mut Check<'_>,
+    namespace: &str,
+    name: &str,
+    settings: Option<SourceSettings>,
+    options: Option<SourceOptions>,
+) {
+    let settings = &settings.unwrap_or_default();
     controls(check.object(namespace, valid_name(name)).needs(WriteSource));
+    controls_sharing(check, options);
     // A policy that is unknown here could be created before the source is.
     if !settings.policies.is_empty()
         && let Err(rejection) = policy::check_bindings(check.view, &settings.policies)
@@ -38,6 +46,19 @@ pub(super) fn configure(check: &mut Check<'_>, namespace: &str, name: &str, sett
     // The URL comes last, so that a long one cannot push the role out of the event.
     let role = settings.policies.join(",");
     check.detail(format!("{}{role} {shown}", flag("allow build ", settings.allow_build)).trim());
+}
+
+/// A sharer gets the keys of its holder, and a holder chooses the repository of its sharers. So both need the other's role.
+fn controls_sharing(check: &mut Check<'_>, options: Option<SourceOptions>) {
+    let view = check.view;
+    let context = &check.verdict.context;
+    let stored = view.source(&context.namespace, &context.target);
+    let options = options.or_else(|| stored?.options.clone()).unwrap_or_default();
+    let holder = view.source(&context.namespace, &options.shares_with);
+    let sharers = stored.into_iter().flat_map(|stored| view.source_sharers(stored));
+    for other in holder.into_iter().chain(sharers) {
+        holds_role(check, source::settings(other));
+    }
 }
 
 /// Requires all that the request's source may do, if it exists.

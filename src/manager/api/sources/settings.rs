@@ -2,15 +2,15 @@
 
 use prost::Message as _;
 use quorate_model::{
-    InvalidList,
-    source::{accept, check_credentials},
+    ClusterVersion, Invalid, InvalidList,
+    source::{accept, accept_options, check_credentials, check_variables},
 };
 use quorate_orchestrator::source::{Detail, describe};
-use quorate_pki::keyring::DataKey;
+use quorate_pki::{age::AgeKey, keyring::DataKey};
 use quorate_state::{
     State,
-    pb::{SourceCreate, SourceUpdate},
-    source::Action,
+    pb::{SourceCreate, SourceRecord, SourceUpdate},
+    source::{self, Action},
 };
 use quorate_wire::{
     api as pb,
@@ -25,8 +25,31 @@ use crate::{
         self,
         sources::{Sealer, webhook_secret},
     },
-    request::{invalid, request_hash_of},
+    request::{self, invalid, request_hash_of},
 };
+
+const MAX_AGE_KEYS: usize = 16;
+
+/// The cluster version that knows all that the request sets.
+pub(super) fn version_to_create(request: &pb::CreateSourceRequest) -> ClusterVersion {
+    let has_values = !request.variables.is_empty() || !request.age_key.is_empty();
+    if has_values || is_set(request.options.as_ref()) { ClusterVersion::V5 } else { ClusterVersion::V4 }
+}
+
+/// See [`version_to_create`].
+pub(super) fn version_to_update(request: &pb::UpdateSourceRequest) -> ClusterVersion {
+    let has_values = changes_variables(request) || request.age_key.is_some();
+    let is_new = has_values || is_set(request.options.as_ref()) || !request.etag.is_empty();
+    if is_new { ClusterVersion::V5 } else { ClusterVersion::V4 }
+}
+
+fn is_set(options: Option<&pb::SourceOptions>) -> bool {
+    options.is_some_and(|options| *options != pb::SourceOptions::default())
+}
+
+fn changes_variables(request: &pb::UpdateSourceRequest) -> bool {
+    !request.set_variables.is_empty() || !request.unset_variables.is_empty()
+}
 
 /// A request as its caller sent it.
 struct Sent<'a> {
@@ -46,19 +69,38 @@ impl SourceApi {
             request_id: &request.request_id,
             encoded: request.encode_to_vec(),
         };
-        let settings = accept_settings(request.settings)?;
+        let view = self.core.view(None).await?;
+        let options = request.options.unwrap_or_default();
+        let holder = find_holder(&view, &target, &options)?;
+        let settings = accept_settings(request.settings, holder, None)?;
+        let options = accept_options(&settings, options).map_err(invalid_source)?;
         let credentials = request.credentials.unwrap_or_default();
-        let kind = check_credentials(&settings, &credentials).map_err(invalid_source)?;
+        let kind = credential_kind(&settings, &credentials, holder)?;
+        check_variables(&request.variables).map_err(invalid_source)?;
+        let age_keys = parse_age_keys(&request.age_key)?;
         let key = Box::pin(self.key_for(&sent)).await?;
-        let keys = sealer(&target, &key).new_keys(&credentials, kind)?;
-        let create = SourceCreate { settings: Some(settings), keys: Some(keys), paused: request.paused };
+        let sealer = sealer(&target, &key);
+        let mut keys = sealer.new_keys(&credentials, kind)?;
+        if !request.variables.is_empty() {
+            keys.variables = Some(sealer.variables(request.variables)?);
+        }
+        if !age_keys.is_empty() {
+            keys.given_identities = Some(sealer.given_identities(&age_keys)?);
+        }
+        let create = SourceCreate {
+            settings: Some(settings),
+            keys: Some(keys),
+            paused: request.paused,
+            options: Some(options).filter(|options| is_set(Some(options))),
+        };
+        let is_shared = holder.is_some();
         let view = Box::pin(self.commit_sealed(&target, sent, &key, Action::Create(create))).await?;
         // After a retry, the keys that count are those of the first attempt.
         let stored = target.find(&view)?;
         Ok(pb::CreateSourceResponse {
             meta: Some(self.core.meta(&view)),
             source: Some(describe(&view, stored, Detail::Runs)),
-            webhook_secret: webhook_secret(stored, &key)?,
+            webhook_secret: if is_shared { String::new() } else { webhook_secret(stored, &key)? },
         })
     }
 
@@ -72,21 +114,49 @@ impl SourceApi {
             request_id: &request.request_id,
             encoded: request.encode_to_vec(),
         };
-        let settings = accept_settings(request.settings)?;
+        let view = self.core.view(None).await?;
+        let stored = view.source(target.namespace.as_str(), target.name.as_str());
+        let stored_options = stored.map(source::options).cloned().unwrap_or_default();
+        let options = request.options.clone().unwrap_or_else(|| stored_options.clone());
+        let holder = find_holder(&view, &target, &options)?;
+        let settings = accept_settings(request.settings.clone(), holder, stored)?;
+        let options = accept_options(&settings, options).map_err(invalid_source)?;
         let credentials = request.credentials.as_ref();
-        let kind =
-            credentials.map(|new| check_credentials(&settings, new)).transpose().map_err(invalid_source)?;
+        let kind = credentials.map(|new| credential_kind(&settings, new, holder)).transpose()?;
+        let age_keys = request.age_key.as_deref().map(parse_age_keys).transpose()?;
         let rotates = request.rotate_webhook_secret;
+        if let Some(holder) = holder.filter(|_| rotates) {
+            return Err(belongs_to("rotate_webhook_secret", holder));
+        }
+        let etag = parse_etag(&request.etag)?;
         let key = Box::pin(self.key_for(&sent)).await?;
         let sealer = sealer(&target, &key);
+        let mut variables = None;
+        if changes_variables(&request) {
+            let mut values = keys::sources::variables(target.find(&view)?, &key)?;
+            values.retain(|name, _| !request.unset_variables.contains(name));
+            values.extend(request.set_variables.clone());
+            check_variables(&values).map_err(invalid_source)?;
+            variables = Some(sealer.variables(values)?);
+        }
+        // The variables were merged with the stored ones, which must not have changed since.
+        let expect = etag.or(stored.filter(|_| variables.is_some()).map(|stored| stored.configured));
         let update = SourceUpdate {
             settings: Some(settings),
             key_id: key.id().to_owned(),
             credentials: credentials.map(|new| sealer.credentials(new)).transpose()?,
             credential_kind: kind.unwrap_or_default().to_owned(),
             webhook_secret: rotates.then(|| sealer.new_webhook_secret()).transpose()?,
+            options: Some(options).filter(|options| *options != stored_options),
+            variables,
+            given_identities: age_keys.map(|given| sealer.given_identities(&given)).transpose()?,
+            expect,
         };
-        let view = Box::pin(self.commit_sealed(&target, sent, &key, Action::Update(update))).await?;
+        let committed = Box::pin(self.commit_sealed(&target, sent, &key, Action::Update(update))).await;
+        let view = committed.map_err(|error| match error.reason {
+            Reason::StateMoved => ApiError { reason: Reason::EtagMismatch, ..error },
+            _ => error,
+        })?;
         let stored = target.find(&view)?;
         Ok(pb::UpdateSourceResponse {
             meta: Some(self.core.meta(&view)),
@@ -124,8 +194,73 @@ fn sealer<'a>(target: &'a Target, key: &'a DataKey) -> Sealer<'a> {
     Sealer { namespace: target.namespace.as_str(), name: target.name.as_str(), key }
 }
 
-fn accept_settings(sent: Option<pb::SourceSettings>) -> Result<pb::SourceSettings, ApiError> {
-    let settings = accept(sent.unwrap_or_default()).map_err(invalid_source)?;
+/// The source that `options` share with, if they name one.
+fn find_holder<'a>(
+    view: &'a State,
+    target: &Target,
+    options: &pb::SourceOptions,
+) -> Result<Option<&'a SourceRecord>, ApiError> {
+    if options.shares_with.is_empty() {
+        return Ok(None);
+    }
+    let name = request::name("options.shares_with", &options.shares_with)?;
+    Ok(Some(source::find(view, target.namespace.as_str(), name.as_str())?))
+}
+
+fn belongs_to(field: &str, holder: &SourceRecord) -> ApiError {
+    invalid(Invalid::new(field, format!("is shared with source {}: change it there", holder.name)))
+}
+
+fn credential_kind(
+    settings: &pb::SourceSettings,
+    credentials: &pb::SourceCredentials,
+    holder: Option<&SourceRecord>,
+) -> Result<&'static str, ApiError> {
+    match holder {
+        None => check_credentials(settings, credentials).map_err(invalid_source),
+        Some(_) if *credentials == pb::SourceCredentials::default() => Ok(""),
+        Some(holder) => Err(belongs_to("credentials", holder)),
+    }
+}
+
+fn parse_age_keys(text: &str) -> Result<Vec<AgeKey>, ApiError> {
+    let refuse = |why: String| invalid(Invalid::new("age_key", why));
+    let keys = AgeKey::parse_file(text).map_err(|line| {
+        refuse(format!("line {line} is not a private key: pass the file that age-keygen has written, without a passphrase"))
+    })?;
+    let has_only_comments = keys.is_empty() && !text.trim().is_empty();
+    if has_only_comments || keys.len() > MAX_AGE_KEYS {
+        return Err(refuse(format!("must have from 1 to {MAX_AGE_KEYS} lines that start with AGE-SECRET-KEY-1")));
+    }
+    Ok(keys)
+}
+
+fn parse_etag(etag: &str) -> Result<Option<u64>, ApiError> {
+    let parsed = (!etag.is_empty()).then(|| etag.parse()).transpose();
+    parsed.map_err(|_| invalid(Invalid::new("etag", "must be the etag of a source, as GetSource returns it")))
+}
+
+/// A source that shares gets the server of its `holder`. A request may repeat that one's, or what is `stored`.
+fn accept_settings(
+    sent: Option<pb::SourceSettings>,
+    holder: Option<&SourceRecord>,
+    stored: Option<&SourceRecord>,
+) -> Result<pb::SourceSettings, ApiError> {
+    let mut sent = sent.unwrap_or_default();
+    if let Some(holder) = holder {
+        let mut known = [holder].into_iter().chain(stored).map(source::settings);
+        let is_known_server = known.any(|known| {
+            (sent.url.is_empty() || sent.url.trim() == known.url)
+                && (sent.host_keys.is_empty() || sent.host_keys == known.host_keys)
+                && (sent.ca_pem.is_empty() || sent.ca_pem == known.ca_pem)
+        });
+        if !is_known_server {
+            return Err(belongs_to("url", holder));
+        }
+        let pb::SourceSettings { url, host_keys, ca_pem, .. } = source::settings(holder).clone();
+        sent = pb::SourceSettings { url, host_keys, ca_pem, ..sent };
+    }
+    let settings = accept(sent).map_err(invalid_source)?;
     check_roots("ca_pem", &settings.ca_pem).map_err(invalid)?;
     Ok(settings)
 }

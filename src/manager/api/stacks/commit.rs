@@ -13,7 +13,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{draft::Step, input::Stack, operations, origin, prepare::Writes, sources, stepwise};
+use super::{draft::Step, fingerprints, input::Stack, operations, origin, prepare::Writes, sources, stepwise};
 use crate::{
     access::principal,
     api::{JobApi, common::replayed, survival},
@@ -70,6 +70,7 @@ impl JobApi {
     pub(super) fn request_hash(&self, stack: &Stack) -> u64 {
         let jobs = stack.jobs.iter().map(Into::into).collect();
         let mut hashed = pb::StackSpec { jobs, sources: None, ..stack.rest.clone() };
+        hashed.fingerprints.clear();
         let key = keys::data_key(&self.core).ok();
         for secret in &mut hashed.secrets {
             let id =
@@ -101,15 +102,23 @@ impl JobApi {
         if !prepared.view.has_stacks() {
             return stepwise::commit(&self.core, &stack.namespace, steps, request_id).await.map(Some);
         }
+        let is_edited = sources::are_edited(&self.core, &prepared.view, stack).await;
+        // The state machine makes a revision of any files that a user's request brings.
+        let stores_sources = is_edited
+            || stack.rest.origin.is_some()
+            || !quorate_state::stack::is_recorded(&after, &stack.namespace, stack.name.as_str());
         let forecast = if is_needed { Box::pin(self.forecast(&prepared, after)).await? } else { None };
         let images = (prepared.images != ImageOperation::default()).then(|| prepared.images.into());
-        if !is_needed && images.is_none() && stack.restore.is_none() {
+        if !is_needed && !is_edited && images.is_none() && stack.restore.is_none() {
             return Ok(Some(self.unchanged(&prepared.view, stack, steps)));
         }
         let changed = steps.iter().filter(|step| step.writes()).filter_map(|step| step.spec.as_deref());
         let devices = changed.flat_map(|spec| spec.device_paths()).map(str::to_owned).collect();
         self.relays.record_devices(devices).await?;
-        let (sources, warning) = sources::seal(&self.core, stack).await;
+        let (sources, warning) =
+            if stores_sources { sources::seal(&self.core, stack).await } else { (None, None) };
+        // Sealing the sources may just have created the key.
+        let key = keys::data_key(&self.core).ok();
         let change = StackApply {
             namespace: stack.namespace.to_string(),
             stack: stack.name.to_string(),
@@ -118,6 +127,7 @@ impl JobApi {
             sources,
             restores: stack.restores,
             origin: stack.rest.origin,
+            fingerprints: key.map(|key| fingerprints::sealed(&prepared.view, &key, stack)).unwrap_or_default(),
         };
         let bytes = change.encoded_len();
         let idempotency = request_hash_of(request_id, hash)?;

@@ -11,7 +11,7 @@ use quorate_model::{
 use quorate_state::{Command, secret::DataId};
 use quorate_wire::{
     api::{self as pb, namespace, parse_etag},
-    status::{ApiError, Reason},
+    status::{ApiError, Reason, missing_permissions, with_missing_permissions},
 };
 
 use crate::request::{invalid, name};
@@ -35,6 +35,8 @@ pub(super) struct Stack {
     pub(super) seen: BTreeMap<String, Revision>,
     /// Whether its data is about to be restored, and so need not exist.
     pub(super) is_restore: bool,
+    /// Whether it only looks up the tags of deployed jobs again.
+    pub(super) is_image_update: bool,
     /// The restores that start in the same write.
     pub(super) restore: Option<Command>,
     /// The rest of the request, with the stack's label added.
@@ -55,6 +57,7 @@ impl Stack {
             rest.other_jobs.len(),
             rest.recreate.len(),
             rest.pull_jobs.len(),
+            rest.fingerprints.len(),
             rest.keep_jobs.len(),
             rest.keep_replicas.len(),
             rest.renew_anonymous_volumes.len(),
@@ -63,6 +66,7 @@ impl Stack {
             let reason = format!("a stack has at most {MAX_OBJECTS} objects: split it");
             return Err(invalid(Invalid::new("spec", reason)));
         }
+        super::fingerprints::check(&rest).map_err(invalid)?;
         let kept = check_options(&rest).map_err(invalid)?;
         let data = rest.secrets.iter_mut().chain(&mut rest.configs).map(|data| &mut data.labels);
         for labels in data.chain(rest.networks.iter_mut().map(|network| &mut network.labels)) {
@@ -82,6 +86,7 @@ impl Stack {
             stopped: BTreeSet::new(),
             seen,
             is_restore: false,
+            is_image_update: false,
             restore: None,
             rest,
         };
@@ -232,6 +237,8 @@ pub(super) fn pulls(request: &pb::StackSpec, job: &Name) -> bool {
 pub(super) struct Errors {
     first: Option<ApiError>,
     violations: InvalidList,
+    /// Those that the caller lacks for any of the objects.
+    permissions: BTreeSet<String>,
 }
 
 impl Errors {
@@ -243,6 +250,7 @@ impl Errors {
         if error.violations.0.is_empty() {
             self.violations.push(path, error.message.as_str());
         }
+        self.permissions.extend(missing_permissions(&error).map(str::to_owned));
         self.first.get_or_insert(error);
     }
 
@@ -256,6 +264,7 @@ impl Errors {
     pub(super) fn into_result(self, stack: &Stack) -> Result<(), ApiError> {
         let (Some(first), Some(cause)) = (self.first, self.violations.0.first()) else { return Ok(()) };
         let message = format!("stack {}/{} cannot be deployed: {cause}", stack.namespace, stack.name);
-        Err(ApiError { message, violations: self.violations, ..first })
+        let error = ApiError { message, violations: self.violations, ..first };
+        Err(with_missing_permissions(error, self.permissions))
     }
 }

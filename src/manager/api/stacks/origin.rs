@@ -1,14 +1,20 @@
 //! Writes to a stack that follows a repository: those of its source's run, and those by hand.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
 use quorate_model::Name;
 use quorate_state::{State, source, stack::decode_spec};
 use quorate_wire::{
-    api::StackPruning,
+    api::{RollbackStackRequest, StackPruning},
     status::{ApiError, Reason},
 };
 
 use super::input::Stack;
-use crate::access::{self, caller::Credential};
+use crate::{
+    access::{self, caller::Credential},
+    relay::Relays,
+};
 
 /// Checks that a request with an origin comes from the run in progress. `view` must be the leader's, since a follower
 /// may not know a run that has just begun.
@@ -26,6 +32,46 @@ pub(super) fn check(view: &State, stack: &Stack) -> Result<(), ApiError> {
         return Err(ApiError::new(Reason::PermissionDenied, text));
     }
     Ok(())
+}
+
+/// Refuses a run's request while an image of its `changed` jobs does not exist, as when a pipeline is still pushing it.
+/// The other jobs would be replaced and rolled back for nothing. A sync goes ahead, since a registry may only be slow.
+pub(super) async fn check_images(
+    relays: &Relays,
+    view: &State,
+    stack: &Stack,
+    changed: &BTreeSet<String>,
+) -> Result<(), ApiError> {
+    let is_run = stack.rest.origin.is_some() && !stack.is_rollback() && view.has_outcomes();
+    let source = view.source(stack.namespace.as_str(), stack.name.as_str());
+    if !is_run || source.is_none_or(|source| source.is_requested) {
+        return Ok(());
+    }
+    let mut checks = BTreeMap::new();
+    for spec in stack.jobs.iter().filter(|spec| changed.contains(spec.name.as_str())) {
+        let deployed = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec());
+        for container in spec.containers.values().filter(|container| container.digest.is_none()) {
+            let is_deployed =
+                deployed.is_some_and(|old| old.containers.values().any(|one| one.image == container.image));
+            if let Some(image) = container.image.as_ref().filter(|_| !is_deployed) {
+                checks.insert(image, Box::pin(relays.check_image(view, spec, container)));
+            }
+        }
+    }
+    let images: Vec<&String> = checks.keys().copied().collect();
+    for (image, result) in images.into_iter().zip(join_all(checks.into_values()).await) {
+        result.map_err(|why| {
+            ApiError::new(Reason::WrongState, format!("image {image} is unavailable: {why}")).with("image", image)
+        })?;
+    }
+    Ok(())
+}
+
+/// The jobs that a rollback restores: for a run, those that it has changed. `None` means all.
+pub(super) fn jobs_to_restore<'a>(view: &'a State, request: &RollbackStackRequest) -> Option<&'a [String]> {
+    let namespace = quorate_wire::api::namespace(&request.namespace).ok()?;
+    let source = view.source(namespace.as_str(), &request.name).filter(|_| request.origin.is_some())?;
+    source::jobs_to_restore(view, source)
 }
 
 /// Whether the request must be written even if no object changes: a run records its commit, and a rollback pauses.
@@ -57,9 +103,9 @@ pub(super) fn drift_warning(view: &State, stack: &Stack) -> Option<String> {
     let Stack { namespace, name, .. } = stack;
     let is_one_off = stack.jobs.iter().any(|spec| spec.task_options.one_off.is_some());
     let is_manual_up = stack.rest.origin.is_none() && !stack.is_rollback() && !is_one_off;
-    (is_manual_up && is_followed(view, stack)).then(|| {
+    (is_manual_up && !stack.is_image_update && is_followed(view, stack)).then(|| {
         format!(
-            "stack {name} follows a Git repository, whose next commit replaces this change: commit it there, or run \
+            "stack {name} follows a Git repository, whose next change of these services replaces this one: commit it there, or run \
              quorate source pause {name} -n {namespace}"
         )
     })

@@ -18,6 +18,7 @@ use quorate_wire::{
 
 use super::{
     draft::{Draft, Step},
+    fingerprints,
     images::{self, Tags},
     input::Stack,
     moved_routes,
@@ -95,6 +96,7 @@ impl Prepared {
         let is_needed = steps.iter().any(Step::writes)
             || follow_up.is_some()
             || origin::affects_source(&self.view, stack)
+            || fingerprints::has_news(&self.view, self.key.as_ref(), stack)
             || lacks_revision();
         Ok(Writes { steps, follow_up, is_needed, after })
     }
@@ -158,10 +160,12 @@ impl JobApi {
         resolve: &[StackAction],
     ) -> Result<Prepared, ApiError> {
         origin::check(&view, &stack)?;
+        super::revisions::check_base(&view, &stack)?;
         let now = self.core.clock.now();
+        let mut key = keys::data_key(&self.core).ok();
+        fingerprints::keep_recorded(&view, key.as_ref(), &mut stack);
         let basis =
             quorate_state::stack::basis(&view, &stack.namespace, stack.name.as_str(), stack.data_keys());
-        let mut key = keys::data_key(&self.core).ok();
         if !stack.rest.secrets.is_empty() {
             let (found, init) = sealing::dry_run_key(&self.core, &view).await?;
             init.map(|init| apply_to(&mut view, now, init)).transpose()?;
@@ -182,6 +186,7 @@ impl JobApi {
             Some(tags) => Box::pin(tags.resolve(&self.relays, &state, &mut stack, &changed)).await?,
             None => (BTreeMap::new(), Box::pin(images::restore(&self.relays, &view, &stack)).await?),
         };
+        Box::pin(origin::check_images(&self.relays, &view, &stack, &changed)).await?;
         let is_unchanged = !steps.iter().any(Step::writes) && images::choices(&stack) == drafted;
         let unchanged = is_unchanged.then_some(steps);
         Ok(Prepared { stack, view, key, basis, images, warnings, survey, unchanged })

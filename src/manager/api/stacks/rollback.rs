@@ -60,7 +60,8 @@ impl JobApi {
         let number = choose(&view, &namespace, &name, request.number)?;
         for _ in 0..MAX_ATTEMPTS {
             let revision = revisions::find(&view, &namespace, &name, number)?;
-            let (mut stack, mut warnings) = request_for(&self.core, &view, revision)?;
+            let only = origin::jobs_to_restore(&view, &request);
+            let (mut stack, mut warnings) = request_for(&self.core, &view, revision, only)?;
             stack.rest.origin = request.origin;
             warnings.extend(pause_warning.clone());
             if request.validate_only {
@@ -103,11 +104,12 @@ fn choose(view: &State, namespace: &Name, name: &Name, number: u32) -> Result<u3
     })
 }
 
-/// The request that restores a revision, and warnings about what it does not restore.
+/// The request that restores a revision, or `only` some of its jobs, and warnings about what it does not restore.
 fn request_for(
     core: &Core,
     view: &State,
     revision: &StackRevision,
+    only: Option<&[String]>,
 ) -> Result<(Stack, Vec<String>), ApiError> {
     let networks = revision.networks.iter().map(|network| pb::CreateNetworkRequest {
         name: network.name.clone(),
@@ -126,7 +128,11 @@ fn request_for(
     };
     let mut warnings = Vec::new();
     let mut stopped = BTreeSet::new();
-    for recorded in &revision.jobs {
+    let is_restored = |job: &String| only.is_none_or(|only| only.contains(job));
+    let namespace = pb::namespace(&revision.namespace)?;
+    let deployed = view.stack_services(&namespace, &revision.stack).map(|job| job.name.to_string());
+    request.other_jobs.extend(deployed.filter(|job| !is_restored(job)));
+    for recorded in revision.jobs.iter().filter(|recorded| is_restored(&recorded.name)) {
         let mut spec = revisions::spec_of(recorded)?;
         let job = view.job_named(&spec.namespace, &spec.name).map(AsRef::as_ref);
         let current = job.and_then(Job::spec).map(AsRef::as_ref);
@@ -162,7 +168,7 @@ fn request_for(
         warnings.extend(differences(view, &spec, current));
         request.jobs.push((&spec).into());
     }
-    if !was_healthy(view, revision) {
+    if only.is_none() && !was_healthy(view, revision) {
         warnings.push(format!("revision {} was not seen to be healthy", revision.number));
     }
     let mut stack =

@@ -52,6 +52,9 @@ pub(super) fn common_capabilities(view: &State) -> Vec<String> {
     if view.settings().version < ClusterVersion::V4 {
         all.remove(&quorate_model::capability::spec_capability(ClusterVersion::V4.0));
     }
+    if view.has_outcomes() {
+        all.insert(quorate_model::capability::SOURCE_INPUTS.to_owned());
+    }
     if view.network_settings().is_overlay() {
         all.insert(quorate_model::capability::OVERLAY.to_owned());
     }

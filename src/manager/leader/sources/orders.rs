@@ -1,13 +1,16 @@
 //! Builds the orders for nodes, with the secrets that each needs.
 
+use std::collections::BTreeMap;
+
 use quorate_model::source::timeout;
 use quorate_pki::{access_token::AccessToken, keyring::DataKey};
 use quorate_state::{
     pb::{SourceBegin, SourceRecord, SourceRunRecord},
-    source::{is_confined, settings},
+    source::{is_confined, options, settings},
 };
 use quorate_wire::{
-    agent::{GitRemote, SourceDeployment, SourceOrder},
+    agent::{GitRemote, SourceBasis, SourceDeployment, SourceOrder},
+    common::JobFingerprint,
     status::{ApiError, Reason},
 };
 
@@ -24,17 +27,20 @@ async fn data_key(core: &Core) -> Result<DataKey, ApiError> {
 }
 
 fn with_remote(core: &Core, source: &SourceRecord, key: &DataKey) -> Result<SourceOrder, ApiError> {
-    let settings = settings(source);
-    let credentials = keys::sources::credentials(source, key)?;
+    let view = core.node.view();
+    // The server and the credentials come from one record, so that none goes to a server that it is not for.
+    let holder = view.source_holder(source);
+    let server = settings(holder);
+    let credentials = keys::sources::credentials(holder, key)?;
     let remote = GitRemote {
-        url: settings.url.clone(),
-        git_ref: settings.git_ref.clone(),
+        url: server.url.clone(),
+        git_ref: settings(source).git_ref.clone(),
         username: credentials.username,
         token: credentials.token,
         ssh_key: credentials.ssh_key,
-        host_keys: settings.host_keys.clone(),
-        ca_pem: settings.ca_pem.clone(),
-        confined: is_confined(&core.node.view(), source),
+        host_keys: server.host_keys.clone(),
+        ca_pem: server.ca_pem.clone(),
+        confined: is_confined(&view, holder),
     };
     Ok(SourceOrder {
         namespace: source.namespace.clone(),
@@ -48,6 +54,8 @@ fn with_remote(core: &Core, source: &SourceRecord, key: &DataKey) -> Result<Sour
 pub(super) struct RunSecrets {
     order: SourceOrder,
     age_identity: String,
+    other_age_identities: String,
+    variables: BTreeMap<String, String>,
     /// A cluster without TLS takes no tokens.
     token: Option<AccessToken>,
 }
@@ -59,6 +67,8 @@ impl RunSecrets {
         Ok(Self {
             order: with_remote(core, source, &key)?,
             age_identity: keys::sources::age_identity(source, &key)?,
+            other_age_identities: other_identities(core, source, &key)?,
+            variables: keys::sources::variables(source, &key)?,
             token: token.map_err(|error| ApiError::new(Reason::Internal, error.to_string()))?,
         })
     }
@@ -90,7 +100,41 @@ impl RunSecrets {
             fallback_revision: source.fallback_revision,
             is_unsettled: source.is_unsettled,
             timeout_ms: u64::try_from(timeout(settings).as_millis()).unwrap_or(u64::MAX),
+            env_files: options(source).env_files.clone(),
+            variables: self.variables,
+            policies: settings.policies.clone(),
+            other_age_identities: self.other_age_identities,
+            basis: view.has_outcomes().then(|| basis(source)),
         };
         SourceOrder { deployment: Some(deployment), ..self.order }
+    }
+}
+
+/// The age identities that a source was given, and those of the source that it shares with.
+fn other_identities(core: &Core, source: &SourceRecord, key: &DataKey) -> Result<String, ApiError> {
+    let view = core.node.view();
+    let holder = view.source_holder(source);
+    let mut identities = vec![keys::sources::given_identities(source, key)?];
+    if holder.name != source.name {
+        identities.push(keys::sources::age_identity(holder, key)?);
+        identities.push(keys::sources::given_identities(holder, key)?);
+    }
+    identities.retain(|text| !text.is_empty());
+    Ok(identities.join("\n"))
+}
+
+fn basis(source: &SourceRecord) -> SourceBasis {
+    let mut memory = source.memory.clone().unwrap_or_default();
+    let is_first = source.deployed_commit.is_empty() && memory.deployed.is_empty();
+    // Such a job is still the source's own, but matches no commit.
+    for (_, fingerprint) in memory.deployed.iter_mut().filter(|(job, _)| source.unsettled_jobs.contains(job)) {
+        *fingerprint = JobFingerprint::default();
+    }
+    SourceBasis {
+        memory: Some(memory),
+        unsettled_jobs: source.unsettled_jobs.clone(),
+        is_requested: source.is_requested,
+        approved: source.approved.clone(),
+        is_first,
     }
 }

@@ -36,15 +36,19 @@ pub(super) async fn follow(
     let mut progress = SourceProgress { run_id: run.id, ..SourceProgress::default() };
     let limit = time_limit(&source);
     let relayed = Box::pin(relay(&duty, &source, &run.node, order, &mut progress));
+    let mut result = None;
     let (fault, message) = match tokio::time::timeout(limit, relayed).await {
         // The getter would take a fault that this release does not know for success.
         Ok(Ok(outcome)) => {
+            result = outcome.result;
             (SourceFault::try_from(outcome.fault).unwrap_or(SourceFault::Node), outcome.message)
         }
         Ok(Err(message)) => (SourceFault::Node, message),
         Err(_) => (SourceFault::Node, format!("the run did not end within {}", format_duration(limit))),
     };
+    let awaits_approval = result.as_ref().is_some_and(|result| result.approval.is_some());
     let state = match fault {
+        SourceFault::Commit if awaits_approval => SourceRunState::AwaitingApproval,
         SourceFault::Unspecified => SourceRunState::Succeeded,
         SourceFault::Commit => SourceRunState::Failed,
         SourceFault::Forge | SourceFault::Node | SourceFault::Cluster => SourceRunState::Interrupted,
@@ -52,7 +56,7 @@ pub(super) async fn follow(
     let is_of_node = matches!(fault, SourceFault::Node | SourceFault::Cluster);
     let message = if is_of_node { format!("on node {}: {message}", run.node) } else { message };
     Ended {
-        end: SourceEnd { progress: Some(progress), state: state.into(), message: one_line(&message) },
+        end: SourceEnd { progress: Some(progress), state: state.into(), message: one_line(&message), result },
         failed_node: run.node.parse().ok().filter(|_| is_of_node),
     }
 }

@@ -127,7 +127,7 @@ async fn report(mut relay: Relay, commit: &str, fault: SourceFault) {
     let report = SourceReport {
         log: "a line\n".to_owned(),
         found: Some(FoundCommit { id: commit.to_owned(), ..Default::default() }),
-        outcome: Some(SourceOutcome { fault: fault.into(), message: "why".to_owned() }),
+        outcome: Some(SourceOutcome { fault: fault.into(), message: "why".to_owned(), ..Default::default() }),
     };
     relay.say(relay_request::Body::Source(report)).await;
     let _ended = relay.heard().await;

@@ -38,7 +38,7 @@ impl Prompts {
         Self { core: core.clone(), waiting: Mutex::default(), limiter: Limiter::new() }
     }
 
-    /// Returns once a prompt that is newer than this call is committed, or the source is found to be paused.
+    /// Returns once a prompt that is newer than this call is committed, or its sources are found to be paused.
     pub(super) async fn record(&self, namespace: String, name: String) -> Result<(), ApiError> {
         let key = format!("{namespace}/{name}");
         let writes = self.writes_of(&key);
@@ -58,7 +58,7 @@ impl Prompts {
         }
         let view = core.view(None).await?;
         // Resuming looks for the newest commit in any case.
-        if source::is_paused(view.source(namespace, name).ok_or_else(refused)?) {
+        if view.source_group(view.source(namespace, name).ok_or_else(refused)?).all(source::is_paused) {
             return Ok(());
         }
         let command = source::command(namespace, name, Action::Prompt(SourcePrompt {}));

@@ -12,6 +12,7 @@ mod encrypted;
 mod hooks;
 mod image_updates;
 mod job;
+mod kept;
 mod local;
 mod machine;
 mod mounts;
@@ -178,10 +179,12 @@ pub(crate) fn project(
         cx.protected_routes = traefik::protected_routes(&cx);
     }
     encrypted::check_values(&mut cx);
+    kept::check_values(&mut cx);
     sealed::warn_of_plain_fields(&mut cx);
     networks::declare(&mut cx);
     data::declare(&mut cx);
     job::all(&mut cx);
+    kept::warn_of_mounted_files(&mut cx);
     cx.project
 }
 

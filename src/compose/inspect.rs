@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_jobfile::document::Problems;
 
-use crate::load::discover;
+use crate::load::{discover, dotenv};
 use crate::report::Report;
-use crate::{Options, Project, Redactor, Sources};
+use crate::{Options, Project, Sources};
 
 impl Project {
     /// What [`resolve`](crate::resolve) returns, without reading the files again.
@@ -21,10 +21,10 @@ impl Project {
         self.input.as_ref().map(|input| &input.report.sources)
     }
 
-    /// Hides what was decrypted for it. Its diagnostics, and the errors of loading, are redacted already.
+    /// The variables that its files use, and that are empty or not set.
     #[must_use]
-    pub fn redactor(&self) -> Redactor {
-        self.redactor.clone()
+    pub fn empty_variables(&self) -> BTreeSet<String> {
+        self.input.as_ref().map(|input| input.report.empty_variables.clone()).unwrap_or_default()
     }
 
     /// The profiles of all services, whether or not they are enabled.
@@ -41,4 +41,19 @@ impl Project {
 /// There is no readable Compose file, or a file of variables is malformed.
 pub fn variables(options: &Options) -> Result<BTreeMap<String, String>, Problems> {
     Ok(discover::input(options, None, &options.access(true), &mut Report::default())?.environment)
+}
+
+/// The variables of a text in the syntax of `.env`.
+///
+/// # Errors
+/// It is malformed, or encrypted.
+pub fn read_variables(file_name: &str, text: &str) -> Result<BTreeMap<String, String>, Problems> {
+    let mut report = Report::default();
+    let mut values = BTreeMap::new();
+    dotenv::parse(&crate::source(file_name, text)?, None, false, &|_| None, &mut values, &mut report);
+    if let Some(value) = values.values().find(|value| quorate_jobfile::sops::is_encrypted(value.text())) {
+        report.ciphertext_error(value, "the file is encrypted by SOPS: commit it, and name it with --env-file");
+    }
+    report.check()?;
+    Ok(values.into_iter().map(|(name, value)| (name, value.text().to_owned())).collect())
 }

@@ -5,6 +5,8 @@ mod convert;
 mod decrypt;
 pub mod extension_reference;
 mod files;
+mod given;
+mod inputs;
 mod inspect;
 mod keys;
 mod load;
@@ -13,6 +15,7 @@ mod one_off;
 mod project;
 mod report;
 mod root;
+mod secrecy;
 mod settings;
 mod sources;
 #[cfg(test)]
@@ -28,7 +31,8 @@ pub use cluster::{Cluster, Edition, Form};
 pub use decrypt::AgeIdentity;
 use files::Files;
 pub use files::{is_placeholder, is_secret_content};
-pub use inspect::variables;
+pub use given::{Edit, Given, load_given};
+pub use inspect::{read_variables, variables};
 use load::discover;
 pub use names::{anonymous_volume, job_name};
 pub use one_off::{OneOff, Overrides};
@@ -43,12 +47,15 @@ pub use quorate_model::redactor::Redactor;
 pub use quorate_model::stack::SOURCE_LABEL;
 use report::Report;
 pub use report::{Diagnostic, Level};
+pub use root::AccessLog;
 pub use sources::Sources;
 pub use tree::Origin;
 pub use watch::{WatchAction, WatchCommand, WatchRule};
 
 /// A job label that the jobs of release 0.2.0 lack.
 pub const FORM_LABEL: &str = "quorate.form";
+/// The container label with Compose's name of the project.
+pub const CONTAINER_PROJECT_LABEL: &str = "com.docker.compose.project";
 const MAX_TEXT_BYTES: usize = 1 << 20;
 
 /// What the command line contributes to a project.
@@ -84,6 +91,8 @@ pub struct Options {
     pub env_text: Option<Source>,
     /// An absolute directory that contains the working directory. A reference to a local path outside it is an error.
     pub root: Option<PathBuf>,
+    /// Gets the paths inside `root` that the project looks for.
+    pub access_log: AccessLog,
     /// The only key for encrypted files. Without it, `sops` looks for the user's keys, unless there is a `root`.
     /// `sops` is found through the `PATH` of `environment`, or else that of the process.
     pub age_identity: Option<AgeIdentity>,
@@ -99,7 +108,9 @@ impl Options {
             is_stack_named: self.project_name.is_some(),
             working_directory,
             root: self.root.clone(),
+            access_log: self.access_log.clone(),
             decryptor: decrypt::Decryptor::new(self),
+            given: given::Store::default(),
         }
     }
 
@@ -140,12 +151,13 @@ pub fn load_text(file_name: &str, text: &str, options: &Options) -> Result<Proje
     run(options, Some(source(file_name, text)?), options.access(true))
 }
 
-/// Converts untrusted text without any file access.
+/// Like [`load_given`], for a project of one file.
 ///
 /// # Errors
 /// As [`load()`], and every reference to a local file.
 pub fn load_isolated(file_name: &str, text: &str, options: &Options) -> Result<Project, Problems> {
-    run(options, Some(source(file_name, text)?), options.access(false))
+    let given = Given { files: [(file_name.to_owned(), text.to_owned())].into(), edit: None };
+    load_given(&given, &Options { files: vec![file_name.to_owned()], ..options.clone() })
 }
 
 /// The project after interpolation and merging, in Compose's long syntax.
@@ -166,6 +178,12 @@ pub fn stack_name(options: &Options) -> Result<Name, Problems> {
         Some(name) => name,
         None => discover::input(options, None, &options.access_without_keys(), &mut Report::default())?.name,
     }))
+}
+
+/// Whether `options` name a Compose file, or one is found where they lead. It need not be valid.
+#[must_use]
+pub fn has_files(options: &Options) -> bool {
+    discover::has_files(options, &options.access_without_keys())
 }
 
 fn source(name: &str, text: &str) -> Result<Source, Problem> {
@@ -243,7 +261,9 @@ impl Project {
 
 fn run(options: &Options, given: Option<Source>, files: Files) -> Result<Project, Problems> {
     let mut report = Report::default();
+    report.deployed_variables = files.given.deployed_variables();
     let model = load::model(options, given, &files, &mut report)?;
+    files.given.record(&model, &mut report);
     Arc::new(Input { model, options: options.clone(), files: Arc::new(files), report })
         .convert(&Cluster::default(), &[])
 }

@@ -4,7 +4,7 @@ mod assemble;
 mod canonical;
 mod defaults;
 pub(crate) mod discover;
-mod dotenv;
+pub(crate) mod dotenv;
 mod env_file;
 mod extension;
 mod interpolate;
@@ -31,7 +31,7 @@ const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
 pub(crate) const BACKUP_SECRETS: [&str; 2] = ["passwordSecret", "credentialsSecret"];
 const MAX_SERVICES: usize = 500;
 /// Shown for a decrypted variable. It has the form of ciphertext, so that deploying the output is refused.
-const WITHHELD: &str = "ENC[AES256_GCM,data:hidden,iv:,tag:]";
+pub(crate) const WITHHELD: &str = "ENC[AES256_GCM,data:hidden,iv:,tag:]";
 
 /// A loaded project.
 #[derive(Clone)]
@@ -52,6 +52,11 @@ impl Model {
     /// A service or resource, or null.
     pub(crate) fn find(&self, kind: &str, name: &str) -> &Node {
         self.root.at(kind).entry(name).unwrap_or(&NULL)
+    }
+
+    /// The secrets of all services, whether or not they are selected.
+    pub(crate) fn all_secrets(&self) -> &Node {
+        self.whole.as_ref().unwrap_or(&self.root).at("secrets")
     }
 
     pub(crate) fn is_selected(&self, service: &str) -> bool {
@@ -102,6 +107,27 @@ impl Model {
         root.to_json()
     }
 
+    /// The decrypted values in fields that cannot refer to a secret.
+    pub(crate) fn exposed_values(&self) -> Vec<Node> {
+        let mut root = self.visible();
+        for service in root.each_mut("services") {
+            service.remove("environment");
+            for hook in service.each_mut("pre_start") {
+                hook.remove("environment");
+            }
+        }
+        let mut exposed = Vec::new();
+        let mut pending = vec![&root];
+        while let Some(node) = pending.pop() {
+            if node.is_decrypted() {
+                exposed.push(node.clone());
+            } else {
+                pending.extend(node.children());
+            }
+        }
+        exposed
+    }
+
     /// The tree with only the selected services, and without the values of secrets.
     pub(crate) fn visible(&self) -> Node {
         let mut root = self.root.clone();
@@ -136,6 +162,8 @@ pub(crate) fn model(
     if profiles.is_empty() {
         profiles = discover::list(&environment, "COMPOSE_PROFILES", ",");
     }
+    report.sources.profiles.clone_from(&profiles);
+    report.sources.project_name.clone_from(&name);
     let selected = select::services(root.at("services"), &options.services, profiles, report);
     if selected.is_empty() && options.services.is_empty() {
         let means = if files.enabled { "--profile" } else { "the variable COMPOSE_PROFILES" };

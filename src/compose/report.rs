@@ -8,7 +8,7 @@ use quorate_jobfile::sops;
 
 use crate::sources::Sources;
 use crate::tree::Node;
-use crate::{Redactor, decrypt};
+use crate::{Redactor, decrypt, given};
 
 const MAX_ERRORS: usize = 100;
 const MAX_DIAGNOSTICS: usize = 2000;
@@ -81,7 +81,13 @@ pub(crate) struct Report {
     pub(crate) sources: Sources,
     /// The names and values of the variables that have a part from an encrypted file.
     pub(crate) decrypted: BTreeSet<(String, String)>,
+    /// The same, with those of each service's own files.
+    pub(crate) ever_decrypted: BTreeSet<(String, String)>,
+    /// The variables that the files use, and that are empty or not set.
+    pub(crate) empty_variables: BTreeSet<String>,
     pub(crate) redactor: Redactor,
+    /// In an edit, the variables that have a value in the deployed stack.
+    pub(crate) deployed_variables: BTreeSet<String>,
 }
 
 impl Report {
@@ -89,6 +95,7 @@ impl Report {
     pub(crate) fn track_variable(&mut self, name: &str, value: &Node) {
         if value.is_decrypted() {
             self.decrypted.insert((name.to_owned(), value.text().to_owned()));
+            self.ever_decrypted.insert((name.to_owned(), value.text().to_owned()));
             self.redactor.add(value.text());
         }
     }
@@ -97,17 +104,42 @@ impl Report {
         !self.decrypted.is_empty() && self.decrypted.contains(&(name.to_owned(), value.to_owned()))
     }
 
-    /// Adds a variable to the sources that are stored with the stack, unless it is decrypted.
+    pub(crate) fn note_if_empty(&mut self, name: &str, value: Option<&str>) {
+        if !name.is_empty() && value.is_none_or(str::is_empty) {
+            self.empty_variables.insert(name.to_owned());
+        }
+    }
+
+    /// Adds a variable to the sources that are stored with the stack. Of a decrypted one, they get only the name.
     pub(crate) fn record_variable(&mut self, name: &str, value: &str) {
-        if !self.is_decrypted(name, value) {
+        if self.is_decrypted(name, value) {
+            self.sources.withheld.insert(name.to_owned());
+        } else {
             self.sources.add_variable(name, value);
+        }
+    }
+
+    /// Reports a variable that has neither a value nor a default.
+    pub(crate) fn unset_variable(&mut self, at: &Node, name: &str) {
+        self.sources.unset.insert(name.to_owned());
+        if self.deployed_variables.contains(name) {
+            let remedy = format!("set it again, or write {name}= to empty it");
+            self.error(
+                at,
+                format!("variable {name} has a value in the deployed stack, but is not set: {remedy}"),
+            );
+        } else {
+            self.warn_once(at, format!("variable {name} is not set, so it is empty"));
         }
     }
 
     pub(crate) fn error(&mut self, at: &Node, message: impl Into<String>) {
         // That ciphertext is no port or number is not what the user needs to know.
-        let message =
-            if sops::is_encrypted(at.text()) { decrypt::refusal("the value") } else { message.into() };
+        let message = match at.text() {
+            text if sops::is_encrypted(text) => decrypt::refusal("the value"),
+            text if given::is_placeholder(text) => given::refusal(text),
+            _ => message.into(),
+        };
         self.add_error(at, self.redactor.redact(&message), false);
     }
 

@@ -1,14 +1,24 @@
 //! Turns a Compose project into the requests that deploy it. See this crate's README.
 
+mod danger;
 mod dropped_routes;
+mod fingerprint;
+mod edit;
 mod form;
+mod mounted;
 mod request;
 mod review;
+mod selection;
 
+pub use danger::{Before, ImageVolume, RemovedFiles, dangers};
 pub use dropped_routes::dropped_routes;
+pub use fingerprint::{fingerprint, salted};
+pub use edit::{Baseline, keep_deployed};
 pub use form::{choose_form, is_previous, is_released, keep_released};
+pub use mounted::{single_files, with_mounts};
 pub use request::{locate_violations, oversized_data, service_of, stack_spec, with_sources};
 pub use review::{
     SWAP_REMEDY, dropped_volumes, host_port_clashes, is_surveyed, missing_volume, missing_volume_reason,
     one_shots_due, unencrypted_network,
 };
+pub use selection::{Selection, select};

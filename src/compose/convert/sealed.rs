@@ -46,21 +46,8 @@ pub(super) fn variable(cx: &mut Context<'_>, owner: &str, variable: &str, value:
 
 /// Warns of each decrypted value in a field that cannot refer to a secret.
 pub(super) fn warn_of_plain_fields(cx: &mut Context<'_>) {
-    let mut root = cx.model.visible();
-    for service in root.each_mut("services") {
-        service.remove("environment");
-        for hook in service.each_mut("pre_start") {
-            hook.remove("environment");
-        }
-    }
-    let mut pending = vec![&root];
-    while let Some(node) = pending.pop() {
-        if node.is_decrypted() {
-            let remedy = "if it is confidential, pass it in the service's environment or as a secret";
-            cx.report
-                .warn(node, format!("a value from an encrypted file is stored unencrypted here: {remedy}"));
-        } else {
-            pending.extend(node.children());
-        }
+    for node in cx.model.exposed_values() {
+        let remedy = "if it is confidential, pass it in the service's environment or as a secret";
+        cx.report.warn(&node, format!("a value from an encrypted file is stored unencrypted here: {remedy}"));
     }
 }

@@ -11,7 +11,7 @@ use crate::tree::{Lines, Node};
 
 /// Adds the assignments of `source` to `values`. References see `outer` first. `raw` keeps values as they are written.
 /// `encrypted` is the file that `source` was decrypted from.
-pub(super) fn parse(
+pub(crate) fn parse(
     source: &Source,
     encrypted: Option<&Encrypted<'_>>,
     raw: bool,

@@ -12,7 +12,7 @@ const UNUSABLE_REFERENCE: &str =
     "a $ in this encrypted value starts a variable that is invalid or not set: use single quotes to keep it";
 
 pub(crate) type Environment = BTreeMap<String, String>;
-pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Substitutes the variables in every value, but not in keys.
 pub(super) fn tree(node: &mut Node, environment: &Environment, report: &mut Report) {
@@ -95,8 +95,13 @@ impl Expander<'_> {
                 "invalid variable ${{{body}}}: use ${{NAME}} or ${{NAME:-default}}, or $$ for a literal $"
             ));
         }
+        let value = (self.lookup)(name);
+        // What follows a `$` in an encrypted value may be the rest of a password.
+        if !self.at.is_decrypted() {
+            self.report.note_if_empty(name, value.as_deref());
+        }
         // With a colon, an empty value counts as unset.
-        let value = (self.lookup)(name).filter(|value| !(value.is_empty() && tail.starts_with(':')));
+        let value = value.filter(|value| !(value.is_empty() && tail.starts_with(':')));
         if !self.report.afford(self.at, value.as_ref().map_or(0, String::len)) {
             return Ok(String::new());
         }
@@ -114,7 +119,7 @@ impl Expander<'_> {
                 Ok(String::new())
             }
             (None, None) => {
-                self.report.warn_once(self.at, format!("variable {name} is not set, so it is empty"));
+                self.report.unset_variable(self.at, name);
                 Ok(String::new())
             }
             (_, value) => Ok(value.unwrap_or_default()),

@@ -259,3 +259,14 @@ fn a_key_service_in_the_file_gets_no_request() {
         assert_eq!(vault.accept().unwrap().1, own.local_addr().unwrap(), "{format}");
     }
 }
+
+#[test]
+fn names_and_ordinary_settings_stay_readable_and_passwords_do_not() {
+    let compose = "services:\n  postgres: {image: a, env_file: values}";
+    let values = "DB_NAME=shop\nLOG_LEVEL=error\nDB_USER=alice\nDB_PASSWORD=postgres\nTOKEN=letmein\nOTHER=Zx81kqLmw\n";
+    let project = load(compose, &encrypt("dotenv", values)).unwrap();
+    let text = "error: shop-postgres alice letmein Zx81kqLmw";
+    assert_eq!(project.message_redactor().redact(text), "error: shop-postgres alice (hidden) (hidden)");
+    assert_eq!(project.redactor().redact(text), "error: shop-(hidden) (hidden) (hidden) (hidden)");
+    assert!(!project.exposes_decrypted());
+}

@@ -69,6 +69,8 @@ struct Report {
     answered_by: Option<String>,
     /// Errors located in input files.
     problems: Vec<Problem>,
+    /// The permissions that the caller lacks, each as `VERB RESOURCE`.
+    permissions: Vec<String>,
 }
 
 impl Failure {
@@ -85,6 +87,17 @@ impl Failure {
     /// What failed, in one sentence.
     pub(crate) fn message(&self) -> &str {
         &self.report.message
+    }
+
+    /// The permissions that the caller lacks, each as `VERB RESOURCE`.
+    pub(crate) fn missing_permissions(&self) -> &[String] {
+        &self.report.permissions
+    }
+
+    /// Adds to [`Self::missing_permissions`].
+    pub(crate) fn lacking(mut self, permission: &str) -> Self {
+        self.report.permissions.push(permission.to_owned());
+        self
     }
 
     /// Blames this machine.
@@ -164,6 +177,7 @@ impl Failure {
             details: error.violations.0.iter().map(ToString::to_string).chain(conflict_time(error)).collect(),
             hints: error.hints(),
             answered_by,
+            permissions: quorate_wire::status::missing_permissions(error).map(str::to_owned).collect(),
             ..Report::default()
         };
         let missing = match error.reason {
@@ -241,6 +255,11 @@ impl Failure {
     /// Whether the response did not come from a manager, as when a connection breaks.
     pub(crate) fn is_foreign(&self) -> bool {
         self.report.code.as_ref().is_some_and(|(_, reason)| reason == FOREIGN)
+    }
+
+    pub(crate) fn without_hints(mut self) -> Self {
+        self.report.hints.clear();
+        self
     }
 
     pub(crate) fn rename_files(mut self, rename: impl Fn(&str) -> String) -> Self {

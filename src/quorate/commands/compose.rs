@@ -15,6 +15,7 @@ mod down;
 mod events;
 mod exec;
 mod files;
+mod fingerprints;
 mod follow;
 mod general;
 mod history;
@@ -36,6 +37,8 @@ pub(super) mod project;
 mod pull;
 mod pulled;
 mod released;
+#[cfg(feature = "server")]
+mod removed_files;
 mod restore;
 mod rollback;
 mod run;

@@ -1,16 +1,19 @@
 //! `source`
 
+mod approve;
 mod args;
 mod follow;
 mod ssh;
 
 use clap::{Args, Subcommand};
+use quorate_model::capability::SOURCE_INPUTS;
 use quorate_pki::Security;
 use quorate_wire::api::{
     CreateSourceRequest, DeleteSourceRequest, GetSourceRequest, ListSourcesRequest, PauseSourceRequest,
-    ResumeSourceRequest, Source, SourceSettings, SourceState, SyncSourceRequest, UpdateSourceRequest,
+    PlanStackRequest, ResumeSourceRequest, Source, SourceOptions, SourceSettings, SourceState, StackSpec, SyncSourceRequest, UpdateSourceRequest,
 };
 
+use self::approve::ApproveArgs;
 use self::args::{AddArgs, UpdateArgs};
 use super::job::full_name;
 use super::secret::input::require_private;
@@ -41,7 +44,7 @@ Examples:
   quorate source logs shop --run 7";
 
 const SYNC_EXAMPLES: &str = "\
-Exits with 4 if the commit fails, and with 9 if the repository cannot be read.
+Exits with 4 if the commit fails, with 7 if it needs approval, and with 9 if the repository cannot be read.
 
 Examples:
   # Retry a failed commit, or undo changes made by hand
@@ -66,7 +69,7 @@ Examples:
 pub(crate) enum SourceCommand {
     /// Deploy a stack from a Git repository, now and after every push
     Add(Box<AddArgs>),
-    /// Change the settings or credentials of a source, and deploy it again
+    /// Change the settings or credentials of a source, and deploy what that changes
     Update(Box<UpdateArgs>),
     /// List sources
     #[command(after_help = LS_EXAMPLES)]
@@ -86,6 +89,8 @@ pub(crate) enum SourceCommand {
     /// Deploy the newest commit, even if it was deployed or has failed before
     #[command(after_help = SYNC_EXAMPLES)]
     Sync(Followed),
+    /// Deploy a commit that waits because it would empty a variable, or remove files or data
+    Approve(ApproveArgs),
     /// Stop deploying commits, and cancel the run in progress
     #[command(after_help = PAUSE_EXAMPLES)]
     Pause(Target),
@@ -143,6 +148,7 @@ pub(super) async fn run(context: &Context, command: SourceCommand) -> Result<(),
         SourceCommand::Inspect(target) => inspect(context, &target.key(context)?).await,
         SourceCommand::Logs { target, run } => logs(context, &target.key(context)?, run).await,
         SourceCommand::Sync(args) => sync(context, &args).await,
+        SourceCommand::Approve(args) => Box::pin(approve::run(context, &args)).await,
         SourceCommand::Pause(target) => pause(context, target.key(context)?).await,
         SourceCommand::Resume(args) => resume(context, &args).await,
         SourceCommand::Rm(target) => remove(context, target.key(context)?).await,
@@ -166,11 +172,22 @@ fn webhook_url(context: &Context, source: &Source) -> String {
     format!("{scheme}://{}{}", address.trim_end_matches('/'), source.webhook_path)
 }
 
+/// A manager of an earlier release would ignore the fields that it does not know, and deploy without them.
+async fn require_upgrade(context: &Context, namespace: &str, name: &str) -> Result<(), Failure> {
+    let spec = StackSpec { namespace: namespace.to_owned(), name: name.to_owned(), ..StackSpec::default() };
+    let plan = context.client.plan_stack(PlanStackRequest { spec: Some(spec), ..Default::default() }).await?;
+    if plan.capabilities.iter().any(|capability| capability == SOURCE_INPUTS) {
+        return Ok(());
+    }
+    let message = "variables, env files, age keys and sharing need cluster version 5; nothing was changed";
+    Err(Failure::new(exit::ERROR, message).hint("upgrade every manager; quorate raft status shows their versions"))
+}
+
 async fn add(context: &Context, args: &AddArgs) -> Result<(), Failure> {
     let JobKey { namespace, name } = args.followed.target.key(context)?;
     // The response has the webhook secret.
     require_private(context)?;
-    let defaults = SourceSettings { url: args.url.clone(), ..SourceSettings::default() };
+    let defaults = SourceSettings { url: args.url.clone().unwrap_or_default(), ..SourceSettings::default() };
     let request = CreateSourceRequest {
         namespace,
         name,
@@ -178,7 +195,13 @@ async fn add(context: &Context, args: &AddArgs) -> Result<(), Failure> {
         credentials: args.credentials.read(context)?,
         paused: args.paused,
         request_id: context.request_id(1)?,
+        options: args.inputs.options(SourceOptions::default()),
+        variables: args.inputs.variables(context)?,
+        age_key: args.inputs.age_key(context)?.unwrap_or_default(),
     };
+    if request.options.is_some() || !request.variables.is_empty() || !request.age_key.is_empty() {
+        require_upgrade(context, &request.namespace, &request.name).await?;
+    }
     let response = context.client.create_source(request).await?;
     let source = response.source.clone().unwrap_or_default();
     let name = render::name(&source);
@@ -194,10 +217,23 @@ async fn add(context: &Context, args: &AddArgs) -> Result<(), Failure> {
 async fn update(context: &Context, args: &UpdateArgs) -> Result<(), Failure> {
     let key = args.followed.target.key(context)?;
     let credentials = args.credentials.read(context)?.or_else(|| args.no_credentials.then(Default::default));
-    if credentials.is_some() || args.rotate_webhook_secret {
+    let set_variables = args.inputs.variables(context)?;
+    let age_key = args.inputs.age_key(context)?.or_else(|| args.no_age_key.then(String::new));
+    let has_values = !set_variables.is_empty() || age_key.is_some();
+    if credentials.is_some() || args.rotate_webhook_secret || has_values {
         require_private(context)?;
     }
-    let mut stored = get(context, read_request(&key)).await?.settings.unwrap_or_default();
+    let current = get(context, read_request(&key)).await?;
+    if let Some(unknown) = args.unset_variables.iter().find(|name| !current.variable_names.contains(name)) {
+        let message = format!("source {} has no variable {unknown:?}; nothing was changed", full_name(&key));
+        return Err(Failure::new(exit::NOT_FOUND, message));
+    }
+    let options = args.inputs.options(current.options.unwrap_or_default());
+    // Only a cluster of version 5 has etags.
+    if current.etag.is_empty() && (has_values || options.is_some()) {
+        require_upgrade(context, &key.namespace, &key.name).await?;
+    }
+    let mut stored = current.settings.unwrap_or_default();
     stored.url = args.url.clone().unwrap_or(stored.url);
     let name = full_name(&key);
     let request = UpdateSourceRequest {
@@ -207,6 +243,12 @@ async fn update(context: &Context, args: &UpdateArgs) -> Result<(), Failure> {
         credentials,
         rotate_webhook_secret: args.rotate_webhook_secret,
         request_id: context.request_id(1)?,
+        options,
+        set_variables,
+        unset_variables: args.unset_variables.clone(),
+        age_key,
+        // A repeated request must be the same, and the first one has changed the etag.
+        etag: if context.global.request_id.is_some() { String::new() } else { current.etag },
     };
     let response = context.client.update_source(request).await?;
     let source = response.source.clone().unwrap_or_default();

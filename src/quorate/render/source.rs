@@ -3,6 +3,7 @@
 use quorate_base::format_duration;
 use quorate_model::source::short_commit;
 use quorate_wire::api::{Source, SourceRun, SourceSettings, SourceState};
+use quorate_wire::common::ApprovalRequest;
 
 use super::style::Tint;
 use super::table::Align::{Left, Right};
@@ -79,7 +80,8 @@ fn tint(source: &Source) -> Tint {
 
 /// One line about a source that does not deploy its newest commit.
 pub(crate) fn problem(source: &Source) -> Option<String> {
-    is_failing(source).then(|| format!("source {}: {}", name(source), printable(first_line(&source.message))))
+    let needs_user = is_failing(source) || source.state() == SourceState::AwaitingApproval;
+    needs_user.then(|| format!("source {}: {}", name(source), printable(first_line(&source.message))))
 }
 
 /// Aligns values beside their labels, and leaves out the empty ones.
@@ -96,6 +98,9 @@ fn fields(all: &[(&str, &str)]) -> String {
 
 /// What the repository and its forge need to be given.
 pub(crate) fn keys(source: &Source, webhook_url: &str, webhook_secret: &str) -> String {
+    if let Some(options) = source.options.as_ref().filter(|options| !options.shares_with.is_empty()) {
+        return format!("It has the login, age keys and webhook of source {}.", options.shares_with);
+    }
     let all = [
         ("Age recipient", source.age_recipient.as_str()),
         ("Webhook URL", webhook_url),
@@ -104,10 +109,26 @@ pub(crate) fn keys(source: &Source, webhook_url: &str, webhook_secret: &str) -> 
     fields(&all) + "\nThe secret is not shown again. The webhook works on the API address of any manager."
 }
 
+/// What a commit that awaits approval would do.
+pub(crate) fn approval(approval: &ApprovalRequest) -> String {
+    let dangers: Vec<String> = approval.dangers.iter().map(|danger| printable(&danger.message)).collect();
+    fields(&[
+        ("Needs approval", dangers.join("\n").as_str()),
+        ("Would create", approval.created.join(", ").as_str()),
+        ("Would update", approval.updated.join(", ").as_str()),
+        ("Would remove", approval.removed.join(", ").as_str()),
+    ])
+}
+
 pub(crate) fn details(source: &Source, webhook_url: &str) -> String {
     let settings = settings(source);
     let time = |time: Option<&pbjson_types::Duration>| format_duration(time.map(span).unwrap_or_default());
-    fields(&[
+    let options = source.options.clone().unwrap_or_default();
+    let moment = |time: Option<&pbjson_types::Timestamp>| {
+        time.map(|time| quorate_wire::common::moment(time).to_string()).unwrap_or_default()
+    };
+    let plan = source.approval.iter().map(|waiting| format!("\n\n{}", approval(waiting)));
+    let all = fields(&[
         ("Source", name(source).as_str()),
         ("State", state(source).as_str()),
         ("Message", source.message.as_str()),
@@ -118,6 +139,9 @@ pub(crate) fn details(source: &Source, webhook_url: &str) -> String {
         ("Path", settings.path.as_str()),
         ("Files", settings.files.join(", ").as_str()),
         ("Profiles", settings.profiles.join(", ").as_str()),
+        ("Env files", options.env_files.join(", ").as_str()),
+        ("Variables", source.variable_names.join(", ").as_str()),
+        ("Shares with", options.shares_with.as_str()),
         ("Poll interval", time(settings.interval.as_ref()).as_str()),
         ("Deploy timeout", time(settings.timeout.as_ref()).as_str()),
         ("Policies", settings.policies.join(", ").as_str()),
@@ -125,9 +149,13 @@ pub(crate) fn details(source: &Source, webhook_url: &str) -> String {
         ("Credentials", or_none(&source.credential_kind).as_str()),
         ("Host keys", settings.host_keys.join("\n").as_str()),
         ("Age recipient", source.age_recipient.as_str()),
+        ("Given age keys", source.given_age_recipients.join("\n").as_str()),
         ("Webhook URL", webhook_url),
+        ("Last webhook", moment(source.webhook_time.as_ref()).as_str()),
+        ("Refused webhook", moment(source.refused_webhook_time.as_ref()).as_str()),
         ("Configured by", source.author.as_str()),
-    ])
+    ]);
+    std::iter::once(all).chain(plan).collect()
 }
 
 /// The line before a run's log.

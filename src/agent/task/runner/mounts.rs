@@ -5,6 +5,7 @@ use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState};
 use quorate_runtime::{Fault, Unit, Work};
 
 use super::Core;
+use crate::task::step::append_event;
 use crate::files::{Files, Staged};
 use crate::volumes::{Run, Volumes};
 
@@ -84,7 +85,7 @@ impl Core {
         for text in summarize(paths) {
             let detail = Some(text.into());
             let event = TaskEvent { kind: TaskEventKind::Conflict, at: self.clock.now(), code: None, detail };
-            self.amend(task, |status| status.with_event(event));
+            self.amend(task, |status| append_event(status, event));
         }
     }
 }

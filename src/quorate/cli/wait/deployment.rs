@@ -181,7 +181,7 @@ async fn last_output(context: &Context, task: &str) -> Vec<String> {
     while let Ok(Some(event)) = logs.next().await {
         if let LogEvent::Lines(lines) = event {
             let texts =
-                lines.iter().map(|line| printable(&redact::text(&String::from_utf8_lossy(&line.data))));
+                lines.iter().map(|line| printable(&redact::output(&String::from_utf8_lossy(&line.data))));
             out.extend(texts.map(|text| format!("  | {}", shortened(&text, LOG_WIDTH))));
         }
     }

@@ -2,7 +2,7 @@
 
 mod arguments;
 pub(super) mod command;
-mod inputs;
+pub(super) mod inputs;
 mod obstacle;
 pub(super) mod on_node;
 pub(super) mod publish;
@@ -342,7 +342,7 @@ async fn follow(builder: &Builder<'_>, activity: &str, output: io::PipeReader) -
     let mut tail = Vec::new();
     display.line(context, activity.to_owned());
     while let Some(line) = lines.next_segment().await? {
-        let line = printable(redact::text(&String::from_utf8_lossy(&line)).trim_end());
+        let line = printable(redact::output(&String::from_utf8_lossy(&line)).trim_end());
         if !line.is_empty() {
             if builder.logs_output {
                 say(&format!("| {line}"));

@@ -1,12 +1,9 @@
 //! Turns a loaded project into the request for one cluster, and has the cluster plan it.
 
-use std::collections::BTreeSet;
-
-use quorate_compose::{Cluster, Diagnostic, Edition, Form, Project, SOURCE_LABEL, Service, Upload};
-use quorate_model::files::SINGLE_FILE;
+use quorate_compose::{Cluster, Diagnostic, Edition, Form, Project, Service, Upload};
+use quorate_model::JobSpec;
 use quorate_model::stack::guests;
-use quorate_model::{JobSpec, Volume};
-use quorate_stack::{is_previous, is_released, one_shots_due};
+use quorate_stack::{Selection, is_previous, is_released, one_shots_due};
 use quorate_wire::api::{self, PlanStackResponse, StackSpec};
 
 use super::data_directories::DataDirectories;
@@ -14,13 +11,16 @@ use super::deployed::{Deployed, Stack};
 use super::follow::Goal;
 use super::project::{is_note, report_each, report_warnings};
 use super::takeover::{Search, Takeover};
-use super::up::{Pull, UpArgs, leave_out};
-use super::{build, files, news, older, plan, pulled, released};
+use super::up::{Pull, SourceRun, UpArgs, leave_out};
+use super::{build, files, fingerprints, news, older, plan, pulled, released};
 use crate::cli::context::Context;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::redact;
 use crate::commands::job::warn;
+
+/// What `--allow-build` gives a source.
+pub(super) const BUILD_PERMISSION: &str = "use host-build";
 
 /// A stack that is ready to be applied, once its images and files are sent.
 pub(super) struct Prepared {
@@ -32,6 +32,11 @@ pub(super) struct Prepared {
     pub(super) plan: PlanStackResponse,
     pub(super) data: DataDirectories,
     pub(super) takeover: Option<Takeover>,
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the source worker reads it"))]
+    pub(super) deployed: Deployed,
+    /// What the run of a source touches. The project has only the jobs to apply.
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the source worker reads it"))]
+    pub(super) selection: Selection,
 }
 
 /// Also prints the notes: those that the plan makes new, or all if there is no plan, since one may explain why.
@@ -77,6 +82,10 @@ async fn convert_and_plan(
     let mut cluster = cluster(context, loaded, &deployed, &capabilities, volumes);
     cluster.volume_sources.extend(data.all.iter().cloned());
     cluster.is_restoring = args.is_for_restore;
+    if args.source_run.is_some() {
+        let mounted = deployed.0.iter().flat_map(JobSpec::project_files);
+        cluster.kept_copies = mounted.map(|files| files.source.clone()).collect();
+    }
     let mut project = loaded.for_cluster(&cluster)?;
     redact::learn(&project);
     project.diagnostics.retain(|diagnostic| is_note(diagnostic) || !reported.contains(diagnostic));
@@ -97,6 +106,17 @@ async fn convert_and_plan(
     }
     let takeover = takeover.and_then(|takeover| takeover.if_needed(context));
     takeover.iter().try_for_each(|takeover| takeover.check_flags(args))?;
+    let mut selection = Selection::default();
+    let mut files = None;
+    if let Some(run) = &args.source_run {
+        let read = files.insert(files::read(context, &project, data.all.clone(), &deployed, Some(run)).await?);
+        selection = fingerprints::select(&project, read, &deployed, run).await;
+        leave_out(&mut project, |service| !selection.applied.contains(service.spec.name.as_str()));
+        project.inactive.extend(selection.untouched.iter().filter_map(|job| job.parse().ok()));
+        project.inactive.sort();
+        project.inactive.dedup();
+        Box::pin(check_permissions_with_builds(context, &project, run)).await?;
+    }
     let images = match &args.source_run {
         Some(run) => Box::pin(build::on_node::all(context, &project, &deployed, run)).await?,
         None => Box::pin(build::all(context, &project, &deployed, args.image_source())).await?,
@@ -120,7 +140,7 @@ async fn convert_and_plan(
         let Ok(mut old) = loaded.for_cluster(&earlier) else { return Ok(None) };
         args.adjust(&mut old)?;
         images.apply(&mut old);
-        old.services.retain(is_candidate);
+        old.services.retain(|service| is_candidate(service) && !selection.untouched.contains(service.spec.name.as_str()));
         Ok(Some(old))
     };
     // Before the files are read, because release 0.2.0 uploaded none.
@@ -131,7 +151,11 @@ async fn convert_and_plan(
     for warning in quorate_stack::dropped_volumes(&project, &deployed.0) {
         warn(&context.global, &warning);
     }
-    let files = files::read(context, &project, data.all.clone()).await?;
+    let mut files = match files {
+        Some(read) => read,
+        None => files::read(context, &project, data.all.clone(), &deployed, None).await?,
+    };
+    files.retain(|read| project.services.iter().any(|service| read.is_mounted_by(&service.spec)));
     files::apply(context, &mut project, &files, &deployed, &recreate).await?;
     if let Some(mut old) = as_before(Cluster { edition: Edition::Previous, ..cluster.clone() }, is_previous)?
     {
@@ -155,7 +179,9 @@ async fn convert_and_plan(
     }
     let job_name = |service: &Service| service.spec.name.to_string();
     let is_renewed = |service: &&Service| args.renew_anon_volumes && args.names(service);
+    let fingerprints = fingerprints::of_request(&project, &files, args);
     let spec = |recreate: &[String]| StackSpec {
+        fingerprints: fingerprints.clone(),
         remove_orphans: args.remove_orphans,
         // Pruning ends only when the services are healthy.
         prune: args.remove_orphans && is_current && args.goal() == Goal::Healthy,
@@ -182,7 +208,18 @@ async fn convert_and_plan(
         recreate.extend(due);
         plan = plan::request(context, &project, spec(&recreate), lacks_data).await?;
     }
-    Ok(Prepared { spec: spec(&recreate), project, images, files, plan, data, takeover })
+    Ok(Prepared { spec: spec(&recreate), project, images, files, plan, data, takeover, deployed, selection })
+}
+
+/// A source that may not build would learn of its other missing permissions only after it was allowed to.
+async fn check_permissions_with_builds(context: &Context, project: &Project, run: &SourceRun) -> Result<(), Failure> {
+    if run.allows_build || project.builds.is_empty() {
+        return Ok(());
+    }
+    match plan::request(context, project, plan::stack_spec(project), false).await {
+        Err(failure) if !failure.missing_permissions().is_empty() => Err(failure.lacking(BUILD_PERMISSION)),
+        _ => Ok(()),
+    }
 }
 
 /// Fails if a label that cannot be converted would remove a deployed route.
@@ -267,37 +304,5 @@ fn cluster(
     if project.uploads.is_empty() {
         return cluster;
     }
-    let volume_sources =
-        existing.iter().filter_map(|volume| volume.labels.get(SOURCE_LABEL).cloned()).collect();
-    let volumes = existing.into_iter().map(|volume| volume.name).collect();
-    let node_paths = deployed.0.iter().flat_map(written_project_paths).map(Into::into).collect();
-    let single_files = single_files(&deployed.0);
-    Cluster { volumes, volume_sources, node_paths, single_files, ..cluster }
-}
-
-/// The project's paths that these jobs mount as single files. A directory may have an entry of the same name, so one other
-/// mount rules a path out.
-fn single_files(jobs: &[JobSpec]) -> BTreeSet<String> {
-    let sources = |is_single_file: bool| -> BTreeSet<String> {
-        let mounted = jobs.iter().flat_map(JobSpec::project_files);
-        let selected = mounted.filter(|files| (files.path == SINGLE_FILE) == is_single_file);
-        selected.map(|files| files.source.clone()).collect()
-    };
-    &sources(true) - &sources(false)
-}
-
-/// The writable bind mounts of a job that stand for paths of the project. Only an absolute path is created or marked as data.
-fn written_project_paths(spec: &JobSpec) -> BTreeSet<&str> {
-    let mut paths = BTreeSet::new();
-    for container in spec.containers.values() {
-        for mount in container.mounts.iter().filter(|mount| !mount.read_only) {
-            let options =
-                container.options.mount_options.iter().find(|options| options.target == mount.target);
-            let is_absolute = options.is_some_and(|options| options.create_source || options.holds_data);
-            if let (Some(Volume::Bind { source }), false) = (spec.volumes.get(&mount.volume), is_absolute) {
-                paths.insert(source.as_str());
-            }
-        }
-    }
-    paths
+    quorate_stack::with_mounts(cluster, existing, &deployed.0)
 }

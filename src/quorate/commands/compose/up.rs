@@ -4,6 +4,7 @@ mod args;
 pub(super) mod attached;
 mod patience;
 mod survival;
+mod without_files;
 
 use quorate_base::Mono;
 use quorate_compose::{Options, Project};
@@ -57,6 +58,9 @@ pub(super) fn dispatch(
 pub(super) async fn run(context: &Context, mut args: UpArgs) -> Result<(), Failure> {
     let options =
         Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
+    if without_files::applies(&args, &options) {
+        return Box::pin(without_files::run(context, &args)).await;
+    }
     let project = load(context, options).await?;
     redact::learn(&project);
     report_warnings(&context.global, &project);
@@ -105,7 +109,7 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
     }
     let began = context.clock.monotonic();
     let name = plan::full_name(&loaded);
-    let Prepared { project, images, files, spec, mut plan, data, takeover } =
+    let Prepared { project, images, files, spec, mut plan, data, takeover, .. } =
         Box::pin(prepare(context, &loaded, args)).await?;
     plan::check_host_ports(&project, &plan)?;
     let text = !context.json() && !context.names_only();
@@ -153,10 +157,7 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
         let start = awaited(&applied, Goal::Started);
         return Box::pin(attached::run(context, &project, args, start, ending, applying_since)).await;
     }
-    let goal = if args.source_run.is_some() {
-        // A commit that succeeds is what later failures return to.
-        Goal::RolledOut
-    } else if ending.is_promise() {
+    let goal = if ending.is_promise() {
         // The promise also holds after a failed update has been rolled back, which must not pass for a success.
         Goal::Healthy
     } else {
@@ -180,7 +181,7 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
 }
 
 /// Deletes the records of `compose pull` that have been acted on. One that stays only causes another lookup.
-async fn forget_pulls(context: &Context, stack: &Stack, jobs: &[String], applied: &ApplyStackResponse) {
+pub(super) async fn forget_pulls(context: &Context, stack: &Stack, jobs: &[String], applied: &ApplyStackResponse) {
     for change in applied.changes.iter().filter(|change| change.kind == "job" && jobs.contains(&change.name))
     {
         let may_have_failed = change.action() == StackAction::Unchanged && !change.warnings.is_empty();
@@ -191,7 +192,7 @@ async fn forget_pulls(context: &Context, stack: &Stack, jobs: &[String], applied
 }
 
 /// Writes the stack, unless the plan shows that it already matches.
-async fn apply(
+pub(super) async fn apply(
     context: &Context,
     project: &Project,
     spec: StackSpec,
@@ -229,7 +230,7 @@ async fn apply(
 }
 
 /// What a write leaves to wait for.
-fn awaited(applied: &ApplyStackResponse, goal: Goal) -> Follow {
+pub(super) fn awaited(applied: &ApplyStackResponse, goal: Goal) -> Follow {
     let mut follow = Follow {
         operation: applied.operation.clone(),
         revision: applied.revision,
@@ -289,7 +290,7 @@ pub(super) async fn conclude(
     summarize(context, stack, applied, &outcome, goal, began)
 }
 
-fn summarize(
+pub(super) fn summarize(
     context: &Context,
     stack: &Stack,
     applied: &ApplyStackResponse,

@@ -1,7 +1,12 @@
 //! `source-worker`: deploys a commit that an agent has checked out, as `compose up` would.
 
+mod approval;
 mod checkout;
+mod deploy;
+mod findings;
 mod outcome;
+mod permissions;
+mod unfetched;
 
 use std::io::Read as _;
 use std::process::ExitCode;
@@ -11,20 +16,19 @@ use clap::builder::{OsStr, Resettable};
 use clap::{Args as _, FromArgMatches as _};
 use prost::Message as _;
 use quorate_base::format_duration;
-use quorate_compose::Redactor;
-use quorate_pki::{Checksum, Mode};
+use quorate_pki::Mode;
 use quorate_wire::agent::{SourceDeployment, SourceFault, SourceOutcome, SourceWork};
 use quorate_wire::api::{
     ListStackRevisionsRequest, RollbackStackRequest, ServiceVerdict, StackOrigin, StackRevision,
 };
+use quorate_wire::common::{ApprovalRequest, SourceMemory};
 use quorate_wire::status::Reason;
 
+use self::deploy::{Attempt, Ending};
 use self::outcome::Aftermath;
 use super::deployed::Stack;
 use super::follow::Goal;
-use super::project::report_warnings;
 use super::rollback;
-use super::up::{self, SourceRun, UpArgs};
 use crate::cli::context::Context;
 use crate::cli::contexts_file::Saved;
 use crate::cli::failure::Failure;
@@ -60,8 +64,15 @@ fn serve() -> Result<(), Failure> {
     std::io::stdin().read_to_end(&mut input).map_err(|_| misuse())?;
     let work = SourceWork::decode(input.as_slice()).map_err(|_| misuse())?;
     let deployment = work.deployment.as_ref().ok_or_else(misuse)?;
-    // A plan may show the decrypted values of another commit, even if this one has none.
-    redact::add(Redactor::default());
+    let wanted = checkout::wanted_submodules(&work, deployment);
+    if !wanted.is_empty() {
+        return unfetched::ask_for(&work, &wanted);
+    }
+    let memory = deployment.basis.as_ref().and_then(|basis| basis.memory.as_ref());
+    // A plan may show the decrypted values of the deployed commit, even if this one has none.
+    if memory.is_none_or(|memory| memory.exposes_decrypted || memory.deployed.is_empty()) {
+        redact::hide_earlier_text();
+    }
     let runtime = crate::cli::runtime()?;
     let outcome = runtime.block_on(async {
         match connect(&work, deployment) {
@@ -118,24 +129,58 @@ impl Worker<'_> {
             Ok(revisions) => revisions.first().map_or(0, |newest| newest.number),
             Err(failure) => return outcome::of(&failure, &Aftermath::Unknown),
         };
+        let mut attempt = Attempt::default();
         let deployed = tokio::select! {
             biased;
-            deployed = Box::pin(self.deploy()) => deployed,
+            deployed = Box::pin(self.deploy(&mut attempt)) => deployed,
             () = deadline => Err(Box::pin(self.explain_timeout()).await),
         };
-        let Err(failure) = deployed else { return SourceOutcome::default() };
-        let failure =
+        let outcome = match deployed {
+            Ok(Ending::InEffect) => outcome::of_success(&attempt, self.memory()),
+            Ok(Ending::NeedsApproval(approval)) => Box::pin(self.await_approval(approval, before)).await,
+            Err(failure) => Box::pin(self.fail(failure, &attempt, before)).await,
+        };
+        // Below cluster version 5 the managers cannot record a result.
+        SourceOutcome { result: outcome.result.filter(|_| self.deployment.basis.is_some()), ..outcome }
+    }
+
+    /// An unfinished run may have left the stack with changes that never became healthy, which must not stay that long.
+    async fn await_approval(&self, approval: ApprovalRequest, before: u32) -> SourceOutcome {
+        match Box::pin(self.settle(before)).await {
+            Aftermath::NotRestored(failure) => outcome::of(&failure, &Aftermath::Unknown),
+            _ => outcome::of_approval(approval, self.memory()),
+        }
+    }
+
+    async fn fail(&self, failure: Failure, attempt: &Attempt, before: u32) -> SourceOutcome {
+        let mut failure =
             failure.rename_files(|file| checkout::repository_path(self.work, self.deployment, file));
+        let advice = permissions::advice(self.work, self.deployment, failure.missing_permissions());
+        if advice.is_some() {
+            failure = failure.without_hints();
+        }
         say(&failure.to_text(Style::plain()));
         // The next run carries on from here, and restoring would only replace the tasks twice more.
         if outcome::fault(&failure) == SourceFault::Cluster {
             return outcome::of(&failure, &Aftermath::Unknown);
         }
+        // The rollback replaces the tasks that show what has happened.
+        let findings = Box::pin(self.examine(attempt)).await;
         let aftermath = Box::pin(self.settle(before)).await;
-        if let Some(line) = aftermath.describe() {
-            say(&line);
-        }
-        outcome::of(&failure, &aftermath)
+        aftermath.describe().iter().chain(&advice).for_each(|line| say(line));
+        let mut outcome = outcome::of(&failure, &aftermath);
+        let commit = &self.deployment.commit;
+        outcome.result = Some(outcome::result_of_failure(attempt, &findings, self.memory(), commit, &failure));
+        outcome.message.extend(advice.iter().flat_map(|advice| ["; ", advice]));
+        outcome
+    }
+
+    fn memory(&self) -> SourceMemory {
+        self.deployment.basis.as_ref().and_then(|basis| basis.memory.clone()).unwrap_or_default()
+    }
+
+    fn stack(&self) -> Stack {
+        Stack { namespace: self.work.namespace.clone(), name: self.work.name.clone() }
     }
 
     fn limit(&self) -> Duration {
@@ -162,23 +207,6 @@ impl Worker<'_> {
         };
         let what = "a manager to accept the run's token";
         Box::pin(poll::until(&self.context, Some(TOKEN_LIMIT), what, "the run may have ended", read)).await
-    }
-
-    async fn deploy(&self) -> Result<(), Failure> {
-        if !self.work.refusal.is_empty() {
-            return Err(Failure::new(exit::INVALID, &self.work.refusal));
-        }
-        let project = checkout::load(self.work, self.deployment)?;
-        redact::learn(&project);
-        report_warnings(&self.context.global, &project);
-        let mut salt = Checksum::default();
-        salt.update(self.deployment.age_identity.as_bytes());
-        let run =
-            SourceRun { origin: self.origin(), allows_build: self.deployment.allow_build, salt: salt.hex() };
-        // A first standby copy can take hours, and must not get a healthy commit rolled back.
-        let args =
-            UpArgs { remove_orphans: true, skips_survival: true, source_run: Some(run), ..UpArgs::default() };
-        Box::pin(up::deploy(&self.context, project, &args)).await
     }
 
     /// Blames the commit only if the managers respond.
@@ -213,20 +241,24 @@ impl Worker<'_> {
         if fallback == 0 {
             return Aftermath::NoFallback;
         }
-        let stack = Stack { namespace: self.work.namespace.clone(), name: self.work.name.clone() };
+        let stack = self.stack();
         let request =
             RollbackStackRequest { number: fallback, origin: Some(self.origin()), ..Default::default() };
         let restoring = Box::pin(rollback::restore(&self.context, &stack, request, Goal::Healthy));
-        match tokio::time::timeout(RESTORE_LIMIT, restoring).await {
-            Ok(Ok(())) => Aftermath::Restored(fallback),
-            Ok(Err(failure)) => Aftermath::NotRestored(failure),
+        let failure = match tokio::time::timeout(RESTORE_LIMIT, restoring).await {
+            Ok(Ok(())) => return Aftermath::Restored(fallback),
+            Ok(Err(failure)) => failure,
             Err(_) => {
-                let message = format!(
-                    "revision {fallback} was not restored and healthy within {}",
-                    format_duration(RESTORE_LIMIT)
-                );
-                Aftermath::NotRestored(Failure::new(exit::FAILED, message))
+                let limit = format_duration(RESTORE_LIMIT);
+                Failure::new(exit::FAILED, format!("revision {fallback} was not healthy within {limit}"))
             }
+        };
+        let revisions = self.revisions().await.unwrap_or_default();
+        let is_back = revisions.first().is_some_and(|newest| newest.restores == fallback);
+        if is_back && outcome::fault(&failure) != SourceFault::Cluster {
+            Aftermath::RestoredUnwell(fallback, failure)
+        } else {
+            Aftermath::NotRestored(failure)
         }
     }
 }

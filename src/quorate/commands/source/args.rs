@@ -1,22 +1,24 @@
 //! The flags of `source add` and `source update`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
-use quorate_wire::api::{SourceCredentials, SourceSettings};
+use quorate_wire::api::{SourceCredentials, SourceOptions, SourceSettings};
 use quorate_wire::common::duration;
 
 use super::{Followed, ssh};
 use crate::cli::connection::read_secret;
 use crate::cli::context::Context;
+use crate::cli::exit;
 use crate::cli::failure::Failure;
 use crate::cli::global::positive_duration;
 use crate::commands::secret::input::read_text;
 
 const ADD_EXAMPLES: &str = "\
 Prints the source's age recipient and webhook secret, then follows the first deployment. Exits with 4 if the commit fails,
-and with 9 if the repository cannot be read. The source stays in both cases.
+with 7 if it needs approval, and with 9 if the repository cannot be read. The source stays in each case.
 
 Examples:
   # Follow the default branch of a public repository
@@ -24,7 +26,9 @@ Examples:
   # Follow a directory of a private one, and build its images on a node
   quorate source add shop https://git.example.com/acme/ops.git --path shop --git-token-file token --allow-build
   # Use a deploy key, and the host key that this machine trusts
-  quorate source add shop git@git.example.com:acme/shop.git --ssh-key deploy_key --known-hosts ~/.ssh/known_hosts";
+  quorate source add shop git@git.example.com:acme/shop.git --ssh-key deploy_key --known-hosts ~/.ssh/known_hosts
+  # Deploy the same repository again with other variables, and with the first source's login, keys and webhook
+  quorate source add staging --share-with shop --env-file staging.env";
 
 const UPDATE_EXAMPLES: &str = "\
 Changes only the given settings. A repeatable flag replaces the whole list, and an empty value clears a text or a list.
@@ -44,11 +48,14 @@ pub(crate) struct AddArgs {
     #[command(flatten)]
     pub(super) followed: Followed,
     /// The repository's HTTPS or SSH URL, without a password
-    pub(super) url: String,
+    #[arg(required_unless_present = "share_with")]
+    pub(super) url: Option<String>,
     #[command(flatten)]
     pub(super) settings: SettingsArgs,
     #[command(flatten)]
     pub(super) credentials: CredentialArgs,
+    #[command(flatten)]
+    pub(super) inputs: InputArgs,
     /// Deploy nothing yet, so that files can be encrypted for the source's key first
     #[arg(long)]
     pub(super) paused: bool,
@@ -66,6 +73,14 @@ pub(crate) struct UpdateArgs {
     pub(super) settings: SettingsArgs,
     #[command(flatten)]
     pub(super) credentials: CredentialArgs,
+    #[command(flatten)]
+    pub(super) inputs: InputArgs,
+    /// Delete a variable; repeatable
+    #[arg(long = "unset-var", value_name = "NAME")]
+    pub(super) unset_variables: Vec<String>,
+    /// Delete the age key that the source was given
+    #[arg(long, conflicts_with = "age_key_file")]
+    pub(super) no_age_key: bool,
     /// Delete the stored token or SSH key
     #[arg(long, conflicts_with_all = ["git_token_file", "ssh_key"])]
     pub(super) no_credentials: bool,
@@ -122,6 +137,54 @@ pub(super) struct CredentialArgs {
     /// File with an SSH private key that has no passphrase, or - for standard input
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with = "git_token_file")]
     ssh_key: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct InputArgs {
+    /// File of the repository to read instead of .env, relative to --path; repeatable
+    #[arg(long = "env-file", value_name = "FILE")]
+    env_files: Vec<String>,
+    /// Set a variable for the Compose files, which overrides those of .env; repeatable
+    #[arg(long = "var", value_name = "NAME=VALUE")]
+    variables: Vec<String>,
+    /// Set the variables of a file on this computer, such as a .env that Git ignores, or - for standard input
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    var_file: Option<PathBuf>,
+    /// File with a private age key for which the repository's files are encrypted, or - for standard input
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    age_key_file: Option<PathBuf>,
+    /// Use the repository, login, age keys and webhook of another source in the namespace
+    #[arg(long, value_name = "SOURCE")]
+    share_with: Option<String>,
+}
+
+impl InputArgs {
+    /// Replaces the options whose flags were given. `None` if there were none.
+    pub(super) fn options(&self, stored: SourceOptions) -> Option<SourceOptions> {
+        (!self.env_files.is_empty() || self.share_with.is_some()).then(|| SourceOptions {
+            env_files: list_or(&self.env_files, stored.env_files),
+            shares_with: self.share_with.clone().unwrap_or(stored.shares_with),
+        })
+    }
+
+    pub(super) fn variables(&self, context: &Context) -> Result<BTreeMap<String, String>, Failure> {
+        let mut variables = BTreeMap::new();
+        if let Some(file) = &self.var_file {
+            let text = read_text(context, Some(file), "file of variables")?;
+            variables = quorate_compose::read_variables(&file.display().to_string(), &text)?;
+        }
+        for assignment in &self.variables {
+            // It is not quoted, because it may be a value.
+            let malformed = || Failure::new(exit::USAGE, "--var takes NAME=VALUE");
+            let (name, value) = assignment.split_once('=').ok_or_else(malformed)?;
+            variables.insert(name.to_owned(), value.to_owned());
+        }
+        Ok(variables)
+    }
+
+    pub(super) fn age_key(&self, context: &Context) -> Result<Option<String>, Failure> {
+        self.age_key_file.as_deref().map(|file| read_text(context, Some(file), "age key")).transpose()
+    }
 }
 
 /// The values of a repeatable flag, or `stored` if it was not given. An empty value only counts as giving it.

@@ -52,7 +52,7 @@ fn run_worker(home: &Home, dev: &Dev<'_>, path: &str, allow_build: bool) -> Sour
         deployment: Some(deployment),
         checkout: home.path("repo").display().to_string(),
         outcome_file: "outcome".to_owned(),
-        refusal: String::new(),
+        ..SourceWork::default()
     };
     std::fs::write(home.path("work"), work.encode_to_vec()).unwrap();
     home.ok("env QUORATE_OUTPUT=nonsense QUORATE_CONTEXT=absent quorate source-worker < work");

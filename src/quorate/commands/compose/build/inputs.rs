@@ -12,7 +12,7 @@ use quorate_pki::Checksum;
 use crate::commands::compose::watch::patterns::Filter;
 
 /// The digest of a build's settings and files. Like Docker's cache, it ignores times, secrets and newer base images.
-pub(super) fn digest(build: &Build) -> io::Result<String> {
+pub(in crate::commands::compose) fn digest(build: &Build) -> io::Result<String> {
     let mut checksum = Checksum::default();
     for one in build.bases.iter().chain([build]) {
         let settings =

@@ -136,6 +136,9 @@ pub(crate) struct SourceRun {
     pub(crate) allows_build: bool,
     /// Known only to the source's runs, so that a job's labels do not help to guess a decrypted build argument.
     pub(crate) salt: String,
+    pub(crate) basis: quorate_wire::agent::SourceBasis,
+    /// Whether the source has never changed the stack.
+    pub(crate) is_first: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -65,7 +65,7 @@ impl AttachArgs {
         self.abort_on_container_exit || self.abort_on_container_failure || self.exit_code_from.is_some()
     }
 
-    pub(super) fn decides_exit_code(&self, service: &str) -> bool {
+    pub(crate) fn decides_exit_code(&self, service: &str) -> bool {
         self.exit_code_from.as_deref() == Some(service)
     }
 

@@ -1,35 +1,68 @@
 //! Loads the Compose project of a commit.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use quorate_compose::{AgeIdentity, Options, Project};
+use quorate_compose::{AccessLog, AgeIdentity, Options, Project};
 use quorate_jobfile::document::{Problem, Problems};
 use quorate_wire::agent::{SourceDeployment, SourceWork};
 
+use super::unfetched::Uses;
 use crate::cli::context::name;
 use crate::cli::exit;
 use crate::cli::failure::Failure;
 
 /// The project has the source's name and namespace, and sees no variable or file of the node.
 pub(super) fn load(work: &SourceWork, deployment: &SourceDeployment) -> Result<Project, Failure> {
+    let (loaded, uses) = load_with_uses(work, deployment)?;
+    // This comes first, because it explains a file that seems to be missing.
+    uses.check(work)?;
+    loaded
+}
+
+/// The submodules that the agent must fetch before the project can be deployed. [`load`] reports what fails here.
+pub(super) fn wanted_submodules<'a>(work: &'a SourceWork, deployment: &SourceDeployment) -> Vec<&'a str> {
+    if work.missing_submodules.is_empty() {
+        return Vec::new();
+    }
+    let uses = load_with_uses(work, deployment).ok().filter(|(_, uses)| uses.check(work).is_ok());
+    uses.map(|(_, uses)| uses.wanted(work)).unwrap_or_default()
+}
+
+fn load_with_uses(work: &SourceWork, deployment: &SourceDeployment) -> Result<(Result<Project, Failure>, Uses), Failure> {
     let root = Path::new(&work.checkout)
         .canonicalize()
         .map_err(|error| Failure::new(exit::ERROR, format!("cannot read the checkout: {error}")).local())?;
-    let resolved = root.join(&deployment.path).canonicalize().ok();
+    let log = AccessLog::default();
+    let loaded = read(work, deployment, root.clone(), log.clone());
+    let uses = Uses::of(root, log, loaded.as_ref().ok());
+    Ok((loaded, uses))
+}
+
+fn read(work: &SourceWork, deployment: &SourceDeployment, root: PathBuf, access_log: AccessLog) -> Result<Project, Failure> {
+    let path = root.join(&deployment.path);
+    // The project may be in a submodule.
+    access_log.follow(&root, &path);
+    let resolved = path.canonicalize().ok();
     let Some(working_directory) = resolved.filter(|path| path.starts_with(&root) && path.is_dir()) else {
         let path = &deployment.path;
         let message =
             format!("{path} is not a directory inside the repository: add it, or correct the source's path");
         return Err(Failure::new(exit::INVALID, message));
     };
+    let identities = format!("{}\n{}", deployment.age_identity, deployment.other_age_identities);
     let options = Options {
         files: deployment.files.clone(),
         profiles: deployment.profiles.clone(),
         project_name: Some(work.name.clone()),
         namespace: Some(name("namespace", &work.namespace)?),
+        env_files: deployment.env_files.clone(),
+        environment: deployment.variables.clone(),
         working_directory,
         root: Some(root),
-        age_identity: Some(AgeIdentity::new(deployment.age_identity.as_str())),
+        access_log,
+        // The stack may have what Git ignores.
+        defer_missing_paths: true,
+        age_identity: Some(AgeIdentity::new(identities.trim_end())),
         ..Options::default()
     };
     let project = quorate_compose::load(&options)?;

@@ -1,10 +1,15 @@
-//! Decides what is at fault for a failed run, and words its message.
+//! Words the end of a run, and decides what is at fault and what the source remembers.
 
-use quorate_wire::agent::{SourceFault, SourceOutcome};
+use quorate_model::source::short_commit;
+use quorate_wire::agent::{SourceFault, SourceOutcome, SourceResult};
 use quorate_wire::api::StackRevision;
+use quorate_wire::common::{ApprovalRequest, FailedChanges, SourceMemory};
 use quorate_wire::status::Reason;
 
+use super::deploy::Attempt;
+use super::findings::Findings;
 use crate::cli::failure::Failure;
+use crate::cli::print::say;
 use crate::cli::{exit, redact};
 use crate::render::words::{printable, shortened};
 
@@ -29,6 +34,8 @@ pub(super) enum Aftermath {
     Unchanged,
     NoFallback,
     Restored(u32),
+    /// The revision is back, but it does not work either.
+    RestoredUnwell(u32, Failure),
     NotRestored(Failure),
 }
 
@@ -40,6 +47,9 @@ impl Aftermath {
             Self::NoFallback => "the stack was changed, and has no good revision to restore".to_owned(),
             Self::Restored(number) => format!("the stack was rolled back to revision {number}"),
             // Its details may quote the decrypted values of that revision, which this process does not know.
+            Self::RestoredUnwell(number, failure) => {
+                format!("the stack was rolled back to revision {number}, but {}", brief(failure.message()))
+            }
             Self::NotRestored(failure) => {
                 format!("restoring the stack did not succeed: {}", brief(failure.message()))
             }
@@ -74,7 +84,58 @@ pub(super) fn of(failure: &Failure, aftermath: &Aftermath) -> SourceOutcome {
         _ => fault(failure),
     };
     let parts: Vec<String> = [brief(&failure.summary())].into_iter().chain(aftermath.describe()).collect();
-    SourceOutcome { fault: fault.into(), message: parts.join("; ") }
+    SourceOutcome { fault: fault.into(), message: parts.join("; "), result: None }
+}
+
+/// The outcome of a run whose changes are in effect. It still fails if it has held others back.
+pub(super) fn of_success(attempt: &Attempt, memory: SourceMemory) -> SourceOutcome {
+    let selection = attempt.selection.clone().unwrap_or_default();
+    let mut memory = selection.after_success(memory);
+    // A held job stays as an earlier commit has made it.
+    memory.exposes_decrypted = attempt.exposes_decrypted || (memory.exposes_decrypted && !selection.held.is_empty());
+    let held: Vec<String> = selection.held.iter().map(describe_held).collect();
+    held.iter().for_each(|line| say(line));
+    let result = SourceResult {
+        memory: Some(memory),
+        is_in_effect: true,
+        untouched_jobs: selection.untouched.into_iter().collect(),
+        ..SourceResult::default()
+    };
+    let fault = if held.is_empty() { SourceFault::Unspecified } else { SourceFault::Commit };
+    SourceOutcome { fault: fault.into(), message: held.join("; "), result: Some(result) }
+}
+
+fn describe_held(changes: &FailedChanges) -> String {
+    let jobs: Vec<&str> = changes.jobs.keys().chain(&changes.removed).map(String::as_str).collect();
+    let commit = short_commit(&changes.commit);
+    format!("the change of {} was not tried again, because it failed in commit {commit}: {}", jobs.join(", "), changes.message)
+}
+
+pub(super) fn of_approval(approval: ApprovalRequest, memory: SourceMemory) -> SourceOutcome {
+    let reasons: Vec<&str> = approval.dangers.iter().map(|danger| danger.message.as_str()).collect();
+    let message = brief(&reasons.join("; "));
+    let result = SourceResult { memory: Some(memory), approval: Some(approval), ..SourceResult::default() };
+    SourceOutcome { fault: SourceFault::Commit.into(), message, result: Some(result) }
+}
+
+/// A run that has done no harm is tried again. Otherwise its changes are remembered, so that no later commit repeats them.
+pub(super) fn result_of_failure(
+    attempt: &Attempt,
+    findings: &Findings,
+    mut memory: SourceMemory,
+    commit: &str,
+    failure: &Failure,
+) -> SourceResult {
+    // What this run has tried stays in the list unless it is replaced, since a sync that wrote nothing has proved nothing.
+    if let Some(selection) = attempt.selection.as_ref().filter(|_| findings.is_harmful) {
+        let failed = selection.failed_changes(&attempt.changing, &findings.unhealthy);
+        let message = brief(&failure.summary());
+        memory.failed.clone_from(&selection.held);
+        memory.failed.extend(failed.map(|failed| FailedChanges { commit: commit.to_owned(), message, ..failed }));
+        memory.exposes_decrypted |= attempt.exposes_decrypted;
+    }
+    let is_retryable = attempt.is_loaded && !findings.is_harmful;
+    SourceResult { memory: Some(memory), is_retryable, ..SourceResult::default() }
 }
 
 #[cfg(test)]

@@ -1,21 +1,24 @@
-"""Times a webhook beside `git fetch` and a local `up -d`, and measures the processor time of idle sources."""
+"""Times a webhook beside `git fetch` and a local `up -d`, and measures the cost of an unrelated commit and of idle sources."""
 
 import argparse
 import ctypes
 import os
+import secrets
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from datetime import datetime
 from pathlib import Path
 from statistics import median
 
 from e2e.harness.checks import exit_on_failure, expect, expect_equal
-from e2e.sources.app import RARE_POLLS, App, until
+from e2e.harness.commands import run_command
+from e2e.sources.app import RARE_POLLS, SUCCEEDED, App, until
 from e2e.sources.lab import Lab, running_lab, signed_by
-from e2e.sources.project import IMAGE
+from e2e.sources.project import IMAGE, image_label
 
 DEFAULT_INTERVAL = 180
+STACKS = 20
 PR_SET_CHILD_SUBREAPER = 36
 
 
@@ -65,6 +68,47 @@ def latency(lab: Lab, rounds: int) -> None:
     for title, times in (("git fetch", fetches), ("local up -d", ups), ("webhook to new revision", webhooks)):
         print(f"{title:32}{median(times):7.2f} s ({min(times):.2f} to {max(times):.2f})")
     print(f"{'target: fetch + up -d + 1 s':32}{median(fetches) + median(ups) + 1:7.2f} s")
+
+
+def unrelated_commit(lab: Lab, count: int) -> None:
+    """A README changes in a repository of 5 MB, from which `count` stacks build and run a service each."""
+    cluster = lab.cluster
+    apps = [App(lab, f"part{number}") for number in range(count)]
+    first = apps[0]
+    repository = first.repository
+    # Without networks, which an engine has too few subnets for.
+    service = "{build: ., command: [sleep, '3600'], stop_signal: SIGKILL, network_mode: none}"
+    for app in apps:
+        dockerfile = f"FROM {IMAGE}\nLABEL {image_label(app.port)}\n"
+        repository.write({f"{app.name}/compose.yaml": f"services: {{web: {service}}}\n", f"{app.name}/Dockerfile": dockerfile})
+    repository.write({"data.txt": secrets.token_hex(5_000_000)})
+    repository.push("Add the stacks")
+
+    def containers() -> list[str]:
+        listed = run_command(["docker", "ps", "--format", "{{.Names}} {{.ID}} {{.CreatedAt}}"], 60).checked().stdout
+        return sorted(line for line in listed.splitlines() if any(app.name in line for app in apps))
+
+    with ExitStack() as cleanup:
+        for app in apps:
+            cleanup.enter_context(closing(app))
+        first.add_source(f"{RARE_POLLS} --allow-build --path {first.name}")
+        first.add_webhooks()
+        for app in apps[1:]:
+            cluster.run(f"source add {app.name} --share-with {first.name} {RARE_POLLS} --allow-build --path {app.name}")
+        before = containers()
+        expect_equal("the running containers", len(before), count)
+        earlier = lab.forge.sent_bytes(first.name)
+        repository.write({"README.md": "Twenty stacks\n"})
+        commit = repository.push("Add a README")
+        took = seconds(lambda: until("all sources", lambda: cluster.run("source ls -o json").count(commit) >= 2 * count))
+        sizes = lab.forge.sent_bytes(first.name)[len(earlier) :]
+        for app in apps:
+            expect(app.runs(commit, SUCCEEDED), f"the run of {app.name} has not succeeded")
+            expect("build" not in cluster.run(f"source logs {app.name}").lower(), f"{app.name} has started a build")
+        expect_equal("the containers", containers(), before)
+    print(f"{f'first deployment of {count} stacks':32}{sum(earlier):7} bytes from the forge")
+    print(f"{'a README commit':32}{sum(sizes):7} bytes in {len(sizes)} responses, the largest of {max(sizes)}")
+    print(f"{'until all are synced':32}{took:7.2f} s, without a build or a restart")
 
 
 def adopt_orphans() -> None:
@@ -128,7 +172,7 @@ def idle_cost(lab: Lab, count: int, window: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="chaos/drill.sh bench-sources", description=__doc__)
-    parser.add_argument("--only", choices=("latency", "idle"))
+    parser.add_argument("--only", choices=("latency", "unrelated", "idle"))
     parser.add_argument("--rounds", type=int, default=7, help="of the latency")
     parser.add_argument("--sources", type=int, default=100, help="the number of idle sources")
     parser.add_argument("--intervals", type=int, default=3, help="how many polling intervals to measure")
@@ -137,9 +181,11 @@ def main() -> None:
         parser.error("--rounds, --sources and --intervals must be at least 1")
     adopt_orphans()
     with exit_on_failure(), running_lab() as lab:
-        if args.only != "idle":
+        if args.only in (None, "latency"):
             latency(lab, args.rounds)
-        if args.only != "latency":
+        if args.only in (None, "unrelated"):
+            unrelated_commit(lab, STACKS)
+        if args.only in (None, "idle"):
             idle_cost(lab, args.sources, args.intervals * DEFAULT_INTERVAL)
 
 

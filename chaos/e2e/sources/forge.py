@@ -3,6 +3,7 @@
 import json
 import os
 import pwd
+import re
 import secrets
 import shutil
 import signal
@@ -145,6 +146,11 @@ class Forge:
         """How often a client has listed the repository's refs over HTTPS, as each poll and each fetch does."""
         request = f"/{OWNER}/{repository}.git/info/refs?service=git-upload-pack"
         return sum(request in line and '" 200 ' in line for line in self.log.read_text().splitlines())
+
+    def sent_bytes(self, repository: str) -> list[int]:
+        """The size of each response to a command of Git's protocol, such as a listing of refs or a pack."""
+        request = re.escape(f"/{OWNER}/{repository}.git/git-upload-pack")
+        return [int(size) for size in re.findall(rf'{request} HTTP\S+" 200 (\d+)', self.log.read_text())]
 
     @contextmanager
     def frozen(self) -> Iterator[None]:

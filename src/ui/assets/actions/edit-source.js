@@ -11,7 +11,7 @@ import { h } from "../lib/dom.js";
 import { shortName } from "../lib/format.js";
 import { LABELS, flagsOf, inputOf, requestParts, sourceFields, variablesOf } from "./source-form.js";
 
-const CONFLICT = "Someone else has changed the source. Review that at the top of this form, and continue from there.";
+const CONFLICT = "Someone else has changed the source, so this attempt was not saved.";
 
 /** The fields as they are before the user touches them. @param {Source} source @returns {Record<string, string>} */
 const untouched = (source) => ({ ...inputOf(source), login: source.credentialKind ? "keep" : "none" });
@@ -100,10 +100,10 @@ export function editSource(source, label, isPrimary = true) {
     return {
       title: `Edit source ${shortName(source)}`,
       body: [
-        // During the save, the newer settings may be its own.
-        newest.etag !== base.etag && !isSaving && conflictNotice(base, newest, adopt),
         muted("The stack's files are in the repository: push a commit to change them."),
         sourceFields(input, base),
+        // During the save, the newer settings may be its own.
+        newest.etag !== base.etag && !isSaving && conflictNotice(base, newest, adopt),
       ],
       confirm: "Save",
       commands: commands(base, input),

@@ -1,12 +1,13 @@
 """Measures how soon the web UI is usable, and how soon it shows a change, on a cluster of simulated nodes."""
 
 import argparse
+import os
 import time
 from pathlib import Path
 from statistics import median
 
 from e2e.harness.cluster import LISTENERS, Cluster, temporary, until
-from e2e.ui.browser import Tab, chromium
+from e2e.ui.browser import Tab, chromium, isolate_network
 
 TASKS_PER_JOB = 100
 # Resolves to the wall-clock time at which a frame with the text has been painted. Arguments: selector and text.
@@ -53,6 +54,9 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--screenshots", type=Path, metavar="DIR")
     args = parser.parse_args()
+    # This drill starts no container, but others may.
+    if os.geteuid() == 0:
+        isolate_network()
     tasks = args.jobs * TASKS_PER_JOB
     with temporary(args.quorate) as cluster, chromium(cluster.home) as browser:
         start(cluster, args.nodes, args.jobs)

@@ -268,7 +268,7 @@ def a_second_source_shares_the_repository(scene: Scene, tab: Tab) -> None:
     tab.button("Add source").click()
     tab.sees("The webhook of source shop", within="Added source staging")
     tab.button("Done").click()
-    scene.cluster.wait_running("staging-web", 1)
+    expect(tab.page.locator(".heading .badge")).to_have_text("synced", timeout=90_000)
     tab.button("Edit").click()
     tab.named("Variables").fill("REGION=test")
     tab.confirm("Save", "source update staging")

@@ -118,7 +118,7 @@ def a_bad_edit_shows_its_line_and_keeps_the_text(tab: Tab) -> None:
     replace(tab, "File content", "\n    cpus: many", "")
 
     tab.button("worker.env").click()
-    tab.named("File content").fill("QUEUE=orders\nRETRIES='3\n")
+    replace(tab, "File content", "QUEUE=orders\n", "QUEUE=orders\nRETRIES='3\n")
     tab.button("compose.yaml").click()
     tab.button("Plan").click()
     tab.page.get_by_role("button", name="Go to line 2 of").click()

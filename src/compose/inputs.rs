@@ -33,7 +33,8 @@ impl Project {
     pub fn inputs_of(&self, service: &Service) -> String {
         let Some(input) = &self.input else { return String::new() };
         let root = &input.model.root;
-        let guests: BTreeSet<&str> = quorate_model::stack::guests(&service.spec).map(|(name, _)| name).collect();
+        let guests: BTreeSet<&str> =
+            quorate_model::stack::guests(&service.spec).map(|(name, _)| name).collect();
         let mut own = Map::new();
         let mut others = Map::new();
         for (name, node) in root.at("services").entries() {

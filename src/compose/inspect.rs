@@ -52,7 +52,8 @@ pub fn read_variables(file_name: &str, text: &str) -> Result<BTreeMap<String, St
     let mut values = BTreeMap::new();
     dotenv::parse(&crate::source(file_name, text)?, None, false, &|_| None, &mut values, &mut report);
     if let Some(value) = values.values().find(|value| quorate_jobfile::sops::is_encrypted(value.text())) {
-        report.ciphertext_error(value, "the file is encrypted by SOPS: commit it, and name it with --env-file");
+        report
+            .ciphertext_error(value, "the file is encrypted by SOPS: commit it, and name it with --env-file");
     }
     report.check()?;
     Ok(values.into_iter().map(|(name, value)| (name, value.text().to_owned())).collect())

@@ -7,7 +7,8 @@ use crate::tree::Node;
 use crate::{Project, Redactor};
 
 /// A variable with one of these in its name is confidential, whatever its value.
-const CONFIDENTIAL: [&str; 10] = ["PASS", "PWD", "SECRET", "TOKEN", "KEY", "PIN", "CRED", "SALT", "AUTH", "PRIV"];
+const CONFIDENTIAL: [&str; 10] =
+    ["PASS", "PWD", "SECRET", "TOKEN", "KEY", "PIN", "CRED", "SALT", "AUTH", "PRIV"];
 const SETTINGS: [&str; 14] = [
     "debug",
     "development",
@@ -33,7 +34,8 @@ impl Project {
     #[must_use]
     pub fn redactor(&self) -> Redactor {
         let names = self.names();
-        let is_public = |value: &str| names.contains(value) || SETTINGS.contains(&value.to_lowercase().as_str());
+        let is_public =
+            |value: &str| names.contains(value) || SETTINGS.contains(&value.to_lowercase().as_str());
         self.redactor.clone().without(|value| is_public(value) && self.is_of_ordinary_variable(value))
     }
 
@@ -60,7 +62,9 @@ impl Project {
         // The password in a URL is hidden by itself too.
         let is_password = |held: &str| held.contains(&format!(":{value}@"));
         holders.iter().any(|(_, held)| held == value)
-            && !holders.iter().any(|(name, held)| (held == value && is_confidential(name)) || is_password(held))
+            && !holders
+                .iter()
+                .any(|(name, held)| (held == value && is_confidential(name)) || is_password(held))
     }
 
     /// The names that the files give in the clear, and their words.

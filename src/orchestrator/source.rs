@@ -5,5 +5,5 @@ pub mod plan;
 mod shortfall;
 mod status;
 
-pub use self::status::{Detail, describe};
 pub(crate) use self::status::describe_approval;
+pub use self::status::{Detail, describe};

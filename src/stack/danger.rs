@@ -65,14 +65,25 @@ pub fn dangers(project: &Project, before: &Before) -> Vec<Danger> {
     }
     for name in empty.intersection(&before.variables) {
         if found.iter().all(|known| known.subject != *name) {
-            found.push(danger(DangerKind::EmptiedVariable, "", name, format!("variable {name} would lose its value")));
+            found.push(danger(
+                DangerKind::EmptiedVariable,
+                "",
+                name,
+                format!("variable {name} would lose its value"),
+            ));
         }
     }
     let emptied = project.data.iter().filter(|data| data.kind == DataKind::Secret).filter(|data| {
-        before.rotated_secrets.contains(&data.name) && data.content.as_ref().is_some_and(|value| value.trim_ascii().is_empty())
+        before.rotated_secrets.contains(&data.name)
+            && data.content.as_ref().is_some_and(|value| value.trim_ascii().is_empty())
     });
     for data in emptied {
-        found.push(danger(DangerKind::EmptiedVariable, "", &data.name, format!("secret {} would be empty", data.name)));
+        found.push(danger(
+            DangerKind::EmptiedVariable,
+            "",
+            &data.name,
+            format!("secret {} would be empty", data.name),
+        ));
     }
     found.extend(before.removed_files.iter().filter(|files| !files.paths.is_empty()).map(of_files));
     found
@@ -87,10 +98,17 @@ fn service_name(spec: &JobSpec) -> &str {
 }
 
 /// Deleting a variable from the files is routine. It is not if they still ask for it, or if they never had it.
-fn emptied_variables(old: &JobSpec, new: &JobSpec, empty: &BTreeSet<String>, is_foreign: bool) -> Vec<Danger> {
+fn emptied_variables(
+    old: &JobSpec,
+    new: &JobSpec,
+    empty: &BTreeSet<String>,
+    is_foreign: bool,
+) -> Vec<Danger> {
     let service = service_name(old);
     let mut names = BTreeSet::new();
-    for (before, after) in old.containers.iter().filter_map(|(name, one)| Some((one, new.containers.get(name)?))) {
+    for (before, after) in
+        old.containers.iter().filter_map(|(name, one)| Some((one, new.containers.get(name)?)))
+    {
         let was_sealed = sealed_variables(before);
         let is_sealed = sealed_variables(after);
         let plain = before.env.iter().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name.as_str());
@@ -128,7 +146,9 @@ fn data_mounts(spec: &JobSpec) -> Vec<(DataMount<'_>, String, bool)> {
             let options = container.options.mount_options.iter().find(|one| one.target == mount.target);
             let (source, is_per_slot, noun) = match spec.volumes.get(&mount.volume) {
                 Some(Volume::Named { source, options }) => (source, options.per_slot, "volume "),
-                Some(Volume::Bind { source }) if options.is_some_and(|one| one.holds_data) => (source, false, ""),
+                Some(Volume::Bind { source }) if options.is_some_and(|one| one.holds_data) => {
+                    (source, false, "")
+                }
                 _ => continue,
             };
             let directory = options.and_then(|one| one.files.as_ref()).map(|files| files.source.clone());

@@ -13,21 +13,27 @@ use ring::hmac;
 #[must_use]
 pub fn fingerprint(project: &Project, service: &Service, attached: &[String]) -> JobFingerprint {
     let containers = service.spec.containers.values();
-    let references: Vec<_> = containers.flat_map(|container| container.references()).collect();
-    let used = project.data.iter().filter(|data| {
-        references.iter().any(|reference| reference.kind == data.kind && reference.name() == data.name)
-    });
-    // Their names and order are the conversion's choice, and so no input.
-    let mut values: Vec<&[u8]> = used.clone().filter_map(|data| data.content.as_deref()).collect();
+    let mut values = Vec::new();
+    for reference in containers.flat_map(|container| container.references()) {
+        let data =
+            project.data.iter().find(|data| data.kind == reference.kind && data.name == reference.name());
+        // The name of a secret is the conversion's choice. Where the container finds it is the user's.
+        let place = reference.env().map(str::to_owned).or_else(|| reference.mount_point());
+        values.extend(
+            data.and_then(|data| data.content.as_deref()).map(|value| (place.unwrap_or_default(), value)),
+        );
+    }
     values.sort_unstable();
-    let attached = || attached.iter().map(String::as_bytes);
+    let contents = || {
+        let placed = values.iter().flat_map(|(place, value)| [place.as_bytes(), *value]);
+        placed.chain(attached.iter().map(String::as_bytes))
+    };
     let settings = project.inputs_of(service);
     let job = api::JobSpec::from(&service.spec).encode_to_vec();
-    let named_values = used.flat_map(|data| [data.name.as_bytes(), data.content.as_deref().unwrap_or_default()]);
     JobFingerprint {
         converter: env!("CARGO_PKG_VERSION").to_owned(),
-        inputs: digest([settings.as_bytes()].into_iter().chain(values).chain(attached())),
-        result: digest([job.as_slice()].into_iter().chain(named_values).chain(attached())),
+        inputs: digest([settings.as_bytes()].into_iter().chain(contents())),
+        result: digest([job.as_slice()].into_iter().chain(contents())),
     }
 }
 
@@ -62,7 +68,8 @@ secrets: {key: {environment: KEY}}
 ";
 
     fn of(text: &str, key: &str) -> Vec<JobFingerprint> {
-        let options = Options { environment: [("KEY".to_owned(), key.to_owned())].into(), ..Options::default() };
+        let options =
+            Options { environment: [("KEY".to_owned(), key.to_owned())].into(), ..Options::default() };
         let project = load_isolated("compose.yaml", text, &options).unwrap();
         project.services.iter().map(|service| fingerprint(&project, service, &[])).collect()
     }
@@ -71,7 +78,13 @@ secrets: {key: {environment: KEY}}
     #[test]
     fn the_digest_of_the_inputs_is_frozen() {
         let inputs: Vec<String> = of(SHOP, "k").into_iter().map(|one| one.inputs).collect();
-        assert_eq!(inputs, ["55fa20295293cb364da152519def1d1a72b95c354b3af2173f7b0f48c82ba5d8", "13241cc081e667beec01e550980dcb9d8fe5ec2c225a83c2b6a736314c6475fe"]);
+        assert_eq!(
+            inputs,
+            [
+                "55fa20295293cb364da152519def1d1a72b95c354b3af2173f7b0f48c82ba5d8",
+                "13241cc081e667beec01e550980dcb9d8fe5ec2c225a83c2b6a736314c6475fe"
+            ]
+        );
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 mod danger;
 mod dropped_routes;
-mod fingerprint;
 mod edit;
+mod fingerprint;
 mod form;
 mod mounted;
 mod request;
@@ -12,8 +12,8 @@ mod selection;
 
 pub use danger::{Before, ImageVolume, RemovedFiles, dangers};
 pub use dropped_routes::dropped_routes;
-pub use fingerprint::{fingerprint, salted};
 pub use edit::{Baseline, keep_deployed};
+pub use fingerprint::{fingerprint, salted};
 pub use form::{choose_form, is_previous, is_released, keep_released};
 pub use mounted::{single_files, with_mounts};
 pub use request::{locate_violations, oversized_data, service_of, stack_spec, with_sources};

@@ -43,12 +43,14 @@ pub fn select(
     let failed = memory.failed.iter().filter(|_| !basis.is_requested);
     let held: Vec<FailedChanges> = failed.filter_map(|changes| commit.still_failing(changes)).collect();
     let mut held_jobs: Jobs = held.iter().flat_map(|changes| changes.jobs.keys().cloned()).collect();
-    // A job cannot start without a dependency that was never deployed.
+    // A job cannot start without a dependency that was never deployed, and must not without the migration that it awaits.
     commit.extend(&mut held_jobs, |job, dependency, held| {
-        (held.contains(&dependency.job) && !commit.deployed.contains(&dependency.job)).then(|| job.name.to_string())
+        let is_indispensable = is_one_shot(dependency) || !commit.deployed.contains(&dependency.job);
+        (is_indispensable && held.contains(&dependency.job)).then(|| job.name.to_string())
     });
     let candidates = &all - &held_jobs;
-    let changed: Jobs = candidates.iter().filter(|job| !commit.matches(job, &memory.deployed)).cloned().collect();
+    let changed: Jobs =
+        candidates.iter().filter(|job| !commit.matches(job, &memory.deployed)).cloned().collect();
     let applied = if basis.is_requested { all.clone() } else { commit.with_needs(&changed, &held_jobs) };
     // A job that was added by hand is drift, which only a sync undoes. Without a memory it cannot be told from the others.
     let is_removable = |job: &&String| {
@@ -63,6 +65,10 @@ pub fn select(
 
 fn names<'a>(jobs: impl IntoIterator<Item = &'a JobSpec>) -> Jobs {
     jobs.into_iter().map(|spec| spec.name.to_string()).collect()
+}
+
+fn is_one_shot(dependency: &Dependency) -> bool {
+    dependency.condition == "completed"
 }
 
 struct Commit<'a> {
@@ -87,7 +93,9 @@ impl Commit<'_> {
             dependencies.any(|one| failed.jobs.contains_key(&one.job) && !is_unchanged(&one.job))
         };
         let mut rest = failed.clone();
-        rest.jobs.retain(|job, _| is_unchanged(job) && !(failed.culprits.contains(job) && has_new_dependency(job)));
+        rest.jobs.retain(|job, _| {
+            is_unchanged(job) && !(failed.culprits.contains(job) && has_new_dependency(job))
+        });
         rest.culprits.retain(|job| rest.jobs.contains_key(job));
         // The next release may compare only with the fingerprints of this one.
         rest.jobs = rest.jobs.keys().map(|job| (job.clone(), self.fingerprints[job].clone())).collect();
@@ -100,9 +108,8 @@ impl Commit<'_> {
         let pulls = |spec: &&JobSpec| spec.containers.values().any(|one| one.pull == ImagePull::Always);
         let mut applied = changed | &(&names(self.jobs.iter().copied().filter(pulls)) - held);
         self.extend(&mut applied, |job, dependency, applied| {
-            let is_one_shot = dependency.condition == "completed";
             let is_missing = !self.deployed.contains(&dependency.job);
-            let is_needed = applied.contains(job.name.as_str()) && (is_one_shot || is_missing);
+            let is_needed = applied.contains(job.name.as_str()) && (is_one_shot(dependency) || is_missing);
             let follows = dependency.restart && changed.contains(&dependency.job);
             let needed = is_needed.then(|| dependency.job.clone()).filter(|job| !applied.contains(job));
             let added = needed.or_else(|| follows.then(|| job.name.to_string()))?;
@@ -154,6 +161,11 @@ impl Selection {
                 memory.deployed.insert(job.clone(), fingerprint.clone());
             }
         }
+        // What is held is still the source's own, and a later commit may remove it.
+        let held_removals = self.held.iter().flat_map(|changes| &changes.removed);
+        for job in self.fingerprints.keys().chain(held_removals).filter(|job| self.untouched.contains(*job)) {
+            memory.deployed.entry(job.clone()).or_default();
+        }
         SourceMemory { failed: self.held.clone(), ..memory }
     }
 
@@ -162,11 +174,19 @@ impl Selection {
     pub fn failed_changes(&self, jobs: &Jobs, unhealthy: &Jobs) -> Option<FailedChanges> {
         let mut attempted = self.fingerprints.clone();
         attempted.retain(|job, _| jobs.contains(job));
-        let is_known = attempted.keys().any(|job| unhealthy.contains(job));
-        let culprits: Vec<String> =
-            attempted.keys().filter(|job| !is_known || unhealthy.contains(*job)).cloned().collect();
+        let all: Jobs = attempted.keys().cloned().collect();
+        let changed = &all & &self.changed;
+        // No later commit could release a culprit that has not changed, so it is blamed only if nothing has.
+        let suspects = if changed.is_empty() { all } else { changed };
+        let failing = &suspects & unhealthy;
+        let culprits = Vec::from_iter(if failing.is_empty() { suspects } else { failing });
         let removed = self.removed.iter().cloned().collect();
-        (!culprits.is_empty()).then(|| FailedChanges { jobs: attempted, culprits, removed, ..Default::default() })
+        (!culprits.is_empty()).then(|| FailedChanges {
+            jobs: attempted,
+            culprits,
+            removed,
+            ..Default::default()
+        })
     }
 }
 

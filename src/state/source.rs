@@ -75,7 +75,8 @@ pub(crate) fn since(operation: &SourceOperation) -> ClusterVersion {
         Some(Action::Approve(_) | Action::Refusal(_)) => true,
         Some(Action::Create(create)) => {
             let mut keys = create.keys.iter();
-            create.options.is_some() || keys.any(|keys| keys.variables.is_some() || keys.given_identities.is_some())
+            create.options.is_some()
+                || keys.any(|keys| keys.variables.is_some() || keys.given_identities.is_some())
         }
         Some(Action::Update(update)) => {
             let has_values = update.variables.is_some() || update.given_identities.is_some();

@@ -1,5 +1,6 @@
 """Scenes with commits that must not end up deployed."""
 
+import re
 import secrets
 
 from e2e.harness.checks import expect, expect_equal, passed
@@ -20,7 +21,7 @@ def unhealthy(app: App) -> None:
     expect_equal("the restored revision's commit", restored.get("commit"), good)
     until("the stack to be healthy", lambda: "is healthy" in app.cluster.attempt(f"status --stack {app.name}").stdout)
     app.deploys(app.push("v3", worker()), "v3")
-    passed("one unhealthy service restores the whole stack, and the next commit is deployed")
+    passed("one unhealthy service restores all that its commit has changed, and the next commit is deployed")
 
 
 def dropped_service(app: App) -> None:
@@ -64,4 +65,16 @@ def permissions(app: App) -> None:
     with app.untouched():
         app.rejects(app.push("v2", "    privileged: true\n"), "privileged", "compose.yaml:")
         app.rejects(app.push("v3", is_built=True), "--allow-build")
-    passed("a privileged service and a build are refused without their permissions")
+        commit = app.push("v4", "    cap_add: [NET_ADMIN]\n    pid: host\n", is_built=True)
+        app.rejects(commit, "host-capability", "host-namespace", "host-build")
+    # The two commands of the advice, as they are printed.
+    advice = re.search(
+        r"echo '(.*)' \| quorate auth policy apply - && quorate (.*?--allow-build)", app.source()["message"]
+    )
+    assert advice, app.source()["message"]
+    policy = app.cluster.home / "advised.yaml"
+    policy.write_text(advice[1])
+    app.cluster.run(f"auth policy apply {policy}")
+    app.cluster.run(advice[2])
+    app.serves("v4")
+    passed("a refusal names every missing permission, and its command grants them")

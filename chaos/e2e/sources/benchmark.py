@@ -80,7 +80,9 @@ def unrelated_commit(lab: Lab, count: int) -> None:
     service = "{build: ., command: [sleep, '3600'], stop_signal: SIGKILL, network_mode: none}"
     for app in apps:
         dockerfile = f"FROM {IMAGE}\nLABEL {image_label(app.port)}\n"
-        repository.write({f"{app.name}/compose.yaml": f"services: {{web: {service}}}\n", f"{app.name}/Dockerfile": dockerfile})
+        repository.write(
+            {f"{app.name}/compose.yaml": f"services: {{web: {service}}}\n", f"{app.name}/Dockerfile": dockerfile}
+        )
     repository.write({"data.txt": secrets.token_hex(5_000_000)})
     repository.push("Add the stacks")
 
@@ -100,7 +102,9 @@ def unrelated_commit(lab: Lab, count: int) -> None:
         earlier = lab.forge.sent_bytes(first.name)
         repository.write({"README.md": "Twenty stacks\n"})
         commit = repository.push("Add a README")
-        took = seconds(lambda: until("all sources", lambda: cluster.run("source ls -o json").count(commit) >= 2 * count))
+        took = seconds(
+            lambda: until("all sources", lambda: cluster.run("source ls -o json").count(commit) >= 2 * count)
+        )
         sizes = lab.forge.sent_bytes(first.name)[len(earlier) :]
         for app in apps:
             expect(app.runs(commit, SUCCEEDED), f"the run of {app.name} has not succeeded")

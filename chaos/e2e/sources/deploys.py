@@ -127,6 +127,46 @@ def drift(app: App) -> None:
     passed("a change by hand shows as drift, and sync undoes it")
 
 
+def shared_image(app: App) -> None:
+    """`worker` runs the image that `web` builds."""
+
+    def push(version: str, setting: str) -> str:
+        tail = "    image: shared-app\n  worker:\n    image: shared-app\n    command: [sleep, '3600']\n"
+        return app.push(version, f"{tail}    stop_signal: SIGKILL\n    environment: {{A: {setting}}}\n", is_built=True)
+
+    app.start(f"{RARE_POLLS} --allow-build")
+    app.deploys(push("v2", "a"), "v2")
+    app.deploys(push("v3", "a"), "v3")
+    expect_equal("the code of the worker", app.cluster.run(f"{app.compose} exec -T worker cat /built"), "v3")
+    run = app.deploys(push("v3", "b"), "v3")
+    expect_equal("the changed jobs", run.get("changedJobs"), [f"{app.name}-worker"])
+    expect_equal("the code of the worker", app.cluster.run(f"{app.compose} exec -T worker cat /built"), "v3")
+    passed("a service that names the image of another follows its build, and can change alone")
+
+
+def late_network(app: App) -> None:
+    app.start()
+    with app.untouched():
+        commit = app.push("v2", "    networks: [late]\nnetworks: {late: {external: true}}\n")
+        app.rejects(commit, "late")
+    app.cluster.run("network create late")
+    until("another attempt", lambda: app.runs(commit, SUCCEEDED))
+    app.serves("v2")
+    passed("a commit that has replaced nothing is deployed once its network exists")
+
+
+def removed_file(app: App) -> None:
+    app.repository.write({"site/page": "kept"})
+    app.start()
+    with app.untouched():
+        app.repository.git("rm", "site/page")
+        app.repository.push("Remove a page")
+        expect_words("the source's message", app.reaches("awaiting_approval")["message"], "page", "source approve")
+    app.cluster.run(f"source approve {app.name}")
+    app.refuses(f"{app.compose} exec -T web cat /site/page", "no such file")
+    passed("a commit that removes a delivered file waits for approval")
+
+
 def idle_polls(app: App) -> None:
     app.push("v1")
     app.add_source(FREQUENT_POLLS)

@@ -4,6 +4,7 @@ import argparse
 import secrets
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 
 from e2e.harness.checks import exit_on_failure, expect, expect_equal, passed
@@ -53,7 +54,9 @@ class Team:
         self.password = f"plain{secrets.token_hex(8)}"
 
     def write(self, store: str = "db", command: str = GOOD, volume: str = "data") -> None:
-        self.repository.write({"compose.yaml": COMPOSE.format(image=IMAGE, store=store, command=command, volume=volume)})
+        self.repository.write(
+            {"compose.yaml": COMPOSE.format(image=IMAGE, store=store, command=command, volume=volume)}
+        )
 
     def release(self, app: App, version: str) -> None:
         self.repository.write({f"{app.name}.env": f"RELEASE={version}\nPORT={app.port}\n"})
@@ -77,7 +80,7 @@ class Team:
         """Waits until the run of each source has ended like that."""
         commit = self.repository.push(subject)
         for app in self.apps:
-            run = until(f"the run of {app.name}", lambda app=app: app.runs(commit, SUCCEEDED, FAILED, AWAITING_APPROVAL))
+            run = until(f"the run of {app.name}", partial(app.runs, commit, SUCCEEDED, FAILED, AWAITING_APPROVAL))
             expect(run[0]["state"] == state, f"{subject}: {app.name} has ended as {run[0]}")
 
     def processes(self) -> dict[str, set[str]]:
@@ -133,7 +136,9 @@ def bad_commit(team: Team) -> None:
         team.release(team.production, "v2")
         team.push("Release v2 to production", FAILED)
     expect_equal("the page of production", team.production.get(""), f"v2 live {team.password}")
-    expect_words("the source's message", team.production.reaches("failed")["message"], "production-db", "not tried again")
+    expect_words(
+        "the source's message", team.production.reaches("failed")["message"], "production-db", "not tried again"
+    )
     with team.restarts_only():
         team.write()
         team.push("Revert the database", SUCCEEDED)

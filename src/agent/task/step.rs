@@ -23,8 +23,8 @@ pub use quorate_runtime::{Cause, Exit, Fault, FaultClass, Observed};
 
 pub use halt::Halt;
 pub use health::Verdict;
-pub(crate) use history::needs_report;
 pub(crate) use history::append_event;
+pub(crate) use history::needs_report;
 use history::with_event;
 pub use outage::{Outage, Presence};
 
@@ -588,7 +588,7 @@ impl Transition<'_> {
         // The state cannot go backwards, so clearing `running_since` marks the task as down.
         self.record.status.running_since = None;
         let count = if is_endless(max) { String::new() } else { format!(" ({attempt} of {max})") };
-        let when = format!("in {}{count}", format_duration(delay));
+        let when = format!("in {}{count}", describe_delay(delay));
         self.reason(&format!("{text}, restarting {when}"));
         self.event(TaskEventKind::Restarting, None, &when);
         Action::Wait(delay)
@@ -638,7 +638,7 @@ impl Transition<'_> {
             }
             FaultClass::Throttled => {
                 let delay = THROTTLED.nominal(throttled_pulls.saturating_sub(1));
-                self.reason(&format!("trying again in {}: {}", format_duration(delay), fault.message));
+                self.reason(&format!("trying again in {}: {}", describe_delay(delay), fault.message));
                 Action::Wait(delay)
             }
             FaultClass::Transient => self.retry_or_fail(fault),
@@ -650,7 +650,7 @@ impl Transition<'_> {
         let attempts = self.goal.restart.attempts;
         let max = if is_endless(attempts) { MAX_START_ATTEMPTS } else { attempts };
         let Some(Retry { attempt, delay }) = self.grant_retry(true, max) else { return self.fail(fault) };
-        self.reason(&format!("{fault}; trying again in {} ({attempt} of {max})", format_duration(delay)));
+        self.reason(&format!("{fault}; trying again in {} ({attempt} of {max})", describe_delay(delay)));
         Action::Wait(delay)
     }
 
@@ -707,3 +707,9 @@ impl Transition<'_> {
 
 #[cfg(test)]
 mod tests;
+
+/// A back-off has random milliseconds, which mean nothing to a reader.
+fn describe_delay(delay: Duration) -> String {
+    let seconds = delay.as_secs();
+    format_duration(if seconds == 0 { delay } else { Duration::from_secs(seconds) })
+}

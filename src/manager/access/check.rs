@@ -321,7 +321,8 @@ fn with_all_missing(mut error: ApiError, view: &State, caller: &Caller, spec: &J
         let allows = |permission: Permission, space: Option<&str>| {
             caller.grants.allows(permission, space) || missing.iter().any(|one| one.permission == permission)
         };
-        let next = first_missing(view, spec, Rules::All, allows).or_else(|| backups::missing(view, spec, allows));
+        let next =
+            first_missing(view, spec, Rules::All, allows).or_else(|| backups::missing(view, spec, allows));
         // A requirement that no permission meets would be found for ever.
         match next.filter(|next| missing.iter().all(|one| one.permission != next.permission)) {
             Some(next) => missing.push(next),
@@ -330,11 +331,15 @@ fn with_all_missing(mut error: ApiError, view: &State, caller: &Caller, spec: &J
     }
     let named: Vec<String> = missing_permissions(&error).map(str::to_owned).collect();
     missing.retain(|one| !named.contains(&one.permission.to_string()));
-    let others: Vec<String> = missing.iter().map(|one| format!("\"{}\" for {}", one.permission, one.field)).collect();
+    let others: Vec<String> =
+        missing.iter().map(|one| format!("\"{}\" for {}", one.permission, one.field)).collect();
     if !others.is_empty() {
         error.message.push_str(&format!(". It also lacks {}", others.join(", and ")));
     }
-    with_missing_permissions(error, named.into_iter().chain(missing.iter().map(|one| one.permission.to_string())))
+    with_missing_permissions(
+        error,
+        named.into_iter().chain(missing.iter().map(|one| one.permission.to_string())),
+    )
 }
 
 fn lacking(caller: &Caller, spec: &JobSpec, missing: &spec::Requirement<'_>) -> ApiError {

@@ -85,7 +85,10 @@ impl SourceApi {
         Ok(pb::SyncSourceResponse { meta: Some(meta), source: Some(source) })
     }
 
-    async fn approve(&self, request: pb::ApproveSourceRequest) -> Result<pb::ApproveSourceResponse, ApiError> {
+    async fn approve(
+        &self,
+        request: pb::ApproveSourceRequest,
+    ) -> Result<pb::ApproveSourceResponse, ApiError> {
         let target = Target::parse(&request.namespace, &request.name)?;
         let approve = Action::Approve(SourceApprove { run: request.run });
         let (meta, source) = self.control(target, &request.request_id, approve).await?;

@@ -103,7 +103,8 @@ pub(crate) fn given_identities(source: &SourceRecord, key: &DataKey) -> Result<S
 
 pub(crate) fn variables(source: &SourceRecord, key: &DataKey) -> Result<BTreeMap<String, String>, ApiError> {
     let encoded = open_optional(source, key, VARIABLES, |keys| keys.variables.as_ref())?;
-    let decoded = SourceVariables::decode(encoded.as_slice()).map_err(|_| internal(KeyError::Undecryptable))?;
+    let decoded =
+        SourceVariables::decode(encoded.as_slice()).map_err(|_| internal(KeyError::Undecryptable))?;
     Ok(decoded.values)
 }
 

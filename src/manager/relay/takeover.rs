@@ -47,7 +47,7 @@ impl Relays {
         if let Some(leader) = self.router.leader(&request).await? {
             let request = self.router.forwarded(request.into_inner());
             let call = async |channel| StackServiceClient::new(channel).take_over_stack(request).await;
-            return leader.stream(StreamKind::Transfer, call).await;
+            return Box::pin(leader.stream(StreamKind::Transfer, call)).await;
         }
         let leading = self.on_duty().await?;
         let permit = self.permit()?;

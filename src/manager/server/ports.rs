@@ -95,7 +95,7 @@ pub(super) async fn serve(
         front.clone(),
         calls.clone(),
     );
-    let api = http::hooks::add_to(api, core, &router, front);
+    let api = http::hooks::add_to(api, core, &router, front, calls.clone());
     threads
         .api
         .within(|| listeners.api.moved_here().map(|listener| spawn_api(config, api, listener, calls)))?;

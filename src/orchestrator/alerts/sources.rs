@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use quorate_base::time::Timestamp;
 use quorate_model::source::short_commit;
-use quorate_state::{State, notification::AlertKind, pb::SourceRecord, source::{is_paused, running}};
+use quorate_state::{
+    State,
+    notification::AlertKind,
+    pb::SourceRecord,
+    source::{is_paused, running},
+};
 
 use super::survey::{Survey, Verdict};
 use crate::source::describe_approval;

@@ -204,14 +204,15 @@ impl Planner {
     /// The nodes that could serve the source, best first. The one of the last run has the build cache.
     #[must_use]
     pub fn nodes<'a>(&self, view: &'a State, source: &SourceRecord) -> Vec<&'a Node> {
-        let is_outdated = |node: &Node| !node.facts.capabilities.contains(capability::SOURCE_INPUTS);
         let is_able = |node: &&Node| {
-            let would_ignore_settings = is_outdated(node) && has_new_settings(source);
-            node.status == NodeStatus::Ready
-                && node.facts.capabilities.contains(capability::SOURCES)
-                && !would_ignore_settings
+            node.status == NodeStatus::Ready && node.facts.capabilities.contains(capability::SOURCES)
         };
+        let is_current = |node: &&Node| node.facts.capabilities.contains(capability::SOURCE_INPUTS);
         let mut nodes: Vec<&Node> = view.nodes().map(|node| &**node).filter(is_able).collect();
+        // An older agent deploys the whole commit without approval. It serves only until the first one is upgraded.
+        if needs_current_agent(source) || (view.has_outcomes() && nodes.iter().any(is_current)) {
+            nodes.retain(is_current);
+        }
         let seed = xxh3_64(source.key().as_bytes());
         nodes.sort_by_cached_key(|node| {
             let lacks_engine =
@@ -219,7 +220,7 @@ impl Planner {
             let failure = self.avoided.iter().position(|name| *name == node.name);
             let has_caches = source.runs.first().is_some_and(|run| run.node == node.name.as_str());
             let spread = xxh3_64(&(seed ^ u64::from(node.id.0)).to_le_bytes());
-            (lacks_engine, failure, is_outdated(node), !node.takes_tasks(), !has_caches, spread)
+            (lacks_engine, failure, !node.takes_tasks(), !has_caches, spread)
         });
         nodes
     }
@@ -270,10 +271,11 @@ impl Planner {
     }
 }
 
-/// Whether it has settings that only an agent with [`capability::SOURCE_INPUTS`] knows.
-fn has_new_settings(source: &SourceRecord) -> bool {
+/// Whether it has settings, or the results of runs, that only an agent with [`capability::SOURCE_INPUTS`] knows.
+fn needs_current_agent(source: &SourceRecord) -> bool {
     let mut keys = source.keys.iter();
-    source.options.as_ref().is_some_and(|options| *options != SourceOptions::default())
+    source.memory.is_some()
+        || source.options.as_ref().is_some_and(|options| *options != SourceOptions::default())
         || keys.any(|keys| keys.variables.is_some() || keys.given_identities.is_some())
 }
 

@@ -124,11 +124,19 @@ fn describe_failure(source: &SourceRecord, run: &SourceRunRecord) -> String {
 pub(crate) fn describe_approval(source: &SourceRecord, run: &SourceRunRecord) -> String {
     let commit = short_commit(&run.commit);
     let approve = command_line(source, "approve");
-    format!("commit {commit} needs approval: {}. Push a fix, or run: {approve} --run {}", run.message, run.number)
+    format!(
+        "commit {commit} needs approval: {}. Push a fix, or run: {approve} --run {}",
+        run.message, run.number
+    )
 }
 
 /// Clients wait while a source is pending or deploying, so a sync must never show the result of an earlier run.
-fn assess(view: &State, source: &SourceRecord, has_drift: bool, shortfall: &Shortfall) -> (SourceState, String) {
+fn assess(
+    view: &State,
+    source: &SourceRecord,
+    has_drift: bool,
+    shortfall: &Shortfall,
+) -> (SourceState, String) {
     if is_paused(source) {
         let resume = command_line(source, "resume");
         return (

@@ -13,8 +13,18 @@ use quorate_wire::api::{FieldDiff, LogLine, StackChange};
 use serde_json::Value;
 
 /// The fields of a job in which a Compose file's text can end up as it is.
-const FREE_TEXT: [&str; 10] =
-    ["command", "args", "labels", "containerLabels", "health", "hostname", "postStart", "stop", "rules", "logs.options"];
+const FREE_TEXT: [&str; 10] = [
+    "command",
+    "args",
+    "labels",
+    "containerLabels",
+    "health",
+    "hostname",
+    "postStart",
+    "stop",
+    "rules",
+    "logs.options",
+];
 
 /// What one project has decrypted.
 struct Redactors {
@@ -58,7 +68,10 @@ pub(crate) fn output(text: &str) -> Cow<'_, str> {
 }
 
 fn redact(text: &str, choose: fn(&Redactors) -> &Redactor) -> Cow<'_, str> {
-    lock(&REDACTORS).iter().map(choose).fold(Cow::Borrowed(text), |text, redactor| Cow::Owned(redactor.redact(&text)))
+    lock(&REDACTORS)
+        .iter()
+        .map(choose)
+        .fold(Cow::Borrowed(text), |text, redactor| Cow::Owned(redactor.redact(&text)))
 }
 
 pub(crate) fn log_line(line: &LogLine) -> LogLine {
@@ -122,7 +135,8 @@ mod tests {
             ("containers.main.resources.memory", r#""64""#, r#""96""#, r#""64" "96""#),
             ("containers.args.image", r#""db:1""#, r#""db:2""#, r#""db:1" "db:2""#),
         ] {
-            let mut field = FieldDiff { path: path.into(), old: old.into(), new: new.into(), ..FieldDiff::default() };
+            let mut field =
+                FieldDiff { path: path.into(), old: old.into(), new: new.into(), ..FieldDiff::default() };
             hide_values(&mut field, true, |value| value.replace("hunter2", HIDDEN));
             assert_eq!(format!("{} {}", field.old, field.new), shown, "{path}");
         }
@@ -130,7 +144,8 @@ mod tests {
 
     #[test]
     fn a_stack_without_decrypted_fields_shows_its_earlier_text() {
-        let mut field = FieldDiff { path: "containers.main.args".into(), old: r#"["a"]"#.into(), ..FieldDiff::default() };
+        let mut field =
+            FieldDiff { path: "containers.main.args".into(), old: r#"["a"]"#.into(), ..FieldDiff::default() };
         hide_values(&mut field, false, str::to_owned);
         assert_eq!(field.old, r#"["a"]"#);
     }

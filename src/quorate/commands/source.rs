@@ -10,7 +10,8 @@ use quorate_model::capability::SOURCE_INPUTS;
 use quorate_pki::Security;
 use quorate_wire::api::{
     CreateSourceRequest, DeleteSourceRequest, GetSourceRequest, ListSourcesRequest, PauseSourceRequest,
-    PlanStackRequest, ResumeSourceRequest, Source, SourceOptions, SourceSettings, SourceState, StackSpec, SyncSourceRequest, UpdateSourceRequest,
+    PlanStackRequest, ResumeSourceRequest, Source, SourceOptions, SourceSettings, SourceState, StackSpec,
+    SyncSourceRequest, UpdateSourceRequest,
 };
 
 use self::approve::ApproveArgs;
@@ -180,7 +181,8 @@ async fn require_upgrade(context: &Context, namespace: &str, name: &str) -> Resu
         return Ok(());
     }
     let message = "variables, env files, age keys and sharing need cluster version 5; nothing was changed";
-    Err(Failure::new(exit::ERROR, message).hint("upgrade every manager; quorate raft status shows their versions"))
+    Err(Failure::new(exit::ERROR, message)
+        .hint("upgrade every manager; quorate raft status shows their versions"))
 }
 
 async fn add(context: &Context, args: &AddArgs) -> Result<(), Failure> {

@@ -27,7 +27,9 @@ fn kinds((project, before): &(Project, Before)) -> Vec<DangerKind> {
 
 #[test]
 fn a_variable_that_is_still_used_must_not_lose_its_value() {
-    for environment in ["{PASSWORD: '${PASSWORD}'}", "[PASSWORD]", "{URL: 'db://a:${PASSWORD}@db'}", "{P: '${PASSWORD:-x}'}"] {
+    for environment in
+        ["{PASSWORD: '${PASSWORD}'}", "[PASSWORD]", "{URL: 'db://a:${PASSWORD}@db'}", "{P: '${PASSWORD:-x}'}"]
+    {
         let file = format!("app: {{image: a, environment: {environment}}}");
         assert_eq!(kinds(&change(&file, &file)), [DangerKind::EmptiedVariable], "{environment}");
     }
@@ -62,7 +64,11 @@ fn a_service_and_its_successor_must_find_their_data_in_the_same_place() {
 
 #[test]
 fn the_volume_of_an_image_is_lost_by_a_new_name_or_a_mount_over_it() {
-    for (new, count) in [("db: {image: 'pg:2'}", 0), ("postgres: {image: pg}", 1), ("db: {image: pg, volumes: ['data:/d']}", 1)] {
+    for (new, count) in [
+        ("db: {image: 'pg:2'}", 0),
+        ("postgres: {image: pg}", 1),
+        ("db: {image: pg, volumes: ['data:/d']}", 1),
+    ] {
         let mut changed = change("db: {image: pg}", new);
         changed.1.image_volumes.push(ImageVolume { job: "s-db".into(), target: "/d".into() });
         assert_eq!(kinds(&changed).len(), count, "{new}");

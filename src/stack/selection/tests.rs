@@ -34,7 +34,8 @@ impl World {
         let selection = select(&Vec::from_iter(&wanted), fingerprints, &self.deployed, &basis);
         let applied: Vec<JobSpec> =
             wanted.into_iter().filter(|spec| selection.applied.contains(spec.name.as_str())).collect();
-        let is_bad = |spec: &&JobSpec| spec.containers.values().any(|one| one.image.as_deref() == Some("bad"));
+        let is_bad =
+            |spec: &&JobSpec| spec.containers.values().any(|one| one.image.as_deref() == Some("bad"));
         let unhealthy = names(applied.iter().filter(is_bad));
         if unhealthy.is_empty() {
             self.deployed.retain(|spec| selection.untouched.contains(spec.name.as_str()));
@@ -102,6 +103,37 @@ fn one_shots_followers_and_moving_tags_are_applied_with_a_change() {
     let mut world = World::with(&file("a", "a"));
     assert_eq!(world.push(&file("a", "b")), "edge migrate web");
     assert_eq!(world.push(&file("b", "b")), "cache db edge");
+}
+
+#[test]
+fn a_service_waits_for_its_failed_migration() {
+    let file = |migrate: &str, web: &str| {
+        format!(
+            "migrate: {{image: {migrate}}}, \
+             web: {{image: {web}, depends_on: {{migrate: {{condition: service_completed_successfully}}}}}}"
+        )
+    };
+    let mut world = World::with(&file("a", "a"));
+    assert_eq!(world.push(&file("bad", "b")), "migrate web");
+    assert_eq!(world.push(&file("bad", "c")), "");
+    assert_eq!(world.push(&file("b", "c")), "migrate web");
+}
+
+#[test]
+fn a_job_that_was_held_before_the_source_had_a_memory_can_be_removed() {
+    let mut world = World { deployed: load("db: {image: a}, web: {image: a}").0, ..World::default() };
+    world.push("db: {image: a}, web: {image: bad}");
+    world.push("db: {image: b}, web: {image: bad}");
+    assert_eq!(world.push("db: {image: b}"), "-web");
+}
+
+#[test]
+fn an_unchanged_job_is_not_blamed_beside_a_changed_one() {
+    let fingerprints = load("migrate: {image: a}, web: {image: a}").1;
+    let all: Jobs = fingerprints.keys().cloned().collect();
+    let selection = Selection { fingerprints, changed: ["s-web".to_owned()].into(), ..Selection::default() };
+    let failed = selection.failed_changes(&all, &["s-migrate".to_owned()].into()).unwrap();
+    assert_eq!(failed.culprits, ["s-web"]);
 }
 
 #[test]

@@ -29,7 +29,9 @@ impl Lab {
         self.on_source(Action::Create(pb::SourceCreate {
             settings: Some(settings),
             keys: Some(keys),
-            paused: false, ..Default::default() }))
+            paused: false,
+            ..Default::default()
+        }))
     }
 
     /// The source's record, or an empty one.
@@ -71,7 +73,9 @@ impl Lab {
         self.on_source(Action::End(pb::SourceEnd {
             progress,
             state: state.into(),
-            message: "why".to_owned(), ..Default::default() }))
+            message: "why".to_owned(),
+            ..Default::default()
+        }))
     }
 
     /// Writes one job of the stack, as a rollback unless `restores` is 0.

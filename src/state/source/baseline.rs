@@ -35,7 +35,8 @@ fn restore_versions(state: &State, job: &StackJob, baseline: &mut StackRevision)
     let (Some(spec), Ok(stack)) = (decode_spec(job), baseline.stack.parse()) else { return };
     for container in spec.containers.values() {
         for reference in container.references().filter(|one| !container.only_pulls_with(&one.key())) {
-            let id = DataId { kind: reference.kind, namespace: spec.namespace.as_str(), name: reference.name() };
+            let id =
+                DataId { kind: reference.kind, namespace: spec.namespace.as_str(), name: reference.name() };
             let is_own = id.record(state).is_ok_and(|record| is_labelled(&record.labels, &stack));
             let Some(version) = container.pinned_version(&reference).filter(|_| is_own) else { continue };
             let versions =
@@ -46,7 +47,12 @@ fn restore_versions(state: &State, job: &StackJob, baseline: &mut StackRevision)
 }
 
 /// Makes revision `number` the deployed one. The jobs that were left alone keep their earlier baseline.
-pub(super) fn advance(state: &State, source: &mut SourceRecord, number: u32, is_left_alone: impl Fn(&str) -> bool) {
+pub(super) fn advance(
+    state: &State,
+    source: &mut SourceRecord,
+    number: u32,
+    is_left_alone: impl Fn(&str) -> bool,
+) {
     let old = state.source_baseline(source);
     source.deployed_revision = number;
     source.drifted_jobs.clear();

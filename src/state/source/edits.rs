@@ -55,7 +55,8 @@ pub(super) fn update(
 ) -> Result<(), Rejection> {
     let new = check_settings(tx.state, update.settings.as_ref())?;
     if update.expect.is_some_and(|expected| expected != source.configured) {
-        let message = format!("{} has changed source {} meanwhile: read it again", source.author, source.key());
+        let message =
+            format!("{} has changed source {} meanwhile: read it again", source.author, source.key());
         return Err(Rejection::new(ErrorKind::Conflict, message));
     }
     let has_values = update.variables.is_some() || update.given_identities.is_some();
@@ -95,7 +96,11 @@ pub(super) fn update(
         update_sharers(tx, &source);
     }
     runs::supersede(tx, &mut source, "the source's settings were changed");
-    if has_new_timeout { request_sync(tx, source) } else { request_run(tx, source) }
+    if has_new_timeout {
+        request_sync(tx, source)
+    } else {
+        request_run(tx, source)
+    }
     Ok(())
 }
 

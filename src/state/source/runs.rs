@@ -125,7 +125,8 @@ pub(super) fn end(
     let state = end.state();
     let result = end.result.as_ref();
     let has_approval = result.is_some_and(|result| result.approval.is_some());
-    let is_outcome = matches!(state, Succeeded | Failed | Interrupted) || (state == AwaitingApproval && has_approval);
+    let is_outcome =
+        matches!(state, Succeeded | Failed | Interrupted) || (state == AwaitingApproval && has_approval);
     // Such a run fails only because it has held back the changes that failed earlier.
     let is_in_effect = result.is_some_and(|result| result.is_in_effect);
     let Some(progress) = end.progress.as_ref().filter(|_| is_outcome) else {

@@ -165,7 +165,12 @@ fn credentials_do_not_follow_a_new_url() {
 #[test]
 fn a_namespace_has_a_cap_on_sources() {
     let mut lab = deployed();
-    let create = pb::SourceCreate { settings: lab.source().settings, keys: lab.source().keys, paused: true, ..Default::default() };
+    let create = pb::SourceCreate {
+        settings: lab.source().settings,
+        keys: lab.source().keys,
+        paused: true,
+        ..Default::default()
+    };
     let mut add =
         |number: u64| lab.done(command("default", &format!("s{number}"), Action::Create(create.clone())));
     for number in 1..quorate_model::caps::Cap::Sources.default_value() {

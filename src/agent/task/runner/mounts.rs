@@ -5,8 +5,8 @@ use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState};
 use quorate_runtime::{Fault, Unit, Work};
 
 use super::Core;
-use crate::task::step::append_event;
 use crate::files::{Files, Staged};
+use crate::task::step::append_event;
 use crate::volumes::{Run, Volumes};
 
 /// A task keeps few events. The agent's log has every conflict.

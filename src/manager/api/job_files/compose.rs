@@ -84,8 +84,9 @@ impl JobFileApi {
 
         // An edit has put the deployed jobs in place of the unchanged ones, which keep their fingerprints.
         let converted = project.services.iter().filter(|service| !unchanged.contains(&service.spec.name));
-        let fingerprints = converted
-            .map(|service| (service.spec.name.to_string(), quorate_stack::fingerprint(&project, service, &[])));
+        let fingerprints = converted.map(|service| {
+            (service.spec.name.to_string(), quorate_stack::fingerprint(&project, service, &[]))
+        });
         let mut spec = pb::StackSpec {
             fingerprints: fingerprints.collect(),
             remove_orphans,

@@ -230,7 +230,9 @@ fn parse_age_keys(text: &str) -> Result<Vec<AgeKey>, ApiError> {
     })?;
     let has_only_comments = keys.is_empty() && !text.trim().is_empty();
     if has_only_comments || keys.len() > MAX_AGE_KEYS {
-        return Err(refuse(format!("must have from 1 to {MAX_AGE_KEYS} lines that start with AGE-SECRET-KEY-1")));
+        return Err(refuse(format!(
+            "must have from 1 to {MAX_AGE_KEYS} lines that start with AGE-SECRET-KEY-1"
+        )));
     }
     Ok(keys)
 }

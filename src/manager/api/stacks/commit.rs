@@ -13,7 +13,9 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{draft::Step, fingerprints, input::Stack, operations, origin, prepare::Writes, sources, stepwise};
+use super::{
+    draft::Step, fingerprints, input::Stack, operations, origin, prepare::Writes, sources, stepwise,
+};
 use crate::{
     access::principal,
     api::{JobApi, common::replayed, survival},
@@ -127,7 +129,9 @@ impl JobApi {
             sources,
             restores: stack.restores,
             origin: stack.rest.origin,
-            fingerprints: key.map(|key| fingerprints::sealed(&prepared.view, &key, stack)).unwrap_or_default(),
+            fingerprints: key
+                .map(|key| fingerprints::sealed(&prepared.view, &key, stack))
+                .unwrap_or_default(),
         };
         let bytes = change.encoded_len();
         let idempotency = request_hash_of(request_id, hash)?;

@@ -37,7 +37,8 @@ pub(super) fn keep_recorded(view: &State, key: Option<&DataKey>, stack: &mut Sta
         let Some((recorded, spec)) = recorded(newest, &job) else { continue };
         let is_inherited = recorded.converter != sent.converter && is_same(recorded, &sent);
         // A job that gets new tasks anyway may as well get what this release adds.
-        let keeps_tasks = !stack.rest.recreate.contains(&job) && view.job_named(&spec.namespace, &spec.name).is_some();
+        let keeps_tasks =
+            !stack.rest.recreate.contains(&job) && view.job_named(&spec.namespace, &spec.name).is_some();
         let converted = stack.jobs.iter_mut().find(|one| one.name == spec.name);
         let Some(converted) = converted.filter(|_| is_inherited && keeps_tasks) else { continue };
         *converted = with_digests_of(spec, converted);

@@ -35,7 +35,7 @@ pub(super) fn check(view: &State, stack: &Stack) -> Result<(), ApiError> {
 }
 
 /// Refuses a run's request while an image of its `changed` jobs does not exist, as when a pipeline is still pushing it.
-/// The other jobs would be replaced and rolled back for nothing. A sync goes ahead, since a registry may only be slow.
+/// The other jobs would be replaced and rolled back for nothing. A sync goes ahead once, since a registry may only be slow.
 pub(super) async fn check_images(
     relays: &Relays,
     view: &State,
@@ -44,7 +44,7 @@ pub(super) async fn check_images(
 ) -> Result<(), ApiError> {
     let is_run = stack.rest.origin.is_some() && !stack.is_rollback() && view.has_outcomes();
     let source = view.source(stack.namespace.as_str(), stack.name.as_str());
-    if !is_run || source.is_none_or(|source| source.is_requested) {
+    if !is_run || source.is_none_or(|source| source.is_requested && source.retries == 0) {
         return Ok(());
     }
     let mut checks = BTreeMap::new();
@@ -61,7 +61,8 @@ pub(super) async fn check_images(
     let images: Vec<&String> = checks.keys().copied().collect();
     for (image, result) in images.into_iter().zip(join_all(checks.into_values()).await) {
         result.map_err(|why| {
-            ApiError::new(Reason::WrongState, format!("image {image} is unavailable: {why}")).with("image", image)
+            ApiError::new(Reason::WrongState, format!("image {image} is unavailable: {why}"))
+                .with("image", image)
         })?;
     }
     Ok(())

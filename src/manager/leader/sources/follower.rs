@@ -40,7 +40,7 @@ struct Follower {
 
 enum Event {
     Polled(Polled),
-    Ended(Ended),
+    Ended(Box<Ended>),
     Slot(Option<OwnedSemaphorePermit>),
     Woken,
 }
@@ -121,7 +121,7 @@ impl Follower {
         let slot = needs_slot.then(|| duty.run_slots(source).acquire_owned());
         let event = tokio::select! {
             biased;
-            ended = result_of(self.run.as_mut().map(|(_, run)| run)) => Event::Ended(ended),
+            ended = result_of(self.run.as_mut().map(|(_, run)| run)) => Event::Ended(Box::new(ended)),
             polled = result_of(self.poll.as_mut()) => Event::Polled(polled),
             slot = result_of(slot) => Event::Slot(slot.ok()),
             _ = self.changes.changed() => Event::Woken,
@@ -134,7 +134,8 @@ impl Follower {
                 let now = self.now();
                 self.planner.polled(source, result, now);
             }
-            Event::Ended(Ended { end, failed_node }) => {
+            Event::Ended(ended) => {
+                let Ended { end, failed_node } = *ended;
                 self.run = None;
                 self.planner.run_ended(end.state());
                 if let Some(node) = failed_node {

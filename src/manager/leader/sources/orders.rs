@@ -127,7 +127,8 @@ fn basis(source: &SourceRecord) -> SourceBasis {
     let mut memory = source.memory.clone().unwrap_or_default();
     let is_first = source.deployed_commit.is_empty() && memory.deployed.is_empty();
     // Such a job is still the source's own, but matches no commit.
-    for (_, fingerprint) in memory.deployed.iter_mut().filter(|(job, _)| source.unsettled_jobs.contains(job)) {
+    for (_, fingerprint) in memory.deployed.iter_mut().filter(|(job, _)| source.unsettled_jobs.contains(job))
+    {
         *fingerprint = JobFingerprint::default();
     }
     SourceBasis {

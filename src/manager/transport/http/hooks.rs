@@ -11,6 +11,7 @@ use axum::{
     routing::post,
 };
 use futures::FutureExt as _;
+use quorate_base::tasks::TaskGroup;
 use quorate_pki::forge_hook::{self, Proof, SIGNATURE_HEADER};
 use quorate_wire::status::{ApiError, Reason};
 use tonic::{Status, metadata::MetadataMap, service::Routes, transport::Channel};
@@ -51,13 +52,13 @@ impl LeaderRequest for Verified {
 }
 
 /// Adds the route outside the guard and the check of `Host`: a forge has no token, and uses a public name.
-pub(crate) fn add_to(routes: Routes, core: &Core, router: &Router, front: Front) -> Routes {
+pub(crate) fn add_to(routes: Routes, core: &Core, router: &Router, front: Front, tasks: TaskGroup) -> Routes {
     let hooks = Hooks {
         core: core.clone(),
         router: router.clone(),
         front,
         prompts: Prompts::new(core),
-        refusals: Refusals::new(core, router),
+        refusals: Refusals::new(core, router, tasks),
     };
     let path = format!("{PREFIX}/{{namespace}}/{{name}}");
     routes.into_axum_router().route(&path, post(receive).with_state(Arc::new(hooks))).into()

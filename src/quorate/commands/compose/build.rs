@@ -12,7 +12,7 @@ use std::io;
 
 use quorate_compose::{Build, Project};
 use quorate_model::platform::Platform;
-use quorate_model::{ImagePull, Name, Placement};
+use quorate_model::{ImagePull, JobSpec, Name, Placement};
 use quorate_wire::api::{ListNodesRequest, Node};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
@@ -87,6 +87,13 @@ impl Images {
     }
 }
 
+/// Whether a job runs the result of a build: its own, or that of another service whose tag it names.
+pub(super) fn provides(build: &Build, spec: &JobSpec) -> bool {
+    let tags: Vec<String> = build.tags.iter().chain([&build.image]).map(|tag| tagged(tag)).collect();
+    let mut images = spec.containers.values().filter_map(|container| container.image.as_deref());
+    build.job == spec.name || images.any(|image| tags.contains(&tagged(image)))
+}
+
 /// Where the images of services with `build` come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
@@ -134,7 +141,10 @@ fn may_be_published(build: &Build) -> bool {
 
 /// The architectures of the nodes that may run an image.
 fn architectures(project: &Project, build: &Build, nodes: &[Node]) -> Architectures {
-    let placement = service_of(project, build.job.as_str()).map(|service| &service.spec.placement);
+    // A run may apply only another service that names the image.
+    let other_user = || project.services.iter().find(|service| provides(build, &service.spec));
+    let placement =
+        service_of(project, build.job.as_str()).or_else(other_user).map(|service| &service.spec.placement);
     Architectures::of(nodes, placement.unwrap_or(&Placement::default()))
 }
 

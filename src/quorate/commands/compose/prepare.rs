@@ -109,12 +109,10 @@ async fn convert_and_plan(
     let mut selection = Selection::default();
     let mut files = None;
     if let Some(run) = &args.source_run {
-        let read = files.insert(files::read(context, &project, data.all.clone(), &deployed, Some(run)).await?);
+        let read =
+            files.insert(files::read(context, &project, data.all.clone(), &deployed, Some(run)).await?);
         selection = fingerprints::select(&project, read, &deployed, run).await;
-        leave_out(&mut project, |service| !selection.applied.contains(service.spec.name.as_str()));
-        project.inactive.extend(selection.untouched.iter().filter_map(|job| job.parse().ok()));
-        project.inactive.sort();
-        project.inactive.dedup();
+        narrow(&mut project, &selection);
         Box::pin(check_permissions_with_builds(context, &project, run)).await?;
     }
     let images = match &args.source_run {
@@ -140,7 +138,9 @@ async fn convert_and_plan(
         let Ok(mut old) = loaded.for_cluster(&earlier) else { return Ok(None) };
         args.adjust(&mut old)?;
         images.apply(&mut old);
-        old.services.retain(|service| is_candidate(service) && !selection.untouched.contains(service.spec.name.as_str()));
+        old.services.retain(|service| {
+            is_candidate(service) && !selection.untouched.contains(service.spec.name.as_str())
+        });
         Ok(Some(old))
     };
     // Before the files are read, because release 0.2.0 uploaded none.
@@ -211,8 +211,23 @@ async fn convert_and_plan(
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan, data, takeover, deployed, selection })
 }
 
+/// Leaves only the jobs that a run applies, and the builds whose images they need.
+fn narrow(project: &mut Project, selection: &Selection) {
+    let mut builds = project.builds.clone();
+    leave_out(project, |service| !selection.applied.contains(service.spec.name.as_str()));
+    builds.retain(|one| project.services.iter().any(|service| build::provides(one, &service.spec)));
+    project.builds = builds;
+    project.inactive.extend(selection.untouched.iter().filter_map(|job| job.parse().ok()));
+    project.inactive.sort();
+    project.inactive.dedup();
+}
+
 /// A source that may not build would learn of its other missing permissions only after it was allowed to.
-async fn check_permissions_with_builds(context: &Context, project: &Project, run: &SourceRun) -> Result<(), Failure> {
+async fn check_permissions_with_builds(
+    context: &Context,
+    project: &Project,
+    run: &SourceRun,
+) -> Result<(), Failure> {
     if run.allows_build || project.builds.is_empty() {
         return Ok(());
     }

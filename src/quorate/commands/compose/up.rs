@@ -181,7 +181,12 @@ pub(crate) async fn deploy(context: &Context, loaded: Project, args: &UpArgs) ->
 }
 
 /// Deletes the records of `compose pull` that have been acted on. One that stays only causes another lookup.
-pub(super) async fn forget_pulls(context: &Context, stack: &Stack, jobs: &[String], applied: &ApplyStackResponse) {
+pub(super) async fn forget_pulls(
+    context: &Context,
+    stack: &Stack,
+    jobs: &[String],
+    applied: &ApplyStackResponse,
+) {
     for change in applied.changes.iter().filter(|change| change.kind == "job" && jobs.contains(&change.name))
     {
         let may_have_failed = change.action() == StackAction::Unchanged && !change.warnings.is_empty();

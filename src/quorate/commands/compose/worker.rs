@@ -170,7 +170,8 @@ impl Worker<'_> {
         aftermath.describe().iter().chain(&advice).for_each(|line| say(line));
         let mut outcome = outcome::of(&failure, &aftermath);
         let commit = &self.deployment.commit;
-        outcome.result = Some(outcome::result_of_failure(attempt, &findings, self.memory(), commit, &failure));
+        outcome.result =
+            Some(outcome::result_of_failure(attempt, &findings, self.memory(), commit, &failure));
         outcome.message.extend(advice.iter().flat_map(|advice| ["; ", advice]));
         outcome
     }

@@ -52,7 +52,10 @@ async fn a_sharer_follows_its_holder_and_cannot_send_its_login_elsewhere() {
     request["credentials"] = json!({"token": "hunter2"});
     let holder = api.ok("CreateSource", request).await["source"].take();
     let elsewhere = json!({"url": "https://other.invalid/shop.git"});
-    assert_eq!(api.call("CreateSource", staging(&elsewhere)).await.unwrap_err().reason, Reason::ArgumentInvalid);
+    assert_eq!(
+        api.call("CreateSource", staging(&elsewhere)).await.unwrap_err().reason,
+        Reason::ArgumentInvalid
+    );
     let created = api.ok("CreateSource", staging(&json!({}))).await;
     for field in ["ageRecipient", "webhookPath", "credentialKind"] {
         assert_eq!(created["source"][field], holder[field], "{field}");

@@ -1,9 +1,12 @@
 //! Logs and records the refused webhooks of sources that exist. Anyone can send one, so their rate is bounded.
 
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 
 use futures::FutureExt as _;
-use quorate_base::time::Timestamp;
+use quorate_base::{
+    tasks::{TaskGroup, TaskKind},
+    time::Timestamp,
+};
 use quorate_state::{
     Actor,
     pb::SourceRefusal,
@@ -25,6 +28,7 @@ const REPORTS: Rate = Rate { interval: Duration::from_secs(60), burst: 1 };
 pub(super) struct Refusals {
     core: Core,
     router: Router,
+    tasks: TaskGroup,
     limiter: Limiter<String>,
 }
 
@@ -38,8 +42,8 @@ struct Refusal {
 impl LeaderRequest for Refusal {}
 
 impl Refusals {
-    pub(super) fn new(core: &Core, router: &Router) -> Self {
-        Self { core: core.clone(), router: router.clone(), limiter: Limiter::new() }
+    pub(super) fn new(core: &Core, router: &Router, tasks: TaskGroup) -> Self {
+        Self { core: core.clone(), router: router.clone(), tasks, limiter: Limiter::new() }
     }
 
     /// Returns the error for the sender. The report follows in the background, so that the time of the response does not
@@ -51,7 +55,9 @@ impl Refusals {
                 self.limiter.admit(format!("{namespace}/{name}"), REPORTS, self.core.clock.monotonic())
         {
             let refusal = Refusal { namespace: namespace.to_owned(), name: name.to_owned() };
-            tokio::spawn(report(self.core.clone(), self.router.clone(), refusal, why, unlogged).boxed());
+            let reporting = report(self.core.clone(), self.router.clone(), refusal, why, unlogged);
+            self.tasks
+                .spawn(TaskKind::best_effort("refused webhook"), reporting.map(Ok::<(), Infallible>).boxed());
         }
         refused()
     }

@@ -13,7 +13,8 @@ impl Leader {
     fn end(&mut self, state: SourceRunState, result: SourceResult) {
         let run_id = self.lab.origin().unwrap().run_id;
         let progress = Some(pb::SourceProgress { run_id, ..Default::default() });
-        let end = pb::SourceEnd { progress, state: state.into(), message: "why".into(), result: Some(result) };
+        let end =
+            pb::SourceEnd { progress, state: state.into(), message: "why".into(), result: Some(result) };
         self.lab.on_source(Action::End(end)).unwrap();
     }
 
@@ -115,7 +116,10 @@ fn a_run_that_holds_failed_changes_back_keeps_its_own_but_is_not_synced() {
     leader.apply("web", "c", 0);
     leader.end(Failed, in_effect(&[]));
     let source = leader.lab.source();
-    assert_eq!((source.deployed_commit.as_str(), source.fallback_revision, source.is_unsettled), ("a", 2, false));
+    assert_eq!(
+        (source.deployed_commit.as_str(), source.fallback_revision, source.is_unsettled),
+        ("a", 2, false)
+    );
     assert_eq!(leader.state(), SourceState::Failed);
     assert_eq!(leader.alerts(Duration::ZERO), ["source shop/b"]);
 }

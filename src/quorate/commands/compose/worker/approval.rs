@@ -19,10 +19,14 @@ use crate::render::words::printable;
 const MAX_DANGERS: usize = 50;
 
 impl Worker<'_> {
-    pub(super) async fn needed_approval(&self, prepared: &Prepared) -> Result<Option<ApprovalRequest>, Failure> {
+    pub(super) async fn needed_approval(
+        &self,
+        prepared: &Prepared,
+    ) -> Result<Option<ApprovalRequest>, Failure> {
         let Prepared { project, files, plan, deployed, selection, .. } = prepared;
         let named = |kind: &str, action: StackAction| -> BTreeSet<String> {
-            let changes = plan.changes.iter().filter(|change| change.kind == kind && change.action() == action);
+            let changes =
+                plan.changes.iter().filter(|change| change.kind == kind && change.action() == action);
             changes.map(|change| change.name.clone()).collect()
         };
         let updated = named("job", StackAction::Update);
@@ -50,7 +54,8 @@ impl Worker<'_> {
         dangers.truncate(MAX_DANGERS);
         let services = |jobs: &BTreeSet<String>| {
             let service = |job: &String| {
-                let spec = service_of(project, job).map(|service| &service.spec).or_else(|| deployed.spec(job));
+                let spec =
+                    service_of(project, job).map(|service| &service.spec).or_else(|| deployed.spec(job));
                 spec.and_then(|spec| spec.labels.get(SERVICE_LABEL)).unwrap_or(job).clone()
             };
             jobs.iter().map(service).collect()
@@ -65,11 +70,15 @@ impl Worker<'_> {
 
     async fn image_volumes(&self) -> Result<Vec<ImageVolume>, Failure> {
         let volumes = unless_unknown(self.stack().volumes(&self.context).await)?;
-        let of_images = volumes.iter().filter(|volume| !volume.image_path.is_empty() && volume.copy.is_none());
+        let of_images =
+            volumes.iter().filter(|volume| !volume.image_path.is_empty() && volume.copy.is_none());
         let pairs = of_images.flat_map(|volume| volume.jobs.iter().map(|job| (job, &volume.image_path)));
         // Each replica has one.
         let distinct: BTreeSet<_> = pairs.collect();
-        Ok(distinct.into_iter().map(|(job, target)| ImageVolume { job: job.clone(), target: target.clone() }).collect())
+        Ok(distinct
+            .into_iter()
+            .map(|(job, target)| ImageVolume { job: job.clone(), target: target.clone() })
+            .collect())
     }
 
     /// The variables with which the newest revision was made. Reading them is audited, so it is done only if needed.
@@ -92,7 +101,9 @@ impl Worker<'_> {
 /// The jobs show most dangers by themselves, so a narrow policy or a revision without sources does not stop a run.
 fn unless_unknown<T: Default>(read: Result<T, Failure>) -> Result<T, Failure> {
     match read {
-        Err(failure) if failure.exit == exit::NOT_FOUND || !failure.missing_permissions().is_empty() => Ok(T::default()),
+        Err(failure) if failure.exit == exit::NOT_FOUND || !failure.missing_permissions().is_empty() => {
+            Ok(T::default())
+        }
         read => read,
     }
 }

@@ -28,7 +28,10 @@ pub(super) fn wanted_submodules<'a>(work: &'a SourceWork, deployment: &SourceDep
     uses.map(|(_, uses)| uses.wanted(work)).unwrap_or_default()
 }
 
-fn load_with_uses(work: &SourceWork, deployment: &SourceDeployment) -> Result<(Result<Project, Failure>, Uses), Failure> {
+fn load_with_uses(
+    work: &SourceWork,
+    deployment: &SourceDeployment,
+) -> Result<(Result<Project, Failure>, Uses), Failure> {
     let root = Path::new(&work.checkout)
         .canonicalize()
         .map_err(|error| Failure::new(exit::ERROR, format!("cannot read the checkout: {error}")).local())?;
@@ -38,7 +41,12 @@ fn load_with_uses(work: &SourceWork, deployment: &SourceDeployment) -> Result<(R
     Ok((loaded, uses))
 }
 
-fn read(work: &SourceWork, deployment: &SourceDeployment, root: PathBuf, access_log: AccessLog) -> Result<Project, Failure> {
+fn read(
+    work: &SourceWork,
+    deployment: &SourceDeployment,
+    root: PathBuf,
+    access_log: AccessLog,
+) -> Result<Project, Failure> {
     let path = root.join(&deployment.path);
     // The project may be in a submodule.
     access_log.follow(&root, &path);

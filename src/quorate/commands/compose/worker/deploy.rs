@@ -132,14 +132,21 @@ impl Worker<'_> {
             StackAction::Unchanged => is_unsettled(&change.name),
             StackAction::Remove | StackAction::Orphan | StackAction::Unspecified => false,
         };
-        changes.iter().filter(|change| change.kind == "job").filter(is_changing).map(|change| change.name.clone()).collect()
+        changes
+            .iter()
+            .filter(|change| change.kind == "job")
+            .filter(is_changing)
+            .map(|change| change.name.clone())
+            .collect()
     }
 
     /// How the jobs that do not change are now.
     async fn bystanders(&self, changing: &BTreeSet<String>) -> Result<Bystanders, Failure> {
         let status = stacks::get(&self.context, &self.work.namespace, &self.work.name).await?;
         let mut bystanders = Bystanders::default();
-        for service in status.unwrap_or_default().services.into_iter().filter(|one| !changing.contains(&one.job)) {
+        for service in
+            status.unwrap_or_default().services.into_iter().filter(|one| !changing.contains(&one.job))
+        {
             match service.verdict() {
                 ServiceVerdict::Healthy => bystanders.healthy.insert(service.job),
                 ServiceVerdict::Completed => false,
@@ -159,6 +166,9 @@ struct Bystanders {
 impl Written {
     fn of(applied: &ApplyStackResponse) -> Self {
         let jobs = applied.changes.iter().filter_map(|change| change.job.as_ref());
-        Self { revision: applied.revision, versions: jobs.map(|job| (job.name.clone(), job.version)).collect() }
+        Self {
+            revision: applied.revision,
+            versions: jobs.map(|job| (job.name.clone(), job.version)).collect(),
+        }
     }
 }

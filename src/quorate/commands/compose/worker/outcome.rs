@@ -3,7 +3,7 @@
 use quorate_model::source::short_commit;
 use quorate_wire::agent::{SourceFault, SourceOutcome, SourceResult};
 use quorate_wire::api::StackRevision;
-use quorate_wire::common::{ApprovalRequest, FailedChanges, SourceMemory};
+use quorate_wire::common::{ApprovalRequest, FailedChanges, JobFingerprint, SourceMemory};
 use quorate_wire::status::Reason;
 
 use super::deploy::Attempt;
@@ -92,7 +92,8 @@ pub(super) fn of_success(attempt: &Attempt, memory: SourceMemory) -> SourceOutco
     let selection = attempt.selection.clone().unwrap_or_default();
     let mut memory = selection.after_success(memory);
     // A held job stays as an earlier commit has made it.
-    memory.exposes_decrypted = attempt.exposes_decrypted || (memory.exposes_decrypted && !selection.held.is_empty());
+    memory.exposes_decrypted =
+        attempt.exposes_decrypted || (memory.exposes_decrypted && !selection.held.is_empty());
     let held: Vec<String> = selection.held.iter().map(describe_held).collect();
     held.iter().for_each(|line| say(line));
     let result = SourceResult {
@@ -108,7 +109,11 @@ pub(super) fn of_success(attempt: &Attempt, memory: SourceMemory) -> SourceOutco
 fn describe_held(changes: &FailedChanges) -> String {
     let jobs: Vec<&str> = changes.jobs.keys().chain(&changes.removed).map(String::as_str).collect();
     let commit = short_commit(&changes.commit);
-    format!("the change of {} was not tried again, because it failed in commit {commit}: {}", jobs.join(", "), changes.message)
+    format!(
+        "the change of {} was not tried again, because it failed in commit {commit}: {}",
+        jobs.join(", "),
+        changes.message
+    )
 }
 
 pub(super) fn of_approval(approval: ApprovalRequest, memory: SourceMemory) -> SourceOutcome {
@@ -126,12 +131,21 @@ pub(super) fn result_of_failure(
     commit: &str,
     failure: &Failure,
 ) -> SourceResult {
-    // What this run has tried stays in the list unless it is replaced, since a sync that wrote nothing has proved nothing.
+    // A rollback leaves backup settings and completed one-shot jobs as they are, so a revert must apply these jobs again.
+    let is_written = |job: &String| attempt.written.is_some() && attempt.changing.contains(job);
+    for (_, fingerprint) in memory.deployed.iter_mut().filter(|(job, _)| is_written(job)) {
+        *fingerprint = JobFingerprint::default();
+    }
+    // Earlier failures stay in the list otherwise, since a sync that replaced nothing has proved nothing.
     if let Some(selection) = attempt.selection.as_ref().filter(|_| findings.is_harmful) {
         let failed = selection.failed_changes(&attempt.changing, &findings.unhealthy);
         let message = brief(&failure.summary());
         memory.failed.clone_from(&selection.held);
-        memory.failed.extend(failed.map(|failed| FailedChanges { commit: commit.to_owned(), message, ..failed }));
+        memory.failed.extend(failed.map(|failed| FailedChanges {
+            commit: commit.to_owned(),
+            message,
+            ..failed
+        }));
         memory.exposes_decrypted |= attempt.exposes_decrypted;
     }
     let is_retryable = attempt.is_loaded && !findings.is_harmful;
@@ -142,6 +156,7 @@ pub(super) fn result_of_failure(
 mod tests {
     use quorate_wire::status::ApiError;
 
+    use super::super::deploy::Written;
     use super::*;
 
     fn refusal(reason: Reason) -> Failure {
@@ -155,6 +170,31 @@ mod tests {
         let revisions = [revision(3, ""), revision(2, "abc")];
         assert!(has_written(&revisions, 1, "abc"));
         assert!(!has_written(&revisions, 2, "abc"));
+    }
+
+    #[test]
+    fn only_a_harmless_failure_is_retried_and_a_written_job_no_longer_counts_as_deployed() {
+        let known = JobFingerprint { result: "a".into(), ..JobFingerprint::default() };
+        let deployed = [("db".to_owned(), known.clone()), ("web".to_owned(), known.clone())].into();
+        let memory = SourceMemory { deployed, ..SourceMemory::default() };
+        let result = |attempt: &Attempt, is_harmful| {
+            let findings = Findings { is_harmful, ..Findings::default() };
+            result_of_failure(attempt, &findings, memory.clone(), "abc", &refusal(Reason::JobInvalid))
+        };
+        assert!(!result(&Attempt::default(), false).is_retryable);
+
+        let mut attempt =
+            Attempt { is_loaded: true, changing: ["db".to_owned()].into(), ..Attempt::default() };
+        assert!(result(&attempt, false).is_retryable);
+        assert_eq!(result(&attempt, false).memory, Some(memory.clone()));
+
+        attempt.written = Some(Written { revision: 1, versions: [].into() });
+        let failed = result(&attempt, true);
+        assert!(!failed.is_retryable);
+        assert_eq!(
+            Vec::from_iter(failed.memory.unwrap().deployed.into_values()),
+            [JobFingerprint::default(), known]
+        );
     }
 
     #[test]

@@ -13,9 +13,11 @@ pub(super) fn advice(work: &SourceWork, deployment: &SourceDeployment, missing: 
         return None;
     }
     let SourceWork { namespace, name, .. } = work;
-    let (builds, others): (Vec<&String>, Vec<&String>) = missing.iter().partition(|one| *one == BUILD_PERMISSION);
+    let (builds, others): (Vec<&String>, Vec<&String>) =
+        missing.iter().partition(|one| *one == BUILD_PERMISSION);
     let parts = others.iter().filter_map(|permission| permission.split_once(' '));
-    let mut rules: Vec<String> = parts.map(|(verb, resource)| format!("{{verbs: [{verb}], resources: [{resource}]}}")).collect();
+    let mut rules: Vec<String> =
+        parts.map(|(verb, resource)| format!("{{verbs: [{verb}], resources: [{resource}]}}")).collect();
     // `--policy` replaces all that the source has, so that is repeated.
     let mut policies = deployment.policies.clone();
     if policies.is_empty() {
@@ -45,11 +47,18 @@ mod tests {
         let work = SourceWork { namespace: "team".into(), name: "edge".into(), ..SourceWork::default() };
         let missing = ["use host-mount", "use host-port", BUILD_PERMISSION].map(str::to_owned);
         let first = advice(&work, &SourceDeployment::default(), &missing).unwrap();
-        assert!(["[host-mount]", "[host-port]", "[secret]"].iter().all(|rule| first.contains(rule)), "{first}");
-        assert!(first.ends_with("edge -n team --policy submitter --policy source-team-edge-1 --allow-build"), "{first}");
+        assert!(
+            ["[host-mount]", "[host-port]", "[secret]"].iter().all(|rule| first.contains(rule)),
+            "{first}"
+        );
+        assert!(
+            first.ends_with("edge -n team --policy submitter --policy source-team-edge-1 --allow-build"),
+            "{first}"
+        );
 
         let policies = vec!["submitter".to_owned(), "source-team-edge-1".to_owned()];
-        let second = advice(&work, &SourceDeployment { policies, ..Default::default() }, &missing[..1]).unwrap();
+        let second =
+            advice(&work, &SourceDeployment { policies, ..Default::default() }, &missing[..1]).unwrap();
         assert!(second.ends_with("--policy source-team-edge-1 --policy source-team-edge-2"), "{second}");
         assert_eq!(advice(&work, &SourceDeployment::default(), &[]), None);
     }

@@ -24,7 +24,8 @@ impl Generator<'_> {
         let settings = Some(SourceSettings::default());
         let Some(source) = state.source("default", "shop") else {
             let keys = Some(pb::SourceKeys { key_id, ..Default::default() });
-            let create = Action::Create(pb::SourceCreate { settings, keys, paused: false, ..Default::default() });
+            let create =
+                Action::Create(pb::SourceCreate { settings, keys, paused: false, ..Default::default() });
             return seed.is_multiple_of(CREATION_ODDS).then(|| command("default", "shop", create));
         };
         if !seed.is_multiple_of(STEP_ODDS) {
@@ -52,7 +53,9 @@ impl Generator<'_> {
             }),
             14..=15 => Action::Progress(progress),
             16..=21 => Action::End(self.end_of_run(progress)),
-            22..=25 => Action::Approve(pb::SourceApprove { run: source.runs.first().map_or(0, |run| run.number) }),
+            22..=25 => {
+                Action::Approve(pb::SourceApprove { run: source.runs.first().map_or(0, |run| run.number) })
+            }
             26 => Action::Refusal(pb::SourceRefusal {}),
             _ => return Some(self.stack_of_run(run_id)),
         };
@@ -68,7 +71,8 @@ impl Generator<'_> {
             is_retryable: self.rng.chance(0.5),
             ..Default::default()
         };
-        let state = if waits { SourceRunState::AwaitingApproval.into() } else { self.enum_value::<SourceRunState>() };
+        let state =
+            if waits { SourceRunState::AwaitingApproval.into() } else { self.enum_value::<SourceRunState>() };
         let result = (waits || self.rng.chance(0.5)).then_some(result);
         pb::SourceEnd { progress: Some(progress), state, message: "why".into(), result }
     }

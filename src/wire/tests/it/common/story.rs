@@ -352,7 +352,12 @@ fn source() -> Command {
     command(
         "default",
         "blog",
-        Action::Create(SourceCreate { settings: Some(settings), keys: Some(keys), paused: false, ..Default::default() }),
+        Action::Create(SourceCreate {
+            settings: Some(settings),
+            keys: Some(keys),
+            paused: false,
+            ..Default::default()
+        }),
     )
 }
 

@@ -81,7 +81,7 @@ secrets: {key: {environment: KEY}}
         assert_eq!(
             inputs,
             [
-                "55fa20295293cb364da152519def1d1a72b95c354b3af2173f7b0f48c82ba5d8",
+                "c76cc494716b2634215358a1fd306e0d16eb0722f2a5e21d8abfd226bf4a4c4d",
                 "13241cc081e667beec01e550980dcb9d8fe5ec2c225a83c2b6a736314c6475fe"
             ]
         );

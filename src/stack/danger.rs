@@ -203,15 +203,21 @@ fn of_removal(old: &JobSpec, project: &Project, before: &Before) -> Vec<Danger> 
 
 /// Whether they run the same program, or keep data in the same place.
 fn resembles(old: &JobSpec, new: &JobSpec) -> bool {
-    let programs = |spec: &JobSpec| -> BTreeSet<String> {
-        let images = spec.containers.values().filter_map(|container| container.image.as_deref());
-        let last_parts = images.filter_map(|image| image.split('@').next()?.rsplit('/').next());
-        last_parts.filter_map(|part| part.split(':').next()).map(str::to_owned).collect()
-    };
+    let programs =
+        |spec: &JobSpec| -> BTreeSet<_> { spec.containers.values().map(|one| program(one)).collect() };
     let targets = |spec: &JobSpec| -> BTreeSet<String> {
         data_mounts(spec).iter().map(|(data, ..)| data.target.to_owned()).collect()
     };
     !programs(old).is_disjoint(&programs(new)) || !targets(old).is_disjoint(&targets(new))
+}
+
+/// The name of its image, without registry and tag, and its command. Many services share an image.
+fn program(container: &ContainerSpec) -> (String, Vec<String>) {
+    let reference = container.image.as_deref().unwrap_or_default();
+    let without_digest = reference.split('@').next().unwrap_or_default();
+    let last_part = without_digest.rsplit('/').next().unwrap_or_default();
+    let name = last_part.split(':').next().unwrap_or_default();
+    (name.to_owned(), [container.command.as_slice(), &container.args].concat())
 }
 
 fn of_files(RemovedFiles { service, source, paths }: &RemovedFiles) -> Danger {

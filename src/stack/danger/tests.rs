@@ -51,6 +51,7 @@ fn a_service_and_its_successor_must_find_their_data_in_the_same_place() {
         ("db: {image: 'pg:2', volumes: ['data:/d', 'other:/o']}", false),
         ("postgres: {image: 'pg:1', volumes: ['data:/d']}", false),
         ("web: {image: web}", false),
+        ("report: {image: 'pg:1', command: psql}", false),
         ("db: {image: 'pg:1'}", true),
         ("db: {image: 'pg:1', volumes: ['other:/d']}", true),
         ("db: {image: 'pg:1', volumes: ['data:/elsewhere']}", true),

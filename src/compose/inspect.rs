@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_jobfile::document::Problems;
+use quorate_jobfile::document::{Problem, Problems};
 
 use crate::load::{discover, dotenv};
 use crate::report::Report;
@@ -46,7 +46,7 @@ pub fn variables(options: &Options) -> Result<BTreeMap<String, String>, Problems
 /// The variables of a text in the syntax of `.env`.
 ///
 /// # Errors
-/// It is malformed, or encrypted.
+/// It is malformed or encrypted, or a value would lose a part.
 pub fn read_variables(file_name: &str, text: &str) -> Result<BTreeMap<String, String>, Problems> {
     let mut report = Report::default();
     let mut values = BTreeMap::new();
@@ -56,5 +56,23 @@ pub fn read_variables(file_name: &str, text: &str) -> Result<BTreeMap<String, St
             .ciphertext_error(value, "the file is encrypted by SOPS: commit it, and name it with --env-file");
     }
     report.check()?;
+    // The name is not quoted: what follows a `$` may be the rest of a password.
+    if !report.sources.unset.is_empty() {
+        let message =
+            "a $ in a value starts a variable that is not set: put the value in single quotes to keep it";
+        return Err(Problem::of_file(file_name, message).into());
+    }
     Ok(values.into_iter().map(|(name, value)| (name, value.text().to_owned())).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_variables_never_loses_a_part_of_a_value() {
+        assert_eq!(read_variables("f", "\u{feff}A='pa$word'\r\nB=${A}!\r\n").unwrap()["B"], "pa$word!");
+        let refusal = read_variables("f", "A=pa$word1").unwrap_err().to_string();
+        assert!(refusal.contains("single quotes") && !refusal.contains("word1"), "{refusal}");
+    }
 }

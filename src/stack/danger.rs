@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_compose::{Project, SERVICE_LABEL};
+use quorate_model::image::PREFIX;
 use quorate_model::secret::DataKind;
 use quorate_model::{ContainerSpec, JobSpec, Volume};
 use quorate_wire::common::{Danger, DangerKind};
@@ -172,10 +173,13 @@ fn dropped_data(old: &JobSpec, new: &JobSpec, before: &Before) -> Vec<Danger> {
     let written = data_mounts(old).into_iter().filter(|(_, _, is_writable)| *is_writable);
     let dropped = written.filter(|(data, ..)| kept.iter().all(|(other, ..)| other != data));
     let mut lost: Vec<(String, &str)> = dropped.map(|(data, name, _)| (name, data.target)).collect();
-    // An image volume belongs to its job, and any other mount hides it.
+    // An image volume belongs to its job, and any other mount hides it. Another image may not declare it.
+    let changes_image = old.containers.iter().any(|(name, container)| {
+        new.containers.get(name).is_some_and(|next| image_name(next) != image_name(container))
+    });
     for volume in before.image_volumes.iter().filter(|volume| volume.job == old.name.as_str()) {
         let is_at = |spec: &JobSpec| data_mounts(spec).iter().any(|(data, ..)| data.target == volume.target);
-        if !is_at(old) && (old.name != new.name || is_at(new)) {
+        if !is_at(old) && (old.name != new.name || is_at(new) || changes_image) {
             lost.push((format!("the volume of the image of service {}", service_name(old)), &volume.target));
         }
     }
@@ -211,13 +215,20 @@ fn resembles(old: &JobSpec, new: &JobSpec) -> bool {
     !programs(old).is_disjoint(&programs(new)) || !targets(old).is_disjoint(&targets(new))
 }
 
-/// The name of its image, without registry and tag, and its command. Many services share an image.
+/// Many services share an image, so the command counts too.
 fn program(container: &ContainerSpec) -> (String, Vec<String>) {
+    (image_name(container).to_owned(), [container.command.as_slice(), &container.args].concat())
+}
+
+/// Without registry and tag. A built image is named after its job, so all of those count as one.
+fn image_name(container: &ContainerSpec) -> &str {
     let reference = container.image.as_deref().unwrap_or_default();
+    if reference.starts_with(PREFIX) {
+        return PREFIX;
+    }
     let without_digest = reference.split('@').next().unwrap_or_default();
     let last_part = without_digest.rsplit('/').next().unwrap_or_default();
-    let name = last_part.split(':').next().unwrap_or_default();
-    (name.to_owned(), [container.command.as_slice(), &container.args].concat())
+    last_part.split(':').next().unwrap_or_default()
 }
 
 fn of_files(RemovedFiles { service, source, paths }: &RemovedFiles) -> Danger {

@@ -10,6 +10,7 @@ use quorate_state::{
     source::{is_paused, is_stalled, running, settings},
 };
 use quorate_wire::api::{Source, SourceRun, SourceRunState, SourceState};
+use quorate_wire::common::DangerKind;
 
 use super::{drift, shortfall::Shortfall};
 
@@ -124,10 +125,17 @@ fn describe_failure(source: &SourceRecord, run: &SourceRunRecord) -> String {
 pub(crate) fn describe_approval(source: &SourceRecord, run: &SourceRunRecord) -> String {
     let commit = short_commit(&run.commit);
     let approve = command_line(source, "approve");
-    format!(
-        "commit {commit} needs approval: {}. Push a fix, or run: {approve} --run {}",
-        run.message, run.number
-    )
+    let mut dangers = source.approval.iter().flat_map(|approval| &approval.dangers);
+    // A password that Git ignores must neither be committed nor given up.
+    let remedy = if dangers.any(|danger| danger.kind() == DangerKind::EmptiedVariable) {
+        format!(
+            "To keep a value, run: {} --var-file FILE. To deploy without it",
+            command_line(source, "update")
+        )
+    } else {
+        "Push a fix, or to deploy it".to_owned()
+    };
+    format!("commit {commit} needs approval: {}. {remedy}, run: {approve} --run {}", run.message, run.number)
 }
 
 /// Clients wait while a source is pending or deploying, so a sync must never show the result of an earlier run.

@@ -220,6 +220,12 @@ async fn update(context: &Context, args: &UpdateArgs) -> Result<(), Failure> {
     let key = args.followed.target.key(context)?;
     let credentials = args.credentials.read(context)?.or_else(|| args.no_credentials.then(Default::default));
     let set_variables = args.inputs.variables(context)?;
+    if let Some(both) = args.unset_variables.iter().find(|name| set_variables.contains_key(*name)) {
+        return Err(Failure::new(
+            exit::USAGE,
+            format!("variable {both:?} is both set and unset: give only one of them"),
+        ));
+    }
     let age_key = args.inputs.age_key(context)?.or_else(|| args.no_age_key.then(String::new));
     let has_values = !set_variables.is_empty() || age_key.is_some();
     if credentials.is_some() || args.rotate_webhook_secret || has_values {

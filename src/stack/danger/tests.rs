@@ -64,16 +64,25 @@ fn a_service_and_its_successor_must_find_their_data_in_the_same_place() {
 }
 
 #[test]
-fn the_volume_of_an_image_is_lost_by_a_new_name_or_a_mount_over_it() {
+fn the_volume_of_an_image_is_lost_by_a_new_name_another_image_or_a_mount_over_it() {
     for (new, count) in [
         ("db: {image: 'pg:2'}", 0),
         ("postgres: {image: pg}", 1),
+        ("db: {image: other}", 1),
         ("db: {image: pg, volumes: ['data:/d']}", 1),
     ] {
         let mut changed = change("db: {image: pg}", new);
         changed.1.image_volumes.push(ImageVolume { job: "s-db".into(), target: "/d".into() });
         assert_eq!(kinds(&changed).len(), count, "{new}");
     }
+}
+
+#[test]
+fn a_built_service_has_a_successor_although_its_image_has_another_name() {
+    let built = |job: &str| format!("{job}: {{image: '{PREFIX}default/s-{job}:1'}}");
+    let mut changed = change(&built("db"), &built("pg"));
+    changed.1.image_volumes.push(ImageVolume { job: "s-db".into(), target: "/d".into() });
+    assert_eq!(kinds(&changed), [DangerKind::DroppedData]);
 }
 
 #[test]

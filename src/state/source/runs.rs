@@ -134,6 +134,12 @@ pub(super) fn end(
     };
     advance(tx, &mut source, progress)?;
     let has_applied = running(&source).is_some_and(|run| run.stack_revision != 0);
+    // Only its verdict was lost. Another run would deploy the failed changes again.
+    let (state, message) = if state == Interrupted && stacks::has_rolled_back(tx.state, &source) {
+        (Failed, format!("it did not become healthy, and was rolled back; then {}", end.message))
+    } else {
+        (state, end.message.clone())
+    };
     // No commit becomes healthy without the stack's data, so this one gets another run once that is back.
     let (state, message) = if state == Failed
         && has_applied
@@ -141,9 +147,9 @@ pub(super) fn end(
         && let Some(node) = stacks::down_data_node(tx.state, &source)
     {
         source.interruptions = source.interruptions.max(MAX_INTERRUPTIONS);
-        (Interrupted, format!("node {node} has data of the stack, and is down: {}", end.message))
+        (Interrupted, format!("node {node} has data of the stack, and is down: {message}"))
     } else {
-        (state, end.message.clone())
+        (state, message)
     };
     close(tx, &mut source, state, &message);
     // A sync that came during the run starts the count again.

@@ -59,9 +59,10 @@ pub(super) fn check_unshared(state: &State, source: &SourceRecord) -> Result<(),
     let Some(sharer) = state.source_sharers(source).next() else { return Ok(()) };
     let message = format!(
         "source {} uses the login and keys of source {}: remove it first, or give it its own with quorate source update \
-         --share-with ''",
+         {} --share-with ''",
         sharer.key(),
-        source.key()
+        source.key(),
+        sharer.key()
     );
     Err(Rejection::new(ErrorKind::InUse, message))
 }

@@ -108,6 +108,15 @@ pub(crate) fn record_change(tx: &mut Transaction<'_>, before: &State, change: &S
     }
 }
 
+/// Whether the run in progress has applied its commit, and then restored the stack. Any other rollback ends a run.
+pub(super) fn has_rolled_back(state: &State, source: &SourceRecord) -> bool {
+    let applied = running(source).map_or(0, |run| run.stack_revision);
+    let Ok(namespace) = source.namespace.parse::<Name>() else { return false };
+    let mut later =
+        state.stack_revisions(&namespace, &source.name).filter(|revision| revision.number > applied);
+    state.has_outcomes() && applied != 0 && later.any(|revision| revision.restores != 0)
+}
+
 /// Unlike those of the new revision, they do not include what was changed by hand since the previous one.
 fn changed_jobs(before: &State, after: &State, change: &StackApply) -> Vec<String> {
     let Ok(namespace) = change.namespace.parse::<Name>() else { return Vec::new() };

@@ -27,7 +27,7 @@ use quorate_wire::status::Reason;
 use self::deploy::{Attempt, Ending};
 use self::outcome::Aftermath;
 use super::deployed::Stack;
-use super::follow::Goal;
+use super::follow::{self, Follow, Goal};
 use super::rollback;
 use crate::cli::context::Context;
 use crate::cli::contexts_file::Saved;
@@ -44,6 +44,9 @@ const CALL_LIMIT: Duration = Duration::from_secs(30);
 const TOKEN_LIMIT: Duration = Duration::from_secs(10);
 /// With the calls that precede it, this stays within the five minutes that the agent allows.
 const RESTORE_LIMIT: Duration = Duration::from_secs(220);
+
+/// Together with [`RESTORE_LIMIT`], this stays within those five minutes too.
+const LEFTOVER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Succeeds if it has written an outcome, whichever that is.
 pub(crate) fn main() -> ExitCode {
@@ -144,12 +147,33 @@ impl Worker<'_> {
         SourceOutcome { result: outcome.result.filter(|_| self.deployment.basis.is_some()), ..outcome }
     }
 
-    /// An unfinished run may have left the stack with changes that never became healthy, which must not stay that long.
+    /// The wait may be long, so what an unfinished run has changed stays only if it becomes healthy.
     async fn await_approval(&self, approval: ApprovalRequest, before: u32) -> SourceOutcome {
+        if Box::pin(self.has_healthy_leftovers()).await {
+            return outcome::of_approval(approval, self.memory());
+        }
         match Box::pin(self.settle(before)).await {
             Aftermath::NotRestored(failure) => outcome::of(&failure, &Aftermath::Unknown),
             _ => outcome::of_approval(approval, self.memory()),
         }
+    }
+
+    async fn has_healthy_leftovers(&self) -> bool {
+        let stack = self.stack();
+        let unsettled = self.deployment.basis.iter().flat_map(|basis| &basis.unsettled_jobs);
+        let Ok(status) = stacks::get(&self.context, &stack.namespace, &stack.name).await else {
+            return false;
+        };
+        let services = status.unwrap_or_default().services;
+        // The others were removed.
+        let jobs: Vec<String> =
+            unsettled.filter(|job| services.iter().any(|one| one.job == **job)).cloned().collect();
+        if jobs.is_empty() {
+            return false;
+        }
+        let awaited = Follow { goal: Goal::RolledOut, jobs, ..Follow::default() };
+        let waiting = Box::pin(follow::run(&self.context, &stack, awaited));
+        tokio::time::timeout(LEFTOVER_LIMIT, waiting).await.is_ok_and(|outcome| outcome.is_ok())
     }
 
     async fn fail(&self, failure: Failure, attempt: &Attempt, before: u32) -> SourceOutcome {

@@ -170,7 +170,7 @@ impl InputArgs {
     pub(super) fn variables(&self, context: &Context) -> Result<BTreeMap<String, String>, Failure> {
         let mut variables = BTreeMap::new();
         if let Some(file) = &self.var_file {
-            let text = read_text(context, Some(file), "file of variables")?;
+            let text = read_text(context, Some(file), "list of variables")?;
             variables = quorate_compose::read_variables(&file.display().to_string(), &text)?;
         }
         for assignment in &self.variables {

@@ -123,3 +123,14 @@ fn a_run_that_holds_failed_changes_back_keeps_its_own_but_is_not_synced() {
     assert_eq!(leader.state(), SourceState::Failed);
     assert_eq!(leader.alerts(Duration::ZERO), ["source shop/b"]);
 }
+
+#[test]
+fn a_new_leader_does_not_repeat_a_commit_that_was_rolled_back() {
+    let mut leader = Leader::synced();
+    leader.push("b");
+    leader.apply("web", "b", 0);
+    leader.apply("web", "a", 1);
+    let mut next = Leader::elected(leader.lab);
+    next.after(HOUR, Ok("b"));
+    assert_eq!((next.state(), next.lab.source().runs.len()), (SourceState::Failed, 2));
+}

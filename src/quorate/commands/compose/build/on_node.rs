@@ -73,7 +73,7 @@ fn refusal(build: &Build, allows_build: bool) -> Option<&'static str> {
     let rules = [
         (
             !allows_build,
-            "this source may not build images: run quorate source update NAME --allow-build, or use a registry image",
+            "this source may not build images: update it with --allow-build, or use a registry image",
         ),
         (
             has_remote_context,

@@ -107,10 +107,10 @@ pub(super) fn of_success(attempt: &Attempt, memory: SourceMemory) -> SourceOutco
 }
 
 fn describe_held(changes: &FailedChanges) -> String {
-    let jobs: Vec<&str> = changes.jobs.keys().chain(&changes.removed).map(String::as_str).collect();
+    let jobs: Vec<&str> = changes.culprits.iter().map(String::as_str).collect();
     let commit = short_commit(&changes.commit);
     format!(
-        "the change of {} was not tried again, because it failed in commit {commit}: {}",
+        "the change of {} was not tried again, nor was what waits for it, because it failed in commit {commit}: {}",
         jobs.join(", "),
         changes.message
     )

@@ -74,6 +74,7 @@ impl Tree {
         self.is_missing && version.ends_with(&Self::nothing().tag())
     }
 
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the source worker uses it"))]
     pub(crate) fn has(&self, path: &[u8]) -> bool {
         self.entries.binary_search_by(|entry| entry.path.as_ref().cmp(path)).is_ok()
     }

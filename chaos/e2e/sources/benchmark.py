@@ -77,7 +77,7 @@ def unrelated_commit(lab: Lab, count: int) -> None:
     first = apps[0]
     repository = first.repository
     # Without networks, which an engine has too few subnets for.
-    service = "{build: ., command: [sleep, '3600'], stop_signal: SIGKILL, network_mode: none}"
+    service = "{build: ., command: [sleep, '3600'], stop_signal: SIGKILL, network_mode: none, deploy: {update_config: {monitor: 1s}}}"
     for app in apps:
         dockerfile = f"FROM {IMAGE}\nLABEL {image_label(app.port)}\n"
         repository.write(
@@ -87,8 +87,9 @@ def unrelated_commit(lab: Lab, count: int) -> None:
     repository.push("Add the stacks")
 
     def containers() -> list[str]:
-        listed = run_command(["docker", "ps", "--format", "{{.Names}} {{.ID}} {{.CreatedAt}}"], 60).checked().stdout
-        return sorted(line for line in listed.splitlines() if any(app.name in line for app in apps))
+        template = '{{.Label "com.docker.compose.project"}} {{.ID}} {{.CreatedAt}}'
+        listed = run_command(["docker", "ps", "--format", template], 60).checked().stdout
+        return sorted(line for line in listed.splitlines() if line.partition(" ")[0] in {app.name for app in apps})
 
     with ExitStack() as cleanup:
         for app in apps:

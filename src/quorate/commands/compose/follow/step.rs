@@ -20,6 +20,7 @@ pub(crate) enum Goal {
     /// Like `Healthy`, but an update that waits for a user is not this command's concern.
     Scaled,
     /// Like `Healthy`, but it also waits for a user to promote a canary or to unpause a service.
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the source worker uses it"))]
     RolledOut,
 }
 

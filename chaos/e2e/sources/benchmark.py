@@ -12,7 +12,6 @@ from pathlib import Path
 from statistics import median
 
 from e2e.harness.checks import exit_on_failure, expect, expect_equal
-from e2e.harness.commands import run_command
 from e2e.sources.app import RARE_POLLS, SUCCEEDED, App, until
 from e2e.sources.lab import Lab, running_lab, signed_by
 from e2e.sources.project import IMAGE, image_label
@@ -87,9 +86,8 @@ def unrelated_commit(lab: Lab, count: int) -> None:
     repository.push("Add the stacks")
 
     def containers() -> list[str]:
-        template = '{{.Label "com.docker.compose.project"}} {{.ID}} {{.CreatedAt}}'
-        listed = run_command(["docker", "ps", "--format", template], 60).checked().stdout
-        return sorted(line for line in listed.splitlines() if line.partition(" ")[0] in {app.name for app in apps})
+        tasks = [task for app in apps for task in cluster.json(f"ps {app.name}-web")["tasks"]]
+        return [f"{task['id']} {task['runningSince']}" for task in tasks if task["state"] == "TASK_STATE_RUNNING"]
 
     with ExitStack() as cleanup:
         for app in apps:

@@ -52,7 +52,7 @@ pub fn select(
     let changed: Jobs =
         candidates.iter().filter(|job| !commit.matches(job, &memory.deployed)).cloned().collect();
     let applied = if basis.is_requested { all.clone() } else { commit.with_needs(&changed, &held_jobs) };
-    // A job that was added by hand is drift, which only a sync undoes. Without a memory it cannot be told from the others.
+    // A job that was added by hand is drift, which only a sync undoes. Without a memory it looks like any other.
     let is_removable = |job: &&String| {
         let is_own = memory.deployed.contains_key(*job) || basis.unsettled_jobs.contains(job);
         let is_held = held.iter().any(|changes| changes.removed.contains(job));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{ClusterVersion, NodeFacts};
+use crate::{ClusterVersion, Feature, NodeFacts};
 
 /// The agent can deliver project files into the engine's volumes.
 pub const VOLUME_FILES: &str = "volume-files";
@@ -55,6 +55,12 @@ impl NodeFacts {
     #[must_use]
     pub fn prepares(&self) -> bool {
         self.capabilities.contains(PREPARATION)
+    }
+
+    /// Whether the agent does its part of a feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.supports(feature.since())
     }
 
     /// Whether the agent supports the spec fields of `version`. One that does not would silently ignore them.

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobKind, JobSpec, JobStatus, Slot, Task, TaskId, TaskState};
+use quorate_model::{Feature, Job, JobKind, JobSpec, JobStatus, Slot, Task, TaskId, TaskState};
 use quorate_scheduler::Relocation;
 use quorate_state::{Command, State};
 
@@ -81,7 +81,7 @@ fn abandoned(
     let mut found = BTreeSet::new();
     for task in tasks.iter().filter(|task| task.is_live()) {
         let Some(mut due) = abandon_at(view, spec, task) else { continue };
-        let needs_replacement_first = view.has_deployments() && !is_draining(view, task);
+        let needs_replacement_first = view.has(Feature::BatchPolicies) && !is_draining(view, task);
         if needs_replacement_first && due <= now {
             if let Some(fenced_at) = tick.fenced_at(view, task) {
                 due = fenced_at;
@@ -182,7 +182,7 @@ impl BatchPlan<'_> {
     }
 
     fn at_most_once(&self) -> bool {
-        self.view.has_deployments() && self.spec.runs_at_most_once()
+        self.view.has(Feature::BatchPolicies) && self.spec.runs_at_most_once()
     }
 
     /// Up to `count` new tasks, in the lowest free slots.

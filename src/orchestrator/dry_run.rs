@@ -11,8 +11,8 @@ use std::{
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Explanation, Job, JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus,
-    Term, update::MIN_HEALTHY,
+    Explanation, Feature, Job, JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState,
+    TaskStatus, Term, update::MIN_HEALTHY,
 };
 use quorate_state::{
     Actor, Command, Envelope, Position, Receipt, Rejection, Report, State, apply,
@@ -88,7 +88,7 @@ fn blocked(
     now: Timestamp,
 ) -> Option<(Vec<TaskId>, Arc<Explanation>)> {
     let job = after.job(job)?;
-    let spec = job.spec().filter(|spec| !spec.kind.is_batch() && after.has_deployments())?;
+    let spec = job.spec().filter(|spec| !spec.kind.is_batch() && after.has(Feature::Deployments))?;
     let must_go = |task: &&Arc<Task>| {
         after
             .node_of(task)

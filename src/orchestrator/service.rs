@@ -36,6 +36,7 @@ mod turns;
 mod updates;
 mod v1;
 
+use quorate_model::Feature;
 use quorate_state::{
     Command, State,
     pb::{self, rollout_operation::Kind},
@@ -57,7 +58,7 @@ impl Reconciler for Service {
         let mut balancer = Balancer::new(view, rebalance::PASS_EFFORT);
         for job in tick.jobs(view).filter(|job| job.status.wants_tasks()) {
             let Some(spec) = job.spec().filter(|spec| !spec.kind.is_batch()) else { continue };
-            if view.has_deployments() {
+            if view.has(Feature::Deployments) {
                 let context = Context::new(view, tick, job, spec);
                 outcome.commands.extend(plan(&context, &mut balancer));
                 if let Some(at) = context.wake_at() {

@@ -3,6 +3,7 @@
 //! These are no [`crate::Reconciler`]s, because most of their steps are copies between nodes instead of commands.
 
 pub mod backups;
+pub mod coverage;
 pub mod destination;
 pub mod drain;
 pub mod moves;

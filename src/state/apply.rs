@@ -53,14 +53,13 @@ pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
             }
         }
     }
-    let outcome = run(state, at.index, envelope, &mut events);
+    let tx = &mut Transaction { state, edit: &Edit::of(at.index, envelope), events: &mut events };
+    let outcome = run(tx, envelope);
     if let (crate::Actor::User(_), Ok(Receipt::Job { id, .. })) = (&envelope.actor, &outcome) {
-        let edit = &Edit::of(at.index, envelope);
-        crate::stack_intent::yield_to_edit(&mut Transaction { state, edit, events: &mut events }, *id);
+        crate::stack_intent::yield_to_edit(tx, *id);
     }
     if envelope.audit.is_some() {
-        let edit = &Edit::of(at.index, envelope);
-        crate::access::audit(&mut Transaction { state, edit, events: &mut events }, envelope, &outcome);
+        crate::access::audit(tx, envelope, &outcome);
     }
     if let Some(request) = &envelope.request {
         state.remember(&envelope.actor, request, at.index, &outcome);
@@ -68,11 +67,31 @@ pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
     Applied { revision: at.index, replayed: false, outcome, events }
 }
 
-/// The state while one command is applied. There is no rollback: check everything before the first write.
+/// The state while one command is applied. Check everything before the first write, or use [`Self::atomically`].
 pub(crate) struct Transaction<'a> {
     pub(crate) state: &'a mut State,
     pub(crate) edit: &'a Edit,
     pub(crate) events: &'a mut Vec<Event>,
+}
+
+impl Transaction<'_> {
+    /// Runs `work` on a copy of the state, and keeps its writes only if it succeeds.
+    pub(crate) fn atomically<T, E>(
+        &mut self,
+        work: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut state = self.state.clone();
+        let mut events = Vec::new();
+        let result = work(&mut Transaction { state: &mut state, edit: self.edit, events: &mut events })?;
+        *self.state = state;
+        self.events.append(&mut events);
+        Ok(result)
+    }
+
+    /// The same transaction, with writes that are recorded as another edit.
+    pub(crate) fn with_edit<'b>(&'b mut self, edit: &'b Edit) -> Transaction<'b> {
+        Transaction { state: self.state, edit, events: self.events }
+    }
 }
 
 /// The time, author and trace of an edit.
@@ -114,46 +133,38 @@ fn refused(revision: Revision, rejection: Rejection, events: Vec<Event>) -> Appl
     Applied { revision, replayed: false, outcome: Err(rejection), events }
 }
 
-fn run(
-    state: &mut State,
-    at: Revision,
-    envelope: &Envelope,
-    events: &mut Vec<Event>,
-) -> Result<Receipt, Rejection> {
-    state.allows(&envelope.command)?;
+fn run(tx: &mut Transaction<'_>, envelope: &Envelope) -> Result<Receipt, Rejection> {
+    tx.state.allows(&envelope.command)?;
+    let edit = tx.edit;
+    let at = edit.at;
+    let state = &mut *tx.state;
+    let events = &mut *tx.events;
     match &envelope.command {
-        Command::ApplyJob { spec, expect } => {
-            job::apply_job(state, &Edit::of(at, envelope), spec, *expect, events)
-        }
+        Command::ApplyJob { spec, expect } => job::apply_job(tx, spec, *expect),
         Command::ScaleJob { namespace, name, replicas, expect } => {
-            job::scale(state, &Edit::of(at, envelope), (namespace, name), *replicas, *expect, events)
+            job::scale(tx, (namespace, name), *replicas, *expect)
         }
         Command::DeleteJob { namespace, name, purge, expect } => {
-            job::delete(state, &Edit::of(at, envelope), (namespace, name), *purge, *expect, events)
+            job::delete(tx, (namespace, name), *purge, *expect)
         }
         Command::SetJobStatus { job, version, status } => {
             job::set_status(state, at, *job, *version, *status, events)
         }
-        Command::ForgetJob { job } => job::forget(state, &Edit::of(at, envelope), *job, events),
+        Command::ForgetJob { job } => job::forget(tx, *job),
         Command::CreateTasks { job, version, groups } => {
             task::create(state, at, *job, *version, groups, events)
         }
         Command::AssignTasks { placements } => Ok(task::assign(state, at, placements, events)),
-        Command::SetDesired { desired, tasks } => {
-            task::set_desired(state, &Edit::of(at, envelope), *desired, tasks, events)
-        }
+        Command::SetDesired { desired, tasks } => task::set_desired(state, edit, *desired, tasks, events),
         Command::ExplainTasks { groups } => Ok(task::explain(state, at, groups, events)),
         Command::ReportStatuses { node, reports } => task::report(state, at, *node, reports, events),
         Command::OrphanTasks { tasks } => {
-            let edit = &Edit::of(at, envelope);
-            crate::fencing::stranded::record(&mut Transaction { state, edit, events }, tasks);
-            Ok(task::orphan(state, at, tasks, events))
+            crate::fencing::stranded::record(tx, tasks);
+            Ok(task::orphan(tx.state, at, tasks, tx.events))
         }
         Command::RemoveTasks { tasks } => Ok(task::remove(state, at, tasks, events)),
-        Command::RestartTasks { tasks } => Ok(task::restart(state, &Edit::of(at, envelope), tasks, events)),
-        Command::OrderTask { task, order, expect } => {
-            task::order(state, &Edit::of(at, envelope), *task, order, *expect, events)
-        }
+        Command::RestartTasks { tasks } => Ok(task::restart(state, edit, tasks, events)),
+        Command::OrderTask { task, order, expect } => task::order(state, edit, *task, order, *expect, events),
         Command::RegisterNode { name, agent, facts } => node::register(state, at, name, agent, facts, events),
         Command::SetNodeStatus { node, status, reason } => {
             node::set_status(state, at, *node, *status, reason, events)
@@ -162,14 +173,11 @@ fn run(
         Command::RemoveManager { id } => cluster::remove_manager(state, at, *id, events),
         Command::UpdateSettings { settings } => cluster::update_settings(state, at, settings, events),
         Command::InitCluster { cluster, epoch } => cluster::init(state, *cluster, *epoch),
-        Command::RaiseVersion { version } => {
-            cluster::raise_version(state, &Edit::of(at, envelope), *version, events)
-        }
+        Command::RaiseVersion { version } => cluster::raise_version(tx, *version),
         Command::Operation(operation) => {
             // Only a command of its own can be an intervention: `up` and `start` contain reverts too.
             let is_of_user = matches!(envelope.actor, crate::Actor::User(_));
             let intervention = Intervention::of(state, operation).filter(|_| is_of_user);
-            let tx = &mut Transaction { state, edit: &Edit::of(at, envelope), events };
             let receipt = operation.apply(tx)?;
             if let Some(intervention) = intervention {
                 intervention.pause_source(tx);

@@ -6,7 +6,10 @@ mod tests;
 
 use std::sync::Arc;
 
-use quorate_model::caps::{Cap, Usage};
+use quorate_model::{
+    Feature,
+    caps::{Cap, Usage},
+};
 
 use crate::{ErrorKind, Rejection, State, apply::Transaction};
 
@@ -42,7 +45,7 @@ impl State {
     #[must_use]
     pub fn cap_for(&self, namespace: &str, cap: Cap, author: Author) -> Option<u64> {
         // Older managers would accept what this one refuses, and could not store a raised cap.
-        if !self.has_safeguards() {
+        if !self.has(Feature::Caps) {
             return None;
         }
         let has_default = author == Author::Confined || cap.binds_everyone();
@@ -109,9 +112,10 @@ impl Transaction<'_> {
         self.state.check_caps(namespace, self.edit.author, before, before.plus(more))
     }
 
-    /// Checks what `draft`, a changed copy of the state, adds to one cap that is not about jobs.
-    pub(crate) fn check_draft(&self, namespace: &str, cap: Cap, draft: &State) -> Result<(), Rejection> {
-        let more = draft.cap_bound(namespace).minus(self.state.cap_bound(namespace));
-        self.check_room(namespace, Usage::of(cap, more[cap]))
+    /// Checks what has been added since `earlier` to one cap that is not about jobs.
+    pub(crate) fn check_growth(&self, namespace: &str, cap: Cap, earlier: &State) -> Result<(), Rejection> {
+        let before = earlier.cap_bound(namespace);
+        let more = self.state.cap_bound(namespace).minus(before);
+        earlier.check_caps(namespace, self.edit.author, before, before.plus(Usage::of(cap, more[cap])))
     }
 }

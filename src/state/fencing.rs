@@ -5,7 +5,7 @@ pub mod stranded;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{ClusterVersion, Node, NodeId, NodeStatus, Task, TaskId};
+use quorate_model::{Feature, Node, NodeId, NodeStatus, Task, TaskId};
 
 use crate::{
     State,
@@ -40,7 +40,7 @@ fn local_data<'a>(state: &'a State, task: &Task) -> Option<Vec<&'a VolumeRecord>
 /// Those of the [`successors`] that have a copy which `counts`.
 fn standby_nodes(state: &State, task: &Task, counts: fn(&VolumeRecord) -> bool) -> Option<BTreeSet<NodeId>> {
     let home = state.node_of(task).filter(|_| state.needs_lease(task))?;
-    let is_supported = state.has_stacks() && home.facts.supports(ClusterVersion::V4);
+    let is_supported = state.has(Feature::Fences) && home.facts.has(Feature::Fences);
     if !is_supported || !state.is_bound_to_node(task) {
         return None;
     }
@@ -73,7 +73,7 @@ pub fn outlasts_quorum(state: &State, task: &Task, is_alive: impl Fn(NodeId) -> 
 
 /// Confirmations travel between network daemons, which only the overlay has.
 fn can_confirm(state: &State, node: &Node) -> bool {
-    state.network_settings().is_overlay() && node.facts.supports(ClusterVersion::V4)
+    state.network_settings().is_overlay() && node.facts.has(Feature::Fences)
 }
 
 /// For each node, the down nodes of whose data it has only incomplete standby copies. It keeps confirming their tasks.
@@ -82,7 +82,7 @@ fn can_confirm(state: &State, node: &Node) -> bool {
 #[must_use]
 pub fn incomplete_sources(state: &State) -> BTreeMap<NodeId, BTreeSet<u32>> {
     let mut sources = BTreeMap::<NodeId, BTreeSet<u32>>::new();
-    if state.down_nodes.is_empty() || !state.has_stacks() {
+    if state.down_nodes.is_empty() || !state.has(Feature::Fences) {
         return sources;
     }
     let node_of = |record: &VolumeRecord| volume::node(state, record.home()?).map(|node| node.id);

@@ -6,7 +6,7 @@ pub mod pins;
 pub mod platforms;
 pub mod preparations;
 
-use quorate_model::ClusterVersion;
+use quorate_model::Feature;
 
 use crate::{
     Receipt, Rejection, Resource as _, State,
@@ -26,7 +26,7 @@ impl State {
     /// Whether the cluster version allows the records of this module.
     #[must_use]
     pub fn keeps_images(&self) -> bool {
-        self.settings().version >= ClusterVersion::V4
+        self.has(Feature::KeptImages)
     }
 }
 

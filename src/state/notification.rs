@@ -10,7 +10,7 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-use quorate_model::{ClusterVersion, proto::timestamp};
+use quorate_model::{ClusterVersion, Feature, proto::timestamp};
 pub use quorate_proto::api::{Alert, NotificationSettings};
 
 use self::incidents::has_cause;
@@ -66,7 +66,7 @@ impl State {
     /// Whether alerts are tracked.
     #[must_use]
     pub fn tracks_alerts(&self) -> bool {
-        self.has_outcomes() || self.has_webhooks()
+        self.has(Feature::Incidents) || self.has_webhooks()
     }
 
     /// Whether there is a notification target.

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use quorate_model::{Job, JobKind, JobSpec, Task, TaskState, TaskStatus, recorded::tasks::has_lost_lease};
+use quorate_model::{
+    Feature, Job, JobKind, JobSpec, Task, TaskState, TaskStatus, recorded::tasks::has_lost_lease,
+};
 
 use crate::{State, rollout::SlotHeads};
 
@@ -52,7 +54,7 @@ impl State {
     /// Applies the reschedule policy to a task that is no longer live. Never [`Replacement::Wait`].
     #[must_use]
     pub fn retry(&self, spec: &JobSpec, newest: &Task) -> Replacement {
-        if self.has_deployments() && spec.runs_at_most_once() {
+        if self.has(Feature::BatchPolicies) && spec.runs_at_most_once() {
             let drained = self.node_of(newest).is_some_and(|node| node.drain_expired());
             if self.is_lost_work(newest) || (drained && newest.status.state != TaskState::Complete) {
                 return Replacement::GivenUp;
@@ -101,7 +103,9 @@ impl State {
 
     /// Whether the agent ended a single-instance task because it had lost the leader, which is no fault of the task.
     pub(crate) fn was_fenced(&self, status: &TaskStatus) -> bool {
-        self.has_safeguards() && status.state == TaskState::Failed && has_lost_lease(&status.reason)
+        self.has(Feature::DisplacedTasks)
+            && status.state == TaskState::Failed
+            && has_lost_lease(&status.reason)
     }
 
     fn is_lost_work(&self, task: &Task) -> bool {

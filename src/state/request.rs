@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::{id::RequestId, time::Timestamp};
-use quorate_model::{ClusterVersion, Revision};
+use quorate_model::{Feature, Revision};
 
 use crate::{Actor, Receipt, Rejection, Request, State};
 
@@ -96,7 +96,7 @@ impl State {
         let now = self.meta.now;
         let is_old = now > self.after_running(record.at, MAX_AGE);
         // Managers of earlier releases go by age alone, and every replica must evict the same outcomes.
-        if !is_old || self.meta.settings.version < ClusterVersion::V3 {
+        if !is_old || !self.has(Feature::Caps) {
             return is_old;
         }
         self.first_request_well_after(record).is_some_and(|later| now.since(later.at) > RETRY_WINDOW)

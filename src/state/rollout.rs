@@ -43,27 +43,6 @@ impl From<Kind> for Command {
     }
 }
 
-impl State {
-    /// Whether the cluster version allows deployments and everything else in this module.
-    #[must_use]
-    pub fn has_deployments(&self) -> bool {
-        self.settings().version >= ClusterVersion::V2
-    }
-
-    /// Whether the cluster version allows the records and rules by which services and machines are judged by outcome.
-    #[must_use]
-    pub fn has_outcomes(&self) -> bool {
-        self.settings().version >= ClusterVersion::V5
-    }
-
-    /// Whether the cluster version allows the records that protect serving tasks: displaced tasks, refreshes, crash streaks
-    /// and the progress of dependencies.
-    #[must_use]
-    pub fn has_safeguards(&self) -> bool {
-        self.settings().version >= ClusterVersion::V3
-    }
-}
-
 /// The cluster version that an operation needs, given the actions and fields that it uses.
 pub(crate) fn since(operation: &RolloutOperation) -> ClusterVersion {
     use SlotAction::{Adopt, ConfirmStable, Displace, Release};

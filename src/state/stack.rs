@@ -37,14 +37,6 @@ use crate::{
 pub(crate) const KINDS: &[Kind] =
     &[Kind::of::<StackRevision>(), Kind::of::<BrokenPromise>(), Kind::of::<Succession>()];
 
-impl State {
-    /// Whether the cluster version allows stored stacks. The index of their jobs works at any version.
-    #[must_use]
-    pub fn has_stacks(&self) -> bool {
-        self.settings().version >= ClusterVersion::V4
-    }
-}
-
 impl From<Action> for Command {
     fn from(action: Action) -> Self {
         StackOperation { action: Some(action) }.into()

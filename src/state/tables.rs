@@ -116,6 +116,12 @@ impl State {
         &self.meta.settings
     }
 
+    /// Whether the cluster version, which every manager supports, includes a feature.
+    #[must_use]
+    pub fn has(&self, feature: quorate_model::Feature) -> bool {
+        self.meta.settings.version >= feature.since()
+    }
+
     /// Checks that the cluster version, which every manager supports, covers the command and all its fields.
     ///
     /// # Errors

@@ -3,7 +3,6 @@
 pub mod backups;
 mod commands;
 pub mod copies;
-pub mod coverage;
 pub mod groups;
 pub mod image_volumes;
 pub mod images;

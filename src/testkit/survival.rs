@@ -10,7 +10,7 @@ mod observation;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorate_base::rand::Rng;
-use quorate_model::{ClusterVersion, ImagePull, Name, Task};
+use quorate_model::{ClusterVersion, Feature, ImagePull, Name, Task};
 use quorate_orchestrator::survival::{self, Inputs, Member, Scope};
 use quorate_state::{
     Command,
@@ -119,7 +119,7 @@ impl Drill<'_> {
 
     fn set_up(&mut self) -> Result<(), Mismatch> {
         self.world.submit(Command::RaiseVersion { version: ClusterVersion::NEWEST });
-        while !self.world.state().has_stacks() {
+        while !self.world.state().has(Feature::Stacks) {
             self.world.advance(SETUP_MS)?;
         }
         self.world.submit(preemption::configure(self.cluster.preempts));

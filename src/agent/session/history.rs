@@ -1,7 +1,7 @@
 //! Keeps the agent from obeying an older state than it has seen.
 
 use quorate_base::sync::lock;
-use quorate_model::ClusterVersion;
+use quorate_model::Feature;
 use quorate_wire::agent::{StatePosition, Welcome, has_outgrown, is_older_state};
 
 use super::set::Set;
@@ -20,7 +20,7 @@ impl Session {
         let is_older = match welcome.position {
             Some(position) => is_older_state(&position, &seen),
             // Leaders show positions from version 4 on, so this one is from before the upgrade.
-            None => fence.epoch == seen.epoch && welcome.cluster_version < ClusterVersion::V4.0,
+            None => fence.epoch == seen.epoch && welcome.cluster_version < Feature::LeaderPositions.since().0,
         };
         if is_older {
             return Err(End::Broken(format!(

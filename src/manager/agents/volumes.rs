@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
-use quorate_model::{ClusterVersion, JobSpec, Name, Node, TaskId, image::namespace_of};
+use quorate_model::{Feature, JobSpec, Name, Node, TaskId, image::namespace_of};
 use quorate_pki::Identity;
 use quorate_state::{
     Actor, ErrorKind, Rejection, State,
@@ -117,7 +117,7 @@ impl NodeStorageApi {
     /// Waits until the node's orders differ from `known`, or its report may have another effect than in `view`.
     async fn orders_changed(&self, mut view: State, node: &str, known: &Known) {
         let is_enabled =
-            |view: &State| volume::node(view, node).is_some_and(|one| one.facts.supports(ClusterVersion::V2));
+            |view: &State| volume::node(view, node).is_some_and(|one| one.facts.has(Feature::Volumes));
         let mut applied = self.core.node.applied();
         loop {
             let before = std::mem::replace(&mut view, self.core.node.view());
@@ -241,7 +241,7 @@ impl NodeStorageService for NodeStorageApi {
         let member = node_of(&view, &node, &agent_id)?;
         let actor = Actor::Agent(member.name.clone());
         let report = StorageReport { node: node.clone(), classes, volumes, deleted, found, inventory: None };
-        let has_report = skip == 0 && member.facts.supports(ClusterVersion::V2);
+        let has_report = skip == 0 && member.facts.has(Feature::Volumes);
         let change = has_report.then(|| to_record(&view, member, report, !continued)).flatten();
         let recorded = change.is_some();
         if let Some(report) = change {

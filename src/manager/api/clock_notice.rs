@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::{Timestamp, format_duration};
-use quorate_model::ClusterVersion;
+use quorate_model::Feature;
 use quorate_state::{State, clock::TOLERANCE};
 use quorate_wire::{api as pb, common::duration};
 
@@ -32,7 +32,7 @@ fn describe(view: &State, now: Timestamp) -> Option<(String, Option<Duration>)> 
     let rounded = |span: Duration| format_duration(Duration::from_secs(span.as_secs()));
     let behind = view.now().since(now);
     if behind > TOLERANCE {
-        let remedy = if view.settings().version < ClusterVersion::V4 {
+        let remedy = if !view.has(Feature::ClockSteps) {
             "correct the clock if it is wrong, or else upgrade all managers"
         } else {
             "synchronize the managers' clocks with NTP"

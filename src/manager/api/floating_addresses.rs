@@ -2,7 +2,7 @@
 
 mod survey;
 
-use quorate_model::{ClusterVersion, Invalid};
+use quorate_model::{Feature, Invalid};
 use quorate_state::{network::floating, pb::network_operation::Action};
 use quorate_wire::{
     api::{
@@ -99,7 +99,7 @@ impl FloatingAddressService for FloatingAddressApi {
         &self,
         request: Request<pb::AddFloatingAddressRequest>,
     ) -> Result<Response<pb::AddFloatingAddressResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::FloatingAddresses.since()).await?;
         on_leader!(self.add(request), FloatingAddressServiceClient::add_floating_address)
     }
 
@@ -116,7 +116,7 @@ impl FloatingAddressService for FloatingAddressApi {
         &self,
         request: Request<pb::RemoveFloatingAddressRequest>,
     ) -> Result<Response<pb::RemoveFloatingAddressResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::FloatingAddresses.since()).await?;
         on_leader!(self.remove(request), FloatingAddressServiceClient::remove_floating_address)
     }
 }

@@ -6,7 +6,7 @@ mod volumes;
 
 use std::sync::Arc;
 
-use quorate_model::{ClusterVersion, Name, Node, NodeId, Selector, TaskId};
+use quorate_model::{Feature, Name, Node, NodeId, Selector, TaskId};
 use quorate_state::{State, network::FailingTunnels};
 use quorate_wire::{
     api::{
@@ -178,7 +178,7 @@ impl NodeService for NodeApi {
         request: Request<pb::DrainNodeRequest>,
     ) -> Result<Response<pb::DrainNodeResponse>, Status> {
         if request.get_ref().move_volumes {
-            version_gate::reach(&self.core, ClusterVersion::V3).await?;
+            version_gate::reach(&self.core, Feature::DrainOptions.since()).await?;
         }
         on_leader!(self.drain(request), NodeServiceClient::drain_node)
     }

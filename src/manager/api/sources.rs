@@ -2,7 +2,7 @@
 
 mod settings;
 
-use quorate_model::{ClusterVersion, Invalid, Name};
+use quorate_model::{Feature, Invalid, Name};
 use quorate_orchestrator::source::{Detail, describe};
 use quorate_state::{
     State,
@@ -170,7 +170,7 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::SyncSourceRequest>,
     ) -> Result<Response<pb::SyncSourceResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.sync(request), SourceServiceClient::sync_source)
     }
 
@@ -178,7 +178,7 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::ApproveSourceRequest>,
     ) -> Result<Response<pb::ApproveSourceResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V5).await?;
+        version_gate::reach(&self.core, Feature::SelectiveDeploys.since()).await?;
         on_leader!(self.approve(request), SourceServiceClient::approve_source)
     }
 
@@ -186,7 +186,7 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::PauseSourceRequest>,
     ) -> Result<Response<pb::PauseSourceResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.pause(request), SourceServiceClient::pause_source)
     }
 
@@ -194,7 +194,7 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::ResumeSourceRequest>,
     ) -> Result<Response<pb::ResumeSourceResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.resume(request), SourceServiceClient::resume_source)
     }
 
@@ -202,7 +202,7 @@ impl SourceService for SourceApi {
         &self,
         request: Request<pb::DeleteSourceRequest>,
     ) -> Result<Response<pb::DeleteSourceResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::Sources.since()).await?;
         on_leader!(self.delete(request), SourceServiceClient::delete_source)
     }
 }

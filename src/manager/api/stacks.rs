@@ -23,7 +23,7 @@ mod takeover;
 mod update_images;
 
 use futures::FutureExt as _;
-use quorate_model::ClusterVersion;
+use quorate_model::Feature;
 use quorate_wire::{
     api::{
         self as pb,
@@ -77,10 +77,10 @@ impl JobApi {
         }
         version_gate::require(&self.core, "stacks").await?;
         if spec.is_some_and(input::needs_stored_stacks) {
-            version_gate::reach(&self.core, ClusterVersion::V4).await?;
+            version_gate::reach(&self.core, Feature::Stacks.since()).await?;
         }
         if spec.is_some_and(|spec| spec.base_revision.is_some()) {
-            version_gate::reach(&self.core, ClusterVersion::V5).await?;
+            version_gate::reach(&self.core, Feature::SelectiveDeploys.since()).await?;
         }
         for job in spec.map(|spec| spec.jobs.as_slice()).unwrap_or_default() {
             version_gate::check(&self.core, Some(job)).await?;
@@ -148,7 +148,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::TakeOverStackRequest>,
     ) -> Result<Response<Self::TakeOverStackStream>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V5).await?;
+        version_gate::reach(&self.core, Feature::Takeovers.since()).await?;
         self.admit_stack(request.get_ref().spec.as_ref()).await?;
         Box::pin(self.relays.take_over(request, |body| self.check_takeover_step(body).boxed())).await
     }
@@ -255,7 +255,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::RollbackStackRequest>,
     ) -> Result<Response<pb::RollbackStackResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::Stacks.since()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -273,7 +273,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::UpdateStackImagesRequest>,
     ) -> Result<Response<pb::UpdateStackImagesResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V5).await?;
+        version_gate::reach(&self.core, Feature::SelectiveDeploys.since()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -291,7 +291,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::BackupStackRequest>,
     ) -> Result<Response<pb::BackupStackResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::StackBackups.since()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
                 .max_decoding_message_size(MAX_RESPONSE_BYTES)
@@ -309,7 +309,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::ListStackBackupsRequest>,
     ) -> Result<Response<pb::ListStackBackupsResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::StackBackups.since()).await?;
         self.admit_stack(request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)
@@ -324,7 +324,7 @@ impl StackService for JobApi {
         &self,
         request: Request<pb::RestoreStackRequest>,
     ) -> Result<Response<pb::RestoreStackResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::StackBackups.since()).await?;
         self.admit_stack(request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| {
             StackServiceClient::new(channel)

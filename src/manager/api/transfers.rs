@@ -1,5 +1,6 @@
 //! `TransferService`
 
+use quorate_model::Feature;
 use quorate_wire::api::{
     self as pb,
     transfer_service_server::{TransferService, TransferServiceServer},
@@ -33,7 +34,7 @@ impl TransferService for TransferApi {
         &self,
         request: Request<pb::DownloadFilesRequest>,
     ) -> Result<Response<Self::DownloadFilesStream>, Status> {
-        version_gate::reach(&self.core, quorate_model::ClusterVersion::V3).await?;
+        version_gate::reach(&self.core, Feature::FileTransfers.since()).await?;
         self.relays.download(request).await
     }
 
@@ -41,7 +42,7 @@ impl TransferService for TransferApi {
         &self,
         request: Request<Streaming<pb::UploadFilesRequest>>,
     ) -> Result<Response<Self::UploadFilesStream>, Status> {
-        version_gate::reach(&self.core, quorate_model::ClusterVersion::V3).await?;
+        version_gate::reach(&self.core, Feature::FileTransfers.since()).await?;
         self.relays.upload(request).await
     }
 }

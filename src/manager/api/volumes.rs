@@ -10,7 +10,7 @@ mod transfers;
 use std::time::Duration;
 
 use quorate_model::{
-    ClusterVersion, InvalidList, Name, Selector, VolumeOptions,
+    Feature, InvalidList, Name, Selector, VolumeOptions,
     volume::{MAX_ID, MAX_NAME, check_name, check_options},
 };
 use quorate_state::{
@@ -85,7 +85,7 @@ impl LeaderRequest for pb::ListVolumeBackupsRequest {
 /// Serves a request that needs cluster version 3 on the leader.
 macro_rules! on_current_leader {
     ($api:ident.$local:ident($request:ident), $call:ident) => {{
-        version_gate::reach(&$api.core, ClusterVersion::V3).await?;
+        version_gate::reach(&$api.core, Feature::VolumeCopies.since()).await?;
         let forward = async |channel, request| VolumeServiceClient::new(channel).$call(request).await;
         $api.router.write($request, |body| $api.$local(body), forward).await
     }};
@@ -330,7 +330,7 @@ impl VolumeService for VolumeApi {
         &self,
         request: Request<pb::AcceptVolumeRequest>,
     ) -> Result<Response<pb::AcceptVolumeResponse>, Status> {
-        version_gate::reach(&self.core, ClusterVersion::V4).await?;
+        version_gate::reach(&self.core, Feature::DataLoss.since()).await?;
         let forward = async |channel, request| VolumeServiceClient::new(channel).accept_volume(request).await;
         self.router.write(request, |body| self.accept(body), forward).await
     }

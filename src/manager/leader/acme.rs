@@ -15,7 +15,7 @@ use std::{
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use instant_acme::{Account, ChallengeType};
 use quorate_base::{TaskGroup, TaskKind};
-use quorate_model::Term;
+use quorate_model::{Feature, Term};
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Actor, Command, State,
@@ -272,7 +272,7 @@ impl Duty {
             step: Some(step),
             retry_after_ms: 0,
         };
-        if self.core.node.view().has_safeguards() {
+        if self.core.node.view().has(Feature::RenewalSchedules) {
             progress.retry_after_ms = u64::try_from(retry_after.as_millis())?;
         }
         self.submit(Action::Progress(progress)).await

@@ -8,7 +8,7 @@ use quorate_base::{
     Timestamp,
     tasks::{TaskGroup, TaskKind},
 };
-use quorate_model::{ClusterVersion, Term};
+use quorate_model::{Feature, Term};
 use quorate_state::{
     State,
     clock::TOLERANCE,
@@ -35,7 +35,7 @@ pub(super) fn start(core: &Core, term: Term, group: &TaskGroup) {
 
 async fn run(core: Core, term: Term) -> Result<(), WriteError> {
     let mut applied = core.node.applied();
-    while core.node.view().settings().version < ClusterVersion::V4 {
+    while !core.node.view().has(Feature::ClockSteps) {
         if applied.changed().await.is_err() {
             return Ok(());
         }

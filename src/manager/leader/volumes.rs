@@ -14,7 +14,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_base::{TaskGroup, TaskKind};
-use quorate_model::Term;
+use quorate_model::{Feature, Term};
 use quorate_orchestrator::volumes::{drain, protected, standby::lag::PLAN_INTERVAL};
 use quorate_state::{
     Resource as _, State,
@@ -78,7 +78,7 @@ fn resume_transfers(duty: &Arc<Duty>) {
 
 /// Starts whatever is due.
 fn plan(duty: &Arc<Duty>, view: &State) {
-    if !view.has_safeguards() {
+    if !view.has(Feature::VolumeCopies) {
         return;
     }
     for start in drain::starts(view, duty.moment().now) {

@@ -14,8 +14,7 @@ use futures::{
     future::{join_all, select_ok},
 };
 use quorate_model::{
-    ClusterVersion, ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, Placement,
-    RuntimeKind,
+    ContainerSpec, Feature, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, Placement, RuntimeKind,
     image::PREFIX,
     task::{MAX_REASON, cut},
 };
@@ -302,7 +301,7 @@ pub(super) fn candidates<'a>(view: &'a State, order: &ResolveOrder, placement: &
         node.status == NodeStatus::Ready
             && node.eligible
             && node.facts.runtimes.contains_key(&RuntimeKind::Docker)
-            && (order.registry_secret.is_empty() || node.facts.supports(ClusterVersion::V2))
+            && (order.registry_secret.is_empty() || node.facts.has(Feature::RegistrySecrets))
             && placement.violated_by(node).is_none()
     };
     view.nodes().map(|node| &**node).filter(could_run).collect()

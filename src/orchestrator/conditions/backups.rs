@@ -4,10 +4,11 @@ use quorate_model::{options::BackupOptions, protection::is_scheduled};
 use quorate_state::{
     access::Permission,
     pb::VolumeRecord,
-    volume::{coverage, groups::Group, policies},
+    volume::{groups::Group, policies},
 };
 
 use super::{Condition, Service, Severity, Stack};
+use crate::volumes::coverage;
 use crate::volumes::{
     backups::{
         History, Problem,

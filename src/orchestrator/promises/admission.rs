@@ -1,7 +1,7 @@
 //! Refuses a change that makes a promise which cannot hold even with all machines up, but never a fix for a stack whose
 //! promise is broken anyway.
 
-use quorate_model::{ClusterVersion, Job, JobStatus, Name, job::SERVICE_LABEL};
+use quorate_model::{Feature, Job, JobStatus, Name, job::SERVICE_LABEL};
 use quorate_state::{State, promise};
 use quorate_wire::api::{GapSeverity, SurvivalGap, SurvivalReport, SurvivalVerdict};
 
@@ -64,7 +64,7 @@ pub fn judge(before: &State, after: &State, inputs: &Inputs, namespace: &Name, s
 /// A task on such a node could get no fence, and its successor no place beside its data.
 fn old_agent(view: &State, job: &Job) -> Option<SurvivalGap> {
     let mut nodes = view.tasks_of(job.id).filter(|task| task.is_live()).filter_map(|task| view.node_of(task));
-    let node = nodes.find(|node| !node.facts.supports(ClusterVersion::V4))?;
+    let node = nodes.find(|node| !node.facts.has(Feature::Fences))?;
     Some(SurvivalGap {
         kind: "policy".to_owned(),
         severity: GapSeverity::Fatal.into(),

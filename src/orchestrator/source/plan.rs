@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Name, Node, NodeStatus, RuntimeKind, capability, source::interval};
+use quorate_model::{Feature, Name, Node, NodeStatus, RuntimeKind, capability, source::interval};
 use quorate_state::{
     Resource as _, State,
     pb::{SourceBegin, SourceEnd, SourceProblem, SourceProgress, SourceRecord},
@@ -210,7 +210,9 @@ impl Planner {
         let is_current = |node: &&Node| node.facts.capabilities.contains(capability::SOURCE_INPUTS);
         let mut nodes: Vec<&Node> = view.nodes().map(|node| &**node).filter(is_able).collect();
         // An older agent deploys the whole commit without approval. It serves only until the first one is upgraded.
-        if needs_current_agent(source) || (view.has_outcomes() && nodes.iter().any(is_current)) {
+        if needs_current_agent(source)
+            || (view.has(Feature::SelectiveDeploys) && nodes.iter().any(is_current))
+        {
             nodes.retain(is_current);
         }
         let seed = xxh3_64(source.key().as_bytes());

@@ -14,7 +14,7 @@ use quorate_state::{
     State,
     pb::VolumeRecord,
     volume::{
-        self, coverage,
+        self,
         groups::Group,
         locations::mounts,
         policies,
@@ -28,6 +28,7 @@ use super::{
     impact::Aftermath,
     placement,
 };
+use crate::volumes::coverage;
 use crate::volumes::{
     destination, first_name,
     standby::{self, Blocker, Next, Obstacle, lag, problems, warnings},

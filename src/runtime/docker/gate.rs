@@ -20,7 +20,7 @@ use std::{fs, io};
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ImageInspect};
 use quorate_base::durable;
 use quorate_base::sync::lock;
-use quorate_model::{ClusterVersion, StopPolicy};
+use quorate_model::{ClusterVersion, Feature, StopPolicy};
 
 use self::names::NameFiles;
 use self::process::Stage;
@@ -82,7 +82,7 @@ impl Gates {
 
     /// An older agent would replace a container with a gate, so none is created while the upgrade can still be rolled back.
     pub(super) fn follow_version(&self, version: ClusterVersion) {
-        self.is_allowed.fetch_or(version >= ClusterVersion::V3, Relaxed);
+        self.is_allowed.fetch_or(version >= Feature::Gates.since(), Relaxed);
     }
 
     fn is_allowed_for(&self, unit: &Unit) -> bool {

@@ -3,14 +3,9 @@
 use std::sync::Arc;
 
 use quorate_base::id::ClusterId;
-use quorate_model::{ClusterVersion, Epoch, Manager, RaftId, Revision, Settings};
+use quorate_model::{ClusterVersion, Epoch, Feature, Manager, RaftId, Revision, Settings};
 
-use crate::{
-    Change, Event, Object, Receipt, Rejection, State,
-    apply::{Edit, Transaction},
-    rollout,
-    tables::event,
-};
+use crate::{Change, Event, Object, Receipt, Rejection, State, apply::Transaction, rollout, tables::event};
 
 pub(super) fn upsert_manager(
     state: &mut State,
@@ -62,27 +57,27 @@ fn put_settings(state: &mut State, at: Revision, settings: Settings, events: &mu
     }
 }
 
-pub(super) fn raise_version(
-    state: &mut State,
-    edit: &Edit,
-    version: ClusterVersion,
-    events: &mut Vec<Event>,
-) -> Result<Receipt, Rejection> {
-    if let Some(old) = state.managers().find(|manager| manager.can_follow < version) {
+pub(super) fn raise_version(tx: &mut Transaction<'_>, version: ClusterVersion) -> Result<Receipt, Rejection> {
+    if let Some(old) = tx.state.managers().find(|manager| manager.can_follow < version) {
         let manager = old.name.clone();
         let follows = old.can_follow;
         return Err(Rejection::ManagerTooOld { manager, follows, version });
     }
-    let version = version.max(state.meta.settings.version);
-    let had_deployments = state.has_deployments();
-    let had_stacks = state.has_stacks();
-    put_settings(state, edit.at, Settings { version, ..Settings::clone(&state.meta.settings) }, events);
-    if state.has_deployments() && !had_deployments {
-        rollout::refresh_roles(state, edit.at, events);
-        rollout::deployment::adopt_rollouts(&mut Transaction { state, edit, events });
+    let version = version.max(tx.state.meta.settings.version);
+    let had_deployments = tx.state.has(Feature::Deployments);
+    let had_stacks = tx.state.has(Feature::Stacks);
+    put_settings(
+        tx.state,
+        tx.edit.at,
+        Settings { version, ..Settings::clone(&tx.state.meta.settings) },
+        tx.events,
+    );
+    if tx.state.has(Feature::Deployments) && !had_deployments {
+        rollout::refresh_roles(tx.state, tx.edit.at, tx.events);
+        rollout::deployment::adopt_rollouts(tx);
     }
-    if state.has_stacks() && !had_stacks {
-        crate::stack::adopt_all(&mut Transaction { state, edit, events });
+    if tx.state.has(Feature::Stacks) && !had_stacks {
+        crate::stack::adopt_all(tx);
     }
     Ok(Receipt::Done)
 }

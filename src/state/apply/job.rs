@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Name, Revision};
+use quorate_model::{Feature, Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Name, Revision};
 
 use crate::{
     Change, Event, Object, Receipt, Rejection, State,
@@ -20,61 +20,57 @@ use crate::{
 const KEPT_VERSIONS: u32 = 10;
 
 pub(crate) fn apply_job(
-    state: &mut State,
-    edit: &Edit,
+    tx: &mut Transaction<'_>,
     spec: &Arc<JobSpec>,
     expect: Option<Revision>,
-    events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
     let namespace = spec.namespace.as_str();
-    let new_target = targets::introduced(state, namespace, spec.job_options.backup.as_deref());
-    let receipt = store_job(state, edit, spec, expect, events)?;
+    let new_target = targets::introduced(tx.state, namespace, spec.job_options.backup.as_deref());
+    let receipt = store_job(tx, spec, expect)?;
     if let Some(target) = new_target {
-        targets::record(&mut Transaction { state, edit, events }, namespace, target);
+        targets::record(tx, namespace, target);
     }
     Ok(receipt)
 }
 
 fn store_job(
-    state: &mut State,
-    edit: &Edit,
+    tx: &mut Transaction<'_>,
     spec: &Arc<JobSpec>,
     expect: Option<Revision>,
-    events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
     spec.validate().map_err(Rejection::JobInvalid)?;
-    let old = state.job_named(&spec.namespace, &spec.name).cloned();
+    let old = tx.state.job_named(&spec.namespace, &spec.name).cloned();
     check_etag(&spec.namespace, &spec.name, old.as_deref(), expect)?;
-    let spec = &crate::secret::pin(state, spec)?;
-    let spec = &crate::volume::resolve(state, spec)?;
+    let spec = &crate::secret::pin(tx.state, spec)?;
+    let spec = &crate::volume::resolve(tx.state, spec)?;
     let Some(old) = old else {
-        state.check_dependencies(spec)?;
-        service::check(state, spec)?;
-        let tx = &mut Transaction { state, edit, events };
-        return crate::quota::guard(tx, spec, |tx| Ok(create(tx.state, tx.edit, spec, tx.events)));
+        tx.state.check_dependencies(spec)?;
+        service::check(tx.state, spec)?;
+        return crate::quota::guard(tx, spec, |tx| Ok(create(tx, spec)));
     };
     refuse_purging(&old)?;
-    crate::batch::refuse_run(state, &old)?;
+    crate::batch::refuse_run(tx.state, &old)?;
     let Some(stored) = old.spec().cloned() else {
         return Err(Rejection::Gone { what: "job version", id: u64::from(old.version.0) });
     };
-    mode::check(state, &stored, spec)?;
+    mode::check(tx.state, &stored, spec)?;
     let ended = matches!(old.status, JobStatus::Complete | JobStatus::Failed);
     // Submitting what a rollback restored acknowledges the rollback, in a version that replaces nothing.
-    let restored = state.deployment(&old).is_some_and(|d| d.rollback_of != 0 && d.version == old.version.0);
+    let restored =
+        tx.state.deployment(&old).is_some_and(|d| d.rollback_of != 0 && d.version == old.version.0);
     if spec.written_like(&stored) && !restored && (ended || old.status == JobStatus::Active) {
         return Ok(receipt(&old, false, true));
     }
-    if state.has_deployments() {
+    if tx.state.has(Feature::Deployments) {
         let spec = version::keep_digests(spec, &stored);
-        return version::submit(&mut Transaction { state, edit, events }, &old, &spec, Cause::Update);
+        return version::submit(tx, &old, &spec, Cause::Update);
     }
     let version = old.version.next();
     let alike = spec.runs_like(&stored) && spec.placement.constraints == stored.placement.constraints;
     // Reset the counts of a finished batch that gets new work, and of a stopped batch that is run again.
     let batch = matches!(spec.kind, JobKind::Batch { .. });
     let fresh = ended || (batch && old.status == JobStatus::Stopped) || !alike;
-    let mut job = Job { status: JobStatus::Active, ..with_spec(state, &old, version, spec, edit) };
+    let mut job = Job { status: JobStatus::Active, ..with_spec(tx.state, &old, version, spec, tx.edit) };
     if fresh {
         job.same_since = version;
         if batch {
@@ -82,26 +78,27 @@ fn store_job(
             job.failed = 0;
         }
     }
-    let job = state.put_job(job);
-    events.push(event(edit.at, Change::Updated, Object::Job(job.clone())));
+    let job = tx.state.put_job(job);
+    tx.events.push(event(tx.edit.at, Change::Updated, Object::Job(job.clone())));
     Ok(receipt(&job, false, false))
 }
 
-fn create(state: &mut State, edit: &Edit, spec: &Arc<JobSpec>, events: &mut Vec<Event>) -> Receipt {
-    let id = JobId(state.meta.next_job);
-    state.meta.next_job += 1;
+fn create(tx: &mut Transaction<'_>, spec: &Arc<JobSpec>) -> Receipt {
+    let id = JobId(tx.state.meta.next_job);
+    tx.state.meta.next_job += 1;
     let version = JobVersion(1);
-    let at = edit.at;
-    let job = state.put_job(Job {
+    let at = tx.edit.at;
+    let job = tx.state.put_job(Job {
         id,
         namespace: spec.namespace.clone(),
         name: spec.name.clone(),
         version,
         same_since: version,
         also_current: Vec::new(),
-        history: state
-            .has_deployments()
-            .then(|| version::info(state, edit, version, "created"))
+        history: tx
+            .state
+            .has(Feature::Deployments)
+            .then(|| version::info(tx.state, tx.edit, version, "created"))
             .into_iter()
             .collect(),
         specs: [(version, spec.clone())].into(),
@@ -110,19 +107,19 @@ fn create(state: &mut State, edit: &Edit, spec: &Arc<JobSpec>, events: &mut Vec<
         failed: 0,
         created: at,
         edited: at,
-        edited_by: edit.by.clone(),
-        edited_at: state.now(),
-        trace: edit.trace,
-        created_at: state.now(),
-        changed_at: state.now(),
+        edited_by: tx.edit.by.clone(),
+        edited_at: tx.state.now(),
+        trace: tx.edit.trace,
+        created_at: tx.state.now(),
+        changed_at: tx.state.now(),
         changed: at,
     });
-    events.push(event(at, Change::Created, Object::Job(job.clone())));
-    if state.has_deployments() && !spec.kind.is_batch() {
-        deployment::start(&mut Transaction { state, edit, events }, &job, deployment::Start::INITIAL);
+    tx.events.push(event(at, Change::Created, Object::Job(job.clone())));
+    if tx.state.has(Feature::Deployments) && !spec.kind.is_batch() {
+        deployment::start(tx, &job, deployment::Start::INITIAL);
     }
-    service::create(&mut Transaction { state, edit, events }, &job);
-    crate::batch::sync(state, None, &job);
+    service::create(tx, &job);
+    crate::batch::sync(tx.state, None, &job);
     receipt(&job, true, false)
 }
 
@@ -148,14 +145,12 @@ pub(crate) fn with_spec(
 }
 
 pub(crate) fn scale(
-    state: &mut State,
-    edit: &Edit,
+    tx: &mut Transaction<'_>,
     (namespace, name): (&Name, &Name),
     replicas: u32,
     expect: Option<Revision>,
-    events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
-    let old = find(state, namespace, name)?;
+    let old = find(tx.state, namespace, name)?;
     check_etag(namespace, name, Some(&old), expect)?;
     refuse_purging(&old)?;
     let Some(stored) = old.spec() else {
@@ -176,25 +171,23 @@ pub(crate) fn scale(
     }
     let spec = Arc::new(JobSpec { kind: JobKind::Service { replicas }, ..(**stored).clone() });
     spec.validate().map_err(Rejection::JobInvalid)?;
-    if state.has_deployments() {
-        return version::submit(&mut Transaction { state, edit, events }, &old, &spec, Cause::Scale);
+    if tx.state.has(Feature::Deployments) {
+        return version::submit(tx, &old, &spec, Cause::Scale);
     }
     let version = old.version.next();
-    let job = Job { status: JobStatus::Active, ..with_spec(state, &old, version, &spec, edit) };
-    let job = state.put_job(job);
-    events.push(event(edit.at, Change::Updated, Object::Job(job.clone())));
+    let job = Job { status: JobStatus::Active, ..with_spec(tx.state, &old, version, &spec, tx.edit) };
+    let job = tx.state.put_job(job);
+    tx.events.push(event(tx.edit.at, Change::Updated, Object::Job(job.clone())));
     Ok(receipt(&job, false, false))
 }
 
 pub(crate) fn delete(
-    state: &mut State,
-    edit: &Edit,
+    tx: &mut Transaction<'_>,
     (namespace, name): (&Name, &Name),
     purge: bool,
     expect: Option<Revision>,
-    events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
-    let old = find(state, namespace, name)?;
+    let old = find(tx.state, namespace, name)?;
     check_etag(namespace, name, Some(&old), expect)?;
     let status =
         if purge || old.status == JobStatus::Purging { JobStatus::Purging } else { JobStatus::Stopped };
@@ -202,19 +195,15 @@ pub(crate) fn delete(
         return Ok(receipt(&old, false, true));
     }
     if status == JobStatus::Purging {
-        dependencies::record_purge(state, &old);
-        crate::image::pins::keep_after_purge(state, &old);
+        dependencies::record_purge(tx.state, &old);
+        crate::image::pins::keep_after_purge(tx.state, &old);
     }
-    let edited = edit.stamp(state, (*old).clone());
-    let job = put_status(state, edit.at, &edited, status, events);
-    deployment::cancel(&mut Transaction { state, edit, events }, &job, "the job was stopped");
-    crate::batch::end_runs(&mut Transaction { state, edit, events }, job.id, purge);
-    crate::rollout::rebalance::cancel(
-        &mut Transaction { state, edit, events },
-        job.id,
-        "the job was stopped",
-    );
-    service::sync(&mut Transaction { state, edit, events }, &job);
+    let edited = tx.edit.stamp(tx.state, (*old).clone());
+    let job = put_status(tx.state, tx.edit.at, &edited, status, tx.events);
+    deployment::cancel(tx, &job, "the job was stopped");
+    crate::batch::end_runs(tx, job.id, purge);
+    crate::rollout::rebalance::cancel(tx, job.id, "the job was stopped");
+    service::sync(tx, &job);
     Ok(receipt(&job, false, false))
 }
 
@@ -251,27 +240,22 @@ pub(super) fn set_status(
     Ok(Receipt::Done)
 }
 
-pub(super) fn forget(
-    state: &mut State,
-    edit: &Edit,
-    id: JobId,
-    events: &mut Vec<Event>,
-) -> Result<Receipt, Rejection> {
-    let Some(old) = state.job(id).cloned() else {
+pub(super) fn forget(tx: &mut Transaction<'_>, id: JobId) -> Result<Receipt, Rejection> {
+    let Some(old) = tx.state.job(id).cloned() else {
         return Err(Rejection::Gone { what: "job", id: u64::from(id.0) });
     };
-    if old.status != JobStatus::Purging || state.tasks_of(id).next().is_some() {
+    if old.status != JobStatus::Purging || tx.state.tasks_of(id).next().is_some() {
         let why = "only a purged job without tasks is forgotten";
         return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
     }
-    deployment::prune(&mut Transaction { state, edit, events }, &old, 0);
-    crate::rollout::rebalance::forget(&mut Transaction { state, edit, events }, old.id);
-    crate::stack::succession::forget(&mut Transaction { state, edit, events }, &old);
-    service::forget(&mut Transaction { state, edit, events }, &old);
-    crate::batch::forget(state, &old);
-    dependencies::forget(state, &old);
-    state.drop_job(&old);
-    events.push(event(edit.at, Change::Deleted, Object::Job(old)));
+    deployment::prune(tx, &old, 0);
+    crate::rollout::rebalance::forget(tx, old.id);
+    crate::stack::succession::forget(tx, &old);
+    service::forget(tx, &old);
+    crate::batch::forget(tx.state, &old);
+    dependencies::forget(tx.state, &old);
+    tx.state.drop_job(&old);
+    tx.events.push(event(tx.edit.at, Change::Deleted, Object::Job(old)));
     Ok(Receipt::Done)
 }
 

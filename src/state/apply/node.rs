@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Name, Node, NodeFacts, NodeId, NodeStatus, Revision, TaskState, TaskStatus};
+use quorate_model::{Feature, Name, Node, NodeFacts, NodeId, NodeStatus, Revision, TaskState, TaskStatus};
 
 use crate::{Change, Event, Object, Receipt, Rejection, State, apply::task, tables::event};
 
@@ -18,7 +18,7 @@ pub(super) fn register(
 ) -> Result<Receipt, Rejection> {
     facts.validate().map_err(Rejection::Invalid)?;
     let now = state.now();
-    let lacks_runtime = state.has_outcomes()
+    let lacks_runtime = state.has(Feature::MachineFaults)
         && facts.conditions.contains_key(&quorate_model::NodeCondition::RuntimeUnavailable);
     let Some(old) = state.node_named(name).cloned() else {
         let id = NodeId(state.meta.next_node);

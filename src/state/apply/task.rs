@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_model::{
-    Explanation, Job, JobId, JobKind, JobSpec, JobVersion, Node, NodeId, NodeStatus, Revision, Slot,
+    Explanation, Feature, Job, JobId, JobKind, JobSpec, JobVersion, Node, NodeId, NodeStatus, Revision, Slot,
     SlotRole, Task, TaskEdit, TaskId, TaskState, TaskStatus, Tracking,
 };
 
@@ -42,7 +42,7 @@ pub(super) fn create(
             if earlier.iter().any(|t| t.is_live()) || !state.is_granted(&record, slot) {
                 continue;
             }
-            let heads = SlotHeads::of(&earlier).filter(|_| state.has_deployments());
+            let heads = SlotHeads::of(&earlier).filter(|_| state.has(Feature::Deployments));
             let tracking = heads
                 .map(|heads| tracking::inherit(state, heads, SlotRole::Primary, version, group.attempt))
                 .unwrap_or_default();
@@ -137,7 +137,7 @@ fn placeable(state: &State, neighbors: &mut crate::Neighbors, id: TaskId, node: 
         Some(pinned) => pinned == node.id && node.takes_pinned_task(spec.kind.is_global()),
         None => node.takes_tasks(),
     };
-    if !admitted || (state.has_deployments() && spec.placement.violated_by(node).is_some()) {
+    if !admitted || (state.has(Feature::Deployments) && spec.placement.violated_by(node).is_some()) {
         return None;
     }
     let free = node.facts.allocatable().minus(state.usage(node.id));
@@ -153,7 +153,7 @@ fn placeable(state: &State, neighbors: &mut crate::Neighbors, id: TaskId, node: 
 /// Earlier releases do not check this, and their entries must apply as they did.
 fn below_task_limit(state: &State, node: &Node) -> bool {
     let limit = node.facts.max_tasks;
-    !state.has_safeguards() || limit == 0 || state.active_task_count(node.id) < limit
+    !state.has(Feature::Caps) || limit == 0 || state.active_task_count(node.id) < limit
 }
 
 fn ports_free(state: &State, node: &Node, spec: &JobSpec) -> bool {
@@ -289,7 +289,9 @@ pub(crate) fn write_status(
 fn count_end(state: &mut State, at: Revision, job: &Job, task: &Task, events: &mut Vec<Event>) {
     let counts = job.spec().is_some_and(|spec| match spec.kind {
         // A node can return with the success of a task that was replaced.
-        JobKind::Batch { completions, .. } => job.succeeded < completions || !state.has_deployments(),
+        JobKind::Batch { completions, .. } => {
+            job.succeeded < completions || !state.has(Feature::BatchPolicies)
+        }
         kind => kind.is_batch(),
     });
     let done = counts && task.status.state == TaskState::Complete;

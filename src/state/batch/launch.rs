@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{
-    Invalid, Job, JobSpec, Name, Volume, VolumeOptions,
+    Feature, Invalid, Job, JobSpec, Name, Volume, VolumeOptions,
     batch::{MAX_RUNS, Overlap, RunValues, run_name},
 };
 
@@ -35,22 +35,21 @@ pub(super) fn launch(
     let run = spec.for_run(name, RunValues { number, parameters: &parameters, times }).map_err(invalid)?;
     let run = Arc::new(run);
 
-    // Replaced runs release their quota first, but must keep running if the new one is rejected.
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    if !replaces.is_empty() {
-        end_runs(&mut Transaction { state: &mut state, edit: tx.edit, events: &mut events }, job.id, false);
-    }
-    let id = state.meta.next_job;
+    let id = tx.state.meta.next_job;
     // A schedule launches runs on behalf of the template's author.
     let author = if known.confined { Author::Confined } else { tx.edit.author };
-    apply_job(&mut state, &Edit { author, is_launch: true, ..tx.edit.clone() }, &run, None, &mut events)?;
-    *tx.state = state;
-    tx.events.append(&mut events);
+    let edit = Edit { author, is_launch: true, ..tx.edit.clone() };
+    // Replaced runs release their quota first, but must keep running if the new one is rejected.
+    tx.atomically(|draft| {
+        if !replaces.is_empty() {
+            end_runs(draft, job.id, false);
+        }
+        apply_job(&mut draft.with_edit(&edit), &run, None)
+    })?;
 
     let template = job.id.0;
     let payload = spec.job_options.payload.map(|_| payload);
-    let template_version = if tx.state.has_safeguards() { job.version.0 } else { 0 };
+    let template_version = if tx.state.has(Feature::RunOrigins) { job.version.0 } else { 0 };
     tx.put(BatchRun { job: id, template, template_version, number, parameters, payload, replaces, ..input });
     tx.put(BatchRunLink { template, job: id });
     tx.put(BatchTemplate {
@@ -113,7 +112,7 @@ fn free_name(state: &State, job: &Job, mut number: u64) -> Result<(u64, Name), I
 
 /// Notes who wrote the job of `spec`, if it is a template.
 pub(crate) fn note_author(tx: &mut Transaction<'_>, spec: &JobSpec) {
-    if !spec.is_template() || !tx.state.has_safeguards() {
+    if !spec.is_template() || !tx.state.has(Feature::RunOrigins) {
         return;
     }
     let confined = tx.edit.author == Author::Confined;

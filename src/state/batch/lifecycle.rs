@@ -67,7 +67,7 @@ pub(crate) fn end_runs(tx: &mut Transaction<'_>, template: JobId, purge: bool) {
     let runs = tx.state.runs_of(template).filter(|run| purge || run.status.wants_tasks());
     for run in runs.cloned().collect::<Vec<_>>() {
         // The run exists and no etag is expected, so this is never rejected.
-        let _receipt = job::delete(tx.state, tx.edit, (&run.namespace, &run.name), purge, None, tx.events);
+        let _receipt = job::delete(tx, (&run.namespace, &run.name), purge, None);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Job, JobId, JobSpec, JobStatus, JobVersion, Task};
+use quorate_model::{Feature, Job, JobId, JobSpec, JobStatus, JobVersion, Task};
 
 use crate::{
     State,
@@ -14,7 +14,7 @@ impl State {
     /// node that is down, is never obsolete.
     #[must_use]
     pub fn is_obsolete_run(&self, template: &Job, run: &Job) -> bool {
-        self.has_safeguards()
+        self.has(Feature::RunOrigins)
             && run.status.wants_tasks()
             && self.is_outdated(template, run)
             && self.is_stuck(run)
@@ -76,6 +76,6 @@ pub(super) fn stop_obsolete_runs(tx: &mut Transaction<'_>, template: &Job) {
         state.runs_of(template.id).filter(|run| is_scheduled(run) && state.is_obsolete_run(template, run));
     for run in obsolete.cloned().collect::<Vec<_>>() {
         // The run exists and no etag is expected, so this is never rejected.
-        let _receipt = job::delete(tx.state, tx.edit, (&run.namespace, &run.name), false, None, tx.events);
+        let _receipt = job::delete(tx, (&run.namespace, &run.name), false, None);
     }
 }

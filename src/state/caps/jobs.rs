@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{
-    Job, JobSpec, JobVersion, Name, Slot,
+    Feature, Job, JobSpec, JobVersion, Name, Slot,
     caps::{Cap, Usage},
 };
 
@@ -112,7 +112,7 @@ impl State {
     fn new_image_volumes(&self, spec: &JobSpec, stored: Option<&JobSpec>, author: Author) -> u64 {
         let is_known =
             stored.is_some_and(|old| old.keeps_image_volumes() && old.kind.width() >= spec.kind.width());
-        if !self.has_stacks() || !spec.keeps_image_volumes() || is_known {
+        if !self.has(Feature::Stacks) || !spec.keeps_image_volumes() || is_known {
             return 0;
         }
         let namespace = spec.namespace.as_str();

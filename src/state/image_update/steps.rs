@@ -68,13 +68,7 @@ fn start(tx: &mut Transaction<'_>, update: &ImageUpdate, work: Start) -> Result<
     if obstacle(tx.state, update).is_some() {
         return Err(stale());
     }
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    let result = work(&mut Transaction { state: &mut state, edit: tx.edit, events: &mut events }, update);
-    if result.is_ok() {
-        *tx.state = state;
-        tx.events.append(&mut events);
-    }
+    let result = tx.atomically(|draft| work(draft, update));
     Ok(result.unwrap_or_else(|rejection| {
         let what = if update.phase() == Phase::BackingUp { "backup" } else { "deployment" };
         in_phase(update, Phase::Blocked, &format!("its {what} cannot start: {rejection}"))

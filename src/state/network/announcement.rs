@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddrV4};
 
 use quorate_model::{
-    ClusterVersion, Name, Node, NodeId, NodeStatus,
+    Feature, Name, Node, NodeId, NodeStatus,
     task::{MAX_REASON, cut},
 };
 use quorate_proto::common::{TrafficFault, TunnelFault};
@@ -25,9 +25,11 @@ impl State {
         let warnings = peer.warnings.iter().take(MAX_WARNINGS).map(|text| cut(text, MAX_REASON).to_owned());
         let control = peer.control_addresses.iter().filter_map(|text| text.parse::<SocketAddrV4>().ok());
         let control = control.take(MAX_CONTROL_ADDRESSES).map(|address| address.to_string());
-        let stores_faults = self.settings().version >= ClusterVersion::V4;
-        let storable =
-            |fault: &TunnelFault| TunnelFault { lossy: fault.lossy && self.has_outcomes(), ..*fault };
+        let stores_faults = self.has(Feature::TunnelFaults);
+        let storable = |fault: &TunnelFault| TunnelFault {
+            lossy: fault.lossy && self.has(Feature::TrafficFaults),
+            ..*fault
+        };
         let faults = peer.tunnel_faults.iter().take(MAX_TUNNEL_FAULTS).map(storable);
         let names_job = |fault: &&TrafficFault| {
             [&fault.namespace, &fault.job].iter().all(|name| name.parse::<Name>().is_ok())
@@ -41,11 +43,11 @@ impl State {
             subnet: 0,
             keeps_client_addresses: peer
                 .keeps_client_addresses
-                .filter(|_| self.settings().version >= ClusterVersion::V4),
-            warnings: warnings.filter(|_| self.has_safeguards()).collect(),
-            control_addresses: control.filter(|_| self.has_safeguards()).collect(),
+                .filter(|_| self.has(Feature::ClientAddresses)),
+            warnings: warnings.filter(|_| self.has(Feature::NetworkSafeguards)).collect(),
+            control_addresses: control.filter(|_| self.has(Feature::NetworkSafeguards)).collect(),
             tunnel_faults: faults.filter(|_| stores_faults).collect(),
-            traffic_faults: traffic_faults.filter(|_| self.has_outcomes()).collect(),
+            traffic_faults: traffic_faults.filter(|_| self.has(Feature::TrafficFaults)).collect(),
             floating: self.bounded_floating_reports(&peer.floating),
         }
     }
@@ -68,7 +70,7 @@ impl State {
         if new.control_addresses.is_empty() && !new.problem.is_empty() {
             new.control_addresses = old.control_addresses;
         }
-        if !self.has_safeguards() {
+        if !self.has(Feature::NetworkSafeguards) {
             return new;
         }
         if new.wireguard_key != old.wireguard_key

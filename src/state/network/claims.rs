@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_model::{Job, JobId, JobSpec, JobStatus, JobVersion};
+use quorate_model::{Feature, Job, JobId, JobSpec, JobStatus, JobVersion};
 use quorate_proto::common::{HttpRoute, IngressPort, NetworkSettings};
 
 use crate::{
@@ -113,7 +113,7 @@ impl<'a> Others<'a> {
     /// Lets the job of `spec` ask for what other jobs of its stack are giving up.
     pub(super) fn within_stack(self, spec: &'a JobSpec) -> Self {
         let stack = Some(spec.job_options.stack.as_str());
-        let stack = stack.filter(|stack| !stack.is_empty() && self.state.has_stacks());
+        let stack = stack.filter(|stack| !stack.is_empty() && self.state.has(Feature::Stacks));
         Self { stack, name: spec.name.as_str(), ..self }
     }
 

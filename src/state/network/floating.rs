@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use quorate_model::{
-    NodeId,
+    Feature, NodeId,
     task::{MAX_REASON, cut},
 };
 pub use quorate_proto::common::FloatingAddress;
@@ -92,7 +92,8 @@ impl State {
     pub(super) fn bounded_floating_reports(&self, reports: &[FloatingReport]) -> Vec<FloatingReport> {
         let bounded = |floating: &FloatingAddress| {
             let report = reports.iter().find(|report| report.address == floating.address)?;
-            let checked_holder = parse(&report.checked_holder).ok().filter(|_| self.has_outcomes());
+            let checked_holder =
+                parse(&report.checked_holder).ok().filter(|_| self.has(Feature::TrafficFaults));
             Some(FloatingReport {
                 checked_holder: checked_holder.map(|holder| holder.to_string()).unwrap_or_default(),
                 unreachable: report.unreachable && checked_holder.is_some(),

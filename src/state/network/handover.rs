@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Job, JobId, JobSpec, JobVersion};
+use quorate_model::{Feature, Job, JobId, JobSpec, JobVersion};
 use quorate_proto::common::{HttpRoute, IngressPort};
 
 use super::{claims, retained::unused_parts, service};
@@ -97,7 +97,7 @@ fn remove(service: &mut ServiceRecord, excluded: impl Fn(&String) -> bool) {
 
 /// Makes a job's `new` record keep what it still serves for other jobs, and lack what they still serve for it.
 pub(super) fn adjust(state: &State, job: &Job, old: &ServiceRecord, new: &mut ServiceRecord) {
-    if !state.has_outcomes() {
+    if !state.has(Feature::Successions) {
         return;
     }
     if let Some(record) = state.succession(job) {

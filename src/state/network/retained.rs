@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{ClusterVersion, JobSpec};
+use quorate_model::{Feature, JobSpec};
 use quorate_proto::common::{HttpRoute, IngressPort, RouteRule};
 
 use super::{
@@ -25,7 +25,7 @@ pub(super) fn add(state: &State, spec: &JobSpec, old: &ServiceRecord, new: &mut 
 
 /// Before this version, some ports and routes stopped working as soon as a deployment began.
 fn serves_earlier_versions(state: &State) -> bool {
-    state.settings().version >= ClusterVersion::V4
+    state.has(Feature::RetainedRoutes)
 }
 
 fn add_networks(old: &ServiceRecord, new: &mut ServiceRecord) {

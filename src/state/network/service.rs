@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use quorate_model::{
-    InvalidList, Job, JobId, JobSpec, JobStatus, JobVersion, network::DEFAULT_NETWORK, secret::DataKind,
+    Feature, InvalidList, Job, JobId, JobSpec, JobStatus, JobVersion, network::DEFAULT_NETWORK,
+    secret::DataKind,
 };
 use quorate_proto::common::IngressPort;
 
@@ -290,7 +291,7 @@ fn update(tx: &mut Transaction<'_>, job: &Job, old: &ServiceRecord) {
 pub(super) fn reindex(tx: &mut Transaction<'_>, job: JobId, old: &BTreeSet<String>, new: &BTreeSet<String>) {
     for key in old.symmetric_difference(new) {
         // Between a handover and its new spec, a job may be synced with the old one.
-        let was_handed_over = tx.state.has_stacks()
+        let was_handed_over = tx.state.has(Feature::Stacks)
             && tx.state.get::<NetworkClaim>(key).is_some_and(|claim| claim.job != job.0);
         if was_handed_over {
             continue;

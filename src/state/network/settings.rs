@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, sync::LazyLock};
 
 use ipnet::Ipv4Net;
-use quorate_model::{InvalidList, JobId, JobStatus, Name, network::DEFAULT_NETWORK, task::cut};
+use quorate_model::{Feature, InvalidList, JobId, JobStatus, Name, network::DEFAULT_NETWORK, task::cut};
 use quorate_proto::{common::NetworkSettings, parse_port_ranges};
 
 use super::{claims, floating, networks, peers, pool::Pool, receipt, service};
@@ -226,7 +226,7 @@ pub(super) fn configure(tx: &mut Transaction<'_>, change: &NetworkSettings) -> R
     let view = tx.state.clone();
     let mut new = merge_settings(Some(view.network_settings()), change).map_err(Rejection::Invalid)?;
     let enables_overlay = new.is_overlay() && !view.network_settings().is_overlay();
-    if enables_overlay && view.has_safeguards() {
+    if enables_overlay && view.has(Feature::NetworkSafeguards) {
         deny_by_default(&mut new);
     }
     if new == *view.network_settings() {

@@ -1,6 +1,6 @@
 //! The history of alerts. An alert that has a cause is listed in the incident of that cause, and has none of its own.
 
-use quorate_model::{proto::timestamp, task::cut};
+use quorate_model::{Feature, proto::timestamp, task::cut};
 pub use quorate_proto::api::Incident;
 
 use super::{Alert, AlertKind, alert_key, node_subject};
@@ -85,7 +85,7 @@ pub fn all(state: &State) -> Vec<&Incident> {
 
 /// Records an alert that fires. Returns the number of its incident, or 0 if it has none.
 pub(super) fn begin(tx: &mut Transaction<'_>, alert: &Alert, number: u64) -> u64 {
-    if !tx.state.has_outcomes() {
+    if !tx.state.has(Feature::Incidents) {
         return 0;
     }
     if let Some(cause) = cause_key(alert) {

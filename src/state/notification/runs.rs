@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_model::{Job, JobId, JobStatus, Name, Task, TaskEventKind};
+use quorate_model::{Feature, Job, JobId, JobStatus, Name, Task, TaskEventKind};
 
 use crate::{Resource, State, pb::LastRun};
 
@@ -121,7 +121,7 @@ pub fn retries(task: &Task) -> u32 {
 pub fn last_failure<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> String {
     // The text can be stored, so all managers must agree on it.
     let lacked_memory =
-        |task: &Task| state.has_outcomes() && last_exit(task) == Some(TaskEventKind::OutOfMemory);
+        |task: &Task| state.has(Feature::Incidents) && last_exit(task) == Some(TaskEventKind::OutOfMemory);
     let reason = |task: &Task| match task.status.exit_code {
         _ if task.status.state.is_failure() => Some(task.status.reason.to_string()),
         Some(code) if task.status.restarts > 0 && lacked_memory(task) => {

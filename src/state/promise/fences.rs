@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_model::{
-    ClusterVersion, Job, Task, TaskState,
+    Feature, Job, Task, TaskState,
     control::{ContainerControl, TaskControl},
     group,
     protection::promotion_limit,
@@ -36,7 +36,7 @@ impl State {
         if self.is_single_instance(task) || is_confirmed(task) {
             return true;
         }
-        if !task.is_unplaced() || !self.has_stacks() {
+        if !task.is_unplaced() || !self.has(Feature::Fences) {
             return false;
         }
         // A task without a node stands for its predecessor, which may still run on a node that is cut off.
@@ -85,7 +85,7 @@ fn starts_fenced(state: &State, task: &Task) -> bool {
 }
 
 fn has_current_agent(state: &State, task: &Task) -> bool {
-    state.node_of(task).is_some_and(|node| node.facts.supports(ClusterVersion::V4))
+    state.node_of(task).is_some_and(|node| node.facts.has(Feature::Fences))
 }
 
 fn millis(limit: Option<Duration>) -> u64 {
@@ -98,7 +98,7 @@ fn with_control(task: Task, control: TaskControl) -> Task {
 
 /// Completes a task that is being assigned. Its agent cannot have it without this, and so need not confirm it.
 pub(crate) fn assigned(state: &State, task: Task) -> Task {
-    if !state.has_stacks() || !has_current_agent(state, &task) {
+    if !state.has(Feature::Fences) || !has_current_agent(state, &task) {
         return task;
     }
     let limit = state.placement_spec(&task).and_then(|spec| spec.restart_delay_limit());

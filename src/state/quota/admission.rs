@@ -3,7 +3,7 @@
 //! Only a rise is refused, so a namespace whose limit was lowered can still update and shrink its jobs. A write must fit
 //! beside what the other jobs declare (ADR 0028), and beside what their tasks still hold beyond that.
 
-use quorate_model::recorded::errors::quota_exceeded;
+use quorate_model::{Feature, recorded::errors::quota_exceeded};
 use quorate_model::{
     Job, JobSpec,
     quota::{Amounts, JOBS, amount, display},
@@ -111,23 +111,22 @@ fn within_quota<T>(
     write: impl FnOnce(&mut Transaction<'_>) -> Result<T, Rejection>,
 ) -> Result<T, Rejection> {
     let Some(quota) = tx.state.quota(spec.namespace.as_str()).cloned() else { return write(tx) };
-    let mut trial = State::clone(tx.state);
-    let mut events = Vec::new();
-    let written = write(&mut Transaction { state: &mut trial, edit: tx.edit, events: &mut events })?;
-    if spec.kind.is_global() {
-        charge_wanted_nodes(tx.state, &mut trial, spec);
-    }
+    let before = tx.state.clone();
+    tx.atomically(|trial| {
+        let written = write(trial)?;
+        if spec.kind.is_global() {
+            charge_wanted_nodes(&before, trial.state, spec);
+        }
 
-    let after = &trial.quota(&quota.namespace).unwrap_or(&quota).used;
-    check_declared(&quota, after, spec)?;
-    // A run may replace earlier ones that are still stopping.
-    let counts_lingering = tx.state.has_safeguards() && !tx.edit.is_launch;
-    if counts_lingering {
-        check_lingering(tx.state, &quota, after, spec)?;
-    }
-    *tx.state = trial;
-    tx.events.append(&mut events);
-    Ok(written)
+        let after = &trial.state.quota(&quota.namespace).unwrap_or(&quota).used;
+        check_declared(&quota, after, spec)?;
+        // A run may replace earlier ones that are still stopping.
+        let counts_lingering = before.has(Feature::QuotaGrants) && !trial.edit.is_launch;
+        if counts_lingering {
+            check_lingering(&before, &quota, after, spec)?;
+        }
+        Ok(written)
+    })
 }
 
 /// A global job declares no size, so the write is charged for the nodes that the job wants in `trial`.

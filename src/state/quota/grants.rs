@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Job, JobId, Node, NodeStatus, Slot, TaskState};
+use quorate_model::{Feature, Job, JobId, Node, NodeStatus, Slot, TaskState};
 
 use super::{
     admission::exceeded,
@@ -43,8 +43,8 @@ impl State {
         });
         let Some(spec) = spec else { return Vec::new() };
         // These tasks outlast their node's eligibility.
-        let is_updating =
-            self.has_safeguards() && self.deployment(job).is_some_and(|one| one.is_open() && !one.initial);
+        let is_updating = self.has(Feature::QuotaGrants)
+            && self.deployment(job).is_some_and(|one| one.is_open() && !one.initial);
         let lingers = |node: &Node| {
             (spec.kind.is_batch() || is_updating || node.status == NodeStatus::Down)
                 && self.tasks_of_slot(job.id, Slot(node.id.0)).any(|task| task.is_live())

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Job, JobSpec, Slot, SlotRole, Task, TaskState};
+use quorate_model::{Feature, Job, JobSpec, Slot, SlotRole, Task, TaskState};
 
 use crate::{
     State,
@@ -25,7 +25,7 @@ impl Canaries {
     /// such as a canary on a down node.
     pub(super) fn if_changed_since(state: &State, job: &Job, spec: &JobSpec, seen: u64) -> Option<Self> {
         // Entries of older cluster versions must replay with the result that they had.
-        if !state.has_safeguards() {
+        if !state.has(Feature::Refreshes) {
             return None;
         }
         let deployment = state.deployment(job).filter(|latest| latest.is_open() && !latest.promoted)?;

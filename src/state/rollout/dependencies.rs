@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState, dependency::cycle_through,
-    options::Dependency, recorded::dependencies::awaited, task::HealthState,
+    Feature, Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState,
+    dependency::cycle_through, options::Dependency, recorded::dependencies::awaited, task::HealthState,
 };
 
 use crate::{
@@ -39,7 +39,9 @@ fn progress_of(state: &State, job: &Job) -> DependencyProgress {
 
 /// Records that a version of a job is past its dependencies. Its tasks cannot show that, because they may all be removed.
 pub(crate) fn record_start(state: &mut State, job: JobId, version: JobVersion) {
-    let Some(job) = state.job(job).filter(|job| state.has_safeguards() && has_dependencies(job)) else {
+    let Some(job) =
+        state.job(job).filter(|job| state.has(Feature::DependencyProgress) && has_dependencies(job))
+    else {
         return;
     };
     let progress = progress_of(state, job);
@@ -51,7 +53,7 @@ pub(crate) fn record_start(state: &mut State, job: JobId, version: JobVersion) {
 /// Records in the dependents of a job that is being purged whether it had completed.
 pub(crate) fn record_purge(state: &mut State, purged: &Job) {
     // Runs come and go by the thousand, and their names are not meant to be depended on.
-    if !state.has_safeguards() || state.run(purged.id).is_some() {
+    if !state.has(Feature::DependencyProgress) || state.run(purged.id).is_some() {
         return;
     }
     let name = purged.name.to_string();

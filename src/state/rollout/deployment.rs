@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    Job, JobId, JobKind, JobSpec, JobVersion, Task, TaskState,
+    Feature, Job, JobId, JobKind, JobSpec, JobVersion, Task, TaskState,
     recorded::authors,
     task::{MAX_REASON, cut},
     update::OnFailure,
@@ -167,7 +167,7 @@ pub(crate) fn adopt_rollouts(tx: &mut Transaction<'_>) {
             let newest = view.tasks_of_slot(job.id, task.slot).next_back();
             task.desired < TaskState::Remove && newest.is_some_and(|newest| newest.id == task.id)
         };
-        let counts = |task: &Task| task.is_live() || (view.has_safeguards() && awaits_refill(task));
+        let counts = |task: &Task| task.is_live() || (view.has(Feature::Refreshes) && awaits_refill(task));
         let outdated = view.tasks_of(job.id).filter(|task| counts(task) && !job.is_current(task.version));
         if let from @ Some(_) = outdated.map(|task| task.version).min() {
             let start = Start { from, initial: false, ..Start::INITIAL };
@@ -321,7 +321,7 @@ fn record_progress(state: &State, deployment: &mut Deployment, progress: Deploym
         deployment.progressed_ms = now;
     }
     // Before cluster version 3, the wait for a dependency had no deadline.
-    let still_waits = progress.blocked && state.has_safeguards();
+    let still_waits = progress.blocked && state.has(Feature::DependencyProgress);
     if old.blocked && !still_waits {
         deployment.resumed_ms = now;
     }

@@ -1,6 +1,6 @@
 //! Changes of a job's type, such as from replicated to global. Only the job of a stack can change it, since cluster version 5.
 
-use quorate_model::{Invalid, Job, JobSpec, Slot, Task, TaskId, TaskState};
+use quorate_model::{Feature, Invalid, Job, JobSpec, Slot, Task, TaskId, TaskState};
 
 use super::deployment;
 use crate::{
@@ -55,7 +55,7 @@ pub(crate) fn check(state: &State, stored: &JobSpec, spec: &JobSpec) -> Result<(
     let is_of_stack =
         !spec.job_options.stack.is_empty() && spec.job_options.stack == stored.job_options.stack;
     // The runs of a template would be left without it.
-    if !state.has_outcomes() || !is_of_stack || stored.is_template() {
+    if !state.has(Feature::Successions) || !is_of_stack || stored.is_template() {
         return Err(Rejection::JobTypeChanged {
             namespace: spec.namespace.clone(),
             name: spec.name.clone(),

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Drain, InvalidList, Name, Node, NodeId, NodeStatus, Revision, Task, TaskState, TaskStatus,
+    Drain, Feature, InvalidList, Name, Node, NodeId, NodeStatus, Revision, Task, TaskState, TaskStatus,
     node::check_labels, task::MAX_REASON,
 };
 
@@ -22,7 +22,7 @@ const COLLECT_AFTER: Duration = Duration::from_secs(72 * 3600);
 
 impl State {
     pub(crate) fn runs_manager(&self, node: &Name) -> bool {
-        self.has_deployments() && self.manager_named(node.as_str()).is_some()
+        self.has(Feature::NodeCollection) && self.manager_named(node.as_str()).is_some()
     }
 
     /// The node's drain as of `now`, if it has advanced. Tasks of a down node count as gone once they were replaced.
@@ -47,7 +47,7 @@ impl State {
         let has_volume = |task: &Arc<Task>| {
             self.spec_of(task).is_some_and(|spec| spec.stays_on_node() && !spec.kind.is_global())
         };
-        self.has_deployments()
+        self.has(Feature::NodeCollection)
             && node.status == NodeStatus::Down
             && now >= self.after_running(node.status_since, COLLECT_AFTER)
             && self.active_task_count(node.id) == 0

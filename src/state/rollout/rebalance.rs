@@ -183,17 +183,15 @@ pub(super) fn advance(tx: &mut Transaction<'_>, step: &RebalanceStep) -> Result<
 
 /// Creates a surge task and assigns it, or does neither. A move is therefore never pending, and never preempts.
 fn begin(tx: &mut Transaction<'_>, job: &Job, seen: u64, planned: RebalanceMove) -> Option<RebalanceMove> {
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    let replacement = TaskId(state.meta.next_task);
+    let replacement = TaskId(tx.state.meta.next_task);
     let action = SlotAction::Surge.into();
     let changes =
         vec![SlotChange { action, task: planned.task, version: job.version.0, ..SlotChange::default() }];
-    let mut trial = Transaction { state: &mut state, edit: tx.edit, events: &mut events };
-    step::apply(&mut trial, &RolloutStep { job: job.id.0, seen, changes }).ok()?;
-    task::assign(&mut state, tx.edit.at, &[(replacement, NodeId(planned.node))], &mut events);
-    let node = state.task(replacement)?.node?;
-    *tx.state = state;
-    tx.events.append(&mut events);
+    let assigned = tx.atomically(|trial| {
+        step::apply(trial, &RolloutStep { job: job.id.0, seen, changes }).map_err(drop)?;
+        task::assign(trial.state, trial.edit.at, &[(replacement, NodeId(planned.node))], trial.events);
+        trial.state.task(replacement).and_then(|task| task.node).ok_or(())
+    });
+    let node = assigned.ok()?;
     Some(RebalanceMove { task: planned.task, node: node.0, replacement: replacement.0 })
 }

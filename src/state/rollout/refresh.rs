@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_model::{Job, JobSpec, JobVersion, SlotRole, Task};
+use quorate_model::{Feature, Job, JobSpec, JobVersion, SlotRole, Task};
 
 use super::{
     dependencies, deployment,
@@ -143,7 +143,7 @@ fn is_alike(one: &JobSpec, other: &JobSpec) -> bool {
 /// The update whose version may not reach further slots until a user or a dependency lets it.
 fn held_deployment<'a>(state: &'a State, job: &Job) -> Option<&'a Deployment> {
     let update =
-        state.deployment(job).filter(|one| state.has_safeguards() && one.is_open() && !one.initial)?;
+        state.deployment(job).filter(|one| state.has(Feature::Refreshes) && one.is_open() && !one.initial)?;
     let is_held = !update.promoted
         || state.halted_deployment(job).is_some()
         || !state.unmet_dependencies(job).is_empty();

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Job, JobSpec, JobVersion, Task, update::OnFailure};
+use quorate_model::{Feature, Job, JobSpec, JobVersion, Task, update::OnFailure};
 
 use crate::{
     State,
@@ -16,7 +16,7 @@ impl State {
     /// The spec by which a task is placed.
     #[must_use]
     pub fn placement_spec(&self, task: &Task) -> Option<&Arc<JobSpec>> {
-        if !self.has_deployments() {
+        if !self.has(Feature::Deployments) {
             return self.spec_of(task);
         }
         self.rules_of_version(self.job(task.job)?, task.version)
@@ -43,7 +43,7 @@ impl State {
     /// The update whose version may not spread because it is paused, has failed or is busy with a refresh.
     #[must_use]
     pub fn halted_deployment(&self, job: &Job) -> Option<&Deployment> {
-        if !self.has_safeguards() || job.version == JobVersion(1) {
+        if !self.has(Feature::Refreshes) || job.version == JobVersion(1) {
             return None;
         }
         let deployment = self.deployment(job).filter(|deployment| !deployment.initial)?;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{
-    Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState,
+    Feature, Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState,
     fencing::{fencing_delay, lapse_grace},
 };
 
@@ -152,7 +152,7 @@ impl State {
 
     /// The task that must stop, or take its slot back, before an unplaced one may be placed.
     fn awaited_predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
-        if !self.has_deployments() || task.tracking.role == SlotRole::Surge {
+        if !self.has(Feature::Deployments) || task.tracking.role == SlotRole::Surge {
             return None;
         }
         let has_returned = |other: &Task| {
@@ -184,7 +184,7 @@ impl State {
     /// Whether a task that is pinned to a node may use it despite disk pressure, because its data is there.
     #[must_use]
     pub fn returns_to_data(&self, task: &Task) -> bool {
-        self.has_outcomes() && self.spec_of(task).is_some_and(|spec| !spec.kind.is_global())
+        self.has(Feature::MachineFaults) && self.spec_of(task).is_some_and(|spec| !spec.kind.is_global())
     }
 
     /// For a single-instance task, how long after its node went down the agent has certainly stopped it.
@@ -236,7 +236,7 @@ impl State {
                 "its node is down, and the job allows a single instance: replaced after {wait}"
             ));
         }
-        if self.has_deployments() && self.is_bound_to_node(task) {
+        if self.has(Feature::Deployments) && self.is_bound_to_node(task) {
             let bound = if spec.kind.is_global() { "it belongs there" } else { "its volume is there" };
             return Some(format!("waiting for its node to return, because {bound}"));
         }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobId, JobVersion, SlotRole, Task, TaskId, TaskState, TaskStatus};
+use quorate_model::{Feature, Job, JobId, JobVersion, SlotRole, Task, TaskId, TaskState, TaskStatus};
 
 use super::{SlotHeads, budget::Budget, canaries::Canaries, dependencies, deployment, stale_plan, tracking};
 use crate::{
@@ -110,7 +110,7 @@ fn is_valid(job: &Job, heads: SlotHeads<'_>, change: &SlotChange) -> bool {
 /// A global job may have released the slot's node since the plan was made, and another job may be using that quota.
 fn is_within_quota(state: &State, job: &Job, heads: SlotHeads<'_>, change: &SlotChange) -> bool {
     // Entries of older cluster versions must replay with the result that they had.
-    let needs_grant = state.has_safeguards() && creates(change.action()).is_some();
+    let needs_grant = state.has(Feature::QuotaGrants) && creates(change.action()).is_some();
     !needs_grant || state.is_granted(job, heads.primary.slot)
 }
 

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_model::{
-    CrashStreak, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState, TaskStatus,
-    Tracking, control::Control,
+    CrashStreak, Feature, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState,
+    TaskStatus, Tracking, control::Control,
 };
 
 use super::SlotHeads;
@@ -17,12 +17,12 @@ const MAX_FAILED_NODES: usize = 8;
 pub(crate) fn observe(state: &State, at: Revision, task: &Task, new: &TaskStatus) -> Tracking {
     let old = &task.status;
     let mut tracking = task.tracking.clone();
-    if !state.has_deployments() {
+    if !state.has(Feature::Deployments) {
         return tracking;
     }
     let lapses = |status: &TaskStatus| status.health.as_ref().map_or(0, |health| health.lapses);
     let assigned = new.state == TaskState::Assigned;
-    if assigned && tracking.nominated().is_some() && state.has_safeguards() {
+    if assigned && tracking.nominated().is_some() && state.has(Feature::Nominations) {
         tracking = tracking.with_hints(|hints| hints.has_preempted = true);
     }
     // Only the newest status is reported, so the counters reveal what happened in between.
@@ -42,7 +42,7 @@ pub(crate) fn observe(state: &State, at: Revision, task: &Task, new: &TaskStatus
         return tracking;
     }
     tracking.crashed = at;
-    if state.has_safeguards() {
+    if state.has(Feature::CrashStreaks) {
         return with_crashes(state, task, tracking, unasked_restarts.saturating_add(u32::from(ended)));
     }
     tracking

@@ -3,7 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_model::{
-    ImagePull, Job, JobId, JobOptions, JobSpec, JobStatus, JobVersion, Revision, TaskState, VersionInfo,
+    Feature, ImagePull, Job, JobId, JobOptions, JobSpec, JobStatus, JobVersion, Revision, TaskState,
+    VersionInfo,
 };
 
 use super::{
@@ -201,7 +202,7 @@ fn start(state: &State, old: &Job, new: &Job, spec: &JobSpec, cause: Cause<'_>) 
     let was_batch = old.spec().is_some_and(|stored| stored.kind.is_batch());
     let from = (!was_batch && is_stable(state, old)).then_some(old.version).or(earlier).or_else(serving);
     // A stopped job that was started again still has only its stopped tasks while it waits for a dependency.
-    let has_yet_to_start = state.has_safeguards()
+    let has_yet_to_start = state.has(Feature::Refreshes)
         && state.deployment(old).is_some_and(|latest| latest.initial && latest.is_open())
         && tasks().all(|t| t.desired >= TaskState::Shutdown);
     let idle = old.status == JobStatus::Stopped

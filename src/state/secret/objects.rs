@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate_model::{
-    Job, JobSpec, JobStatus, Name,
+    Feature, Job, JobSpec, JobStatus, Name,
     caps::Usage,
     secret::{DataKind, check_object},
 };
@@ -45,7 +45,7 @@ pub(super) fn create(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Re
 /// A job version that pins a deleted object must never get the value of its namesake, so numbering continues above every
 /// pin.
 fn first_version(state: &State, id: DataId<'_>, namespace: &Name) -> u32 {
-    if !state.has_safeguards() {
+    if !state.has(Feature::SecretNumbering) {
         return 1;
     }
     pinned_versions(state, id, namespace).last().map_or(1, |newest| newest.saturating_add(1))
@@ -74,21 +74,19 @@ pub(super) fn rotate(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Re
         id.version(tx.state, None)?.content.as_ref().map(identity) == write.content.as_ref().map(identity);
     record.version += u32::from(!unchanged);
     let version = record.version;
-    // Any job may refuse the value, so work on a copy of the state.
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    let draft = &mut Transaction { state: &mut state, edit: tx.edit, events: &mut events };
-    draft.put(record);
-    if !unchanged {
-        let added = new_version(draft, write, version);
-        draft.put(added.clone());
-        let updated_jobs = update_jobs(draft, id, &namespace, version, &write.skip_jobs)?;
-        draft.put(SecretVersion { updated_jobs, ..added });
-        prune(draft, id, &namespace, version);
-    }
-    tx.check_draft(id.namespace, id.size_cap(), &state)?;
-    *tx.state = state;
-    tx.events.append(&mut events);
+    let before = tx.state.clone();
+    // Any job may refuse the value.
+    tx.atomically(|draft| {
+        draft.put(record);
+        if !unchanged {
+            let added = new_version(draft, write, version);
+            draft.put(added.clone());
+            let updated_jobs = update_jobs(draft, id, &namespace, version, &write.skip_jobs)?;
+            draft.put(SecretVersion { updated_jobs, ..added });
+            prune(draft, id, &namespace, version);
+        }
+        draft.check_growth(id.namespace, id.size_cap(), &before)
+    })?;
     Ok(Receipt::Resource { key: id.key(), version: version.into(), unchanged })
 }
 

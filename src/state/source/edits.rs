@@ -1,6 +1,9 @@
 //! What users and webhooks do to a source.
 
-use quorate_model::caps::{Cap, Usage};
+use quorate_model::{
+    Feature,
+    caps::{Cap, Usage},
+};
 use quorate_proto::api::SourceSettings;
 
 use super::{is_paused, log, options, runs, settings, sharing};
@@ -112,7 +115,7 @@ fn replace(stored: &mut Option<SealedValue>, sent: Option<&SealedValue>) {
 }
 
 fn mark_configured(tx: &Transaction<'_>, source: &mut SourceRecord) {
-    if tx.state.has_outcomes() {
+    if tx.state.has(Feature::SelectiveDeploys) {
         source.configured = tx.edit.at.0;
     }
 }
@@ -198,7 +201,7 @@ pub(super) fn record_refusal(tx: &mut Transaction<'_>, mut source: SourceRecord)
 
 /// Requests a run of the whole commit, and not only of what has changed.
 fn request_sync(tx: &mut Transaction<'_>, mut source: SourceRecord) {
-    source.is_requested = tx.state.has_outcomes();
+    source.is_requested = tx.state.has(Feature::SelectiveDeploys);
     request_run(tx, source);
 }
 

@@ -1,6 +1,6 @@
 //! How a source and its stack affect each other.
 
-use quorate_model::{JobVersion, Name, NodeStatus};
+use quorate_model::{Feature, JobVersion, Name, NodeStatus};
 use quorate_proto::api::{SourceRunState, StackOrigin};
 
 use super::{baseline, edits, role, running, runs::running_mut};
@@ -58,7 +58,7 @@ pub(crate) fn commit_of(state: &State, change: &StackApply) -> String {
 #[must_use]
 pub fn jobs_to_restore<'a>(state: &State, source: &'a SourceRecord) -> Option<&'a [String]> {
     let predates_upgrade = source.is_unsettled && source.unsettled_jobs.is_empty();
-    (state.has_outcomes() && !predates_upgrade).then_some(&source.unsettled_jobs)
+    (state.has(Feature::SelectiveDeploys) && !predates_upgrade).then_some(&source.unsettled_jobs)
 }
 
 /// Accounts for a change after which the stack's newest revision is `number`. `before` is the state without it.
@@ -75,8 +75,11 @@ pub(crate) fn record_change(tx: &mut Transaction<'_>, before: &State, change: &S
             edits::pause(tx, source, &format!("rolled the stack back to revision {}", change.restores));
         }
         (true, false) => {
-            let changed =
-                if tx.state.has_outcomes() { changed_jobs(before, tx.state, change) } else { Vec::new() };
+            let changed = if tx.state.has(Feature::SelectiveDeploys) {
+                changed_jobs(before, tx.state, change)
+            } else {
+                Vec::new()
+            };
             if let Some(mut unsettled) = restorable {
                 unsettled.extend_from_slice(&changed);
                 unsettled.sort();
@@ -114,7 +117,7 @@ pub(super) fn has_rolled_back(state: &State, source: &SourceRecord) -> bool {
     let Ok(namespace) = source.namespace.parse::<Name>() else { return false };
     let mut later =
         state.stack_revisions(&namespace, &source.name).filter(|revision| revision.number > applied);
-    state.has_outcomes() && applied != 0 && later.any(|revision| revision.restores != 0)
+    state.has(Feature::SelectiveDeploys) && applied != 0 && later.any(|revision| revision.restores != 0)
 }
 
 /// Unlike those of the new revision, they do not include what was changed by hand since the previous one.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{JobSpec, Name, Revision};
+use quorate_model::{Feature, JobSpec, Name, Revision};
 
 use super::history;
 use crate::{
@@ -51,24 +51,22 @@ pub(super) fn all_or_none(tx: &mut Transaction<'_>, change: &StackApply) -> Resu
     if change.basis.as_ref().is_some_and(|basis| is_stale(tx.state, &namespace, &change.stack, basis)) {
         return Err(STALE_BASIS);
     }
-    // Any write may be rejected, so work on a copy of the state.
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    let draft = &mut Transaction { state: &mut state, edit: tx.edit, events: &mut events };
-    history::adopt(draft, &namespace, &change.stack);
-    let before = draft.state.clone();
-    for write in &change.writes {
-        let receipt = run(draft, &namespace, write)?;
-        if let Receipt::Job { id, .. } = &receipt {
-            crate::stack_intent::yield_to_edit(draft, *id);
+    // Any write may be rejected.
+    let before = tx.atomically(|draft| -> Result<State, Rejection> {
+        history::adopt(draft, &namespace, &change.stack);
+        let before = draft.state.clone();
+        for write in &change.writes {
+            let receipt = run(draft, &namespace, write)?;
+            if let Receipt::Job { id, .. } = &receipt {
+                crate::stack_intent::yield_to_edit(draft, *id);
+            }
+            if let Some(context) = &write.audit {
+                audit_log::record_outcome(draft, context, None, &Ok(receipt));
+            }
         }
-        if let Some(context) = &write.audit {
-            audit_log::record_outcome(draft, context, None, &Ok(receipt));
-        }
-    }
-    history::record(draft, &before, &namespace, change);
-    *tx.state = state;
-    tx.events.append(&mut events);
+        history::record(draft, &before, &namespace, change);
+        Ok(before)
+    })?;
     let number = tx.state.stack_revision(&namespace, &change.stack).map_or(0, |newest| newest.number);
     crate::source::stacks::record_change(tx, &before, change, number);
     Ok(Receipt::Resource { key: change.restores.to_string(), version: number.into(), unchanged: false })
@@ -89,7 +87,7 @@ fn is_stale(state: &State, namespace: &Name, stack: &str, basis: &StackBasis) ->
             .running_intents_of(namespace.as_str(), stack)
             .any(|intent| intent.recorded_revision > basis.seen)
         || data.any(|record| record.changed.0 > basis.seen)
-        || (state.has_outcomes() && has_new_revision())
+        || (state.has(Feature::SelectiveDeploys) && has_new_revision())
 }
 
 fn run(tx: &mut Transaction<'_>, namespace: &Name, write: &StackWrite) -> Result<Receipt, Rejection> {
@@ -99,14 +97,14 @@ fn run(tx: &mut Transaction<'_>, namespace: &Name, write: &StackWrite) -> Result
     match command {
         Write::ApplyJob(sent) => {
             let spec = JobSpec::try_from(sent.clone()).map_err(Rejection::JobInvalid)?;
-            job::apply_job(tx.state, tx.edit, &Arc::new(spec), expect, tx.events)
+            job::apply_job(tx, &Arc::new(spec), expect)
         }
         Write::StopJob(name) | Write::PurgeJob(name) => {
             let purge = matches!(command, Write::PurgeJob(_));
-            job::delete(tx.state, tx.edit, (namespace, &parse_name("job", name)?), purge, expect, tx.events)
+            job::delete(tx, (namespace, &parse_name("job", name)?), purge, expect)
         }
         Write::ScaleJob(StackScale { job, replicas }) => {
-            job::scale(tx.state, tx.edit, (namespace, &parse_name("job", job)?), *replicas, expect, tx.events)
+            job::scale(tx, (namespace, &parse_name("job", job)?), *replicas, expect)
         }
         Write::Operation(bytes) => Operation::decode(bytes).map_err(|_| malformed())?.apply(tx),
     }

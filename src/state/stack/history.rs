@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use quorate_model::{
-    Name,
+    Feature, Name,
     caps::{Cap, Usage},
 };
 
@@ -87,7 +87,8 @@ pub(crate) fn adopt(tx: &mut Transaction<'_>, namespace: &Name, stack: &str) {
 /// Adds a revision if the stack differs from its newest, or gets new files. `before` is the state without `change`.
 pub(super) fn record(tx: &mut Transaction<'_>, before: &State, namespace: &Name, change: &StackApply) {
     let previous = before.stack_revision(namespace, &change.stack);
-    let is_by_hand = tx.state.has_outcomes() && change.origin.is_none() && change.restores == 0;
+    let is_by_hand =
+        tx.state.has(Feature::SelectiveDeploys) && change.origin.is_none() && change.restores == 0;
     if is_by_hand && change.sources.is_none() && repin::record_pull(tx, before, namespace, &change.stack) {
         return;
     }

@@ -46,21 +46,18 @@ pub fn transfers_started_at(state: &State, namespace: &str, revision: u64) -> Ve
 }
 
 pub(super) fn start(tx: &mut Transaction<'_>, start: &StackTransfers) -> Result<Receipt, Rejection> {
-    // Any of them may be rejected, so work on a copy of the state.
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    let draft = &mut Transaction { state: &mut state, edit: tx.edit, events: &mut events };
-    for held in &start.holds {
-        hold(draft, start, held)?;
-    }
-    let backups = start.backups.iter().cloned().map(Action::StartBackup);
-    let restores = start.restores.iter().cloned().map(Action::StartRestore);
-    for action in backups.chain(restores) {
-        volume::apply(draft, &VolumeOperation { action: Some(action) })?;
-    }
-    *tx.state = state;
-    tx.events.append(&mut events);
-    Ok(Receipt::Done)
+    // Any of them may be rejected.
+    tx.atomically(|draft| {
+        for held in &start.holds {
+            hold(draft, start, held)?;
+        }
+        let backups = start.backups.iter().cloned().map(Action::StartBackup);
+        let restores = start.restores.iter().cloned().map(Action::StartRestore);
+        for action in backups.chain(restores) {
+            volume::apply(draft, &VolumeOperation { action: Some(action) })?;
+        }
+        Ok(Receipt::Done)
+    })
 }
 
 /// The hold ends when the restored copy takes the record's place.

@@ -107,12 +107,7 @@ pub(super) fn as_author(
 ) -> Result<(), Rejection> {
     let edit =
         &Edit { by: intent.author.as_str().into(), author: Author::of(intent.confined), ..tx.edit.clone() };
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    writes(&mut Transaction { state: &mut state, edit, events: &mut events })?;
-    *tx.state = state;
-    tx.events.append(&mut events);
-    Ok(())
+    tx.with_edit(edit).atomically(writes)
 }
 
 pub(super) fn begin(
@@ -199,7 +194,7 @@ fn stop(tx: &mut Transaction<'_>, job: &Job, step: &mut IntentStep) -> Result<()
         step.nodes = nodes.into_iter().collect();
     }
     if purge || (step.containers.is_empty() && needs_stop(job)) {
-        job::delete(tx.state, tx.edit, (&job.namespace, &job.name), purge, None, tx.events)?;
+        job::delete(tx, (&job.namespace, &job.name), purge, None)?;
     }
     Ok(())
 }
@@ -222,7 +217,7 @@ fn resume(tx: &mut Transaction<'_>, job: &Job, step: &IntentStep) -> Result<(), 
         )?;
     }
     if let Some(replicas) = step.replicas.filter(|_| is_stopped || is_scale) {
-        job::scale(tx.state, tx.edit, (&job.namespace, &job.name), replicas, None, tx.events)?;
+        job::scale(tx, (&job.namespace, &job.name), replicas, None)?;
     }
     Ok(())
 }

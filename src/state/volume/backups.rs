@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    InvalidList, Name,
+    Feature, InvalidList, Name,
     caps::{Cap, Usage},
     protection::check_rate,
     proto::timestamp,
@@ -255,7 +255,7 @@ fn check_restorable(
         if existing.copy.is_some()
             || existing.shared
             || !existing.driver.is_empty()
-            || (!existing.location.is_empty() && !state.has_stacks())
+            || (!existing.location.is_empty() && !state.has(Feature::ProtectedPaths))
         {
             return Err(wrong_state(format!(
                 "volume {name} cannot be restored in place: restore it under another name"

@@ -1,7 +1,7 @@
 //! Creates, binds and deletes volumes at a user's request.
 
 use quorate_model::{
-    ClusterVersion, InvalidList, JobSpec, Name, Node, NodeStatus, Task, TaskState, VolumeOptions,
+    Feature, InvalidList, JobSpec, Name, Node, NodeStatus, Task, TaskState, VolumeOptions,
     caps::{Cap, Usage},
     volume::{MAX_NAME, check_name, check_options},
 };
@@ -71,7 +71,7 @@ pub(super) fn bind(tx: &mut Transaction<'_>, bind: &VolumeBind) -> Result<(), Re
     let mut candidates = candidates(state, node)?;
     candidates.retain(|node| {
         let has_storage = state.get::<NodeStorage>(node.name.as_str()).is_some();
-        has_storage && node.status == NodeStatus::Ready && node.facts.supports(ClusterVersion::V3)
+        has_storage && node.status == NodeStatus::Ready && node.facts.has(Feature::FileTransfers)
     });
     if candidates.is_empty() {
         return Err(no_node(namespace, name, "it needs a ready node with Docker and a current agent"));

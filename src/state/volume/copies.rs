@@ -4,7 +4,7 @@
 //! exactly one of them at each revision.
 
 use quorate_model::{
-    ClusterVersion, Invalid, Node, Task, TaskState,
+    Feature, Invalid, Node, Task, TaskState,
     stack::STACK_LABEL,
     volume::{MAX_ID, MAX_NAME, check_name, normalize},
 };
@@ -54,11 +54,11 @@ pub fn room(state: &State, volumes: &[&NodeVolume], node: &Node) -> Result<u64, 
     if !node.takes_tasks() {
         return Err("accepts no new tasks".to_owned());
     }
-    if !node.facts.supports(ClusterVersion::V3) || state.get::<NodeStorage>(node.name.as_str()).is_none() {
+    if !node.facts.has(Feature::VolumeCopies) || state.get::<NodeStorage>(node.name.as_str()).is_none() {
         return Err("needs Docker and a current agent".to_owned());
     }
     for volume in volumes.iter().filter(|volume| !volume.location.is_empty()) {
-        if !node.facts.supports(ClusterVersion::V4) {
+        if !node.facts.has(Feature::ProtectedPaths) {
             return Err(format!("needs a newer agent for {}", volume.location));
         }
         let mut here =
@@ -305,7 +305,7 @@ pub(super) fn erase(tx: &mut Transaction<'_>, record: &VolumeRecord) {
 /// A task that waits out a back-off is stopped too, because its failures say nothing about the data that follows.
 pub(super) fn stop_tasks(tx: &mut Transaction<'_>, namespace: &str, name: &str) -> Result<(), Rejection> {
     let tasks = Group::containing(tx.state, namespace, name).tasks(tx.state);
-    let backs_off = |task: &Task| tx.state.has_stacks() && task.not_before > tx.state.now();
+    let backs_off = |task: &Task| tx.state.has(Feature::Handovers) && task.not_before > tx.state.now();
     let stopped = tasks.iter().filter(|task| task.is_live() && (task.node.is_some() || backs_off(task)));
     let ids: Vec<_> = stopped.map(|task| task.id).collect();
     let unfinished: Vec<_> = tasks.iter().map(|task| task.id).collect();

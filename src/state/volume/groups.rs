@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Job, JobSpec, Name, Slot, Task, volume::contains};
+use quorate_model::{Feature, Job, JobSpec, Name, Slot, Task, volume::contains};
 
 use super::{
     image_volumes,
@@ -103,7 +103,7 @@ impl<'a> Group<'a> {
         let tie = |spec: &JobSpec| {
             if spec.kind.is_global() {
                 Some("is global, so its task belongs to the node".to_owned())
-            } else if state.has_stacks() {
+            } else if state.has(Feature::ProtectedPaths) {
                 self.left_behind(state, spec)
             } else if spec.has_engine_volume() || locations::of_spec(state, spec).next().is_some() {
                 Some(

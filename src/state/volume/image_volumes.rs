@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{JobSpec, Slot, Task, TaskId, VolumeOptions, image::is_digest, volume::name_part};
+use quorate_model::{
+    Feature, JobSpec, Slot, Task, TaskId, VolumeOptions, image::is_digest, volume::name_part,
+};
 use quorate_proto::agent::ImageVolume;
 
 use super::placement::new_record;
@@ -83,7 +85,8 @@ pub(super) fn is_valid(volume: &ImageVolume) -> bool {
 
 /// The record for a volume that `node` has found, if its slot is to keep it and has none for that path yet.
 pub(super) fn adopted(state: &State, node: &str, found: &ImageVolume) -> Option<VolumeRecord> {
-    let task = state.task(TaskId(found.task_id)).filter(|_| state.has_safeguards() && is_valid(found))?;
+    let task =
+        state.task(TaskId(found.task_id)).filter(|_| state.has(Feature::DataRecords) && is_valid(found))?;
     let newest = state.job(task.job)?.spec().filter(|spec| spec.keeps_image_volumes())?;
     let container = state.spec_of(task)?.containers.get(found.container.as_str())?;
     let is_here = state.node_of(task).is_some_and(|own| own.name.as_str() == node);

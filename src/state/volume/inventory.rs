@@ -5,7 +5,7 @@
 //! rule before it proposes a report.
 
 use prost::Message as _;
-use quorate_model::Node;
+use quorate_model::{Feature, Node};
 use quorate_proto::agent::NodeVolume;
 
 use super::{placement::epoch_tag, reports::record_of, storage_of};
@@ -20,7 +20,7 @@ const MAX_NODE_BYTES: usize = 4 << 20;
 /// What the leader records once `node` has listed all its volumes, if the cluster version allows it.
 #[must_use]
 pub fn current(state: &State, node: &Node) -> Option<Inventory> {
-    state.has_safeguards().then(|| Inventory { epoch: state.epoch().0, node_id: node.id.0 })
+    state.has(Feature::DataRecords).then(|| Inventory { epoch: state.epoch().0, node_id: node.id.0 })
 }
 
 /// Removes from a report the volumes that `node` may not claim, and returns them.

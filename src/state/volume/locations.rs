@@ -8,7 +8,7 @@ pub(crate) mod history;
 pub mod mounts;
 
 use quorate_model::{
-    ClusterVersion, JobSpec, Node,
+    Feature, JobSpec, Node,
     volume::{bind_device, contains, name_part, normalize, overlaps},
 };
 use quorate_proto::agent::NodeVolume;
@@ -47,13 +47,13 @@ pub fn overlapping<'a, 'b>(
 
 /// Whether the agent of a node knows what to do with a location.
 pub(super) fn is_understood(state: &State, node: &str) -> bool {
-    super::node(state, node).is_some_and(|node| node.facts.supports(ClusterVersion::V4))
+    super::node(state, node).is_some_and(|node| node.facts.has(Feature::ProtectedPaths))
 }
 
 /// Whether a location can be a member of a group. It still can after its node was removed, so that a copy can be promoted.
 pub(super) fn is_protected(state: &State, record: &VolumeRecord) -> bool {
     let home = record.home().and_then(|home| super::node(state, home));
-    record.written && home.is_none_or(|node| node.facts.supports(ClusterVersion::V4))
+    record.written && home.is_none_or(|node| node.facts.has(Feature::ProtectedPaths))
 }
 
 /// Why a record is a location that cannot be copied.
@@ -62,7 +62,7 @@ pub fn unprotected(state: &State, record: &VolumeRecord) -> Option<String> {
     let NodeVolume { name, location, .. } = record.spec();
     if location.is_empty() || is_protected(state, record) {
         None
-    } else if !state.has_stacks() {
+    } else if !state.has(Feature::ProtectedPaths) {
         Some(format!("volume {name} only records where {location} is"))
     } else if record.written {
         Some(format!("the agent of node {} cannot copy {location}: upgrade it", record.home()?))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{ClusterVersion, Drain, Job, Node, Task, TaskState, protection::check_rate};
+use quorate_model::{Drain, Feature, Job, Node, Task, TaskState, protection::check_rate};
 use quorate_proto::{
     agent::NodeVolume,
     common::{
@@ -41,7 +41,7 @@ pub fn movable_group<'a>(state: &'a State, namespace: &str, name: &str) -> Resul
 
 pub(super) fn require_current_agent(state: &State, group: &Group<'_>) -> Result<(), Rejection> {
     match group.node().and_then(|home| super::node(state, home)) {
-        Some(node) if !node.facts.supports(ClusterVersion::V3) => {
+        Some(node) if !node.facts.has(Feature::VolumeCopies) => {
             Err(wrong_state(format!("the agent of node {} cannot copy volumes: upgrade it", node.name)))
         }
         _ => Ok(()),

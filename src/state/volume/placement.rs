@@ -2,11 +2,11 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorate_model::recorded::placement as recorded;
 use quorate_model::{
     ClusterVersion, JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
     stack::STACK_LABEL, volume::DEFAULT_CLASS,
 };
+use quorate_model::{Feature, recorded::placement as recorded};
 use quorate_proto::agent::NodeVolume;
 
 use super::{
@@ -191,7 +191,7 @@ impl Demand {
         let mut fitting = Vec::new();
         let mut obstacles = BTreeMap::<String, Vec<String>>::new();
         for node in nodes {
-            let supported = node.facts.supports(ClusterVersion::V2);
+            let supported = node.facts.has(Feature::Volumes);
             match if supported {
                 self.room_after_drain(state, node)
             } else {

@@ -1,6 +1,6 @@
 //! Keeps the paths of nodes out of the reach of callers who may not mount them.
 
-use quorate_model::{JobSpec, protection::standby_interval};
+use quorate_model::{Feature, JobSpec, protection::standby_interval};
 use quorate_proto::common::VolumePolicy;
 
 use super::{
@@ -50,7 +50,7 @@ pub fn stack_writes_paths(state: &State, spec: &JobSpec) -> bool {
 /// Whether a command for this volume or path would act on a location, or on a copy of one.
 #[must_use]
 pub fn involves_paths(state: &State, namespace: &str, name: &str) -> bool {
-    if !state.has_stacks() {
+    if !state.has(Feature::ProtectedPaths) {
         return false;
     }
     let resolved = locations::resolve(state, namespace, name);
@@ -62,7 +62,8 @@ pub fn involves_paths(state: &State, namespace: &str, name: &str) -> bool {
 }
 
 /// Whether a group lacks protection that it would have if its locations were volumes.
-pub(super) fn withholds<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> bool {
+#[must_use]
+pub fn withholds<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> bool {
     let mut stored = state.list::<VolumePolicy>(&format!("{namespace}/"));
     let mut specs = group.jobs.iter().filter_map(|job| job.spec());
     if group.locations().next().is_none()

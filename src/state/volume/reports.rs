@@ -1,7 +1,7 @@
 //! The exchange with agents: what a node must do, and what it reports.
 
 use quorate_model::{
-    Name,
+    Feature, Name,
     volume::{MAX_ID, MAX_SIZE, check_name},
 };
 use quorate_proto::{
@@ -121,10 +121,10 @@ fn updated(state: &State, storage: &NodeStorage, status: &VolumeStatus) -> Optio
         path: clip(&status.path),
         error: clip(&status.error),
         // Managers of earlier releases would drop these fields.
-        lost: status.lost && state.has_stacks(),
-        emptied: status.emptied && state.has_stacks(),
-        occupied: status.occupied && state.has_stacks(),
-        disk_failed: status.disk_failed && state.has_outcomes(),
+        lost: status.lost && state.has(Feature::DataLoss),
+        emptied: status.emptied && state.has(Feature::DataLoss),
+        occupied: status.occupied && state.has(Feature::DataLoss),
+        disk_failed: status.disk_failed && state.has(Feature::MachineFaults),
     };
     (old != Some(&record)).then_some(record)
 }
@@ -140,17 +140,20 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
         && volume.driver_options.is_empty()
         && volume.location.is_empty()
         && volume.copy.as_ref().is_none_or(|copy| check_name("name", &copy.volume, MAX_ID).is_ok())
-        && volume.image.as_ref().is_none_or(|image| state.has_safeguards() && image_volumes::is_valid(image));
+        && volume
+            .image
+            .as_ref()
+            .is_none_or(|image| state.has(Feature::DataRecords) && image_volumes::is_valid(image));
     let name =
         names.into_iter().find(|name| valid && state.volume(&volume.namespace, name).is_none())?.clone();
     let mut volume = NodeVolume { name, ..volume.clone() };
     // Whatever was working on a copy is forgotten, so only a user can tell whether it is needed.
     volume.copy.iter_mut().for_each(|copy| copy.set_role(CopyRole::Kept));
-    if !state.has_safeguards() {
+    if !state.has(Feature::DataRecords) {
         // Managers of earlier releases would drop these fields.
         volume = NodeVolume { copy: None, role_changed_ms: 0, ..volume };
     }
-    if !state.has_stacks() {
+    if !state.has(Feature::ProtectedPaths) {
         volume.accepted_ms = 0;
     }
     Some(VolumeRecord {

@@ -7,7 +7,7 @@ mod summary;
 
 use std::collections::BTreeMap;
 
-use quorate_model::{ClusterVersion, Task};
+use quorate_model::{Feature, Task};
 use quorate_proto::{
     agent::NodeVolume,
     common::{CopyRole, VolumeTransferKind},
@@ -178,10 +178,13 @@ pub fn has_failed_disk(record: &VolumeRecord) -> bool {
 #[must_use]
 pub fn reusable<'a>(state: &'a State, group: &Group<'a>, node: &str) -> Option<Set<'a>> {
     // Older agents do not report whether a container could still write during the last update.
-    let is_current =
-        |name| super::node(state, name).is_some_and(|one| one.facts.supports(ClusterVersion::V4));
+    let is_current = |name| super::node(state, name).is_some_and(|one| one.facts.has(Feature::Handovers));
     let takes_tasks = super::node(state, node).is_some_and(|one| one.takes_tasks());
-    if !state.has_stacks() || !takes_tasks || !is_current(node) || !group.node().is_some_and(is_current) {
+    if !state.has(Feature::Handovers)
+        || !takes_tasks
+        || !is_current(node)
+        || !group.node().is_some_and(is_current)
+    {
         return None;
     }
     sets(state, group).into_iter().rfind(|set| {
@@ -209,7 +212,7 @@ pub fn failed_nodes<'a>(sets: &[Set<'a>]) -> Vec<&'a str> {
 fn copyable_group<'a>(state: &'a State, namespace: &str, name: &str) -> Result<Group<'a>, Rejection> {
     let backup =
         transfers::active(state, namespace, name).filter(|one| one.kind() == VolumeTransferKind::Backup);
-    if backup.is_none() || !state.has_stacks() {
+    if backup.is_none() || !state.has(Feature::StackBackups) {
         return moves::movable_group(state, namespace, name);
     }
     // A backup can take hours, and replaces no volume.
@@ -233,7 +236,7 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result
     let unfinished = unfinished.filter(|set| !set.copies.iter().any(|copy| copies::is_occupied(copy)));
     let unfinished: Vec<VolumeRecord> = unfinished.flat_map(|set| set.copies).cloned().collect();
     let names = copies::create(tx, &Vec::from_iter(&volumes), &create.node, CopyRole::Standby)?;
-    if tx.state.has_stacks() && !failed.is_empty() {
+    if tx.state.has(Feature::Handovers) && !failed.is_empty() {
         for copy in named(tx.state, &create.namespace, &names)? {
             tx.put(VolumeRecord { failed_nodes: failed.clone(), ..copy });
         }
@@ -265,14 +268,14 @@ fn named(state: &State, namespace: &str, names: &[String]) -> Result<Vec<VolumeR
 
 pub(super) fn report(tx: &mut Transaction<'_>, report: &StandbyReport) -> Result<(), Rejection> {
     for mut copy in named(tx.state, &report.namespace, &report.copies)? {
-        if report.confirmed_ms > 0 && tx.state.has_stacks() {
+        if report.confirmed_ms > 0 && tx.state.has(Feature::Fences) {
             copy.confirmed_ms = tx.state.limit_past(report.confirmed_ms);
             tx.put(copy);
             continue;
         }
         copy.copied_ms = report.copied_ms.map_or(copy.copied_ms, |at| tx.state.limit_past(at));
         copy.copy_error = clip(&report.error);
-        if tx.state.has_stacks() {
+        if tx.state.has(Feature::Handovers) {
             record_details(&mut copy, report);
         }
         tx.put(copy);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{Job, JobKind, JobSpec, Node, NodeStatus, Slot, Task, TaskState};
+use quorate_model::{Feature, Job, JobKind, JobSpec, Node, NodeStatus, Slot, Task, TaskState};
 use quorate_state::{Command, State};
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -21,7 +21,7 @@ const PLAN_AGE_MS: u64 = 100;
 fn check(step: &Step<'_>) -> Verdict {
     let command = &step.envelope.command;
     let observation = matches!(command, Command::ReportStatuses { .. } | Command::SetNodeStatus { .. });
-    if observation || !step.before.has_deployments() {
+    if observation || !step.before.has(Feature::Deployments) {
         return Ok(());
     }
     for job in step.before.jobs().filter(|job| job.status.wants_tasks()) {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{JobId, TaskId, Term};
+use quorate_model::{Feature, JobId, TaskId, Term};
 use quorate_orchestrator::volumes::{
     Moment, moves, protected,
     standby::{self, Next, confirmations},
@@ -76,7 +76,8 @@ impl World {
     pub(super) fn plan_copies(&mut self) {
         self.at(PLAN_MS, Event::Copies);
         self.record_writes();
-        let leader = self.leader().filter(|leader| !self.is_paused(leader.term) && self.state.has_stacks());
+        let leader =
+            self.leader().filter(|leader| !self.is_paused(leader.term) && self.state.has(Feature::Handovers));
         let Some((term, since)) = leader.map(|leader| (leader.term, leader.since)) else { return };
         let view = self.state.clone();
         for agent in 0..self.agents.len() {

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_model::{
-    ClusterVersion, Invalid, JobKind, JobSpec, Mount, Name, Resources, TaskId, Volume, VolumeOptions,
-    capability, options::StandbyOptions,
+    ClusterVersion, Feature, Invalid, JobKind, JobSpec, Mount, Name, Resources, TaskId, Volume,
+    VolumeOptions, capability, options::StandbyOptions,
 };
 use quorate_state::{
     Command, lab,
@@ -48,7 +48,7 @@ impl World {
         self.advance(3_000)?;
         // The request can be lost several times, and an older cluster version refuses these jobs.
         for _ in 0..RAISE_SECONDS {
-            if self.state.has_stacks() {
+            if self.state.has(Feature::Fences) {
                 break;
             }
             self.advance(1_000)?;

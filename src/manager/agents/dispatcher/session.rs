@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use quorate_model::{ClusterVersion, Name, NodeId, NodeStatus};
+use quorate_model::{Feature, Name, NodeId, NodeStatus};
 use quorate_state::State;
 use quorate_telemetry::metrics;
 use quorate_wire::{
@@ -285,7 +285,7 @@ impl Session {
 
     /// `None` while a manager may be of a release without positions, so that agents can take a missing one as a rollback.
     fn position(&self, view: &State) -> Option<pb::StatePosition> {
-        let is_supported = view.settings().version >= ClusterVersion::V4;
+        let is_supported = view.has(Feature::LeaderPositions);
         is_supported.then(|| self.dispatcher.core.node.position(view, self.leading.fence.term))
     }
 

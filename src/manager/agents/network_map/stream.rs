@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate_model::{Node, TaskId};
+use quorate_model::{Feature, Node, TaskId};
 use quorate_state::{
     Actor,
     pb::{NetworkPeer, network_operation::Action},
@@ -208,10 +208,10 @@ impl NodeStream {
         }
         let is_refused =
             self.view()?.network_peer(self.node.id).is_some_and(|stored| stored.problem != peer.problem);
-        let awaits_upgrade = !view.has_safeguards()
+        let awaits_upgrade = !view.has(Feature::NetworkSafeguards)
             || peer.keeps_client_addresses != announced.keeps_client_addresses
-            || (!view.has_outcomes() && !announced.traffic_faults.is_empty())
-            || (!view.has_outcomes() && peer.floating != announced.floating);
+            || (!view.has(Feature::TrafficFaults) && !announced.traffic_faults.is_empty())
+            || (!view.has(Feature::TrafficFaults) && peer.floating != announced.floating);
         self.deferred = (is_refused || has_unstored_faults || awaits_upgrade).then_some(announced);
         Ok(())
     }

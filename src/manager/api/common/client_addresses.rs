@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use quorate_model::{ClusterVersion, JobSpec, NodeStatus, Port, explain::abbreviate};
+use quorate_model::{Feature, JobSpec, NodeStatus, Port, explain::abbreviate};
 use quorate_state::State;
 
 /// At most one for a job, with the cause of its first such port.
@@ -37,7 +37,7 @@ fn cause(view: &State, spec: &JobSpec, port: &Port) -> Option<String> {
     if linked.len() < 2 {
         return None;
     }
-    if view.settings().version < ClusterVersion::V4 {
+    if !view.has(Feature::ClientAddresses) {
         return Some("the cluster's upgrade is unfinished".to_owned());
     }
     let lacking = linked.iter().filter(|(_, peer)| peer.keeps_client_addresses != Some(true));

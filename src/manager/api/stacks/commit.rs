@@ -1,7 +1,7 @@
 //! `ApplyStack`: writes a whole stack in one command.
 
 use prost::Message as _;
-use quorate_model::{JobStatus, Name, Revision, secret::DataKind};
+use quorate_model::{Feature, JobStatus, Name, Revision, secret::DataKind};
 use quorate_state::{
     Command, Receipt, State,
     pb::{ImageOperation, StackApply, StackWrite, stack_operation::Action},
@@ -101,7 +101,7 @@ impl JobApi {
         }
         let Writes { steps, follow_up, is_needed, after } = prepared.writes(self.core.clock.now())?;
         let stack = &prepared.stack;
-        if !prepared.view.has_stacks() {
+        if !prepared.view.has(Feature::Stacks) {
             return stepwise::commit(&self.core, &stack.namespace, steps, request_id).await.map(Some);
         }
         let is_edited = sources::are_edited(&self.core, &prepared.view, stack).await;

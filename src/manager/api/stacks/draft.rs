@@ -13,7 +13,9 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobSpec, Revision, network::DEFAULT_NETWORK, secret::DataKind, stack::STACK_LABEL};
+use quorate_model::{
+    Feature, Job, JobSpec, Revision, network::DEFAULT_NETWORK, secret::DataKind, stack::STACK_LABEL,
+};
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
     Command, Receipt, Resource as _, State,
@@ -132,7 +134,7 @@ impl<'a> Draft<'a> {
         // The jobs would only repeat these errors.
         errors.into_result(stack)?;
         self.try_jobs()?;
-        if view.has_stacks() {
+        if view.has(Feature::Stacks) {
             self.follow_dependencies(view)?;
         }
         self.warn_of_swapped_host_ports(view);

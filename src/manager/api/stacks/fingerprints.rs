@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_model::{
-    Invalid, JobSpec,
+    Feature, Invalid, JobSpec,
     fingerprint::{is_same, keyed},
 };
 use quorate_pki::keyring::DataKey;
@@ -68,7 +68,7 @@ pub(super) fn sealed(view: &State, key: &DataKey, stack: &Stack) -> BTreeMap<Str
         let fingerprint = keyed(sent, |digest| hex::encode(key.fingerprint(&context, digest)));
         Some((spec.name.to_string(), fingerprint))
     };
-    stack.jobs.iter().filter(|_| view.has_outcomes()).filter_map(of_job).collect()
+    stack.jobs.iter().filter(|_| view.has(Feature::SelectiveDeploys)).filter_map(of_job).collect()
 }
 
 /// Whether the request has fingerprints that the stack's newest revision lacks, as after an upgrade.

@@ -2,7 +2,7 @@
 //!
 //! Below cluster version 5, nothing lets the old job serve them meanwhile.
 
-use quorate_model::{Job, JobSpec};
+use quorate_model::{Feature, Job, JobSpec};
 use quorate_state::State;
 
 /// One for each route of `next` that another job of its stack serves `before` the change.
@@ -10,7 +10,7 @@ pub(super) fn warnings(before: &State, next: &JobSpec) -> Vec<String> {
     let wanted = next.http_routes();
     let is_ready = |job: &Job| before.tasks_of(job.id).any(|task| task.is_live() && task.status.is_ready());
     let can_serve = || before.job_named(&next.namespace, &next.name).is_some_and(|job| is_ready(job));
-    if before.has_outcomes() || wanted.is_empty() || can_serve() {
+    if before.has(Feature::Successions) || wanted.is_empty() || can_serve() {
         return Vec::new();
     }
     let mut warnings = Vec::new();

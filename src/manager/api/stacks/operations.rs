@@ -10,7 +10,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use futures::FutureExt as _;
 use prost::Message as _;
-use quorate_model::ClusterVersion;
+use quorate_model::Feature;
 use quorate_orchestrator::stack::{self, Refusal};
 use quorate_state::{Receipt, Rejection, State, pb::intent_operation::Action, stack_intent::IntentState};
 use quorate_wire::{
@@ -45,7 +45,7 @@ pub(super) async fn serve<R: OperationRequest>(
 ) -> Result<Response<R::Response>, Status> {
     let core = &api.core;
     let wait = request.get_mut().take_wait()?;
-    version_gate::reach(core, ClusterVersion::V4).await?;
+    version_gate::reach(core, Feature::Stacks.since()).await?;
     let mut response = api.router.write(request, |body| record(api, body).boxed(), R::forward).await?;
     let running =
         R::operation(response.get_ref()).filter(|one| one.state() == IntentState::Running && !wait.is_zero());

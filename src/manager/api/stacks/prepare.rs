@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{JobSpec, NodeStatus, job::SERVICE_LABEL};
+use quorate_model::{Feature, JobSpec, NodeStatus, job::SERVICE_LABEL};
 use quorate_orchestrator::volumes::standby;
 use quorate_pki::keyring::DataKey;
 use quorate_state::{
@@ -87,9 +87,9 @@ impl Prepared {
         warn_of_moved_routes(&self.view, &mut steps);
         name_renewed_volumes(&after, stack, &mut steps);
         warn_of_void_standby(&after, stack, &mut steps);
-        let follow_up = if after.has_stacks() { follow_up(&self.view, &after, stack)? } else { None };
+        let follow_up = if after.has(Feature::Stacks) { follow_up(&self.view, &after, stack)? } else { None };
         let lacks_revision = || {
-            after.has_stacks()
+            after.has(Feature::Stacks)
                 && !stack.jobs.is_empty()
                 && !quorate_state::stack::is_recorded(&after, &stack.namespace, stack.name.as_str())
         };
@@ -225,7 +225,7 @@ impl JobApi {
         let changed = steps.iter().filter(|step| step.writes());
         let jobs: Vec<&JobSpec> = changed.filter_map(|step| step.spec.as_deref()).collect();
         let is_new = |spec: &&JobSpec| view.job_named(&spec.namespace, &spec.name).is_none();
-        let may_have_project = view.has_outcomes()
+        let may_have_project = view.has(Feature::Takeovers)
             && !stack.is_restore
             && !stack.rest.ignore_compose_project
             && jobs.iter().copied().filter(is_new).any(|spec| spec.labels.contains_key(SERVICE_LABEL));

@@ -1,7 +1,7 @@
 //! `ListStackRevisions` and `GetStackRevision`.
 
 use quorate_base::Timestamp;
-use quorate_model::{ClusterVersion, JobSpec, Name, proto::timestamp};
+use quorate_model::{ClusterVersion, Feature, JobSpec, Name, proto::timestamp};
 use quorate_state::{
     Rejection, State,
     pb::{StackJob, StackRevision},
@@ -48,7 +48,7 @@ pub(super) async fn get(
 
 /// Checks that the cluster keeps revisions, and that the stack exists.
 fn check_stack(view: &State, namespace: &Name, name: &Name) -> Result<(), ApiError> {
-    if !view.has_stacks() {
+    if !view.has(Feature::Stacks) {
         return Err(
             Rejection::NeedsVersion { needs: ClusterVersion::V4, version: view.settings().version }.into()
         );

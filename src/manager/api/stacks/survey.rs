@@ -14,8 +14,8 @@ use std::{
 };
 
 use quorate_model::{
-    ClusterVersion, Invalid, JobSpec, Name, NodeStatus, Slot, Volume, explain::abbreviate, quantity::memory,
-    volume::overlaps,
+    ClusterVersion, Feature, Invalid, JobSpec, Name, NodeStatus, Slot, Volume, explain::abbreviate,
+    quantity::memory, volume::overlaps,
 };
 use quorate_state::{
     State,
@@ -36,7 +36,7 @@ pub(super) struct Survey(pub(super) BTreeMap<Name, Option<LocatedData>>);
 
 /// The capabilities that the cluster version allows and all nodes with Docker have, apart from those that are down.
 pub(super) fn common_capabilities(view: &State) -> Vec<String> {
-    if !view.has_safeguards() {
+    if !view.has(Feature::DataRecords) {
         return Vec::new();
     }
     let mut all = quorate_model::capability::supported();
@@ -49,10 +49,10 @@ pub(super) fn common_capabilities(view: &State) -> Vec<String> {
     {
         all.retain(|capability| node.facts.capabilities.contains(capability));
     }
-    if view.settings().version < ClusterVersion::V4 {
+    if !view.has(Feature::Stacks) {
         all.remove(&quorate_model::capability::spec_capability(ClusterVersion::V4.0));
     }
-    if view.has_outcomes() {
+    if view.has(Feature::Takeovers) {
         all.insert(quorate_model::capability::SOURCE_INPUTS.to_owned());
     }
     if view.network_settings().is_overlay() {

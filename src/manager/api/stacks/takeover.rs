@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use quorate_model::{
-    Invalid, JobSpec, JobStatus, Name, Node, NodeStatus, explain::abbreviate, stack::DATA_LABEL,
+    Feature, Invalid, JobSpec, JobStatus, Name, Node, NodeStatus, explain::abbreviate, stack::DATA_LABEL,
 };
 use quorate_pki::Checksum;
 use quorate_state::{
@@ -139,7 +139,9 @@ impl JobApi {
             nodes.clear();
         }
         // Every `up` asks, so this is no error. Applying the stack still refuses to leave data behind.
-        if !view.has_outcomes() || !access::allows(Permission::UseHostMount, Some(stack.namespace.as_str())) {
+        if !view.has(Feature::Takeovers)
+            || !access::allows(Permission::UseHostMount, Some(stack.namespace.as_str()))
+        {
             nodes.clear();
         }
 

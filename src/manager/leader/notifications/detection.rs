@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use futures::future::join_all;
 use quorate_base::Mono;
-use quorate_model::{RaftId, Revision, Term};
+use quorate_model::{Feature, RaftId, Revision, Term};
 use quorate_orchestrator::alerts::{
     self, CertificateObservation, Checkup, DiskUse, History, ManagerObservation, Observations,
     SiteObservation, StackObservation, Validity,
@@ -144,8 +144,8 @@ impl Observer<'_> {
             node_disks: disks.collect(),
             certificates: self.slow.iter().flat_map(|slow| slow.certificates.clone()).collect(),
             // An older leader would take the alert of a stack or site for one whose subject is gone.
-            stacks: if view.has_stacks() { self.stacks(view) } else { Vec::new() },
-            sites: if view.has_stacks() { self.sites(view) } else { Vec::new() },
+            stacks: if view.has(Feature::Stacks) { self.stacks(view) } else { Vec::new() },
+            sites: if view.has(Feature::Stacks) { self.sites(view) } else { Vec::new() },
             runtimes: BTreeMap::new(),
         };
         self.history.weigh(view, &mut seen, now);

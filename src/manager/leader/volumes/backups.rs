@@ -8,10 +8,11 @@ use std::{sync::Arc, time::Duration};
 use futures::FutureExt as _;
 use quorate_base::sync::lock;
 use quorate_model::{
-    ClusterVersion, Task,
+    Feature, Task,
     options::BackupOptions,
     protection::{hook_timeout, is_scheduled, verify_every},
 };
+use quorate_orchestrator::volumes::coverage;
 use quorate_orchestrator::volumes::{
     backups::History,
     first_name,
@@ -24,8 +25,7 @@ use quorate_state::{
         backup_report::Outcome, volume_operation::Action,
     },
     volume::{
-        self, VolumeTransfer, VolumeTransferKind, backups::readable_group, coverage, groups::Group, policies,
-        transfers,
+        self, VolumeTransfer, VolumeTransferKind, backups::readable_group, groups::Group, policies, transfers,
     },
 };
 use quorate_wire::{
@@ -66,7 +66,7 @@ pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Grou
     let name = first_name(group);
     let key = format!("backup {namespace}/{name}");
     let options = policies::backup(view, namespace, group);
-    if view.has_stacks() {
+    if view.has(Feature::StackBackups) {
         remember_job_settings(duty, view, namespace, group);
         checks::plan(duty, view, namespace, group, &options);
     }
@@ -83,7 +83,7 @@ pub(super) fn plan(duty: &Arc<Duty>, view: &State, namespace: &str, group: &Grou
             Action::StartBackup(BackupStart {
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
-                scheduled: view.has_stacks(),
+                scheduled: view.has(Feature::StackBackups),
                 ..Default::default()
             })
         }
@@ -254,9 +254,9 @@ async fn save(duty: &Duty, transfer: &VolumeTransfer, progress: &Progress) -> Re
     let verified = verified || result.verified;
     let mut saved = SavedBackup { id, time_ms, location, verified, staged, ..SavedBackup::default() };
     let view = duty.view();
-    if view.has_stacks() {
+    if view.has(Feature::StackBackups) {
         let reports_pause =
-            volume::node(&view, node).is_some_and(|node| node.facts.supports(ClusterVersion::V4));
+            volume::node(&view, node).is_some_and(|node| node.facts.has(Feature::StackBackups));
         let left_out = coverage::left_out(&view, namespace, &transfers::group(&view, transfer).jobs);
         saved.pause_ms = reports_pause.then_some(result.pause_ms);
         saved.warnings =

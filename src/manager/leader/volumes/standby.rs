@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorate_model::recorded::errors::Phrase;
+use quorate_model::{Feature, recorded::errors::Phrase};
 use quorate_model::{
     options::StandbyOptions,
     protection::{max_pause, standby_interval},
@@ -114,7 +114,7 @@ impl Update {
         let options = policies::standby(view, namespace, group);
         let source_node = group.node().unwrap_or_default();
         // Once the state knows that a volume was emptied, it holds the copies from before. Below version 4 it never does.
-        let may_be_empty = |record: &&VolumeRecord| is_emptied(record) || !view.has_stacks();
+        let may_be_empty = |record: &&VolumeRecord| is_emptied(record) || !view.has(Feature::DataLoss);
         let allow_emptied = group
             .volumes
             .iter()

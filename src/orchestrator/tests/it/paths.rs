@@ -5,12 +5,12 @@ use quorate_model::{
     options::{BackupOptions, MountOptions, StandbyOptions},
     volume::normalize,
 };
+use quorate_orchestrator::volumes::coverage;
 use quorate_state::{
     lab::with_image,
     pb::{self, TransferStepKind, volume_operation::Action},
     volume::{
-        VolumePolicy, VolumeTransferPhase as Phase, coverage, groups::Group, locations::name_of, orders,
-        policies,
+        VolumePolicy, VolumeTransferPhase as Phase, groups::Group, locations::name_of, orders, policies,
     },
 };
 

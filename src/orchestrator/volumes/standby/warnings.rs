@@ -1,20 +1,21 @@
 //! Standby settings that cannot take effect. They are found from the moment they are set, before a volume exists.
 
 use quorate_model::{
-    ClusterVersion, Job, Name, Node,
+    Feature, Job, Name, Node,
     protection::{promotion_limit, standby_interval},
 };
 use quorate_state::{
     State,
     pb::NodeStorage,
     volume::{
-        VolumePolicy, coverage,
+        VolumePolicy,
         groups::{self, Group},
         policies, standby,
     },
 };
 
 use super::Protected;
+use crate::volumes::coverage;
 use crate::volumes::{destination, first_name};
 
 /// A sentence for each standby setting of a stack that cannot take effect.
@@ -127,7 +128,7 @@ impl Protected<'_, '_> {
             let has_storage = self.view.get::<NodeStorage>(node.name.as_str()).is_some();
             if !node.takes_tasks() {
                 Some("accepts no new tasks".to_owned())
-            } else if !has_storage || !node.facts.supports(ClusterVersion::V3) {
+            } else if !has_storage || !node.facts.has(Feature::VolumeCopies) {
                 Some("needs Docker and a current agent".to_owned())
             } else {
                 destination::excluded(self.group, node)

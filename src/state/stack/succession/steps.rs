@@ -91,7 +91,7 @@ fn is_stale(state: &State, record: &Succession, seen: u64) -> bool {
 }
 
 fn delete(tx: &mut Transaction<'_>, job: &Job, purge: bool) -> Result<Receipt, Rejection> {
-    job::delete(tx.state, tx.edit, (&job.namespace, &job.name), purge, None, tx.events)
+    job::delete(tx, (&job.namespace, &job.name), purge, None)
 }
 
 /// Writes a record, and brings the jobs that it concerns or concerned into line with it.
@@ -118,14 +118,9 @@ fn store(tx: &mut Transaction<'_>, record: Succession) {
 
 /// Puts the job back in the place of its waiters. If it can no longer be started, they keep trying instead.
 fn restore(tx: &mut Transaction<'_>, job: &Job, record: Succession, failure: &str) -> Succession {
-    let mut state = tx.state.clone();
-    let mut events = Vec::new();
-    let draft = &mut Transaction { state: &mut state, edit: tx.edit, events: &mut events };
-    let Ok(restored) = try_restore(draft, job, record.clone()) else {
+    let Ok(restored) = tx.atomically(|draft| try_restore(draft, job, record.clone())) else {
         return Succession { stopped: false, ..record };
     };
-    *tx.state = state;
-    tx.events.append(&mut events);
     let failure = cut(failure, MAX_REASON).to_owned();
     Succession { stopped: false, failure, failed_revision: tx.edit.at.0, ..restored }
 }

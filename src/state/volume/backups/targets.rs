@@ -4,7 +4,7 @@
 //! find out. The state therefore records the targets that confined callers have introduced, and nodes check those.
 
 use quorate_model::{
-    Name,
+    Feature, Name,
     options::BackupOptions,
     protection::endpoint::{self, is_node_local_host, without_port},
 };
@@ -67,8 +67,9 @@ pub(crate) fn introduced<'a>(
     options: Option<&'a BackupOptions>,
 ) -> Option<&'a str> {
     let target = options?.target.as_str();
-    let is_new =
-        state.has_stacks() && endpoint::host(target).is_some() && !is_in_use(state, namespace, target);
+    let is_new = state.has(Feature::StackBackups)
+        && endpoint::host(target).is_some()
+        && !is_in_use(state, namespace, target);
     is_new.then_some(target)
 }
 

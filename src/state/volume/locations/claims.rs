@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    InvalidList, JobSpec, Name, VolumeOptions,
+    Feature, InvalidList, JobSpec, Name, VolumeOptions,
     caps::{Cap, Usage},
     stack::STACK_LABEL,
     volume::{contains, is_system_path, name_part, normalize, overlaps},
@@ -51,9 +51,10 @@ pub(in crate::volume) fn locate(tx: &mut Transaction<'_>, locate: &VolumeLocate)
         invalid.push("location", why);
     }
     invalid.into_result().map_err(Rejection::Invalid)?;
-    let location = if tx.state.has_stacks() { normalize(location) } else { location.clone() };
+    let location = if tx.state.has(Feature::ProtectedPaths) { normalize(location) } else { location.clone() };
     let name = format!("{PREFIX}{}", name_part(&location));
-    let known = find(tx.state, namespace, &location).filter(|_| tx.state.has_stacks()).cloned();
+    let known =
+        find(tx.state, namespace, &location).filter(|_| tx.state.has(Feature::ProtectedPaths)).cloned();
     if known.is_none() {
         if tx.state.volume(namespace, &name).is_some() {
             return Ok(());
@@ -188,7 +189,9 @@ pub(in crate::volume) fn settle(tx: &mut Transaction<'_>, spec: &JobSpec, node: 
 
 /// The specs of a node's tasks for which [`settle`] has work, as after an upgrade.
 pub(in crate::volume) fn unsettled(state: &State, name: &str) -> Vec<Arc<JobSpec>> {
-    let Some(node) = volume::node(state, name).filter(|_| state.has_stacks()) else { return Vec::new() };
+    let Some(node) = volume::node(state, name).filter(|_| state.has(Feature::ProtectedPaths)) else {
+        return Vec::new();
+    };
     let live = state.tasks_on(node.id).filter(|task| task.is_live());
     let current =
         live.filter_map(|task| state.job(task.job).filter(|job| job.is_current(task.version))?.spec());

@@ -1,7 +1,7 @@
 //! The locations that a job mounts, and which of them the cluster tracks.
 
 use quorate_model::{
-    JobSpec, Name, Volume,
+    Feature, JobSpec, Name, Volume,
     volume::{bind_device, is_system_path, normalize, overlaps},
 };
 
@@ -22,13 +22,15 @@ pub struct Mounted {
 }
 
 /// Whether a container of the job mounts its volume `key` writable.
-pub(crate) fn is_written(spec: &JobSpec, key: &Name) -> bool {
+#[must_use]
+pub fn is_written(spec: &JobSpec, key: &Name) -> bool {
     let mut mounts = spec.containers.values().flat_map(|container| &container.mounts);
     mounts.any(|mount| mount.volume == *key && !mount.read_only)
 }
 
 /// The location behind one volume of a job, if it has one.
-pub(in crate::volume) fn of_volume(state: &State, spec: &JobSpec, key: &Name) -> Option<Mounted> {
+#[must_use]
+pub fn of_volume(state: &State, spec: &JobSpec, key: &Name) -> Option<Mounted> {
     let (location, keeps_node, is_cluster_volume) = match spec.volumes.get(key)? {
         Volume::Bind { source } => (normalize(source), spec.keeps_data_in(source), false),
         Volume::Named { options, .. } if !options.is_local() => return None,
@@ -54,7 +56,8 @@ pub fn all(state: &State, spec: &JobSpec) -> Vec<Mounted> {
 }
 
 /// Whether all tasks of the job must see the same data in this location. Otherwise, each node has its own.
-pub(in crate::volume) fn is_followed(state: &State, spec: &JobSpec, mounted: &Mounted) -> bool {
+#[must_use]
+pub fn is_followed(state: &State, spec: &JobSpec, mounted: &Mounted) -> bool {
     let location = &mounted.location;
     let is_exempt = spec.kind.is_global()
         || spec.allows_fresh_volume()
@@ -86,7 +89,7 @@ pub fn followed(state: &State, spec: &JobSpec) -> Vec<Mounted> {
 /// Those that the job writes. There are none below cluster version 4.
 #[must_use]
 pub fn written(state: &State, spec: &JobSpec) -> Vec<Mounted> {
-    let mut mounted = if state.has_stacks() { followed(state, spec) } else { Vec::new() };
+    let mut mounted = if state.has(Feature::ProtectedPaths) { followed(state, spec) } else { Vec::new() };
     mounted.retain(|one| one.is_written);
     mounted
 }
@@ -111,7 +114,11 @@ fn records_of<'a>(state: &'a State, spec: &JobSpec, mounted: &[Mounted]) -> Vec<
 /// The written locations whose data the job mounts, in whole or in part.
 #[must_use]
 pub fn records<'a>(state: &'a State, spec: &JobSpec) -> Vec<&'a VolumeRecord> {
-    if state.has_stacks() { records_of(state, spec, &followed(state, spec)) } else { Vec::new() }
+    if state.has(Feature::ProtectedPaths) {
+        records_of(state, spec, &followed(state, spec))
+    } else {
+        Vec::new()
+    }
 }
 
 /// Those of [`records`] that the job itself may write.

@@ -1,7 +1,7 @@
 //! Puts a copy in a volume's place.
 
 use quorate_model::{
-    NodeStatus, RuntimeKind, Task, TaskState, TaskStatus,
+    Feature, NodeStatus, RuntimeKind, Task, TaskState, TaskStatus,
     volume::{MAX_NAME, check_name},
 };
 use quorate_proto::{agent::NodeVolume, common::CopyRole};
@@ -36,7 +36,7 @@ pub fn automatic_cause<'a>(state: &'a State, group: &Group<'a>) -> Option<Promot
     } else if group.volumes.iter().any(|record| is_emptied(record)) {
         Some(PromotionCause::Emptied)
     } else {
-        let has_lost_engine = state.has_outcomes() && home.has_lost_runtime(RuntimeKind::Docker);
+        let has_lost_engine = state.has(Feature::MachineFaults) && home.has_lost_runtime(RuntimeKind::Docker);
         has_lost_engine.then_some(PromotionCause::EngineLost)
     }
 }
@@ -64,7 +64,7 @@ pub fn plan<'a>(
     let applies = |cause| (cause == PromotionCause::Emptied) != promote.copy.is_empty();
     let is_outdated = promote.automatic && !automatic_cause(state, &group).is_some_and(applies);
     if !promote.copy.is_empty() {
-        if is_outdated && state.has_stacks() {
+        if is_outdated && state.has(Feature::Handovers) {
             return Err(stale());
         }
         return chosen_copies(state, promote);
@@ -131,14 +131,16 @@ fn chosen_copy<'a>(state: &'a State, promote: &VolumePromote) -> Result<&'a Volu
     let copy = record.spec();
     let replaced = state.volume(namespace, name).map(VolumeRecord::spec);
     let is_plain = |volume: &NodeVolume| {
-        !volume.shared && volume.driver.is_empty() && (volume.location.is_empty() || state.has_stacks())
+        !volume.shared
+            && volume.driver.is_empty()
+            && (volume.location.is_empty() || state.has(Feature::ProtectedPaths))
     };
     let image_path = |volume: &NodeVolume| volume.image.as_ref().map(|image| image.path.clone());
     let fits = |volume: &NodeVolume| {
         let is_same_kind = image_path(volume) == image_path(copy) && volume.location == copy.location;
         is_plain(volume) && volume.copy.is_none() && is_same_kind
     };
-    let is_misnamed = state.has_stacks() && !locations::may_replace(copy, name);
+    let is_misnamed = state.has(Feature::ProtectedPaths) && !locations::may_replace(copy, name);
     let is_usable = is_plain(copy) && !is_misnamed && !record.nodes.is_empty();
     if name == copy_name || !is_usable || !replaced.is_none_or(fits) {
         let why = "it needs two different local volumes of the same kind, of which the copy has data";
@@ -193,7 +195,7 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
             discard(tx, other);
         }
         copies::swap(tx, &name, copy, CopyRole::Kept);
-        if tx.state.has_stacks() {
+        if tx.state.has(Feature::Handovers) {
             announce(tx, namespace, &name, record);
         }
     }

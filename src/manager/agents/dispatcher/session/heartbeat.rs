@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Mutex};
 
 use quorate_base::{sync::lock, time::Mono};
-use quorate_model::{NodeId, TaskId};
+use quorate_model::{Feature, NodeId, TaskId};
 use quorate_state::{State, fencing};
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{self as pb, session_response};
@@ -71,7 +71,7 @@ impl Session {
             open.source.acks.remind();
         }
         let is_stalled = self.check_progress(open, heartbeats, &beat);
-        if is_stalled && !view.has_safeguards() {
+        if is_stalled && !view.has(Feature::StalledNodes) {
             beat.warnings.insert(0, stalls::WARNING.to_owned());
         }
         beat.warnings.extend(heartbeats.claim.beat(now));

@@ -3,7 +3,9 @@
 use std::{convert::Infallible, time::Duration};
 
 use quorate_base::{Backoff, Rng, sync::lock};
-use quorate_model::{ClusterVersion, InvalidList, Name, NodeCondition, NodeFacts, NodeId, NodeStatus};
+use quorate_model::{
+    ClusterVersion, Feature, InvalidList, Name, NodeCondition, NodeFacts, NodeId, NodeStatus,
+};
 use quorate_state::{Actor, Command, Receipt, Rejection, State};
 use quorate_wire::{agent as pb, status::Reason};
 
@@ -208,8 +210,9 @@ impl Session {
         let Some(stalled) = lock(&open.record).stalled else { return Ok(()) };
         let outdated = {
             let view = self.dispatcher.core.node.view();
-            let node =
-                view.node(open.node).filter(|node| node.status == NodeStatus::Ready && view.has_safeguards());
+            let node = view
+                .node(open.node)
+                .filter(|node| node.status == NodeStatus::Ready && view.has(Feature::StalledNodes));
             node.filter(|node| node.facts.conditions.contains_key(&NodeCondition::Stalled) != stalled)
                 .cloned()
         };

@@ -2,11 +2,12 @@
 
 use prost::Message as _;
 use quorate_model::protection::check_rate;
+use quorate_orchestrator::volumes::coverage;
 use quorate_state::{
     Resource as _,
     pb::{BackupStart, StackTransfers, stack_operation::Action},
     stack::{awaited_restore, transfers_started_at},
-    volume::{VolumeTransfer, backups::readable_group, coverage},
+    volume::{VolumeTransfer, backups::readable_group},
 };
 use quorate_wire::{
     api::{self as pb, OmittedData},

@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message as _;
 use quorate_model::{
-    Job, JobSpec, JobStatus, Revision, dependency::start_order, secret::Reference, stack::STACK_LABEL,
+    Feature, Job, JobSpec, JobStatus, Revision, dependency::start_order, secret::Reference,
+    stack::STACK_LABEL,
 };
 use quorate_state::{
     Command, State,
@@ -54,7 +55,7 @@ impl Draft<'_> {
 
     /// Frees the ports and routes that move between the stack's jobs. That is safe only if all steps commit together.
     fn hand_over(&mut self) -> Result<(), ApiError> {
-        if !self.state.has_stacks() {
+        if !self.state.has(Feature::Stacks) {
             return Ok(());
         }
         for handover in quorate_state::stack::handovers(&self.state, &self.stack.jobs) {

@@ -1,7 +1,7 @@
 //! The steps for the jobs that leave a stack, and for what its jobs take over from each other.
 
 use prost::Message as _;
-use quorate_model::{Invalid, Job, JobSpec, JobStatus};
+use quorate_model::{Feature, Invalid, Job, JobSpec, JobStatus};
 use quorate_state::{
     Command, Rejection, State,
     pb::{Succession, SuccessionAction, SuccessionStep, stack_operation::Action},
@@ -52,7 +52,7 @@ fn is_removed(stack: &Stack, view: &State, orphan: &Job) -> bool {
 
 /// The successions that change. Unless it `keeps_serving`, a job gives way at once.
 pub(super) fn plan(stack: &Stack, view: &State, keeps_serving: bool) -> Vec<Succession> {
-    if !view.has_outcomes() {
+    if !view.has(Feature::Successions) {
         return Vec::new();
     }
     let release = Release {

@@ -1,10 +1,10 @@
 //! Warns of the data that a job's backups and standby copies leave out.
 
 use quorate_model::protection::standby_interval;
+use quorate_orchestrator::volumes::coverage;
 use quorate_state::{
     State,
     volume::{
-        coverage,
         groups::{self, Group},
         policies,
     },

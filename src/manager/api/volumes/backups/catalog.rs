@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::Timestamp;
-use quorate_model::{ClusterVersion, Node, NodeStatus, options::BackupOptions};
+use quorate_model::{Feature, Node, NodeStatus, options::BackupOptions};
 use quorate_orchestrator::volumes::destination;
 use quorate_state::{
     State,
@@ -134,10 +134,7 @@ fn reader(view: &State, group: &Group<'_>, target: &str, wanted: &str) -> Result
     let can_read = |node: &&Node| {
         let has_storage = view.get::<NodeStorage>(node.name.as_str()).is_some();
         let is_wanted = wanted.is_empty() || node.name.as_str() == wanted;
-        is_wanted
-            && has_storage
-            && node.status == NodeStatus::Ready
-            && node.facts.supports(ClusterVersion::V3)
+        is_wanted && has_storage && node.status == NodeStatus::Ready && node.facts.has(Feature::VolumeCopies)
     };
     let last = group.volumes.iter().find_map(|record| record.backup.as_ref()).map(|status| &status.location);
     let preference = |node: &&Node| {

@@ -1,7 +1,7 @@
 //! Plans the restore of a backup: its volumes, and the node that gets them.
 
 use quorate_model::{
-    Node,
+    Feature, Node,
     protection::{self, is_directory},
 };
 use quorate_orchestrator::volumes::destination;
@@ -77,7 +77,7 @@ fn reading(view: &State, namespace: &str, listing: &Listing, backup: &Backup) ->
         namespace: namespace.to_owned(),
         backup_id: backup.id.clone(),
         repository: Some(protection::repository(&listing.options)),
-        source: view.has_stacks().then_some(source),
+        source: view.has(Feature::StackBackups).then_some(source),
         ..RestoreStart::default()
     }
 }
@@ -97,7 +97,7 @@ fn in_place(view: &State, namespace: &str, saved: &Saved) -> Result<RestoredVolu
     if view.volume(namespace, &saved.name).is_some() {
         return Ok(volume);
     }
-    let is_described = view.has_stacks() && saved.is_of_image == saved.image.is_some();
+    let is_described = view.has(Feature::StackBackups) && saved.is_of_image == saved.image.is_some();
     if !is_described && (saved.is_of_image || !saved.location.is_empty()) {
         let text = format!(
             "volume {} belongs to an image or a path: deploy its job first, and then restore",

@@ -3,19 +3,20 @@
 use std::fmt;
 
 use quorate_model::{
-    Job, JobSpec, Name, Volume,
+    Feature, Job, JobSpec, Name, Volume,
     volume::{Exemption, is_interface, is_system_path},
 };
-
-use super::{
-    groups,
-    locations::{
-        self,
-        mounts::{self, Mounted},
+use quorate_state::{
+    State,
+    volume::{
+        groups,
+        locations::{
+            self,
+            mounts::{self, Mounted},
+        },
+        reach,
     },
-    reach,
 };
-use crate::State;
 
 /// A mount whose data is in no backup and no standby copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,7 +87,7 @@ fn of_location(state: &State, job: &Job, spec: &JobSpec, mounted: &Mounted) -> O
         None if is_system_path(location) => return by_design("it is a system path"),
         None => {}
     }
-    let reason = if !state.has_stacks() {
+    let reason = if !state.has(Feature::ProtectedPaths) {
         "that needs an upgrade of all managers".to_owned()
     } else if mounts::is_followed(state, spec, mounted) {
         obstacle(state, job, spec, location)?

@@ -21,8 +21,10 @@ use quorate_state::{
 use crate::{
     timeline::{Agents, Budget, Timeline, Unfinished},
     volumes::{
-        Moment, protected,
-        standby::{self, Next, lag::worst_age},
+        Moment,
+        orders::{self, Order, Work},
+        protected,
+        standby::{confirmations::LastConfirmed, lag::worst_age},
     },
 };
 
@@ -237,11 +239,13 @@ impl<'a> Playout<'a> {
             let jobs: Vec<&Job> = jobs.iter().filter_map(|id| view.job(*id)).map(AsRef::as_ref).collect();
             for group in groups::of_jobs(&view, namespace, &jobs) {
                 if group.node().is_some_and(|home| !volume::is_ready(&view, home))
-                    && let Next::Propose(action) =
-                        standby::next(&view, namespace, &group, self.timeline.moment())
-                    && matches!(*action, Action::Promote(_))
+                    && let Some(Order { work: Work::Propose(proposal), .. }) =
+                        orders::of_group(&view, namespace, &group, self.moment(), &|_, _| {
+                            LastConfirmed::Never
+                        })
+                    && let [promotion @ Action::Promote(_)] = &proposal.actions[..]
                 {
-                    has_promoted |= self.timeline.propose(*action);
+                    has_promoted |= self.timeline.propose(promotion.clone());
                 }
             }
         }

@@ -6,8 +6,11 @@ pub mod backups;
 pub mod coverage;
 pub mod destination;
 pub mod drain;
+pub mod mirror;
 pub mod moves;
+pub mod orders;
 pub mod standby;
+pub mod steps;
 
 use std::collections::BTreeSet;
 

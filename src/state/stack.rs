@@ -26,7 +26,7 @@ pub use self::{
 };
 pub use crate::network::handover::handovers;
 use crate::{
-    Command, ErrorKind, Receipt, Rejection, State,
+    Command, ErrorKind, Receipt, Rejection,
     apply::Transaction,
     network::handover,
     pb::{BrokenPromise, StackOperation, StackRevision, Succession, stack_operation::Action},

@@ -343,7 +343,7 @@ impl World {
             Event::Outage => self.outage(),
             Event::Wake => self.wake(),
             Event::Copies => self.plan_copies(),
-            Event::Copied { term, update } => self.finish_update(term, *update),
+            Event::Copied { term, copying } => self.finish_mirror(term, *copying),
             Event::Images => self.plan_images(),
             Event::Fencing(event) => self.handle_lease_event(*event),
             Event::Audit => self.audit(),

@@ -6,19 +6,18 @@
 mod backups;
 mod cluster_state;
 mod duty;
-mod moves;
+mod executor;
 mod permits;
-mod standby;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorate_base::{TaskGroup, TaskKind};
+use quorate_base::{TaskGroup, TaskKind, sync::lock};
 use quorate_model::{Feature, Term};
-use quorate_orchestrator::volumes::{drain, protected, standby::lag::PLAN_INTERVAL};
+use quorate_orchestrator::volumes::{protected, standby::lag::PLAN_INTERVAL};
 use quorate_state::{
     Resource as _, State,
-    pb::{VolumeRecord, volume_operation::Action},
+    pb::VolumeRecord,
     volume::{VolumePolicy, VolumeTransfer, VolumeTransferKind},
 };
 
@@ -45,8 +44,10 @@ async fn run(duty: Arc<Duty>) -> Result<(), Infallible> {
             loop {
                 resume_transfers(&duty);
                 duty.sleep(TRANSFER_PAUSE).await;
-                if applied.changed().await.is_err() {
-                    return;
+                tokio::select! {
+                    biased;
+                    changed = applied.changed() => if changed.is_err() { return },
+                    () = duty.released.notified() => {}
                 }
             }
         };
@@ -60,19 +61,20 @@ async fn run(duty: Arc<Duty>) -> Result<(), Infallible> {
 }
 
 fn resume_transfers(duty: &Arc<Duty>) {
+    // The view is taken with the lock, so that it has the effects of every order whose key is free.
+    let at = duty.moment();
+    let orders = lock(&duty.runner).plan_moves(&duty.view(), at);
+    orders.into_iter().for_each(|order| executor::start(duty, order));
     for transfer in duty.view().list::<VolumeTransfer>("").filter(|transfer| transfer.is_active()) {
         let key = transfer.key();
-        let kind = transfer.kind();
-        duty.spawn(format!("transfer {key}"), move |duty| {
-            async move {
-                match kind {
-                    VolumeTransferKind::Move => Box::pin(moves::run(&duty, &key)).await,
-                    VolumeTransferKind::Restore => Box::pin(backups::restore(&duty, &key)).await,
-                    _ => Box::pin(backups::run(&duty, &key)).await,
-                }
+        let name = format!("transfer {key}");
+        match transfer.kind() {
+            VolumeTransferKind::Move => {}
+            VolumeTransferKind::Restore => {
+                duty.spawn(name, |duty| async move { Box::pin(backups::restore(&duty, &key)).await }.boxed());
             }
-            .boxed()
-        });
+            _ => duty.spawn(name, |duty| async move { Box::pin(backups::run(&duty, &key)).await }.boxed()),
+        }
     }
 }
 
@@ -81,12 +83,15 @@ fn plan(duty: &Arc<Duty>, view: &State) {
     if !view.has(Feature::VolumeCopies) {
         return;
     }
-    for start in drain::starts(view, duty.moment().now) {
-        duty.propose_once(format!("drain {}/{}", start.namespace, start.name), Action::StartMove(start));
-    }
+    let at = duty.moment();
+    let last_confirmed = |witness, home| {
+        let now = (duty.core().clock.monotonic(), at.now);
+        duty.copies.dispatcher.heartbeats().last_confirmed(witness, home, view.settings().node_lease, now)
+    };
+    let orders = lock(&duty.runner).plan_copies(view, at, &last_confirmed);
+    orders.into_iter().for_each(|order| executor::start(duty, order));
     let mut running = backups::running(view);
     for (namespace, group) in protected(view) {
-        standby::plan(duty, view, namespace, &group);
         backups::plan(duty, view, namespace, &group, &mut running);
     }
     for policy in view.list::<VolumePolicy>("").filter(|policy| policy.cluster_state) {

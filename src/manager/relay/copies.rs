@@ -4,6 +4,7 @@ pub(crate) mod tags;
 
 use quorate_base::rate::Limit;
 use quorate_model::{options::BackupOptions, protection::is_directory, secret::DataKind};
+use quorate_orchestrator::volumes::mirror::{FAILED_NODE, Mirror};
 use quorate_state::{
     State,
     secret::DataId,
@@ -11,8 +12,8 @@ use quorate_state::{
 };
 use quorate_wire::{
     agent::{
-        BackupOrder, BackupRepository, CopyProgress, CopyResult, MirrorOrder, backup_order::Action,
-        relay_order::Order, relay_request::Body, relay_response,
+        BackupOrder, BackupRepository, CopyProgress, CopyResult, backup_order::Action, relay_order::Order,
+        relay_request::Body, relay_response,
     },
     status::{ApiError, Reason},
 };
@@ -26,12 +27,6 @@ use crate::{
 
 /// Receives what a copy is doing.
 pub(crate) type Progress = watch::Sender<CopyProgress>;
-
-/// One end of a mirror.
-pub(crate) struct End<'a> {
-    pub(crate) node: &'a str,
-    pub(crate) order: MirrorOrder,
-}
 
 /// Gives orders to the agents of the leader.
 #[derive(Clone)]
@@ -78,24 +73,20 @@ impl Copies {
     }
 
     /// Connects two nodes until the receiver's copies are up to date. Counts the bytes in `progress`.
-    pub(crate) async fn mirror(
-        &self,
-        sender: End<'_>,
-        receiver: End<'_>,
-        limit_rate: u64,
-        progress: &Progress,
-    ) -> Result<CopyResult, ApiError> {
+    pub(crate) async fn mirror(&self, mirror: &Mirror, progress: &Progress) -> Result<CopyResult, ApiError> {
+        let Mirror { sender, receiver, limit_rate, .. } = mirror;
         // The receiver comes first, so that the sender does no work for one that is away.
         let (to_receiver, mut from_receiver) =
-            self.open(receiver.node, Order::Mirror(receiver.order)).await?.split();
-        let (to_sender, mut from_sender) = self.open(sender.node, Order::Mirror(sender.order)).await?.split();
+            self.open(&receiver.node, Order::Mirror(receiver.order.clone())).await?.split();
+        let (to_sender, mut from_sender) =
+            self.open(&sender.node, Order::Mirror(sender.order.clone())).await?.split();
         let clock = &self.core.clock;
         let began = clock.monotonic();
-        let mut limit = Limit::new(limit_rate);
+        let mut limit = Limit::new(*limit_rate);
         // An end that no longer listens says why on its own stream.
         let forward = async {
             loop {
-                match from_sender.hear().await.map_err(|error| on_node(sender.node, error))? {
+                match from_sender.hear().await.map_err(|error| on_node(&sender.node, error))? {
                     Some(Body::Stdout(bytes)) => {
                         let delay = limit
                             .as_mut()
@@ -110,19 +101,19 @@ impl Copies {
                         progress.send_modify(|progress| progress.total_bytes = now.total_bytes)
                     }
                     Some(Body::Copied(result)) => return Ok(result),
-                    _ => return Err(left(sender.node)),
+                    _ => return Err(left(&sender.node)),
                 }
             }
         };
         let backward = async {
             loop {
-                match from_receiver.hear().await.map_err(|error| on_node(receiver.node, error))? {
+                match from_receiver.hear().await.map_err(|error| on_node(&receiver.node, error))? {
                     Some(Body::Stdout(bytes)) => {
                         let _has_ended = to_sender.say(relay_response::Body::Stdin(bytes)).await;
                     }
                     Some(Body::Progress(_)) => {}
                     Some(Body::Copied(_)) => return Ok(()),
-                    _ => return Err(left(receiver.node)),
+                    _ => return Err(left(&receiver.node)),
                 }
             }
         };
@@ -156,20 +147,12 @@ pub(crate) fn location(target: &str, machine: &str) -> String {
     if is_directory(target) { format!("{machine}:{target}") } else { target.to_owned() }
 }
 
-/// The key in the metadata of an error.
-const FAILED_NODE: &str = "failed_node";
-
 fn on_node(node: &str, error: ApiError) -> ApiError {
     // These already name it.
     if error.reason == Reason::AgentUnreachable {
         return error;
     }
     ApiError { message: format!("node {node}: {}", error.message), ..error }.with(FAILED_NODE, node)
-}
-
-/// The node on which a transfer has failed. `None` if a node was only out of reach.
-pub(crate) fn failed_node(error: &ApiError) -> Option<&str> {
-    error.metadata.get(FAILED_NODE).map(String::as_str)
 }
 
 fn left(node: &str) -> ApiError {

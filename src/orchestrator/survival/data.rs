@@ -90,15 +90,11 @@ pub(super) fn lasting_error<'a>(
     now: Timestamp,
 ) -> Option<&'a str> {
     let copy = set.copies.iter().copied().find(|copy| !copy.copy_error.is_empty())?;
-    let due = match set.copied_ms() {
-        Some(copied) => {
-            Timestamp::from_millis(copied).saturating_add(lag::peak_age(view, namespace, group, set))
-        }
-        None => Timestamp::from_millis(copy.created_ms),
-    };
-    let nodes = [group.node()?, set.node()].into_iter().filter_map(|name| volume::node(view, name));
-    let possible_since = nodes.map(|node| node.status_since).fold(due, Timestamp::max);
-    (now.since(possible_since) > FAILURE_PATIENCE).then_some(&copy.copy_error)
+    keeps_failing(&lag::Schedule::of(view, namespace, group, set), now).then_some(&copy.copy_error)
+}
+
+pub(super) fn keeps_failing(schedule: &lag::Schedule, now: Timestamp) -> bool {
+    schedule.failing_since.is_some_and(|since| now.since(since) > FAILURE_PATIENCE)
 }
 
 /// Storage that the cluster cannot see, whichever machine is lost.

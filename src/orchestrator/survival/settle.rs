@@ -10,12 +10,12 @@ use quorate_state::{
     Command, State,
     image::copies,
     pb::{
-        DeploymentStatus, ImageCopy, ImageOperation, NodeStorage, StandbyReport, StorageReport, TransferStep,
-        TransferStepKind, VolumeRecord, volume_operation::Action,
+        DeploymentStatus, ImageCopy, ImageOperation, NodeStorage, StorageReport, TransferStepKind,
+        VolumeRecord, volume_operation::Action,
     },
-    volume::{self, VolumeTransfer, VolumeTransferKind},
+    volume,
 };
-use quorate_wire::agent::VolumeStatus;
+use quorate_wire::agent::{CopyResult, VolumeStatus};
 
 use super::{Inputs, data, losses, startup};
 use crate::{
@@ -23,8 +23,9 @@ use crate::{
     image_copies::{self, Wanted},
     timeline::{Budget, Timeline, Unfinished},
     volumes::{
-        drain, moves, protected,
-        standby::{self, Next, lag},
+        mirror::Ending,
+        orders::{Order, Runner, Work},
+        standby::confirmations::LastConfirmed,
     },
 };
 
@@ -56,7 +57,8 @@ pub(super) fn settle(view: &State, inputs: &Inputs, purpose: Purpose) -> Settled
     let jobs = view.jobs().filter(|job| job.spec().is_some_and(|spec| !spec.is_template())).map(|job| job.id);
     let mut timeline = Timeline::new(view, inputs.now, jobs.collect(), &budget);
     timeline.fails_deployments = purpose == Purpose::Check;
-    let mut settling = Settling { timeline, purpose, began: inputs.now, changed_at: None };
+    let mut settling =
+        Settling { timeline, runner: Runner::default(), purpose, began: inputs.now, changed_at: None };
     let is_finished = settling.run(&budget).is_ok();
     let members = losses::with_spares_voting(&inputs.members);
     Settled {
@@ -69,6 +71,7 @@ pub(super) fn settle(view: &State, inputs: &Inputs, purpose: Purpose) -> Settled
 
 struct Settling<'a> {
     timeline: Timeline<'a>,
+    runner: Runner,
     purpose: Purpose,
     began: Timestamp,
     changed_at: Option<Timestamp>,
@@ -99,11 +102,8 @@ impl Settling<'_> {
     fn carry_out_duties(&mut self) -> bool {
         let view = self.timeline.state().clone();
         let at = self.timeline.moment();
-        let mut actions = created_volumes(&view);
-        actions.extend(drain::starts(&view, at.now).into_iter().map(Action::StartMove));
-        actions.extend(view.list::<VolumeTransfer>("").filter_map(|transfer| self.move_step(transfer)));
-        actions.extend(self.standby_steps(&view));
-        let mut commands: Vec<Command> = actions.into_iter().map(Command::from).collect();
+        let mut is_progress = false;
+        let mut commands: Vec<Command> = created_volumes(&view).into_iter().map(Command::from).collect();
         commands.extend(copied_images(&view, self.began, at.now));
         if self.purpose == Purpose::Forecast {
             let waiting = view.jobs().filter(|job| {
@@ -112,68 +112,46 @@ impl Settling<'_> {
             });
             commands.extend(waiting.map(|job| promote_canaries(job)));
         }
-        let mut is_progress = false;
         for command in commands {
             is_progress |= self.timeline.propose(command);
+        }
+        let mut orders = self.runner.plan_moves(&view, at);
+        orders.extend(self.runner.plan_copies(&view, at, &|_, _| LastConfirmed::Never));
+        for Order { key, work } in orders {
+            is_progress |= self.execute(work);
+            self.runner.release(&key);
         }
         is_progress
     }
 
-    fn move_step(&self, transfer: &VolumeTransfer) -> Option<Action> {
-        if !transfer.is_active() || transfer.kind() != VolumeTransferKind::Move {
-            return None;
-        }
-        let view = self.timeline.state();
-        let next = match moves::next(view, transfer, self.timeline.moment()) {
-            moves::Next::Copy => moves::when_copied(view, transfer),
-            other => other,
-        };
-        let kind = match next {
-            moves::Next::Finish => TransferStepKind::Switch,
-            moves::Next::Step(kind, _) => kind,
-            moves::Next::Copy | moves::Next::Wait(_) => return None,
-        };
-        Some(Action::Step(TransferStep {
-            namespace: transfer.namespace.clone(),
-            id: transfer.id.clone(),
-            phase_revision: transfer.phase_revision,
-            kind: kind.into(),
-            ..TransferStep::default()
-        }))
-    }
-
-    /// Updates that are on schedule are applied here instead of returned, because they never end.
-    fn standby_steps(&mut self, view: &State) -> Vec<Action> {
-        let at = self.timeline.moment();
-        let mut steps = Vec::new();
-        for (namespace, group) in protected(view) {
-            let set = match standby::next(view, namespace, &group, at) {
-                Next::Update(set)
-                    if data::lasting_error(view, namespace, &group, &set, self.began).is_none() =>
-                {
-                    set
+    /// Returns whether that was progress.
+    fn execute(&mut self, work: Work) -> bool {
+        let mut is_catching_up = false;
+        let proposal = match work {
+            Work::Propose(proposal) => proposal,
+            Work::Mirror(mirror) => {
+                let schedule =
+                    mirror.update.as_ref().filter(|_| mirror.pass.is_none()).map(|one| one.schedule);
+                if schedule.is_some_and(|schedule| data::keeps_failing(&schedule, self.began)) {
+                    return false;
                 }
-                Next::Propose(action) => {
-                    steps.push(*action);
-                    continue;
-                }
-                Next::Update(_) | Next::Rest | Next::Blocked(_) => continue,
-            };
-            let update = Action::StandbyReport(StandbyReport {
-                namespace: namespace.to_owned(),
-                copies: set.names(),
-                copied_ms: Some(at.now.as_millis().max(1)),
-                update_ms: set.copies.first().map_or(0, |copy| copy.update_ms),
-                ..StandbyReport::default()
-            });
-            let peak = lag::peak_age(view, namespace, &group, &set);
-            if lag::age(&set, self.began).is_some_and(|age| age <= peak) {
-                self.timeline.propose(update);
-            } else {
-                steps.push(update);
+                is_catching_up = schedule.is_some_and(|one| one.late_at.is_none_or(|at| at < self.began));
+                let done = CopyResult { unwritten: mirror.pass.is_some(), ..CopyResult::default() };
+                let ending = Ending::Ran(Ok(done), schedule.map(|one| one.last_update).unwrap_or_default());
+                self.runner.conclude(self.timeline.state(), self.timeline.moment(), &mirror, ending)
             }
+        };
+        let mut is_progress = false;
+        for action in proposal.actions {
+            let counts = match &action {
+                // Updates that are on schedule never end.
+                Action::StandbyReport(_) => is_catching_up,
+                Action::Step(step) => step.kind() != TransferStepKind::Progress,
+                _ => true,
+            };
+            is_progress |= self.timeline.propose(action) && counts;
         }
-        steps
+        is_progress
     }
 }
 

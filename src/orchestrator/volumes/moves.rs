@@ -1,5 +1,7 @@
 //! The next step of a move.
 
+pub mod passes;
+
 use std::time::Duration;
 
 use quorate_base::time::{Timestamp, format_duration};

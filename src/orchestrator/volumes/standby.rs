@@ -9,6 +9,7 @@ pub mod problems;
 mod promotion;
 mod room;
 mod spreading;
+pub mod update;
 pub mod warnings;
 
 use std::time::Duration;

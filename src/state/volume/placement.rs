@@ -2,11 +2,11 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use quorate_model::recorded::placement as recorded;
 use quorate_model::{
-    ClusterVersion, JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
+    Feature, JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
     stack::STACK_LABEL, volume::DEFAULT_CLASS,
 };
-use quorate_model::{Feature, recorded::placement as recorded};
 use quorate_proto::agent::NodeVolume;
 
 use super::{

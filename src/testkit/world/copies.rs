@@ -1,25 +1,32 @@
-//! Data on the machines' disks, and the leader's duty that keeps standby copies of it.
+//! Data on the machines' disks, and the executor of the leader's orders about it.
 //!
 //! A serving container writes its volumes all the time, so the content of a volume is the moment up to which it has every write.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Feature, JobId, TaskId, Term};
 use quorate_orchestrator::volumes::{
-    Moment, moves, protected,
-    standby::{self, Next, confirmations},
+    Moment,
+    mirror::{Ending, Mirror, interrupted},
+    orders::{Order, Proposal, Runner, Work},
 };
 use quorate_state::{
     State,
-    pb::{StandbyReport, StorageReport, TransferStep, TransferStepKind, volume_operation::Action},
-    volume::{self, VolumeTransfer, groups::Group, standby::Set, transfers},
+    pb::{StorageReport, volume_operation::Action},
+    volume,
 };
+use quorate_wire::agent::CopyResult;
 
-use super::{World, queue::Event};
+use super::{
+    World,
+    queue::{Event, ReplyTo},
+};
 
 /// How often the leader plans copies, in milliseconds.
 const PLAN_MS: u64 = 1_000;
+/// How long their commands take to reach the log, in milliseconds.
+const COMMIT_MS: u64 = 15;
 
 /// The volumes of all machines.
 #[derive(Default)]
@@ -37,8 +44,10 @@ pub(crate) struct Disks {
     /// Where each volume was mounted last, by name.
     current: BTreeMap<String, Place>,
     mounts: BTreeMap<TaskId, Vec<Place>>,
-    /// The sets that each leader is updating, by the names of their copies.
-    updating: BTreeSet<(Term, Vec<String>)>,
+    /// What each leader has in flight.
+    runners: BTreeMap<Term, Runner>,
+    /// The keys that are released when their pause ends.
+    pauses: Vec<(u64, Term, String)>,
 }
 
 /// A machine, and the name of a volume in its engine.
@@ -57,13 +66,15 @@ pub struct Rollback {
     pub lost_ms: u64,
 }
 
-/// An update of a set of standby copies, in flight.
+/// A mirror in flight.
 #[derive(Debug, Clone)]
-pub(super) struct Update {
+pub(super) struct Copying {
+    key: String,
+    mirror: Box<Mirror>,
+    began: u64,
     machines: [usize; 2],
     /// What the copies will contain.
     contents: Vec<(Place, u64)>,
-    report: StandbyReport,
 }
 
 impl World {
@@ -86,51 +97,37 @@ impl World {
                 self.confirm_controls(agent);
             }
         }
-        let now = self.leader_clock(term);
-        let takeover = Timestamp::from_millis(now.as_millis() - (self.now - since));
-        let moment = Moment { now: now.max(view.now()), takeover };
-        for transfer in view.list::<VolumeTransfer>("").filter(|transfer| transfer.is_active()) {
-            self.advance_move(term, &view, transfer, moment);
+        let now = self.now;
+        for (_, term, key) in self.disks.pauses.extract_if(.., |(until, ..)| *until <= now) {
+            self.disks.runners.entry(term).or_default().release(&key);
         }
-        for (namespace, group) in protected(&view) {
-            let last_confirmed = |witness, home| self.last_confirmed(term, witness, home);
-            let pending = confirmations::pending(&view, namespace, &group, last_confirmed);
-            match pending.unwrap_or_else(|| standby::next(&view, namespace, &group, moment)) {
-                Next::Rest | Next::Blocked(_) => {}
-                Next::Propose(action) => self.propose_for_duty(term, (*action).into()),
-                Next::Update(set) => self.begin_update(term, namespace, &group, &set),
+        let at = self.moment(term, since);
+        let mut runner = self.disks.runners.remove(&term).unwrap_or_default();
+        let mut orders = runner.plan_moves(&view, at);
+        orders
+            .extend(runner.plan_copies(&view, at, &|witness, home| self.last_confirmed(term, witness, home)));
+        self.disks.runners.insert(term, runner);
+        for Order { key, work } in orders {
+            match work {
+                Work::Propose(proposal) => self.carry_out(term, key, proposal),
+                Work::Mirror(mirror) => self.begin_mirror(term, key, mirror),
             }
         }
     }
 
-    /// Takes the next step of a move onto a standby copy, which is how replicas with their own data are spread.
-    fn advance_move(&mut self, term: Term, view: &State, transfer: &VolumeTransfer, moment: Moment) {
-        let next = match moves::next(view, transfer, moment) {
-            moves::Next::Copy => moves::when_copied(view, transfer),
-            other => other,
-        };
-        let (kind, message) = match next {
-            moves::Next::Step(kind, reason) => (kind, reason),
-            moves::Next::Finish => {
-                let group = transfers::group(view, transfer);
-                let set = moves::borrowed(view, transfer);
-                let last = set.and_then(|set| self.read_volumes(term, &transfer.namespace, &group, &set));
-                if !last.is_some_and(|update| self.write_copies(term, update)) {
-                    return;
-                }
-                (TransferStepKind::Switch, String::new())
-            }
-            moves::Next::Copy | moves::Next::Wait(_) => return,
-        };
-        let step = TransferStep {
-            namespace: transfer.namespace.clone(),
-            id: transfer.id.clone(),
-            phase_revision: transfer.phase_revision,
-            kind: kind.into(),
-            message,
-            ..TransferStep::default()
-        };
-        self.propose_for_duty(term, Action::Step(step).into());
+    fn moment(&self, term: Term, since: u64) -> Moment {
+        let now = self.leader_clock(term);
+        let takeover = Timestamp::from_millis(now.as_millis() - (self.now - since));
+        Moment { now: now.max(self.state.now()), takeover }
+    }
+
+    /// A leader does not learn the outcome of these proposals, so a refusal adds no pause.
+    fn carry_out(&mut self, term: Term, key: String, proposal: Proposal) {
+        self.disks.pauses.push((self.now + proposal.pause.as_millis() as u64, term, key));
+        for action in proposal.actions {
+            // With equal delays, they reach the log in their order.
+            self.propose(term, COMMIT_MS, action.into(), ReplyTo::Duty);
+        }
     }
 
     /// Has an agent create and delete volumes as it is ordered.
@@ -156,57 +153,43 @@ impl World {
         }
     }
 
-    fn begin_update(&mut self, term: Term, namespace: &str, group: &Group<'_>, set: &Set<'_>) {
-        let Some(update) = self.read_volumes(term, namespace, group, set) else { return };
-        let [source, target] = update.machines;
-        if !self.awaits_grant(source, group, target) && self.disks.updating.insert((term, set.names())) {
-            self.at(self.disks.update_ms, Event::Copied { term, update: Box::new(update) });
-        }
-    }
-
-    pub(super) fn finish_update(&mut self, term: Term, update: Update) {
-        self.disks.updating.remove(&(term, update.report.copies.clone()));
-        if self.leader_of(term).is_some() {
-            self.write_copies(term, update);
-        }
-    }
-
-    fn read_volumes(&self, term: Term, namespace: &str, group: &Group<'_>, set: &Set<'_>) -> Option<Update> {
-        let source = self.agent_named(group.node()?)?;
-        let target = self.agent_named(set.node())?;
-        let contents = group.volumes.iter().filter_map(|record| {
-            let copy = set.copy_of(&record.spec().name)?;
-            let content = self.disks.contents.get(&(source, record.spec().engine_name()));
-            Some(((target, copy.spec().engine_name()), content.copied().unwrap_or(self.now)))
-        });
-        let contents = contents.collect();
-        let report = StandbyReport {
-            namespace: namespace.to_owned(),
-            copies: set.names(),
-            copied_ms: Some(self.leader_clock(term).as_millis()),
-            update_ms: self.disks.update_ms,
-            ..StandbyReport::default()
+    fn begin_mirror(&mut self, term: Term, key: String, mirror: Box<Mirror>) {
+        let [source, target] = mirror.nodes().map(|node| self.agent_named(node));
+        let tasks = mirror.sender.order.pause.as_ref().map_or(&[][..], |pause| &pause.task_ids);
+        let is_granted = |(source, target): &(usize, usize)| !self.awaits_grant(*source, tasks, *target);
+        let Some((source, target)) = source.zip(target).filter(is_granted) else {
+            return self.carry_out(term, key, Proposal::default());
         };
-        Some(Update { machines: [source, target], contents, report })
+        let content = |volume: &String| self.disks.contents.get(&(source, volume.clone())).copied();
+        let pairs = mirror.sender.order.volumes.iter().zip(&mirror.receiver.order.volumes);
+        let contents = pairs
+            .map(|(volume, copy)| ((target, copy.clone()), content(volume).unwrap_or(self.now)))
+            .collect();
+        // The passes of a move send little.
+        let takes_ms = if mirror.pass.is_some() { 0 } else { self.disks.update_ms };
+        let copying = Copying { key, mirror, began: self.now, machines: [source, target], contents };
+        self.at(takes_ms, Event::Copied { term, copying: Box::new(copying) });
     }
 
-    /// An update is atomic: the copies change at its end, or not at all. Returns whether they did.
-    fn write_copies(&mut self, term: Term, update: Update) -> bool {
-        let Update { machines, contents, mut report } = update;
-        let succeeds =
-            !self.disks.updates_fail && machines.iter().all(|agent| self.is_reachable(term, *agent));
-        if succeeds {
-            for (place, content) in contents {
-                // The last update of a move may have overtaken this one.
-                let stored = self.disks.contents.entry(place).or_default();
-                *stored = content.max(*stored);
-            }
-        } else {
-            report.copied_ms = None;
-            report.error = "the copy was interrupted".to_owned();
+    /// A mirror is atomic: the copies change at its end, or not at all.
+    pub(super) fn finish_mirror(&mut self, term: Term, copying: Copying) {
+        let Copying { key, mirror, began, machines, contents } = copying;
+        let Some(since) = self.leader_of(term).map(|leader| leader.since) else { return };
+        let succeeds = !self.disks.updates_fail
+            && machines.iter().all(|agent| self.is_reachable(term, *agent))
+            && mirror.update.as_ref().is_none_or(|update| update.is_wanted(&self.state));
+        for (place, content) in contents.into_iter().filter(|_| succeeds) {
+            // The last update of a move may have overtaken this one.
+            let stored = self.disks.contents.entry(place).or_default();
+            *stored = content.max(*stored);
         }
-        self.propose_for_duty(term, Action::StandbyReport(report).into());
-        succeeds
+        let age_ms = self.now - began;
+        let unwritten = mirror.pass.as_ref().is_some_and(|pass| pass.is_last());
+        let result = succeeds.then(|| CopyResult { age_ms, unwritten, ..CopyResult::default() });
+        let ending = Ending::Ran(result.ok_or_else(interrupted), Duration::from_millis(age_ms));
+        let at = self.moment(term, since);
+        let proposal = self.disks.runners.entry(term).or_default().conclude(&self.state, at, &mirror, ending);
+        self.carry_out(term, key, proposal);
     }
 
     /// Brings the volumes of all serving containers up to the present.

@@ -12,7 +12,7 @@ use quorate_model::{
     recorded::tasks::LEASE_LAPSED,
 };
 use quorate_orchestrator::volumes::standby::confirmations::LastConfirmed;
-use quorate_state::{fencing, volume::groups::Group};
+use quorate_state::fencing;
 
 use super::{START, Workload, World, queue::Event};
 use crate::counters::Sometimes;
@@ -243,11 +243,11 @@ impl World {
     }
 
     /// An agent sends a first copy only after a grant that names its node.
-    pub(super) fn awaits_grant(&self, source: usize, group: &Group<'_>, target: usize) -> bool {
+    pub(super) fn awaits_grant(&self, source: usize, tasks: &[u64], target: usize) -> bool {
         let Some((machine, target)) = self.leases.machines.get(source).zip(self.node_id(target)) else {
             return false;
         };
-        let instances = group.tasks(&self.state).into_iter().filter_map(|task| machine.tasks.get(&task.id));
+        let instances = tasks.iter().filter_map(|task| machine.tasks.get(&TaskId(*task)));
         instances.filter_map(|one| one.lease.successors.as_ref()).any(|nodes| !nodes.contains(&target.0))
     }
 

@@ -156,10 +156,10 @@ pub(super) enum Event {
     Fencing(Box<super::leases::LeaseEvent>),
     /// The leader plans standby copies.
     Copies,
-    /// An update of standby copies ends.
+    /// A mirror ends.
     Copied {
         term: Term,
-        update: Box<super::copies::Update>,
+        copying: Box<super::copies::Copying>,
     },
     /// The leader plans copies of images.
     Images,

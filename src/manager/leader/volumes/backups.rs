@@ -16,12 +16,14 @@ use quorate_orchestrator::volumes::coverage;
 use quorate_orchestrator::volumes::{
     backups::History,
     first_name,
+    mirror::{engine_names, pause},
     moves::{Next, destination_obstacle},
+    steps::{self, Attempts, step},
 };
 use quorate_state::{
     ErrorKind, Rejection, State,
     pb::{
-        BackupReport, BackupStart, SavedBackup, TransferStepKind as Step, VolumeRecord,
+        BackupReport, BackupStart, SavedBackup, TransferStep, TransferStepKind as Step, VolumeRecord,
         backup_report::Outcome, volume_operation::Action,
     },
     volume::{
@@ -39,9 +41,8 @@ use tokio::sync::OwnedRwLockWriteGuard;
 use tracing::{info, warn};
 
 use super::{
-    duty::{Attempts, Duty, begin, engine_names},
+    duty::{Duty, begin},
     permits::{Lane, Usage},
-    standby::pause,
 };
 use crate::relay::copies::{Progress, location, tags};
 
@@ -144,7 +145,7 @@ pub(super) async fn run(duty: &Arc<Duty>, key: &str) {
     while let Some(transfer) = duty.transfer(key) {
         let node = &transfer.source_node;
         if !volume::is_ready(&duty.view(), node) {
-            duty.step(&transfer, Step::Fail, &format!("node {node} is down")).await;
+            duty.carry_out(step(&transfer, Step::Fail, &format!("node {node} is down")).into()).await;
             continue;
         }
         let progress = Progress::default();
@@ -156,7 +157,8 @@ pub(super) async fn run(duty: &Arc<Duty>, key: &str) {
                     backup = saved.id,
                     "saved a backup"
                 );
-                duty.succeed(&transfer, Some(saved)).await;
+                let success = TransferStep { saved: Some(saved), ..step(&transfer, Step::Succeed, "") };
+                duty.carry_out(success.into()).await;
                 retain(duty, &transfer);
             }
             Err(error) => {
@@ -166,7 +168,8 @@ pub(super) async fn run(duty: &Arc<Duty>, key: &str) {
                     error = error.message,
                     "a backup failed"
                 );
-                attempts.failed(duty, &transfer, &error).await;
+                let proposal = attempts.failed(&duty.view(), &transfer, &error);
+                duty.carry_out(proposal).await;
             }
         }
     }
@@ -362,20 +365,19 @@ pub(super) async fn restore(duty: &Duty, key: &str) {
     let mut attempts = Attempts::default();
     while let Some(transfer) = duty.transfer(key) {
         let obstacle = destination_obstacle(&duty.view(), &transfer, duty.moment());
-        match obstacle {
-            Some(Next::Step(step, reason)) => duty.step(&transfer, step, &reason).await,
-            Some(Next::Wait(reason)) => duty.wait(&transfer, &reason).await,
+        let proposal = match obstacle {
+            Some(Next::Step(kind, reason)) => step(&transfer, kind, &reason).into(),
+            Some(Next::Wait(reason)) => steps::wait(&transfer, &reason),
             _ => {
                 let progress = Progress::default();
-                match duty
-                    .watch_transfer(&transfer, &progress, fill(duty, &transfer, &progress).boxed())
-                    .await
-                {
-                    Ok(()) => duty.succeed(&transfer, None).await,
-                    Err(error) => attempts.failed(duty, &transfer, &error).await,
+                let filling = fill(duty, &transfer, &progress).boxed();
+                match duty.watch_transfer(&transfer, &progress, filling).await {
+                    Ok(()) => step(&transfer, Step::Succeed, "").into(),
+                    Err(error) => attempts.failed(&duty.view(), &transfer, &error),
                 }
             }
-        }
+        };
+        duty.carry_out(proposal).await;
     }
 }
 

@@ -6,7 +6,7 @@ use quorate_base::time::Timestamp;
 use quorate_model::protection::standby_interval;
 use quorate_state::{
     State,
-    volume::{groups::Group, policies, standby::Set},
+    volume::{self, groups::Group, policies, standby::Set},
 };
 
 /// The time between two of the leader's looks at the schedules of copies.
@@ -36,4 +36,30 @@ pub(crate) fn worst_age<'a>(
     now: Timestamp,
 ) -> Duration {
     peak_age(view, namespace, group, set).max(age(set, now).unwrap_or_default())
+}
+
+/// How the updates of a set have gone so far.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Schedule {
+    /// How long the last one took.
+    pub(crate) last_update: Duration,
+    /// When the set is older than its [`peak_age`]. `None` if it is incomplete.
+    pub(crate) late_at: Option<Timestamp>,
+    /// If the last one has failed: since when one has been both due and possible.
+    pub(crate) failing_since: Option<Timestamp>,
+}
+
+impl Schedule {
+    pub(crate) fn of<'a>(view: &'a State, namespace: &str, group: &Group<'a>, set: &Set<'_>) -> Self {
+        let peak = peak_age(view, namespace, group, set);
+        let late_at = set.copied_ms().map(|copied| Timestamp::from_millis(copied).saturating_add(peak));
+        let failed = set.copies.iter().find(|copy| !copy.copy_error.is_empty());
+        let failing_since = failed.zip(group.node()).map(|(copy, home)| {
+            let due = late_at.unwrap_or(Timestamp::from_millis(copy.created_ms));
+            let nodes = [home, set.node()].into_iter().filter_map(|name| volume::node(view, name));
+            nodes.map(|node| node.status_since).fold(due, Timestamp::max)
+        });
+        let last_update = Duration::from_millis(set.copies.first().map_or(0, |copy| copy.update_ms));
+        Self { last_update, late_at, failing_since }
+    }
 }

@@ -16,6 +16,9 @@ pub const CONTROL: &str = "control";
 /// The agent stops containers and copies volumes while its engine is down.
 pub const ENGINE_OUTAGE: &str = "engine-outage";
 
+/// The agent's mirrors can send single pages and renames.
+pub const COMPACT_MIRROR: &str = "compact-mirror";
+
 /// The agent reads the Git repositories of sources, and deploys their commits.
 pub const SOURCES: &str = "sources";
 

@@ -133,5 +133,9 @@ features! {
         StalledPulls,
         /// Failed disks and lost engines, and the tasks that leave them.
         MachineFaults,
+        /// Host names that stay with a replica when its task is replaced.
+        ReplicaHostnames,
+        /// One-shots that are done only once the standby copies have their writes, and run again if those are lost.
+        CopiedOneShots,
     }
 }

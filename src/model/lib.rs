@@ -23,6 +23,7 @@ pub mod files;
 pub mod fingerprint;
 pub mod group;
 pub mod health;
+pub mod hostname;
 pub mod ids;
 pub mod image;
 pub mod image_update;

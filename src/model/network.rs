@@ -160,12 +160,6 @@ pub fn name_of_replica(stem: &str, slot: u32) -> String {
     format!("{stem}-{}", u64::from(slot) + 1)
 }
 
-/// The host name of a task in an overlay network, unless its job sets one.
-#[must_use]
-pub fn default_hostname(job: &Name, task: crate::TaskId) -> String {
-    format!("{}-{task}", crate::task::cut(job.as_str(), 41))
-}
-
 /// Sorts networks and aliases, so that reordering them replaces no task. An invalid list keeps its order, because errors
 /// refer to positions.
 pub(crate) fn sort(networks: &mut [NetworkReference]) {

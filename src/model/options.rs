@@ -167,6 +167,7 @@ impl JobSpec {
             .max(self.acme_wildcard_host().map_or(ClusterVersion::V1, |_| ClusterVersion::V4))
             .max(self.placement.since())
             .max(self.route_protocols_since())
+            .max(self.member_volumes().next().map_or(ClusterVersion::V1, |_| ClusterVersion::V5))
     }
 
     /// Whether a task must stop when its agent loses its lease. Agents need no other job option.
@@ -214,10 +215,13 @@ impl JobSpec {
         let constraint = self.placement.newest_constraint().map(ToString::to_string);
         let secure_route = self.job_options.routes.iter().position(Route::has_tls_backend);
         let protocol = secure_route.map(|index| format!("routes[{index}].protocol"));
+        let member = self.member_volumes().next();
+        let member = member.map(|request| format!("volumes.{}.replication without perSlot", request.key));
         introduced_in(
             self.required_version(),
             self.set_fields(),
-            protocol
+            member
+                .or(protocol)
                 .or(self.acme_wildcard_host())
                 .or(kind)
                 .or(constraint)

@@ -82,6 +82,8 @@ pub struct PlacementHints {
     pub crash_streak: Option<CrashStreak>,
     /// What users have asked of its containers.
     pub control: Control,
+    /// The host name of its replica, if that is not [`crate::hostname::of_replica`].
+    pub hostname: Option<Arc<str>>,
 }
 
 /// The managers' records of one task. Times are replicated time, never the agent's clock.
@@ -95,6 +97,8 @@ pub struct Tracking {
     pub ready_changed: Timestamp,
     /// When it, or a predecessor of the same version, last ended or restarted without being asked to; 0 if never.
     pub crashed: Revision,
+    /// Whether it was assigned with the host name of its replica. Otherwise its job or its node has named it.
+    pub has_replica_hostname: bool,
     /// Unset for most tasks.
     pub hints: Option<Arc<PlacementHints>>,
 }
@@ -148,6 +152,12 @@ impl Tracking {
     #[must_use]
     pub fn volume_node(&self) -> Option<NodeId> {
         self.hints.as_ref()?.volume_node
+    }
+
+    /// See [`PlacementHints::hostname`].
+    #[must_use]
+    pub fn hostname(&self) -> Option<&str> {
+        self.hints.as_ref()?.hostname.as_deref()
     }
 
     /// See [`PlacementHints::claim`].

@@ -56,12 +56,29 @@ impl JobSpec {
         })
     }
 
-    /// Those that its application replicates.
+    /// Those that its application replicates among the job's replicas.
     pub fn replicated_volumes(&self) -> impl Iterator<Item = Request<'_>> {
-        self.volume_requests().filter(|request| request.options.is_replicated())
+        self.volume_requests().filter(|request| request.options.is_replicated() && request.options.per_slot)
     }
 
-    /// Whether its application replicates any volume.
+    /// Those that an application replicates among several jobs, each of which is one member.
+    pub fn member_volumes(&self) -> impl Iterator<Item = Request<'_>> {
+        self.volume_requests().filter(|request| request.options.is_replicated() && !request.options.per_slot)
+    }
+
+    /// Whether it has volumes of either kind.
+    #[must_use]
+    pub fn declares_replication(&self) -> bool {
+        self.volume_requests().any(|request| request.options.is_replicated())
+    }
+
+    /// The name in `placement.dataGroup`.
+    #[must_use]
+    pub fn data_group(&self) -> Option<&str> {
+        Some(self.job_options.placement.as_ref()?.data_group.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// Whether its replicas replicate any volume among themselves.
     #[must_use]
     pub fn replicates_data(&self) -> bool {
         self.replicated_volumes().next().is_some()
@@ -172,13 +189,15 @@ pub fn check_options(prefix: &str, options: &VolumeOptions, out: &mut InvalidLis
 fn check_replication(spec: &JobSpec, out: &mut InvalidList) {
     for (key, volume) in &spec.volumes {
         let Volume::Named { options, .. } = volume else { continue };
+        // A batch, such as a dump, may mount the volume of a member.
+        let has_replicas = spec.kind.is_global() || (!spec.kind.is_batch() && spec.kind.width() > 1);
         let reason = if !options.is_replicated() {
             continue;
-        } else if !options.per_slot {
+        } else if !options.per_slot && (has_replicas || !options.is_managed()) {
             "each replica needs a volume of its own: add perSlot: true"
         } else if !options.is_local() {
             "shared storage is not lost with a node: remove replication"
-        } else if spec.kind.is_global() || spec.kind.is_batch() {
+        } else if options.per_slot && (spec.kind.is_global() || spec.kind.is_batch()) {
             "a global job or a batch has no fixed replicas: use a service with replicas"
         } else {
             continue;
@@ -189,6 +208,9 @@ fn check_replication(spec: &JobSpec, out: &mut InvalidList) {
 
 pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
     check_replication(spec, out);
+    if spec.data_group().is_some() && spec.job_options.stack.is_empty() {
+        out.push("placement.dataGroup", "a data group belongs to a stack: set `stack` too");
+    }
     let mut seen = BTreeMap::new();
     for request in spec.volume_requests() {
         let Request { key, source, options } = request;

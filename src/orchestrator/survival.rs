@@ -4,12 +4,13 @@
 //!
 //! 1. `losses` lists the machines and zones, and `baseline` describes the services as they are.
 //! 2. `evaluation` plays each loss out. `impact` reads what became of a service, with `data`, `placement` and `startup` for the
-//!    causes, and `entry` adds the way of its visitors.
+//!    causes, and `entry` adds the way of its visitors. `caveats` names what a promotion can break in an application.
 //! 3. If that finds gaps, `settle` lets the cluster finish its work in progress. The gaps that are then gone are pending.
 //! 4. `render` writes the report of one scope.
 //! 5. For a user's check, `present` adds what is down already.
 
 mod baseline;
+mod caveats;
 mod data;
 mod entry;
 mod evaluation;
@@ -17,10 +18,12 @@ mod failures;
 mod gap;
 mod impact;
 mod losses;
+mod members;
 mod placement;
 mod present;
 mod render;
 mod settle;
+mod software;
 mod startup;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -30,6 +33,7 @@ use quorate_model::{Job, JobId, Name, NodeId, NodeStatus};
 use quorate_state::State;
 use quorate_wire::api::SurvivalReport;
 
+pub(crate) use self::caveats::warnings as caveats;
 use self::{evaluation::Evaluation, settle::Purpose};
 pub use self::{present::fail_if_down, startup::unrecorded_images};
 

@@ -3,11 +3,14 @@
 pub mod backups;
 mod commands;
 pub mod copies;
+pub mod data_groups;
 pub mod groups;
+pub mod hostnames;
 pub mod image_volumes;
 pub mod images;
 pub mod inventory;
 pub mod locations;
+pub mod members;
 pub mod moves;
 mod placement;
 pub mod policies;
@@ -49,6 +52,7 @@ pub(crate) const KINDS: &[Kind] = &[
     Kind::of::<VolumeTransfer>(),
     Kind::of::<VolumePolicy>(),
     Kind::of::<StrandedTask>(),
+    Kind::of::<crate::pb::KeptHostname>(),
     Kind::of::<quorate_proto::common::ConfinedTarget>(),
 ];
 
@@ -193,6 +197,10 @@ pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
             Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::SyncFences(_) | Action::Accept(_),
         ) => ClusterVersion::V4,
         Some(Action::Create(create)) if create.image.is_some() => ClusterVersion::V5,
+        Some(Action::KeepHostnames(_)) => ClusterVersion::V5,
+        Some(Action::StartRestore(start)) if start.volumes.iter().any(|one| !one.hostnames.is_empty()) => {
+            ClusterVersion::V5
+        }
         Some(Action::RebuildReplica(_) | Action::ReleaseStranded(_)) => ClusterVersion::V4,
         Some(Action::Locate(locate)) if locate.written || !locate.stack.is_empty() => ClusterVersion::V4,
         Some(Action::StartBackup(start)) if start.scheduled => ClusterVersion::V4,
@@ -243,6 +251,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::KeepStandby(keep)) => standby::emptied::keep(tx, keep)?,
         Some(Action::SyncFences(sync)) => crate::promise::fences::sync(tx, sync),
         Some(Action::Accept(accept)) => standby::emptied::accept(tx, accept)?,
+        Some(Action::KeepHostnames(keep)) => hostnames::keep(tx, keep)?,
         Some(Action::RebuildReplica(rebuild)) => replicated::rebuild(tx, rebuild)?,
         Some(Action::ReleaseStranded(slot)) => crate::fencing::stranded::release(tx, slot)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
@@ -280,6 +289,7 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
             format!("update the fences of volume {}/{}", one.namespace, one.name)
         }
         Some(Action::Accept(one)) => format!("accept the content of volume {}/{}", one.namespace, one.name),
+        Some(Action::KeepHostnames(keep)) => format!("keep host names in {}", keep.namespace),
         Some(Action::RebuildReplica(one)) => format!("rebuild slot {} of job {}", one.slot, one.job),
         Some(Action::ReleaseStranded(slot)) => format!("unblock slot {slot}"),
         None => String::new(),

@@ -13,7 +13,7 @@ use quorate_wire::api::{GapSeverity, LossEffect};
 use super::{
     Inputs,
     baseline::{Baseline, Service},
-    data,
+    caveats, data,
     entry::{Entries, Ways},
     gap::{Gap, Kind},
     impact::{Aftermath, Impact},
@@ -48,7 +48,7 @@ impl Evaluation {
         let entries = Entries::new(&baseline);
         let ways: Vec<Ways<'_>> =
             baseline.services.iter().map(|service| entries.ways(service.spec)).collect();
-        let mut standing = BTreeMap::new();
+        let mut standing = BTreeMap::<JobId, Vec<Gap>>::new();
         for (service, ways) in baseline.services.iter().zip(&ways) {
             let gaps = [
                 baseline.task_gap(service, purpose),
@@ -57,6 +57,9 @@ impl Evaluation {
                 entries.unmanaged(service.spec, ways),
             ];
             standing.insert(service.job.id, gaps.into_iter().flatten().collect());
+        }
+        for (job, gap) in caveats::of_services(&baseline) {
+            standing.entry(job).or_default().push(gap);
         }
         let evaluator = Evaluator {
             jobs: standing.keys().copied().collect(),

@@ -21,6 +21,8 @@ pub(super) enum Kind {
     Policy,
     Tasks,
     Limit,
+    Replication,
+    Consistency,
 }
 
 impl Kind {
@@ -39,6 +41,8 @@ impl Kind {
             Self::Policy => "policy",
             Self::Tasks => "tasks",
             Self::Limit => "limit",
+            Self::Replication => "replication",
+            Self::Consistency => "consistency",
         }
     }
 }

@@ -132,7 +132,10 @@ impl Aftermath<'_, '_> {
         }
         let unreplaced: Vec<&Task> =
             stopped.iter().copied().filter(|task| !serving_slots.contains(&task.slot)).collect();
-        if !surviving.is_empty() {
+        let is_waiting_member = serving.is_empty() && self.is_member(service);
+        if is_waiting_member {
+            self.judge_member(service, &mut impact);
+        } else if !surviving.is_empty() {
             self.continues(service, &mut impact);
         } else if let Some(first) = serving.iter().min_by_key(|task| task.tracking.ready_changed) {
             self.recovers(service, first, &mut impact);
@@ -141,7 +144,9 @@ impl Aftermath<'_, '_> {
         }
         impact.task_effect = impact.effect;
         if impact.effect != LossEffect::StaysDown {
-            self.shrinks(service, &unreplaced, &mut impact);
+            if !is_waiting_member {
+                self.shrinks(service, &unreplaced, &mut impact);
+            }
             let mut lost = stopped.iter().filter(|task| self.after.is_lost(task));
             impact.gaps.extend(lost.find_map(|task| startup::down_after_reboot(service.spec, task)));
         }

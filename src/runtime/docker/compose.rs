@@ -72,6 +72,7 @@ fn describe(found: &ContainerInspectResponse, volumes: &BTreeMap<String, EngineV
         one_off: label(found, ONE_OFF_LABEL).eq_ignore_ascii_case("true"),
         mounts,
         started: state.started_at.unwrap_or_default(),
+        hostname: found.config.as_ref().and_then(|config| config.hostname.clone()).unwrap_or_default(),
     }
 }
 

@@ -13,7 +13,6 @@ use bollard::models::{
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
 };
-use quorate_model::network::default_hostname;
 
 use super::fault::{Operation, is_status};
 use super::{DockerRuntime, bridge, create, gate, inspect};
@@ -107,7 +106,7 @@ pub(super) fn prepare_for_overlay(body: &mut ContainerCreateBody, main: &Work) {
     let Some((address, network)) = main.sandbox.address().zip(main.sandbox.network.as_ref()) else { return };
     let Unit { job, task, .. } = &main.unit;
     let host = body.host_config.get_or_insert_default();
-    let hostname = body.hostname.get_or_insert_with(|| default_hostname(job, *task));
+    let hostname = body.hostname.get_or_insert_with(|| quorate_model::hostname::of_task(job, *task));
     let address = main.sandbox.replica_address().unwrap_or(address);
     // `hostname -f` prints the first name of the line that has the short one.
     let full_name =
@@ -220,6 +219,10 @@ mod tests {
     use crate::unit::testing::unit;
 
     fn overlay_task() -> Work {
+        named_overlay_task("")
+    }
+
+    fn named_overlay_task(hostname: &str) -> Work {
         let options = json!({"extraHosts": ["db:192.0.2.1"], "expandVariables": true});
         let main = json!({"image": "a", "args": ["${port.proxied}", "${port.own}"], "options": options});
         let proxied = json!({"container": 81, "host": 30001, "options": {"publish": {"mode": "ingress"}}});
@@ -231,6 +234,7 @@ mod tests {
                 gateway: "10.210.0.1".into(),
                 ..Default::default()
             }),
+            hostname: hostname.to_owned(),
             ..TaskSpec::default()
         };
         Work::new(unit(7), &Workload::try_from(spec).unwrap())
@@ -248,6 +252,14 @@ mod tests {
         );
         let labels = labels(&work.unit);
         assert_eq!((create::read_labels(&labels), read_labels(&labels)), (None, Some(unit(7))));
+    }
+
+    #[test]
+    fn the_host_name_of_a_replica_resolves_to_its_own_task() {
+        let work = named_overlay_task("web-t4");
+        let holder = to_value(body(create::body(&work, LogLimits::default()).unwrap(), &work)).unwrap();
+        assert_eq!(holder["Hostname"], "web-t4");
+        assert_eq!(holder["HostConfig"]["ExtraHosts"][1], "web-t4:10.210.0.2");
     }
 
     #[test]

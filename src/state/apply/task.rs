@@ -12,6 +12,7 @@ use crate::{
     apply::Edit,
     rollout::{SlotHeads, dependencies, tracking},
     tables::event,
+    volume::hostnames,
 };
 
 /// Creates tasks only in slots without a live one, so that concurrent plans cannot fill a slot twice.
@@ -119,6 +120,7 @@ pub(crate) fn assign(
             changed: at,
             ..(*task).clone()
         };
+        let task = hostnames::name(state, task, *node);
         let task = state.put_task(crate::promise::fences::assigned(state, task));
         neighbors.record(state, &task);
         events.push(event(at, Change::Updated, Object::Task(task)));
@@ -299,6 +301,9 @@ fn count_end(state: &mut State, at: Revision, job: &Job, task: &Task, events: &m
     if !job.is_current(task.version) || (!done && !failed) {
         return;
     }
+    if done && !crate::one_shot::count_success(state, at, job, task) {
+        return;
+    }
     if done && !crate::batch::count_success(state, job, task.slot) {
         return;
     }
@@ -342,6 +347,7 @@ pub(super) fn remove(state: &mut State, at: Revision, tasks: &[TaskId], events: 
             refused.push(*id);
             continue;
         };
+        hostnames::remember(state, &task);
         state.drop_task(&task);
         events.push(event(at, Change::Deleted, Object::Task(task)));
         changed += 1;

@@ -23,6 +23,7 @@ use quorate_proto::{
 use super::{
     copies,
     groups::Group,
+    hostnames,
     moves::require_current_agent,
     placement::new_record,
     policies,
@@ -213,6 +214,8 @@ pub(super) fn start_restore(tx: &mut Transaction<'_>, start: &RestoreStart) -> R
     }
     out.into_result().map_err(Rejection::Invalid)?;
     transfers::require_few(volumes.len())?;
+    let replicas: Vec<_> = volumes.iter().flat_map(|volume| volume.hostnames.clone()).collect();
+    hostnames::check(state, namespace, &replicas)?;
     names.iter().try_for_each(|name| check_restorable(state, start, &names, name))?;
     tx.check_room(namespace, Usage::of(Cap::Volumes, volumes.len() as u64))?;
 
@@ -222,6 +225,7 @@ pub(super) fn start_restore(tx: &mut Transaction<'_>, start: &RestoreStart) -> R
         name: volume.name.clone(),
         copy,
         name_in_backup: volume.name_in_backup.clone(),
+        hostnames: volume.hostnames.clone(),
     };
     let transfer = VolumeTransfer {
         namespace: namespace.clone(),
@@ -289,6 +293,9 @@ pub(super) fn finish_restore(
         if let Some(volume) = tx.state.volume(&transfer.namespace, name).map(|record| record.spec().clone()) {
             copies::release_standby(tx, &volume);
         }
+    }
+    for volume in &transfer.volumes {
+        hostnames::store(tx.state, &transfer.namespace, &volume.hostnames);
     }
     transfers::swap_all(tx, &mut transfer, restored, CopyRole::Kept);
     for name in transfer.names().filter(|_| transfer.source.is_some()) {

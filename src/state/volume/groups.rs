@@ -1,11 +1,11 @@
-//! The volumes that must be on one node, because tasks mount them together. They are copied as one.
+//! The volumes that must be on one node, because tasks mount them together or share a data group. They are copied as one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{Feature, Job, JobSpec, Name, Slot, Task, volume::contains};
 
 use super::{
-    image_volumes,
+    data_groups, image_volumes,
     locations::{self, mounts},
     may_have_volumes, mounted_by, reach,
 };
@@ -197,8 +197,13 @@ pub fn of_jobs<'a>(state: &'a State, namespace: &str, jobs: &[&'a Job]) -> Vec<G
 }
 
 fn connect<'a>(state: &'a State, namespace: &str, mut links: Links<'a>, jobs: &[&'a Job]) -> Vec<Group<'a>> {
+    let mut anchors = Anchors::default();
     for job in jobs {
-        for names in replicas(state, job) {
+        for (index, mut names) in replicas(state, job).into_iter().enumerate() {
+            // Any further replica of a job in a data group was scaled away.
+            if index == 0 {
+                names.extend(anchors.link(state, job, &names));
+            }
             links.add(state, job, names);
         }
     }
@@ -279,6 +284,25 @@ fn replicas(state: &State, job: &Job) -> BTreeSet<BTreeSet<String>> {
         requested.chain(undeclared.map(|record| member_name(state, record))).collect()
     };
     slots.into_iter().map(names_of).collect()
+}
+
+/// The first volume of each data group, by its stack, its name and its node. Volumes on different nodes cannot be copied as
+/// one, so they stay protected apart until they are moved together.
+#[derive(Default)]
+struct Anchors<'a>(BTreeMap<(&'a str, &'a str, Option<&'a str>), String>);
+
+impl<'a> Anchors<'a> {
+    /// The volume that connects those of a job, `names`, with the rest of its data group.
+    fn link(&mut self, state: &'a State, job: &'a Job, names: &BTreeSet<String>) -> Option<String> {
+        let spec = job.spec()?;
+        let data_group = data_groups::name_of(state, spec)?;
+        let is_shared =
+            |name: &str| spec.volume_requests().any(|one| one.source == name && !one.options.is_local());
+        let home = |name: &str| state.volume(job.namespace.as_str(), name)?.home();
+        let own = names.iter().filter(|name| !is_shared(name)).max_by_key(|name| home(name))?;
+        let key = (spec.job_options.stack.as_str(), data_group, home(own));
+        Some(self.0.entry(key).or_insert_with(|| own.clone()).clone())
+    }
 }
 
 /// Which replicas mount which volumes.

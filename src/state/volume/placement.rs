@@ -10,9 +10,9 @@ use quorate_model::{
 use quorate_proto::agent::NodeVolume;
 
 use super::{
-    image_volumes,
+    data_groups, image_volumes,
     locations::{self, claims, history, mounts},
-    replicated, storage_of, transfers,
+    members, replicated, storage_of, transfers,
 };
 use crate::{
     Resource as _, State,
@@ -35,6 +35,8 @@ pub struct Demand {
     peer_nodes: Vec<String>,
     /// Whether the other replicas can do without this one while its node is drained.
     is_dispensable: bool,
+    /// For a job without data, the node that has the rest of its data group.
+    data_group_node: Option<String>,
     /// Why no node can do.
     conflict: Option<String>,
 }
@@ -66,6 +68,9 @@ impl Demand {
         if spec.replicates_data() {
             demand.add_peers(state, spec, slot);
         }
+        demand.peer_nodes.extend(members::nodes_to_avoid(state, spec));
+        demand.data_group_node =
+            data_groups::node_for_new_data(state, spec, slot).map(|node| node.name.to_string());
         demand
     }
 
@@ -149,6 +154,9 @@ impl Demand {
         self.conflict.clone().map_or(Ok(()), Err)?;
         if self.peer_nodes.iter().any(|peer| peer == node.name.as_str()) {
             return Err("has another replica of the data, and each needs a node of its own".to_owned());
+        }
+        if let Some(home) = self.data_group_node.as_ref().filter(|home| *home != node.name.as_str()) {
+            return Err(format!("the rest of its data group is on {home} (placement.dataGroup)"));
         }
         let elsewhere = self.paths.iter().find(|(_, home)| home != node.name.as_str());
         if let Some((location, home)) = elsewhere.filter(|_| self.own_node != Some(node.id)) {

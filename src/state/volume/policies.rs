@@ -124,7 +124,10 @@ pub fn standby<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> Stan
 pub fn is_promised(state: &State, group: &Group<'_>) -> bool {
     let mut specs = group.jobs.iter().filter_map(|job| job.spec());
     let is_promising = specs.any(|spec| {
-        let has_other_replicas = || spec.kind.width() > 1 && super::replicated::covers(group);
+        let has_other_replicas = || {
+            (spec.kind.width() > 1 && super::replicated::covers(group))
+                || super::members::covers(state, group)
+        };
         let opts_out = spec.job_options.standby.as_ref().is_some_and(|own| own.disabled);
         spec.promises_data() && !opts_out && !has_other_replicas() && reach::of_job(state, spec, group)
     });

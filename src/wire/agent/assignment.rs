@@ -6,7 +6,7 @@ use quorate_model::{
     InvalidList, JobSpec, JobVersion, Name, Slot, Task, TaskId, TaskState, TraceContext, control::Control,
     proto::by_text,
 };
-use quorate_state::State;
+use quorate_state::{State, volume::hostnames};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Workload;
@@ -98,12 +98,14 @@ pub fn bindings(state: &State, task: &Task, spec: &JobSpec) -> pb::TaskBindings 
         network: connected.network,
         image_volumes: super::volumes::inherited(state, task),
         awaited_ports: super::awaited_ports::of(state, task, spec),
+        hostname: hostnames::assigned(spec, task).unwrap_or_default(),
     }
 }
 
 /// Makes one task's spec of a shared one.
 pub(super) fn bind(spec: &mut pb::TaskSpec, bindings: pb::TaskBindings) {
-    let pb::TaskBindings { devices, volume_sources, ports, network, image_volumes, awaited_ports } = bindings;
+    let pb::TaskBindings { devices, volume_sources, ports, network, image_volumes, awaited_ports, hostname } =
+        bindings;
     for variable in devices {
         if let Some(container) = spec.containers.get_mut(&variable.container) {
             container.env.insert(variable.name, variable.value);
@@ -119,6 +121,7 @@ pub(super) fn bind(spec: &mut pb::TaskSpec, bindings: pb::TaskBindings) {
     spec.network = network;
     spec.image_volumes = image_volumes;
     spec.awaited_ports = awaited_ports;
+    spec.hostname = hostname;
 }
 
 impl TryFrom<pb::Assignment> for AssignedTask {

@@ -13,16 +13,15 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{
-    JobId, JobStatus, JobVersion, NodeId, NodeStatus, SlotRole, Task, TaskId,
-    network::{default_hostname, name_of_replica},
-    options::if_set,
-    template,
+    JobId, JobStatus, JobVersion, NodeId, NodeStatus, SlotRole, Task, TaskId, hostname,
+    network::name_of_replica, options::if_set, template,
 };
 use quorate_proto::own_port;
 use quorate_state::{
     State,
     network::{address_text, declared_ports},
     pb::{Deployment, NetworkPeer, ServiceRecord},
+    volume::hostnames,
 };
 
 use self::last_known::MapEndpoints;
@@ -174,7 +173,9 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
         ports: &spec.ports,
     };
     let hostname = spec.main_container().and_then(|main| template::hostname(main, &context));
-    let hostname = hostname.or_else(|| spec.replica_name().map(|_| default_hostname(&spec.name, task.id)));
+    let default_hostname =
+        || hostnames::assigned(spec, task).unwrap_or_else(|| hostname::of_task(&spec.name, task.id));
+    let hostname = hostname.or_else(|| spec.replica_name().map(|_| default_hostname()));
     let outgoing = !service.routes.is_empty() && !task.is_live() && job.status == JobStatus::Active;
     Some(pb::MapEndpoint {
         replica_address: address_text(attachment.map_or(0, |attachment| attachment.replica_address)),

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{
-    ContainerSpec, InvalidList, Name, Port, RestartCondition, RestartPolicy, TaskOptions, Volume, options,
+    ContainerSpec, InvalidList, Name, Port, RestartCondition, RestartPolicy, TaskOptions, Volume, group,
+    options,
     proto::{by_text, containers, ports, restart, volumes},
 };
 
@@ -50,6 +51,7 @@ pub struct Workload {
     pub image_volumes: Option<pb::ImageVolumes>,
     /// The ports that its readiness depends on.
     pub awaited_ports: Option<Box<pb::AwaitedPorts>>,
+    hostname: String,
     devices: Vec<pb::DeviceVariable>,
     volume_sources: BTreeMap<String, String>,
     ports: BTreeMap<Name, Port>,
@@ -67,6 +69,7 @@ impl Workload {
             network: bindings.network,
             image_volumes: bindings.image_volumes,
             awaited_ports: bindings.awaited_ports.map(Box::new),
+            hostname: bindings.hostname,
             devices: bindings.devices,
             volume_sources: bindings.volume_sources,
             ports: ports(bindings.ports, &mut out),
@@ -84,15 +87,20 @@ impl Workload {
             network: self.network.clone(),
             image_volumes: self.image_volumes.clone(),
             awaited_ports: self.awaited_ports.as_deref().cloned(),
+            hostname: self.hostname.clone(),
         }
     }
 
-    /// A copy of a container, with the task's devices.
+    /// A copy of a container, with the task's devices and host name.
     #[must_use]
     pub fn container(&self, name: &Name) -> Option<ContainerSpec> {
         let mut container = (**self.spec.containers.get(name)?).clone();
         let own = self.devices.iter().filter(|variable| variable.container == name.as_str());
         container.env.extend(own.map(|variable| (variable.name.clone(), variable.value.clone())));
+        let is_main = group::main(&self.spec.containers).is_some_and(|(main, _)| main == name);
+        if is_main && container.options.hostname.is_empty() {
+            container.options.hostname.clone_from(&self.hostname);
+        }
         Some(container)
     }
 
@@ -144,6 +152,7 @@ impl From<&SharedSpec> for pb::TaskSpec {
             network: None,
             image_volumes: None,
             awaited_ports: None,
+            hostname: String::new(),
         }
     }
 }
@@ -156,6 +165,7 @@ impl TryFrom<pb::TaskSpec> for Workload {
             network: value.network.take(),
             image_volumes: value.image_volumes.take(),
             awaited_ports: value.awaited_ports.take(),
+            hostname: std::mem::take(&mut value.hostname),
             ..pb::TaskBindings::default()
         };
         Self::new(Arc::new(value.try_into()?), bindings)
@@ -204,6 +214,7 @@ mod tests {
             network: Some(pb::TaskNetwork { address: "10.210.0.2".to_owned(), ..Default::default() }),
             image_volumes: None,
             awaited_ports: None,
+            hostname: String::new(),
         };
         let bound = Workload::new(Arc::new(shared), bindings).unwrap();
         let whole = Workload::try_from(pb::TaskSpec::from(&bound)).unwrap();

@@ -206,7 +206,9 @@ impl From<&Tracking> for pb::Tracking {
             running_changed_ms: value.running_changed.as_millis(),
             ready_changed_ms: value.ready_changed.as_millis(),
             crashed: value.crashed.0,
+            has_replica_hostname: value.has_replica_hostname,
             hints: value.hints.as_deref().map(|hints| pb::PlacementHints {
+                hostname: hints.hostname.as_deref().map(str::to_owned),
                 volume_node: hints.volume_node.map(|node| node.0),
                 claim: hints.claim.map(|node| node.0),
                 failed_on: hints.failed_on.iter().map(|node| node.0).collect(),
@@ -234,6 +236,7 @@ impl TryFrom<pb::Tracking> for Tracking {
 
     fn try_from(value: pb::Tracking) -> Result<Self, Halt> {
         let hints = value.hints.map(|hints| PlacementHints {
+            hostname: hints.hostname.map(Arc::from),
             volume_node: hints.volume_node.map(NodeId),
             claim: hints.claim.map(NodeId),
             failed_on: hints.failed_on.into_iter().map(NodeId).collect(),
@@ -256,6 +259,7 @@ impl TryFrom<pb::Tracking> for Tracking {
             running_changed: moment(value.running_changed_ms),
             ready_changed: moment(value.ready_changed_ms),
             crashed: Revision(value.crashed),
+            has_replica_hostname: value.has_replica_hostname,
             hints: hints.map(Arc::new),
         })
     }

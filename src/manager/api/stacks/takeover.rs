@@ -13,7 +13,7 @@ use quorate_pki::Checksum;
 use quorate_state::{
     State,
     access::Permission,
-    pb::{VolumeBind, VolumeCreate, volume_operation::Action},
+    pb::{HostnamesKeep, VolumeBind, VolumeCreate, volume_operation::Action},
     volume,
 };
 use quorate_wire::{
@@ -228,12 +228,18 @@ impl JobApi {
         let takeover = choose(&view, &stack, &responses)?.filter(|one| one.node == node.name.as_str());
         let takeover = takeover.ok_or_else(gone)?;
         let mut items = items(&view, &stack.jobs, &takeover, &responses)?;
+        let project = takeover.project.clone().unwrap_or_default();
+        let replicas = Site { state: &view, node: &node, project: &project }.hostnames(&stack.jobs, &items);
         items.retain(|item| item.data.treatment() == pb::TakeoverTreatment::Copy);
         // This checks the caller's permissions, and chooses the digests that applying the stack is going to choose.
         let unfilled = Stack { is_restore: true, ..stack };
         let stack = self.prepare(unfilled, view, &[StackAction::Create, StackAction::Update]).await?.stack;
         for item in &items {
             Box::pin(self.provide_volume(item, &node, data_directories)).await?;
+        }
+        if !replicas.is_empty() {
+            let keep = HostnamesKeep { namespace: stack.namespace.to_string(), replicas };
+            Box::pin(written::commit(&self.core, "", Action::KeepHostnames(keep).into())).await?;
         }
         let containers = stack.jobs.iter().flat_map(|spec| spec.containers.values());
         let order = TakeoverOrder {

@@ -311,7 +311,11 @@ fn order(
         volumes: volumes
             .map(|one| BackupVolume { engine_name: one.engine_name(), directory: one.name.clone() })
             .collect(),
-        tags: tags::of_backup(&tags::cluster_id(view), &transfer.namespace, &group, transfer.scheduled),
+        tags: [
+            tags::of_backup(&tags::cluster_id(view), &transfer.namespace, &group, transfer.scheduled),
+            tags::of_replicas(view, &transfer.namespace, &group),
+        ]
+        .concat(),
         pause: Some(pause),
         hooks: group.placed_tasks(view).iter().filter_map(hooks_of).collect(),
         init,

@@ -4,8 +4,12 @@ use std::collections::BTreeSet;
 
 use quorate_model::VolumeOptions;
 use quorate_restic::tags as trust;
-use quorate_state::{State, pb::VolumeRecord, volume::groups::Group};
-use quorate_wire::agent::ImageVolume;
+use quorate_state::{
+    State,
+    pb::VolumeRecord,
+    volume::{groups::Group, hostnames},
+};
+use quorate_wire::{agent::ImageVolume, common::ReplicaHostname};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// On every snapshot.
@@ -68,6 +72,27 @@ pub(crate) fn of_backup(
     tags
 }
 
+/// The further tags of a new backup that name the replicas which have written it.
+pub(crate) fn of_replicas(view: &State, namespace: &str, group: &Group<'_>) -> Vec<String> {
+    let mut tags = Vec::new();
+    for volume in group.volumes.iter().map(|record| &record.spec().name) {
+        let replicas = hostnames::of_volume(view, namespace, group, volume);
+        tags.extend(replicas.iter().map(|replica| hostname(volume, replica)));
+    }
+    tags
+}
+
+fn hostname(volume: &str, replica: &ReplicaHostname) -> String {
+    format!("hostname={volume}:{}:{}:{}", replica.job, replica.slot, replica.hostname)
+}
+
+fn read_hostname(tag: &str, volume: &str) -> Option<ReplicaHostname> {
+    let fields: Vec<&str> = tag.strip_prefix("hostname=")?.split(':').collect();
+    let [name, job, slot, hostname, ..] = fields[..] else { return None };
+    let slot = slot.parse().ok().filter(|_| name == volume)?;
+    Some(ReplicaHostname { job: job.to_owned(), slot, hostname: hostname.to_owned() })
+}
+
 /// On the backups in which this volume holds a single file of a project.
 fn single_file(name: &str) -> String {
     format!("file={name}")
@@ -126,6 +151,8 @@ pub(crate) struct Saved {
     pub(crate) was_restored: bool,
     /// Whether the backup says that it holds a single file of a project.
     pub(crate) is_single_file: bool,
+    /// The host names under which it was written, if the backup says so.
+    pub(crate) hostnames: Vec<ReplicaHostname>,
 }
 
 /// The volumes of a backup.
@@ -158,6 +185,7 @@ pub(crate) fn volumes(tags: &[String]) -> Vec<Saved> {
             is_refilled,
             was_restored: tags.contains(&format!("restored={name}")),
             is_single_file: tags.contains(&single_file(name)),
+            hostnames: tags.iter().filter_map(|tag| read_hostname(tag, name)).collect(),
         })
     };
     tags.iter().filter_map(read).collect()
@@ -201,6 +229,15 @@ mod tests {
             volumes(released),
             [Saved { name: "db.0".into(), options, created_ms: 7, ..Saved::default() }]
         );
+    }
+
+    #[test]
+    fn a_volume_has_the_host_names_of_its_own_replicas() {
+        let replica = ReplicaHostname { job: "mq".into(), slot: 1, hostname: "mq-t4".into() };
+        let mut tags = tags_of(NodeVolume { name: "v".into(), ..Default::default() });
+        tags.extend([hostname("v", &replica), hostname("other", &replica)]);
+        assert!(tags.contains(&"hostname=v:mq:1:mq-t4".to_owned()), "{tags:?}");
+        assert_eq!(volumes(&tags)[0].hostnames, [replica]);
     }
 
     #[test]

@@ -18,16 +18,18 @@ use super::Protected;
 use crate::volumes::coverage;
 use crate::volumes::{destination, first_name};
 
-/// A sentence for each standby setting of a stack that cannot take effect.
+/// A sentence for each standby setting of a stack that cannot take effect, and for what a promotion can break.
 #[must_use]
 pub fn of_stack(view: &State, namespace: &Name, stack: &str) -> Vec<String> {
     let is_member = |job: &&Job| job.spec().is_some_and(|spec| spec.job_options.stack == stack);
     let jobs = view.jobs_by_name(Some(namespace), None).filter_map(|job| view.job(job.id)).map(AsRef::as_ref);
     let jobs: Vec<&Job> = jobs.filter(is_member).filter(|job| job.status.wants_tasks()).collect();
-    of_jobs(view, namespace.as_str(), &jobs)
+    let mut warnings = of_jobs(view, namespace.as_str(), &jobs);
+    warnings.extend(crate::survival::caveats(view, namespace.as_str(), &jobs));
+    warnings
 }
 
-/// The same for some jobs of a namespace.
+/// The settings of some jobs of a namespace that cannot take effect.
 #[must_use]
 pub fn of_jobs<'a>(view: &'a State, namespace: &str, jobs: &[&'a Job]) -> Vec<String> {
     let groups = groups::of_jobs(view, namespace, jobs);

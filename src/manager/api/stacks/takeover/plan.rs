@@ -10,11 +10,15 @@ use quorate_model::{
     stack::{CONTAINER_SERVICE_LABEL, STACK_LABEL},
     volume::{Request, bind_device, contains, normalize},
 };
-use quorate_state::{State, pb::VolumeCreate, volume::image_volumes};
+use quorate_state::{
+    State,
+    pb::VolumeCreate,
+    volume::{hostnames, image_volumes},
+};
 use quorate_wire::{
     agent::ImageVolume,
     api::{TakeoverData, TakeoverTreatment as Treatment},
-    common::{ComposeContainer, ComposeMount, ComposeProject},
+    common::{ComposeContainer, ComposeMount, ComposeProject, ReplicaHostname},
 };
 
 use crate::api::stacks::survey::resolved;
@@ -139,6 +143,28 @@ impl<'a> Site<'a> {
             |source: &ComposeMount| source.has_content || source.path.is_empty() || self.is_written(source);
         items.retain(|one| one.data.source.as_ref().is_some_and(may_have_data));
         items
+    }
+
+    /// The host names of the containers whose data the replicas get. `items` is the result of [`Self::plan`].
+    pub(super) fn hostnames(&self, jobs: &[JobSpec], items: &[Item]) -> Vec<ReplicaHostname> {
+        let is_taken_over = |mount: &ComposeMount| {
+            let taken = items
+                .iter()
+                .filter(|one| matches!(one.data.treatment(), Treatment::Copy | Treatment::InPlace));
+            !mount.read_only && taken.flat_map(|one| &one.data.source).any(|source| is_same(source, mount))
+        };
+        let name_of = |replica: Replica<'_>| {
+            let old = replica.old.filter(|old| old.mounts.iter().any(is_taken_over))?;
+            // An older agent reports none.
+            let hostname = Some(old.hostname.clone()).filter(|name| hostnames::is_valid(name))?;
+            Some(ReplicaHostname { job: replica.spec.name.to_string(), slot: replica.slot.0, hostname })
+        };
+        let mut names = Vec::new();
+        for spec in jobs.iter().filter(|spec| spec.needs_replica_hostnames()) {
+            let Some(main) = spec.main_container() else { continue };
+            names.extend(self.replicas(spec, main).into_iter().filter_map(name_of));
+        }
+        names
     }
 
     /// Whether a running container of the project can write it.

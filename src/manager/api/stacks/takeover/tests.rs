@@ -106,6 +106,27 @@ fn create(lab: &mut Lab, name: &str, node: &str) {
 }
 
 #[test]
+fn a_replica_gets_the_host_name_of_the_container_whose_data_it_takes() {
+    let lab = cluster();
+    let names = |source: &str, hostname: &str| {
+        let mounts = [(source, "/data")];
+        let mut project = project(false, &mounts);
+        project.containers[0].hostname = hostname.to_owned();
+        let site =
+            Site { state: &lab.state, node: volume::node(&lab.state, "n0").unwrap(), project: &project };
+        let jobs = [job(if source == "unused" { &[] } else { &mounts })];
+        let items = site.plan(&jobs, &|_, _| Some(false)).unwrap();
+        let names = site.hostnames(&jobs, &items).into_iter();
+        Vec::from_iter(names.map(|one| format!("{}/{} {}", one.job, one.slot, one.hostname)))
+    };
+    for source in ["shop_rows", "/srv/rows"] {
+        assert_eq!(names(source, "3f2a09c1d7e4"), ["shop-db/0 3f2a09c1d7e4"]);
+    }
+    assert_eq!(names("unused", "3f2a09c1d7e4"), [""; 0]);
+    assert_eq!(names("shop_rows", ""), [""; 0]);
+}
+
+#[test]
 fn each_kind_of_data_finds_its_place() {
     let spec = job(&[
         ("shop_rows", "/rows"),

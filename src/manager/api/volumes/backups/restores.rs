@@ -93,7 +93,8 @@ fn as_plain(saved: &Saved) -> RestoredVolume {
 
 fn in_place(view: &State, namespace: &str, saved: &Saved) -> Result<RestoredVolume, ApiError> {
     require_path_permission(namespace, saved)?;
-    let volume = RestoredVolume { stack: saved.stack.clone(), ..as_plain(saved) };
+    let hostnames = if view.has(Feature::ReplicaHostnames) { saved.hostnames.clone() } else { Vec::new() };
+    let volume = RestoredVolume { stack: saved.stack.clone(), hostnames, ..as_plain(saved) };
     if view.volume(namespace, &saved.name).is_some() {
         return Ok(volume);
     }

@@ -1,6 +1,7 @@
 //! Moves, backups, restores and standby copies of volumes, and what they need first.
 
 use quorate_model::options::{BackupOptions, StandbyOptions};
+use quorate_proto::common::ReplicaHostname;
 use quorate_state::{
     pb::{self, backup_report::Outcome, volume_operation::Action},
     volume::{
@@ -12,6 +13,11 @@ use quorate_state::{
 use super::{Generator, namespace};
 
 impl Generator<'_> {
+    fn replica_hostname(&mut self) -> ReplicaHostname {
+        let job = self.text(&["web", "store"]);
+        ReplicaHostname { job, slot: self.small(2), hostname: self.text(&["web-t4", "3f2a09c1d7e4", "a b"]) }
+    }
+
     pub(super) fn volume_copy(&mut self) -> Action {
         let namespace = namespace();
         let name = self.text(&["data", "data", "data", "logs"]);
@@ -22,9 +28,15 @@ impl Generator<'_> {
             0..=5 => Action::Report(self.obedient_report(node)),
             6..=7 => Action::Create(pb::VolumeCreate { namespace, name, options: None, node, image: None }),
             8..=9 => Action::StartMove(pb::MoveStart { namespace, name, node, limit_rate: 0 }),
+            10 if self.flag() => Action::KeepHostnames(pb::HostnamesKeep {
+                namespace,
+                replicas: vec![self.replica_hostname()],
+            }),
             10 => Action::StartBackup(pb::BackupStart { namespace, name, ..Default::default() }),
             11 => {
-                let volume = pb::RestoredVolume { name, name_in_backup: "data".into(), ..Default::default() };
+                let hostnames = Vec::from_iter(self.flag().then(|| self.replica_hostname()));
+                let name_in_backup = "data".into();
+                let volume = pb::RestoredVolume { name, name_in_backup, hostnames, ..Default::default() };
                 Action::StartRestore(pb::RestoreStart {
                     namespace,
                     volumes: vec![volume],

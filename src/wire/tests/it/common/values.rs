@@ -313,6 +313,7 @@ fn tracking() -> impl Strategy<Value = Tracking> {
                     .into(),
                 nominated: failed_on.first().copied(),
                 has_preempted: volume_node.is_some(),
+                hostname: claim.map(|id| format!("web-t{}", id.0).into()),
                 crash_streak: failed_on.last().map(|id| quorate_model::CrashStreak {
                     count: id.0,
                     at: quorate_base::Timestamp::from_millis(u64::from(id.0) + 1),
@@ -338,6 +339,7 @@ fn tracking() -> impl Strategy<Value = Tracking> {
             running_changed,
             ready_changed,
             crashed,
+            has_replica_hostname: crashed.0.is_multiple_of(2),
             hints,
         })
         .boxed()

@@ -19,6 +19,9 @@ pub const ENGINE_OUTAGE: &str = "engine-outage";
 /// The agent's mirrors can send single pages and renames.
 pub const COMPACT_MIRROR: &str = "compact-mirror";
 
+/// The agent turns data that a copy has replaced into a standby copy, and deletes such data at its location.
+pub const RETURNS: &str = "returns";
+
 /// The agent reads the Git repositories of sources, and deploys their commits.
 pub const SOURCES: &str = "sources";
 

@@ -133,6 +133,8 @@ features! {
         StalledPulls,
         /// Failed disks and lost engines, and the tasks that leave them.
         MachineFaults,
+        /// Replaced data that becomes its node's standby copy.
+        Returns,
         /// Host names that stay with a replica when its task is replaced.
         ReplicaHostnames,
         /// One-shots that are done only once the standby copies have their writes, and run again if those are lost.

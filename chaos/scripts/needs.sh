@@ -53,6 +53,13 @@ need_balancers() {
     [[ ${missing[*]} != *nginx-light* ]] || disable_services nginx
 }
 
+# Containers run the machine's RabbitMQ, so the service that its package starts is disabled.
+need_rabbitmq() {
+    [[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ]] || { apt_install rabbitmq-server && disable_services rabbitmq-server; } ||
+        fail "RabbitMQ could not be installed"
+    /usr/bin/python3 -c 'import pika' 2>/dev/null || apt_install python3-pika || fail "python3-pika could not be installed"
+}
+
 # Tools for network namespaces, packet filters and fake clocks.
 need_fault_tools() {
     ((EUID == 0)) || fail "these drills create network namespaces and mounts: run them as root"

@@ -10,10 +10,10 @@ import signal
 import subprocess
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from e2e.harness.bed import BED, OUTSIDE, TIMEOUT, address, run, spawn, start, until
+from e2e.harness.bed import BED, OUTSIDE, TIMEOUT, address, kill, run, spawn, start, until
 from e2e.harness.checks import Failure, expect
 from e2e.harness.commands import run_command
 from e2e.harness.paths import ROOT
@@ -39,6 +39,13 @@ def unplug(host: str) -> PowerCut:
     run("ip", "link", "delete", f"to-{host}")
     until(f"the processes of {host} to end", lambda: not _kill_processes(host, network))
     return cut
+
+
+def shut_down(host: str) -> PowerCut:
+    """Lets the node stop its tasks and send their last changes, and then cuts the power. Counts from the signal."""
+    began = time.monotonic()
+    kill(host, signal.SIGPWR)
+    return replace(unplug(host), at=began)
 
 
 def plug_in(cut: PowerCut, starts_node: bool = True) -> None:

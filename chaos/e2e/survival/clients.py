@@ -32,13 +32,15 @@ class Client:
             response = fetch(FLOATING, self.port, self.path, self.host, seconds=REPLICATED_SECONDS)
             expect(response == "page", f"another page: {response[:40]!r}")
 
+    def stored(self) -> set[int]:
+        return {int(number) for number in fetch(FLOATING, self.port, self.path, self.host).split()}
+
     def take_lost_writes(self) -> list[Request]:
         """The acknowledged writes that have gone missing since the last call."""
         if not self.writes:
             return []
         acknowledged = self.visitor.acknowledged()
-        stored = {int(number) for number in fetch(FLOATING, self.port, self.path, self.host).split()}
-        accounted_for = stored | self.written_off
+        accounted_for = self.stored() | self.written_off
         lost = [request for request in acknowledged if request.number not in accounted_for]
         self.written_off.update(request.number for request in lost)
         return lost

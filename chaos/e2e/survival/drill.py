@@ -28,9 +28,9 @@ def become_steady(clients: list[Client], since: float) -> bool:
 
 
 class Drill:
-    def __init__(self, names: list[str]) -> None:
-        self.names = names
-        self.clients = [client for client in CLIENTS if client.stack in names]
+    def __init__(self, clients: list[Client]) -> None:
+        self.names = sorted({client.stack for client in clients})
+        self.clients = clients
         self.verdicts = Verdicts()
 
     def until_all_served(self) -> None:
@@ -117,7 +117,7 @@ def main() -> None:
     quorate("gateway", "address", "add", FLOATING)
     until_settled()
     stacks.deploy(options.stacks)
-    drill = Drill(options.stacks)
+    drill = Drill([client for client in CLIENTS if client.stack in options.stacks])
     with ExitStack() as visitors:
         for client in drill.clients:
             visitors.enter_context(client.visitor.running())

@@ -1,6 +1,7 @@
 """Deploys the stacks from a registry that is then destroyed, and reads what `compose check` states."""
 
 import json
+import shutil
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -35,7 +36,8 @@ patiently = Wait(2 * TIMEOUT, interval=3, tolerated=(Failure,))
 def compose(stack: str, *words: str) -> Outcome:
     on, host, *program = cli()
     file = PROJECTS / stack / "compose.yaml"
-    return run_command([on, host, f"REGISTRY={REGISTRY}", *program, "compose", "-f", file, *words], 4 * TIMEOUT)
+    variables = [f"REGISTRY={REGISTRY}", f"GITEA={Path(shutil.which('gitea') or 'gitea').resolve()}"]
+    return run_command([on, host, *variables, *program, "compose", "-f", file, *words], 4 * TIMEOUT)
 
 
 def up(stack: str) -> None:

@@ -21,6 +21,8 @@ impl Relays {
         let progress = Progress::default();
         let outbound = link.outbound;
         let work = async {
+            let peer =
+                if order.reclaims { Box::pin(self.volumes()?.reclaim(&order, peer)).await? } else { peer };
             let done = if order.receive {
                 self.receive(&order, peer).await
             } else {
@@ -80,7 +82,7 @@ impl Relays {
             }
             MirrorMode::Paused => {
                 // This pass makes a copy promotable. The leases must name its node by then, as any later grant does.
-                if !order.atomic {
+                if !order.atomic || order.reclaims {
                     self.core.lease.next_grant().await;
                 }
                 sender.run(Sender::send_live).await?;

@@ -87,7 +87,7 @@ class Reboots(Drill):
         cut = how(host)
         longest = max(statement.interruption for statement in stated.values())
         is_reboot = how is shut_down
-        # A machine that reboots is back as soon as it can be. One without power stays off until its data has failed over.
+        # The machine stays off until its data has failed over, which after a power cut waits for a fence.
         become_steady(self.clients, cut.at if is_reboot else cut.at + longest)
         if is_reboot:
             plug_in(cut)

@@ -153,6 +153,7 @@ impl From<&JobSpec> for TaskSpec {
             network: None,
             image_volumes: None,
             awaited_ports: None,
+            hostname: String::new(),
         }
     }
 }

@@ -39,6 +39,7 @@ fn capabilities() -> BTreeSet<String> {
     all.insert(capability::CONTROL.to_owned());
     all.insert(capability::ENGINE_OUTAGE.to_owned());
     all.insert(capability::RETURNS.to_owned());
+    all.insert(capability::COMPACT_MIRROR.to_owned());
     all.insert(capability::SOURCES.to_owned());
     all.insert(capability::SOURCE_INPUTS.to_owned());
     all.extend(

@@ -85,9 +85,16 @@ impl Relays {
                 if !order.atomic || order.reclaims {
                     self.core.lease.next_grant().await;
                 }
-                sender.run(Sender::send_live).await?;
-                if clock.monotonic().since(began) > LONG_PASS {
+                let mut previous = Duration::MAX;
+                // The pause covers what changes during the last pass, so passes go on while they get much shorter.
+                loop {
+                    let pass_began = clock.monotonic();
                     sender.run(Sender::send_live).await?;
+                    let took = clock.monotonic().since(pass_began);
+                    if took <= LONG_PASS || took > previous / 2 {
+                        break;
+                    }
+                    previous = took;
                 }
                 let mut pause = order.pause.clone().unwrap_or_default();
                 // An incomplete copy has nothing to lose.

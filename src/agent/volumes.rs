@@ -22,6 +22,7 @@ pub(crate) mod mirror;
 mod mounts;
 mod offers;
 mod pause;
+mod reclaim;
 pub(crate) mod restore;
 mod runs;
 mod shelter;
@@ -46,7 +47,7 @@ use quorate_runtime::docker::DockerRuntime;
 use quorate_runtime::set::Availability;
 use quorate_runtime::{Fault, Unit, Work};
 use quorate_runtime::{FaultCause, FaultClass};
-use quorate_wire::agent::NodeVolume;
+use quorate_wire::agent::{FormerData, NodeVolume};
 use quorate_wire::api::IMPORTING;
 use quorate_wire::common::CopyRole;
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -75,6 +76,10 @@ const ORDER_WAIT: Duration = Duration::from_secs(10);
 /// The status of a volume whose role in the state is older than the one that the node has.
 const OUTDATED_ROLE: &str = "another copy has replaced this one, or this one the volume, after the backup that the \
     cluster was restored from: choose the right copy with quorate volume promote NAME --copy COPY --force";
+
+/// The status of a kept copy that was promoted before the leader had heard that it is partial.
+const PARTIAL: &str = "it has only the files that differed from the volume that replaced it: choose another copy with \
+    quorate volume promote NAME --copy COPY --force";
 
 /// The exclusive right to work on one volume. Blocking work shares it, and so keeps it if its task is cancelled.
 pub(crate) type Turn = Arc<OwnedMutexGuard<()>>;
@@ -389,6 +394,13 @@ impl Volumes {
         } else {
             Box::pin(self.provide_storage(turn, held)).await?;
         }
+        self.conclude_exchange(turn, held).await?;
+        if held.volume.copy.is_none() {
+            if held.is_partial() {
+                return Err(Fault::unavailable(PARTIAL));
+            }
+            held.set_former(FormerData::Unspecified);
+        }
         let name = held.volume.engine_name();
         let is_importing = self.is_importing(&name);
         if let Some(data) = held.data_dir().filter(|_| !is_importing && !held.at_location) {
@@ -473,7 +485,7 @@ impl Volumes {
         let known = self.get(&name);
         match &known {
             _ if volume.location.is_empty() => Box::pin(self.remove_from_engine(&turn, &name)).await?,
-            Some(held) => Box::pin(self.release_location(&turn, held, volume.role())).await?,
+            Some(held) => Box::pin(self.release_location(&turn, held.clone(), volume)).await?,
             None => {}
         }
         self.manifests.forget(&name);

@@ -8,7 +8,7 @@ use std::{fs, io};
 use prost::Message as _;
 use quorate_base::durable;
 use quorate_runtime::docker::{VOLUME_RECORD_EXTENSION, volume_record};
-use quorate_wire::agent::{NodeVolume, VolumeStatus};
+use quorate_wire::agent::{FormerData, NodeVolume, VolumeStatus};
 
 use super::disk::{Disk, private_dir};
 use super::witness::Witness;
@@ -55,7 +55,7 @@ pub(super) struct Held {
     /// Whether `path` is the volume's location.
     #[prost(bool, tag = "15")]
     pub(super) at_location: bool,
-    /// Whether it has ever been. The data is then deleted only as a kept copy that was set aside.
+    /// Whether it has been, and has not become a standby copy since. No update may overwrite the data then.
     #[prost(bool, tag = "16")]
     pub(super) was_at_location: bool,
     /// Whether the data is being renamed to its location, or away from it.
@@ -76,6 +76,21 @@ pub(super) struct Held {
     /// Where `path` leads while the data is out of the reach of `docker system prune`.
     #[prost(string, tag = "22")]
     pub(super) sheltered_path: String,
+    /// As in [`VolumeStatus`], except that `is_replaced` stands for foreign data.
+    #[prost(enumeration = "FormerData", tag = "23")]
+    pub(super) former: i32,
+    /// Whether another directory has taken the place of its location since a task last ran on it.
+    #[prost(bool, tag = "24")]
+    pub(super) is_replaced: bool,
+    /// The `role_changed_ms` of the standby copy for which former data was put in place.
+    #[prost(uint64, tag = "25")]
+    pub(super) reclaimed_ms: u64,
+    /// The `superseded_ms` since which the data was found to be unchanged.
+    #[prost(uint64, tag = "26")]
+    pub(super) proven_ms: u64,
+    /// While a seed is being exchanged, the inode of the directory with all its data.
+    #[prost(uint64, tag = "27")]
+    pub(super) exchanged_inode: u64,
 }
 
 impl Held {
@@ -119,6 +134,11 @@ impl Held {
             emptied: self.emptied,
             occupied: self.occupied,
             disk_failed: self.disk_failed,
+            former: match &self.volume.copy {
+                None => FormerData::Unspecified.into(),
+                Some(_) if self.at_location && self.is_replaced => FormerData::Foreign.into(),
+                Some(_) => self.former,
+            },
         }
     }
 

@@ -1,7 +1,8 @@
 //! Volumes that are an absolute path of the node, or a volume that the engine had before.
 //!
-//! The data of such a volume is the location itself, and the agent never deletes or overwrites that. A copy lies in a
-//! directory of the agent, or in an engine volume of its own, until it becomes the volume.
+//! The data of such a volume is the location itself, and the agent never overwrites that. It takes the data away only
+//! once a copy has replaced it, and if it is still the cluster's own. A copy lies in a directory of the agent, or in an engine
+//! volume of its own, until it becomes the volume.
 
 mod place;
 mod switch;
@@ -15,6 +16,7 @@ use quorate_archive::mirror;
 use quorate_model::volume::is_system_path;
 use quorate_runtime::Fault;
 use quorate_runtime::docker::{Writer, Written};
+use quorate_wire::agent::NodeVolume;
 use quorate_wire::common::CopyRole;
 
 pub(super) use self::tasks::mounts_location;
@@ -288,24 +290,46 @@ impl Volumes {
         blocking(turn, remove).await
     }
 
-    /// Deletes what the agent has made for a location, and never the location itself. `role` is that in the order.
+    /// Whether an order deletes data that has been at its location, which it then takes away from there.
+    async fn give_up(&self, turn: &Turn, held: &mut Held, order: &NodeVolume) -> Result<bool, Fault> {
+        let is_in_place = held.at_location || held.is_moving;
+        // Only a user deletes a kept copy.
+        let is_unwanted = order.role() == Some(CopyRole::Kept) || order.superseded_ms > 0;
+        if !is_unwanted || (is_in_place && !order.frees_location) {
+            return Ok(false);
+        }
+        // The node may have been away when it was replaced.
+        held.volume = NodeVolume { frees_location: false, ..order.clone() };
+        if is_in_place {
+            let found = Box::pin(self.provide_location(turn, held)).await;
+            let found = if found.is_ok() { Box::pin(self.examine(turn, held)).await } else { found };
+            if held.lost || self.is_foreign(held) {
+                return Ok(false);
+            }
+            found?;
+        }
+        if self.is_modified(turn, held).await? {
+            return Ok(false);
+        }
+        held.proven_ms = order.superseded_ms;
+        Box::pin(self.vacate(turn, held)).await.map(|()| true)
+    }
+
+    /// Deletes what the agent has made for a location, and the data that was there if the order gives that up.
     pub(super) async fn release_location(
         &self,
         turn: &Turn,
-        held: &Held,
-        role: Option<CopyRole>,
+        mut held: Held,
+        order: &NodeVolume,
     ) -> Result<(), Fault> {
-        let is_set_aside = !held.at_location && !held.is_moving;
-        // Only a user deletes a kept copy.
-        let is_given_up = is_set_aside && role == Some(CopyRole::Kept);
-        if held.was_at_location && !is_given_up {
+        if held.was_at_location && !Box::pin(self.give_up(turn, &mut held, order)).await? {
             tracing::info!(
                 location = held.volume.location,
                 path = held.path,
                 "the data of a deleted record stays"
             );
         } else {
-            self.remove_copy(turn, held).await?;
+            self.remove_copy(turn, &held).await?;
         }
         let work_dirs = held.work_dirs(&self.root);
         blocking(turn, move || work_dirs.iter().try_for_each(|directory| place::remove(directory))).await

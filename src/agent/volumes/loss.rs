@@ -132,7 +132,8 @@ impl Volumes {
             let is_occupied = || location.is_absolute() && !super::location::is_vacant(location);
             Ok(has_new_content || known.is_moving || (must_stay_vacant && is_occupied()))
         };
-        if blocking(turn, has_changed).await == Ok(true) {
+        let is_taken_over = held.is_replaced && held.volume.copy.is_none() && self.runs.includes(name);
+        if is_taken_over || blocking(turn, has_changed).await == Ok(true) {
             let _reported = self.settle(turn, held).await;
         }
         if has_ended {
@@ -186,6 +187,9 @@ impl Volumes {
         }
         held.lost = false;
         held.emptied = verdict == Verdict::Emptied;
+        let has_other_top = held.witness.as_ref().is_some_and(|earlier| next.has_other_top(earlier));
+        let is_replaced = held.is_replaced || (verdict == Verdict::Intact && has_other_top);
+        held.is_replaced = held.at_location && is_replaced && !(was_used && held.volume.copy.is_none());
         match verdict {
             Verdict::Intact => held.witness = Some(next),
             Verdict::Emptied => {}

@@ -108,6 +108,8 @@ impl Volumes {
     /// Drops the records of locations that the cluster no longer has on this node. Their data stays.
     async fn forget_locations(&self, orders: &VolumeOrders) {
         let ordered = orders.keep.iter().filter_map(|order| order.volume.as_ref());
+        // It may have been replaced and deleted while this node was away. That order says what becomes of the data.
+        let ordered = ordered.chain(&orders.delete);
         let ordered: BTreeSet<String> = ordered.map(NodeVolume::engine_name).collect();
         for held in self.all().iter().filter(|held| held.at_location && held.volume.copy.is_none()) {
             if !ordered.contains(&held.volume.engine_name()) {

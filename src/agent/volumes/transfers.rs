@@ -23,8 +23,8 @@ use super::{Turn, Volumes, blocking, delivery_record};
 
 /// How long a transfer waits for an earlier one that may only be cleaning up.
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
-/// How long a takeover waits, since it may follow the update of a standby copy.
-const TAKEOVER_CLAIM_WAIT: Duration = Duration::from_secs(60);
+/// How long work waits that may follow an export, or the update of a standby copy.
+const LONG_CLAIM_WAIT: Duration = Duration::from_secs(60);
 const CLAIM_POLL: Duration = Duration::from_millis(50);
 
 /// A volume that is not deleted until this is dropped.
@@ -86,7 +86,7 @@ pub(crate) fn is_filled(error: &ApiError) -> bool {
     error.metadata.contains_key(FILLED)
 }
 
-fn unusable(held: &Held, fault: &Fault) -> ApiError {
+pub(super) fn unusable(held: &Held, fault: &Fault) -> ApiError {
     let error = refusal(Reason::WrongState, held, &fault.message);
     if fault.cause == Some(FaultCause::UpdateStuck) { error.with(UPDATE_STUCK, true) } else { error }
 }
@@ -172,7 +172,8 @@ impl Volumes {
         let claim = Claim::Import { _exclusive: exclusive.map_err(|_| busy("another transfer"))? };
         let (_turn, held) = self.provided(name).await?;
         let is_filled = matches!(held.volume.role(), Some(CopyRole::Incoming | CopyRole::Standby));
-        if !is_filled || held.was_at_location {
+        let is_unproven = held.volume.superseded_ms > 0 && held.reclaimed_ms != held.volume.role_changed_ms;
+        if !is_filled || held.was_at_location || is_unproven {
             return Err(refusal(Reason::WrongState, &held, "it is no longer a copy that may be overwritten"));
         }
         Opened::new(&held, &self.root, claim)
@@ -210,10 +211,15 @@ impl Volumes {
         Ok(opened)
     }
 
+    /// Waits for the transfers of a volume to end, and keeps further ones out.
+    pub(super) async fn claim_exclusively(&self, name: &str) -> Result<OwnedRwLockWriteGuard<()>, ApiError> {
+        let exclusive = tokio::time::timeout(LONG_CLAIM_WAIT, exclusive(self.claims(name))).await;
+        exclusive.map_err(|_| busy("another transfer"))
+    }
+
     /// Opens a volume whose data a takeover puts in place or takes back. Tasks wait until the result is dropped.
     pub(super) async fn open_for_takeover(&self, name: &str) -> Result<Opened, ApiError> {
-        let exclusive = tokio::time::timeout(TAKEOVER_CLAIM_WAIT, exclusive(self.claims(name))).await;
-        let claim = Claim::Import { _exclusive: exclusive.map_err(|_| busy("another transfer"))? };
+        let claim = Claim::Import { _exclusive: self.claim_exclusively(name).await? };
         let (_turn, held) = self.provided(name).await?;
         if held.volume.copy.is_some() {
             return Err(refusal(Reason::WrongState, &held, "it is on another node now"));
@@ -252,7 +258,7 @@ impl Volumes {
     }
 
     /// Mounts a volume as for a task, so that a missing disk is not taken for an empty volume.
-    async fn provided(&self, name: &str) -> Result<(Turn, Held), ApiError> {
+    pub(super) async fn provided(&self, name: &str) -> Result<(Turn, Held), ApiError> {
         let absent =
             || ApiError::new(Reason::WrongState, "the node has not created the volume yet: try again");
         self.wait_for_order(name, |_| true).await;

@@ -156,6 +156,11 @@ impl Witness {
         self.is_spool
     }
 
+    /// Whether it has seen another directory than `earlier` has.
+    pub(super) fn has_other_top(&self, earlier: &Self) -> bool {
+        self.top.zip(earlier.top).is_some_and(|(now, then)| now != then)
+    }
+
     pub(super) fn may_have_data(&self) -> bool {
         !self.files.is_empty() || (self.is_spool && self.top.is_some())
     }

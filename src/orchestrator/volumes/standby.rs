@@ -2,6 +2,7 @@
 
 mod blocker;
 pub mod confirmations;
+mod former;
 mod handover;
 pub mod lag;
 mod placement;
@@ -74,9 +75,24 @@ pub fn next<'a>(view: &'a State, namespace: &str, group: &Group<'a>, at: Moment)
     // A stack that is down takes its settings with it, which is no order to delete anything.
     let is_unwanted = policies::standby(view, namespace, group).disabled || !group.jobs.is_empty();
     if is_unwanted && is_available(view, group) && !is_moving(view, namespace, group) {
-        release(namespace, &standby::sets(view, group))
+        let mut sets = standby::sets(view, group);
+        sets.push(former::retired(view, group));
+        release(namespace, &sets)
     } else {
         Next::Rest
+    }
+}
+
+/// The complete set whose update is due while [`next`] makes the first copy of its replacement, which can take hours.
+#[must_use]
+pub fn due_meanwhile<'a>(view: &'a State, namespace: &str, group: &Group<'a>, at: Moment) -> Option<Set<'a>> {
+    let sets = Some(standby::sets(view, group)).filter(|sets| sets.len() > 1)?;
+    let protected = Protected::new(view, namespace, group)?;
+    let is_replaced = matches!(protected.next(at), Next::Update(first) if first.copied_ms().is_none());
+    let older = protected.fallback(&sets).filter(|set| is_replaced && set.copied_ms().is_some())?;
+    match protected.update(older, at) {
+        Next::Update(set) => Some(set),
+        _ => None,
     }
 }
 
@@ -124,26 +140,41 @@ impl<'a, 'b> Protected<'a, 'b> {
         self.group.node().and_then(|home| shutdown::of_node(self.view, home)).is_some()
     }
 
+    /// Until there is a better one, a copy on another node is worth keeping up to date.
+    fn fallback(&self, sets: &[Set<'a>]) -> Option<Set<'a>> {
+        let (view, group) = (self.view, self.group);
+        let is_usable =
+            |set: &&Set<'a>| set.matches(group) && Some(set.node()) != group.node() && set.is_available(view);
+        sets.iter().filter(is_usable).max_by_key(|set| set.copied_ms()).cloned()
+    }
+
     /// Creates, updates or releases a set, so that exactly one is current and well placed.
     fn maintain(&self, at: Moment) -> Next<'a> {
         let (view, group) = (self.view, self.group);
         let mut sets = standby::sets(view, group);
-        // Until there is a better one, a copy on another node is worth keeping up to date.
-        let is_usable =
-            |set: &&Set<'a>| set.matches(group) && Some(set.node()) != group.node() && set.is_available(view);
-        let fallback = sets.iter().filter(is_usable).max_by_key(|set| set.copied_ms()).cloned();
+        let fallback = self.fallback(&sets);
         let is_quickest = |set: &&Set<'a>| set.copied_ms().is_some() && set.fault().is_none();
         if let Some(set) = fallback.as_ref().filter(is_quickest).filter(|_| self.is_shutting_down()) {
             return self.update(set.clone(), at);
         }
+        if let Some(creation) = self.take_back(&sets, at) {
+            return creation;
+        }
 
-        // A complete set whose node has returned wins over its unfinished replacement.
+        // The node that had the data last wins. Then a complete set wins over its unfinished replacement.
         let suitable = sets
             .iter()
             .enumerate()
             .filter(|(_, set)| self.suits(set, at) && !self.is_outranked(set, &sets, at));
-        let best = suitable.max_by_key(|(_, set)| (volume::is_ready(view, set.node()), set.copied_ms()));
+        let best = suitable.max_by_key(|(position, set)| {
+            (volume::is_ready(view, set.node()), set.has_returned().then_some(*position), set.copied_ms())
+        });
         let Some(position) = best.map(|(position, _)| position) else {
+            // A replacement would discard it before it is complete.
+            let is_catching_up = |set: &&Set<'a>| set.has_former_data() && set.fault().is_none();
+            if let Some(set) = fallback.as_ref().filter(is_catching_up) {
+                return self.update(set.clone(), at);
+            }
             return match (self.create(&sets, at), fallback) {
                 (Next::Rest | Next::Blocked(_), Some(set)) => self.update(set, at),
                 (replacement, _) => replacement,
@@ -156,7 +187,9 @@ impl<'a, 'b> Protected<'a, 'b> {
         }
         // Updates go first, so that a move which keeps being refused cannot hold them up.
         match self.update(current.clone(), at) {
-            Next::Rest => self.spread_onto(&current, at).unwrap_or(Next::Rest),
+            Next::Rest => {
+                self.release_retired(at).or_else(|| self.spread_onto(&current, at)).unwrap_or(Next::Rest)
+            }
             next => next,
         }
     }
@@ -171,9 +204,7 @@ impl<'a, 'b> Protected<'a, 'b> {
                 return Next::Blocked(Blocker::LastChangesUnsent(error.to_owned()));
             }
             Some(last) => !last.is_final,
-            None => set
-                .copied_ms()
-                .is_none_or(|copied| at.now.since(Timestamp::from_millis(copied)) >= self.interval),
+            None => self.is_due(&set, at.now),
         };
         if is_due { Next::Update(set) } else { Next::Rest }
     }

@@ -284,10 +284,10 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
 fn remaining_data(volume: &Volume) -> Option<String> {
     let Volume { location, path, node, .. } = volume;
     let text = match volume.copy.as_ref().map(CopyOf::role) {
-        _ if location.is_empty() => return None,
+        _ if location.is_empty() || volume.frees_location => return None,
         None => format!("the data stays in {location}"),
         // A copy that was set aside lies in a directory that is named after it, and is deleted.
-        Some(CopyRole::Kept) if !path.contains(&volume.name) => {
+        Some(CopyRole::Kept | CopyRole::Retired) if !path.contains(&volume.name) => {
             format!("the data stays in {location} on {node}")
         }
         Some(_) => return None,

@@ -20,7 +20,9 @@ use super::{
     image_volumes,
     locations::{self, claims},
     placement::new_id,
-    reports, storage_of, unavailable, wrong_state,
+    reports,
+    standby::former,
+    storage_of, unavailable, wrong_state,
 };
 use crate::{
     ErrorKind, Rejection, Resource as _, State,
@@ -187,7 +189,7 @@ fn role_stamp(state: &State, volume: &NodeVolume) -> u64 {
 }
 
 /// A copy belongs to no stack, so that removing one does not delete what was set aside.
-fn as_copy(state: &State, volume: &NodeVolume, role: CopyRole, set: u64) -> NodeVolume {
+pub(super) fn as_copy(state: &State, volume: &NodeVolume, role: CopyRole, set: u64) -> NodeVolume {
     let original = volume.copy.as_ref().map_or(&volume.name, |copy| &copy.volume);
     let mut labels = volume.labels.clone();
     labels.remove(STACK_LABEL);
@@ -197,6 +199,8 @@ fn as_copy(state: &State, volume: &NodeVolume, role: CopyRole, set: u64) -> Node
         role_changed_ms: role_stamp(state, volume),
         stack: String::new(),
         labels,
+        seed_id: String::new(),
+        superseded_ms: 0,
         ..volume.clone()
     }
 }
@@ -218,6 +222,8 @@ pub(super) fn swap(
         role_changed_ms: role_stamp(state, copy.spec()),
         stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
         labels,
+        seed_id: String::new(),
+        superseded_ms: 0,
         ..copy.spec().clone()
     };
     let former_node = replaced.as_ref().and_then(VolumeRecord::home).map(str::to_owned);
@@ -250,9 +256,22 @@ pub(super) fn swap(
 
 /// Leaves a copy to its user.
 pub(super) fn keep(tx: &mut Transaction<'_>, copy: VolumeRecord) {
+    tx.put(as_kept(tx.state, copy));
+}
+
+pub(super) fn as_kept(state: &State, copy: VolumeRecord) -> VolumeRecord {
     let set = copy.spec().copy.as_ref().map_or(0, |of| of.set);
-    let volume = as_copy(tx.state, copy.spec(), CopyRole::Kept, set);
-    tx.put(VolumeRecord { volume: Some(volume), copy_error: String::new(), ..copy });
+    // Former data shows its last moment as the volume until it is updated.
+    let copied_ms = if copy.has_former_data { copy.spec().superseded_ms } else { copy.copied_ms };
+    VolumeRecord {
+        volume: Some(as_copy(state, copy.spec(), CopyRole::Kept, set)),
+        copied_ms,
+        copy_error: String::new(),
+        reusable: false,
+        returned: false,
+        has_former_data: false,
+        ..copy
+    }
 }
 
 /// Deletes a copy that is no longer needed, unless it may be the best data there is. Returns whether it was kept.
@@ -266,6 +285,7 @@ pub(super) fn release(tx: &mut Transaction<'_>, copy: VolumeRecord) -> bool {
     // What has been at its path stays there. The record tells the node that this data is the cluster's own.
     let was_at_path = !copy.spec().location.is_empty()
         && copy.spec().role() != Some(CopyRole::Standby)
+        && !former::is_retired(&copy)
         && copy.copied_ms > 0;
     let predates_emptying = copy.emptied_ms > 0;
     let is_kept = has_data && (!is_redundant || is_disputed || was_at_path || predates_emptying);
@@ -277,24 +297,26 @@ pub(super) fn release(tx: &mut Transaction<'_>, copy: VolumeRecord) -> bool {
     is_kept
 }
 
-/// Releases the standby copies of a volume.
+/// Releases the standby copies of a volume, and the retired copies that were to become some.
 pub(super) fn release_standby(tx: &mut Transaction<'_>, volume: &NodeVolume) {
-    let copies: Vec<VolumeRecord> = of(tx.state, volume, CopyRole::Standby).cloned().collect();
+    let retired = former::of(tx.state, volume).filter(|copy| former::is_retired(copy));
+    let copies: Vec<VolumeRecord> = of(tx.state, volume, CopyRole::Standby).chain(retired).cloned().collect();
     for copy in copies {
         release(tx, copy);
     }
 }
 
-/// Deletes a record, and orders its nodes to delete the data. Of a location, they delete only what never was at the path.
+/// Deletes a record, and orders its nodes to delete the data. At a location, they delete only what a copy has replaced.
 pub(super) fn erase(tx: &mut Transaction<'_>, record: &VolumeRecord) {
     let state = &*tx.state;
     let knows_it = |node: &&String| {
         record.spec().location.is_empty()
             || (locations::is_understood(state, node) && reports::is_kept_by_agent(state, record))
     };
+    let order = NodeVolume { frees_location: former::frees_location(state, record), ..record.spec().clone() };
     for node in record.nodes.keys().filter(knows_it).collect::<Vec<_>>() {
         let mut storage = storage_of(tx.state, node);
-        storage.deleting.push(record.spec().clone());
+        storage.deleting.push(order.clone());
         tx.put(storage);
     }
     tx.delete::<VolumeRecord>(&record.key());

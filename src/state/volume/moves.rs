@@ -224,7 +224,7 @@ pub(super) fn succeed(tx: &mut Transaction<'_>, transfer: VolumeTransfer) -> Res
     let mut kept = Vec::new();
     for source in copies_of(tx.state, &transfer)? {
         let name = source.spec().name.clone();
-        kept.extend(copies::release(tx, source).then_some(name));
+        kept.extend(super::standby::former::release_source(tx, source).then_some(name));
     }
     let message = if kept.is_empty() {
         String::new()

@@ -12,6 +12,7 @@ use quorate_proto::{
 use super::{
     image_volumes,
     locations::{self, claims},
+    standby::{emptied, former},
     storage_of,
 };
 use crate::{
@@ -58,13 +59,11 @@ pub fn changes(state: &State, mut report: StorageReport) -> Option<StorageReport
 }
 
 pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
-    let mut storage = storage_of(tx.state, &report.node);
-    storage.classes.clone_from(&report.classes);
-    storage.inventory = report.inventory.or(storage.inventory);
+    let before = storage_of(tx.state, &report.node);
     for status in &report.volumes {
-        if let Some(record) = updated(tx.state, &storage, status) {
-            super::standby::emptied::note(tx, &record);
-            tx.put(record);
+        if let Some(record) = updated(tx.state, &before, status) {
+            emptied::note(tx, &record);
+            former::store_reported(tx, record);
         }
     }
     for found in &report.found {
@@ -72,6 +71,10 @@ pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
             tx.put(record);
         }
     }
+    // Read again, because a status can lead to a deletion.
+    let mut storage = storage_of(tx.state, &report.node);
+    storage.classes.clone_from(&report.classes);
+    storage.inventory = report.inventory.or(storage.inventory);
     storage.deleting.retain(|volume| !report.deleted.iter().any(|one| same(one, volume)));
     storage.reserved_bytes.clear();
     let here = tx.state.list::<VolumeRecord>("").filter(|record| record.home() == Some(report.node.as_str()));
@@ -125,6 +128,7 @@ fn updated(state: &State, storage: &NodeStorage, status: &VolumeStatus) -> Optio
         emptied: status.emptied && state.has(Feature::DataLoss),
         occupied: status.occupied && state.has(Feature::DataLoss),
         disk_failed: status.disk_failed && state.has(Feature::MachineFaults),
+        former: if state.has(Feature::Returns) { status.former().into() } else { 0 },
     };
     (old != Some(&record)).then_some(record)
 }
@@ -146,7 +150,13 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
             .is_none_or(|image| state.has(Feature::DataRecords) && image_volumes::is_valid(image));
     let name =
         names.into_iter().find(|name| valid && state.volume(&volume.namespace, name).is_none())?.clone();
-    let mut volume = NodeVolume { name, ..volume.clone() };
+    let mut volume = NodeVolume {
+        name,
+        seed_id: String::new(),
+        superseded_ms: 0,
+        frees_location: false,
+        ..volume.clone()
+    };
     // Whatever was working on a copy is forgotten, so only a user can tell whether it is needed.
     volume.copy.iter_mut().for_each(|copy| copy.set_role(CopyRole::Kept));
     if !state.has(Feature::DataRecords) {

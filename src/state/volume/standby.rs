@@ -1,6 +1,7 @@
 //! Standby copies, and the promotion of a copy.
 
 pub mod emptied;
+pub mod former;
 mod promotion;
 pub mod shutdown;
 mod summary;
@@ -8,13 +9,10 @@ mod summary;
 use std::collections::BTreeMap;
 
 use quorate_model::{Feature, Task};
-use quorate_proto::{
-    agent::NodeVolume,
-    common::{CopyRole, VolumeTransferKind},
-};
+use quorate_proto::common::{CopyRole, VolumeTransferKind};
 
 pub(super) use self::promotion::promote;
-pub use self::promotion::{automatic_cause, is_lossless, plan};
+pub use self::promotion::{automatic_cause, is_lossless, kept_by, plan};
 use super::{
     copies,
     groups::Group,
@@ -223,19 +221,19 @@ fn copyable_group<'a>(state: &'a State, namespace: &str, name: &str) -> Result<G
 }
 
 pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result<(), Rejection> {
-    let group = copyable_group(tx.state, &create.namespace, &create.name)?;
+    let before = tx.state.clone();
+    let group = copyable_group(&before, &create.namespace, &create.name)?;
     if group.node() == Some(&create.node) {
         return Err(stale());
     }
-    let volumes: Vec<NodeVolume> = group.volumes.iter().map(|record| record.spec().clone()).collect();
-    let existing = sets(tx.state, &group);
+    let existing = sets(&before, &group);
     let failed: Vec<String> = failed_nodes(&existing).into_iter().map(str::to_owned).collect();
     // A complete set stays until the new one is. Without this, failed attempts would pile up.
     let unfinished = existing.into_iter().filter(|set| set.copied_ms().is_none());
     // One that has found other data in its place marks its node as unfit.
     let unfinished = unfinished.filter(|set| !set.copies.iter().any(|copy| copies::is_occupied(copy)));
     let unfinished: Vec<VolumeRecord> = unfinished.flat_map(|set| set.copies).cloned().collect();
-    let names = copies::create(tx, &Vec::from_iter(&volumes), &create.node, CopyRole::Standby)?;
+    let names = former::create_copies(tx, &before, &group, &create.node)?;
     if tx.state.has(Feature::Handovers) && !failed.is_empty() {
         for copy in named(tx.state, &create.namespace, &names)? {
             tx.put(VolumeRecord { failed_nodes: failed.clone(), ..copy });
@@ -253,7 +251,7 @@ fn discard(tx: &mut Transaction<'_>, copy: VolumeRecord) {
         copies::keep(tx, copy);
     } else if is_lost(&copy) {
         copies::erase(tx, &copy);
-    } else {
+    } else if let Some(copy) = former::spare(tx, copy) {
         copies::release(tx, copy);
     }
 }
@@ -274,7 +272,11 @@ pub(super) fn report(tx: &mut Transaction<'_>, report: &StandbyReport) -> Result
             continue;
         }
         copy.copied_ms = report.copied_ms.map_or(copy.copied_ms, |at| tx.state.limit_past(at));
+        copy.has_former_data &= report.copied_ms.is_none();
         copy.copy_error = clip(&report.error);
+        if tx.state.has(Feature::CopiedOneShots) {
+            copy.copied_revision = copy.copied_revision.max(report.copied_revision);
+        }
         if tx.state.has(Feature::Handovers) {
             record_details(&mut copy, report);
         }
@@ -296,7 +298,13 @@ fn record_details(copy: &mut VolumeRecord, report: &StandbyReport) {
 }
 
 pub(super) fn release(tx: &mut Transaction<'_>, release: &StandbyRelease) -> Result<(), Rejection> {
-    for copy in named(tx.state, &release.namespace, &release.copies)? {
+    let find = |name: &String| {
+        let record = tx.state.volume(&release.namespace, name);
+        let is_spare =
+            |copy: &&VolumeRecord| copy.spec().role() == Some(CopyRole::Standby) || former::is_retired(copy);
+        record.filter(is_spare).cloned().ok_or_else(stale)
+    };
+    for copy in release.copies.iter().map(find).collect::<Result<Vec<_>, _>>()? {
         discard(tx, copy);
     }
     Ok(())

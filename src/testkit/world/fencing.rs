@@ -37,6 +37,7 @@ impl World {
     pub(super) fn for_fencing(seed: u64, has_transcript: bool) -> Self {
         let mut facts = lab::facts(Resources { cpu_millis: 16_000, memory_bytes: 16 << 30 });
         facts.capabilities = capability::supported();
+        facts.capabilities.insert(capability::RETURNS.to_owned());
         let world = Self::scripted(seed, &vec![facts; NODES], &VOTERS.map(str::to_owned), has_transcript);
         Self { workload: Workload::Fencing, ..world }
     }

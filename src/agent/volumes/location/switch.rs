@@ -78,6 +78,38 @@ impl Volumes {
         self.set_aside(&turn, &mut rival).await
     }
 
+    /// Whether the data at the location of a copy may be somebody else's.
+    pub(super) fn is_foreign(&self, held: &Held) -> bool {
+        let shares_path = |other: &Held| {
+            let is_other = other.volume.engine_name() != held.volume.engine_name();
+            let (own, theirs) = (Path::new(&held.path), Path::new(&other.path));
+            let overlaps = !other.path.is_empty() && (own.starts_with(theirs) || theirs.starts_with(own));
+            is_other && other.at_location && overlaps
+        };
+        held.at_location && (held.is_replaced || held.emptied || self.held.borrow().values().any(shares_path))
+    }
+
+    /// Takes data that a copy has replaced away from its location, if it is still there.
+    pub(in crate::volumes) async fn vacate(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        if !held.at_location {
+            return Ok(());
+        }
+        if self.is_foreign(held) {
+            return Err(Fault::unavailable(
+                "it may have other data on this node now, which is never overwritten",
+            ));
+        }
+        self.require_source(turn, held).await?;
+        self.require_unused(held).await?;
+        let site = self.site(turn, &held.volume.location).await?;
+        Box::pin(self.set_aside(turn, held)).await?;
+        match site {
+            // The engine does not repair a volume whose directory is gone.
+            Site::Engine(path) => blocking(turn, move || std::fs::create_dir_all(path)).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Renames the data at a location to a copy.
     pub(super) async fn set_aside(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
         let name = held.volume.engine_name();
@@ -167,6 +199,7 @@ impl Volumes {
         held.path = path.to_string_lossy().into_owned();
         held.copy_dir.clear();
         held.at_location = true;
+        held.is_replaced = false;
         held.is_moving = false;
         held.forget_content();
         tracing::info!(location = held.volume.location, "a copy has become the data at its location");

@@ -87,6 +87,7 @@ pub(super) fn describer(view: &State) -> impl FnMut(&VolumeRecord) -> pb::Volume
         }
         one.jobs.dedup();
         one.tasks.dedup();
+        one.frees_location = standby::former::frees_location(view, record);
         one.standby = namespace.standby.get(&one.name).cloned();
         one.transfer = namespace
             .transfers

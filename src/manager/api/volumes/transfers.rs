@@ -153,13 +153,9 @@ fn require_runnable_tasks(view: &State, promote: &VolumePromote) -> Result<(), A
 /// What a promotion gives up. Nothing if it will be refused, or is a retry.
 fn consequences(view: &State, promote: &VolumePromote) -> pb::PromoteVolumeResponse {
     let planned = standby::plan(view, promote).unwrap_or_default();
-    let replaced = planned.iter().filter_map(|(name, _)| view.volume(&promote.namespace, name));
     pb::PromoteVolumeResponse {
         copy_time: planned.first().and_then(|(_, copy)| pb::copy_time(copy)),
-        kept: replaced
-            .filter(|record| !record.nodes.is_empty())
-            .map(|record| record.spec().id.clone())
-            .collect(),
+        kept: standby::kept_by(view, promote),
         unfenced_tasks: Group::containing(view, &promote.namespace, &promote.name).unfenced_tasks(view),
         lossless: standby::is_lossless(view, promote),
         ..pb::PromoteVolumeResponse::default()

@@ -38,7 +38,7 @@ impl Relays {
             Subject::Task { task, container } => in_task(&view, task, container),
             Subject::DockerVolume(name) => self.in_engine(&view, name, wanted).await,
             Subject::Volume { namespace, name } => {
-                let record = with_files(&view, namespace, name)?;
+                let record = with_files(&view, namespace, name, transfer.kind)?;
                 if transfer.kind == TransferKind::Download {
                     require_complete(record)?;
                 } else {
@@ -52,7 +52,7 @@ impl Relays {
                 }
                 self.bind(record.spec(), wanted).await?;
                 let view = self.core.view(None).await?;
-                in_volume(&view, with_files(&view, namespace, name)?, wanted)
+                in_volume(&view, with_files(&view, namespace, name, transfer.kind)?, wanted)
             }
         }
     }
@@ -119,11 +119,18 @@ fn in_task(view: &State, task: &str, container: &str) -> Result<Target, ApiError
     Ok(Target { node: placed.node, node_name: placed.name, place, volume: None })
 }
 
-fn with_files<'a>(view: &'a State, namespace: &Name, name: &str) -> Result<&'a VolumeRecord, ApiError> {
+fn with_files<'a>(
+    view: &'a State,
+    namespace: &Name,
+    name: &str,
+    kind: TransferKind,
+) -> Result<&'a VolumeRecord, ApiError> {
     let record = view.volume(namespace.as_str(), name).ok_or_else(|| not_found(namespace.as_str(), name))?;
     let volume = record.spec();
     let advice = "use quorate cp on a task that mounts it";
-    if !volume.location.is_empty() {
+    // No task mounts the copy of a path, so there is no other way to read it.
+    let reads_copy = volume.copy.is_some() && kind == TransferKind::Download;
+    if !volume.location.is_empty() && !reads_copy {
         return Err(refusal(volume, &format!("only records where {} is: {advice}", volume.location)));
     }
     if !volume.driver.is_empty() {

@@ -69,7 +69,7 @@ fn changes(s: &Scenario) -> (usize, usize) {
 }
 
 /// Takes n0 through a shutdown, up to its exit.
-fn shut_down(s: &mut Scenario) {
+pub(crate) fn shut_down(s: &mut Scenario) {
     register(s, true);
     s.run(stopped(1), 0);
     assert_eq!(changes(s), (1, 0));
@@ -77,7 +77,7 @@ fn shut_down(s: &mut Scenario) {
     assert_eq!(changes(s), (0, 0));
 }
 
-fn sets(s: &Scenario) -> Vec<standby::Set<'_>> {
+pub(crate) fn sets(s: &Scenario) -> Vec<standby::Set<'_>> {
     standby::sets(state(s), &Group::containing(state(s), "default", DATA))
 }
 

@@ -17,7 +17,7 @@ use super::{Blocker, FailedCopy, Next, Protected, room::Drawback};
 use crate::volumes::{Moment, destination, first_name};
 
 /// How long the node of a copy may be down before another gets one. That is enough for its agent to restart.
-const NODE_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const NODE_PATIENCE: Duration = Duration::from_secs(10);
 /// The pause between copies that fail before they are complete, once every node has had its turn.
 const FAILED_NODE_RETRY: Duration = Duration::from_secs(300);
 
@@ -27,7 +27,7 @@ impl<'a> Protected<'a, '_> {
         Some(self.options.node.as_str()).filter(|name| !name.is_empty() && Some(*name) != self.group.node())
     }
 
-    fn is_candidate(&self, name: &str) -> bool {
+    pub(super) fn is_candidate(&self, name: &str) -> bool {
         Some(name) != self.group.node() && self.wanted_node().is_none_or(|wanted| wanted == name)
     }
 
@@ -74,6 +74,9 @@ impl<'a> Protected<'a, '_> {
         if transfer.is_some_and(|one| !may_overlap(one.kind())) {
             return Next::Rest;
         }
+        if let Some(wait) = self.await_return(at) {
+            return wait;
+        }
         let fault = sets.iter().rev().find_map(|set| Some((set.node(), set.fault()?)));
         let failed =
             fault.map(|(node, fault)| FailedCopy { node: node.to_owned(), fault: fault.to_string() });
@@ -90,6 +93,10 @@ impl<'a> Protected<'a, '_> {
         {
             return Next::Blocked(Blocker::CopyFailed(failed));
         }
+        self.create_on(node)
+    }
+
+    pub(super) fn create_on(&self, node: &str) -> Next<'a> {
         Next::Propose(Box::new(Action::CreateStandby(StandbyCreate {
             namespace: self.namespace.to_owned(),
             name: first_name(self.group).to_owned(),

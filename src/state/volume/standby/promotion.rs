@@ -7,7 +7,7 @@ use quorate_model::{
 use quorate_proto::{agent::NodeVolume, common::CopyRole};
 
 use super::{
-    discard, emptied::is_emptied, has_failed_disk, is_lost, original, promotable, shutdown, summary,
+    discard, emptied::is_emptied, former, has_failed_disk, is_lost, original, promotable, shutdown, summary,
 };
 use crate::{
     ErrorKind, Rejection, State,
@@ -48,6 +48,13 @@ pub fn is_lossless(state: &State, promote: &VolumePromote) -> bool {
     let planned = plan(state, promote).unwrap_or_default();
     let set = super::Set { copies: planned.into_iter().map(|(_, copy)| copy).collect() };
     shutdown::is_lossless(state, &group, &set)
+}
+
+/// The names of the kept copies that a promotion would leave.
+#[must_use]
+pub fn kept_by(state: &State, promote: &VolumePromote) -> Vec<String> {
+    let records = summary::of(state, promote, &plan(state, promote).unwrap_or_default(), "");
+    records.into_iter().map(|(record, _)| record.kept).filter(|name| !name.is_empty()).collect()
 }
 
 /// The copies that a promotion would use, each with the name of the volume whose place it takes.
@@ -146,6 +153,11 @@ fn chosen_copy<'a>(state: &'a State, promote: &VolumePromote) -> Result<&'a Volu
         let why = "it needs two different local volumes of the same kind, of which the copy has data";
         return Err(wrong_state(format!("volume {copy_name} cannot take the place of {name}: {why}")));
     }
+    if former::is_partial(record) {
+        return Err(wrong_state(format!(
+            "volume {copy_name} has only the files that differed from its volume: read them with quorate cp"
+        )));
+    }
     replaced.map_or(Ok(()), copies::require_replaceable)?;
     if users(state, namespace).iter().any(|(mounted, _)| mounted == copy_name) {
         return Err(Rejection::new(
@@ -169,6 +181,7 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
     let records = summary::of(tx.state, promote, &planned, &tx.edit.by);
     let planned: Vec<(String, String)> =
         planned.into_iter().map(|(name, copy)| (name, copy.spec().name.clone())).collect();
+    crate::one_shot::repeat_lost(tx, promote);
     for (name, _) in &planned {
         if let Some(transfer) = transfers::active(tx.state, namespace, name).cloned() {
             transfers::fail(tx, transfer, "a copy was promoted");
@@ -181,10 +194,10 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
             crate::fencing::stranded::forget_volume(tx, namespace, name);
         }
     }
-    if records.iter().any(|record| record.lossless) {
+    if records.iter().any(|(record, _)| record.lossless) {
         end_halted_tasks(tx, namespace, &promote.name);
     }
-    for ((name, copy), record) in planned.into_iter().zip(records) {
+    for ((name, copy), (record, fate)) in planned.into_iter().zip(records) {
         let Some(copy) = tx.state.volume(namespace, &copy).cloned() else { continue };
         let replaced = tx.state.volume(namespace, &name).map(|record| record.spec().clone());
         // The other standby copies follow data that no longer counts.
@@ -194,9 +207,14 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
         for other in others {
             discard(tx, other);
         }
-        copies::swap(tx, &name, copy, CopyRole::Kept);
+        let aside = copies::swap(tx, &name, copy.clone(), CopyRole::Kept);
+        let aside = aside.and_then(|aside| tx.state.volume(namespace, &aside)).cloned();
+        let former_node = aside.as_ref().and_then(VolumeRecord::home).unwrap_or_default().to_owned();
+        if let Some(aside) = aside {
+            fate.apply(tx, aside, &copy);
+        }
         if tx.state.has(Feature::Handovers) {
-            announce(tx, namespace, &name, record);
+            announce(tx, namespace, &name, record, &former_node);
         }
     }
     Ok(())
@@ -214,17 +232,15 @@ fn end_halted_tasks(tx: &mut Transaction<'_>, namespace: &str, name: &str) {
 }
 
 /// Records and notifies a promotion in its own log entry, so that none can go unreported.
-fn announce(tx: &mut Transaction<'_>, namespace: &str, name: &str, promotion: Promotion) {
+fn announce(tx: &mut Transaction<'_>, namespace: &str, name: &str, promotion: Promotion, former_node: &str) {
     let Some(record) = tx.state.volume(namespace, name).cloned() else { return };
-    let replaced = tx.state.volume(namespace, &promotion.kept);
-    let former_node = replaced.and_then(VolumeRecord::home).unwrap_or_default().to_owned();
     notification::fire(
         tx,
         AlertKind::VolumePromoted,
         namespace,
         &format!("volume {name}"),
         &promotion.message,
-        &former_node,
+        former_node,
     );
     tx.put(VolumeRecord { promotion: Some(promotion), ..record });
 }

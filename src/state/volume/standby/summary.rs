@@ -5,20 +5,21 @@ use std::time::Duration;
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::NodeStatus;
 
-use super::{Set, automatic_cause, is_lost, shutdown};
+use super::{Set, automatic_cause, former::Fate, is_lost, shutdown};
 use crate::{
     State, fencing,
     pb::{Promotion, PromotionCause, VolumePromote, VolumeRecord},
     volume::{self, groups::Group},
 };
 
-/// The record of each planned promotion, from the state before any of them. `by` is who asked for them.
+/// The record of each planned promotion and the fate of what it replaces, from the state before any of them. `by` is who
+/// asked for them.
 pub(super) fn of<'a>(
     state: &'a State,
     promote: &VolumePromote,
     planned: &[(String, &'a VolumeRecord)],
     by: &str,
-) -> Vec<Promotion> {
+) -> Vec<(Promotion, Fate)> {
     let group = Group::containing(state, &promote.namespace, &promote.name);
     let set = Set { copies: planned.iter().map(|(_, copy)| *copy).collect() };
     let cause = automatic_cause(state, &group).filter(|_| promote.automatic).unwrap_or(PromotionCause::User);
@@ -51,14 +52,17 @@ pub(super) fn of<'a>(
             Some(old) => format!("{} are lost", lost_writes(state, old, copy)),
         };
         let node = copy.home().unwrap_or_default();
-        let whereabouts = replaced.map(whereabouts).unwrap_or_default();
-        Promotion {
+        let fate = replaced.map_or(Fate::Kept, |old| Fate::of(state, promote, old, cause, lossless));
+        let kept = replaced.filter(|_| fate != Fate::Retired);
+        let whereabouts = kept.map(|old| whereabouts(old, fate)).unwrap_or_default();
+        let promotion = Promotion {
             time_ms: state.now().as_millis(),
             cause: cause.into(),
             lossless,
-            kept: replaced.map(|old| old.spec().id.clone()).unwrap_or_default(),
+            kept: kept.map(|old| old.spec().id.clone()).unwrap_or_default(),
             message: format!("its copy on {node} was promoted {why}; {loss}{whereabouts}"),
-        }
+        };
+        (promotion, fate)
     };
     planned.iter().map(record).collect()
 }
@@ -78,9 +82,11 @@ fn lost_writes(state: &State, old: &VolumeRecord, copy: &VolumeRecord) -> String
     format!("the writes of the {span} from {from} to {until}")
 }
 
-fn whereabouts(old: &VolumeRecord) -> String {
+fn whereabouts(old: &VolumeRecord, fate: Fate) -> String {
     let Some((node, report)) = old.nodes.first_key_value() else { return String::new() };
     let data = if is_lost(old) { "what is left of the old data" } else { "the old data" };
     let path = if report.path.is_empty() { String::new() } else { format!(", in {}", report.path) };
-    format!("; {data} is kept as volume {} on {node}{path}", old.spec().id)
+    let outlook =
+        if fate == Fate::Seed { ", and shrinks to the files that differ once that node is back" } else { "" };
+    format!("; {data} is kept as volume {} on {node}{path}{outlook}", old.spec().id)
 }

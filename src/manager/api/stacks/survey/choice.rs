@@ -119,7 +119,8 @@ impl<'a> Choice<'a> {
     fn find(&self, location: &str) -> Finding<'a> {
         let prefix = format!("{}/{}.", self.spec.namespace, locations::name_of(location));
         let copies = self.state.list::<VolumeRecord>(&prefix);
-        let kept = copies.filter(|copy| copy.spec().role() == Some(CopyRole::Kept));
+        let kept =
+            copies.filter(|copy| matches!(copy.spec().role(), Some(CopyRole::Kept | CopyRole::Retired)));
         let kept: Vec<&VolumeRecord> = kept.collect();
         let mut finding = Finding::default();
         for (node, data) in &self.survey.0 {

@@ -19,6 +19,7 @@ mod gap;
 mod impact;
 mod losses;
 mod members;
+mod pause;
 mod placement;
 mod present;
 mod render;

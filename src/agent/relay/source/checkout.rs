@@ -8,7 +8,7 @@ use quorate_wire::agent::GitRemote;
 use super::failure::Failure;
 use super::git::Git;
 use super::report::Report;
-use super::repository::Repository;
+use super::repository::{Fetched, Repository};
 use super::run_dir::RunDir;
 use super::tree::Usage;
 use super::{Sources, address, placeholders};
@@ -78,9 +78,9 @@ impl<'a> Checkout<'a> {
         report: &Report,
     ) -> Result<(), Failure> {
         let repository = self.open(self.remote.clone(), commit).await?;
-        let text = Box::pin(repository.fetch(&mut self.usage)).await?;
-        report.found(Box::pin(repository.describe(&text, previous)).await);
-        Box::pin(self.check_out(repository, self.dir.checkout())).await
+        let fetched = Box::pin(repository.fetch(&mut self.usage)).await?;
+        report.found(Box::pin(repository.describe(&fetched, previous)).await);
+        Box::pin(self.check_out(repository, fetched, self.dir.checkout())).await
     }
 
     /// Writes these submodules, up to the first that fails. Returns false if none of them was pending.
@@ -113,7 +113,9 @@ impl<'a> Checkout<'a> {
         let mut first_failure = None;
         for remote in address::remotes(self.remote, &url, &pending.commit) {
             match Box::pin(self.fetch(remote, &pending.commit)).await {
-                Ok(repository) => return Box::pin(self.check_out(repository, pending.directory)).await,
+                Ok((repository, fetched)) => {
+                    return Box::pin(self.check_out(repository, fetched, pending.directory)).await;
+                }
                 Err(failure) => first_failure = first_failure.or(Some(failure)),
             }
         }
@@ -124,10 +126,10 @@ impl<'a> Checkout<'a> {
         Err(Failure::commit(format!("{url}: {why}")))
     }
 
-    async fn fetch(&mut self, remote: GitRemote, commit: &str) -> Result<Repository<'a>, Failure> {
+    async fn fetch(&mut self, remote: GitRemote, commit: &str) -> Result<(Repository<'a>, Fetched), Failure> {
         let repository = self.open(remote, commit).await?;
-        Box::pin(repository.fetch(&mut self.usage)).await?;
-        Ok(repository)
+        let fetched = Box::pin(repository.fetch(&mut self.usage)).await?;
+        Ok((repository, fetched))
     }
 
     async fn open(&mut self, remote: GitRemote, commit: &str) -> Result<Repository<'a>, Failure> {
@@ -142,9 +144,14 @@ impl<'a> Checkout<'a> {
         })
     }
 
-    async fn check_out(&mut self, repository: Repository<'a>, directory: PathBuf) -> Result<(), Failure> {
+    async fn check_out(
+        &mut self,
+        repository: Repository<'a>,
+        fetched: Fetched,
+        directory: PathBuf,
+    ) -> Result<(), Failure> {
         self.sources.cache.trim();
-        let submodules = repository.check_out(&directory, &mut self.usage).await?;
+        let submodules = repository.check_out(fetched, &directory, &mut self.usage).await?;
         let owner = self.dir.apparent_root();
         let root = directory.clone();
         let removed = quorate_base::tasks::compute(move || placeholders::remove(&root, &submodules, owner));

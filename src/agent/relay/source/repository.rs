@@ -24,6 +24,10 @@ const HISTORY_BYTES: u64 = 32 << 20;
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Overrides `.gitattributes`, so that files have the bytes, and the size, that were committed.
 const ATTRIBUTES: &str = "* -text -filter -ident -working-tree-encoding\n";
+const UNBORN_HEAD: &str = "ref: refs/heads/main\n";
+const SHA1_CONFIG: &str = "[core]\nrepositoryformatversion = 0\nbare = true\n";
+const SHA256_CONFIG: &str =
+    "[core]\nrepositoryformatversion = 1\nbare = true\n[extensions]\nobjectformat = sha256\n";
 
 /// The commit that the ref names. The forge is asked even for a commit ID, which checks the credentials.
 pub(super) async fn resolve(git: &Git<'_>) -> Result<String, Failure> {
@@ -54,28 +58,34 @@ pub(super) struct Repository<'a> {
     pub(super) limits: Limits,
 }
 
+/// What git says about a commit that it has.
+pub(super) struct Fetched {
+    /// The text of the commit object.
+    object: String,
+    listing: Output,
+}
+
 impl Repository<'_> {
-    /// Returns the text of the commit object.
-    pub(super) async fn fetch(&self, usage: &mut Usage) -> Result<String, Failure> {
+    pub(super) async fn fetch(&self, usage: &mut Usage) -> Result<Fetched, Failure> {
         let commit = self.commit.as_str();
         if !refs::is_commit_id(commit) {
             return Err(Failure::commit(format!("{commit:?} is not a full commit ID")));
         }
-        let path = self.init(&self.name).await?;
+        let path = self.init(&self.name)?;
         let _turn = self.cached.turn(commit).await;
         let seed = self.cached.seed(path.clone(), commit).await;
         if seed.as_ref().is_some_and(|seed| seed.has(commit)) {
-            return self.read_commit().await;
+            return Box::pin(self.read_commit()).await;
         }
         let room = self.limits.bytes.saturating_sub(usage.fetched_bytes);
-        let text = Box::pin(self.download(room)).await.inspect_err(|_| self.cached.note_failure())?;
+        let fetched = Box::pin(self.download(room)).await.inspect_err(|_| self.cached.note_failure())?;
         let bytes: u64 = pack_files(&path)?.iter().map(|(_, size)| size).sum();
         usage.fetched_bytes += bytes.saturating_sub(seed.as_ref().map_or(0, |seed| seed.bytes()));
         self.cached.keep(path, seed, commit).await;
-        Ok(text)
+        Ok(fetched)
     }
 
-    async fn download(&self, max_bytes: u64) -> Result<String, Failure> {
+    async fn download(&self, max_bytes: u64) -> Result<Fetched, Failure> {
         let mut output = self.request(&self.name, max_bytes, &["--depth=1", "origin", &self.commit]).await?;
         if output.errors.contains("unadvertised object") {
             // With Git's first protocol, which a plain SSH server speaks, only refs can be requested.
@@ -92,17 +102,23 @@ impl Repository<'_> {
         if !output.succeeded() {
             return Err(diagnosis::of_fetch(&output.errors, self.limits));
         }
-        self.read_commit().await
+        Box::pin(self.read_commit()).await
     }
 
-    async fn read_commit(&self) -> Result<String, Failure> {
-        let object = self.run(&["cat-file", "commit", &self.commit]).await?;
-        if object.succeeded() { Ok(object.text()) } else { Err(Failure::forge(diagnosis::NO_COMMIT)) }
+    /// Starting a sandbox takes longer than either command, so they run side by side.
+    async fn read_commit(&self) -> Result<Fetched, Failure> {
+        let show = ["cat-file", "commit", &self.commit];
+        let list = ["ls-tree", "-r", "-t", "-l", "-z", &self.commit];
+        let (object, listing) = tokio::try_join!(self.run(&show), self.run(&list))?;
+        if !object.succeeded() {
+            return Err(Failure::forge(diagnosis::NO_COMMIT));
+        }
+        Ok(Fetched { object: object.text(), listing })
     }
 
-    /// `text` is the commit object, and `previous` the commit that was deployed before.
-    pub(super) async fn describe(&self, text: &str, previous: &str) -> FoundCommit {
-        let (headers, message) = text.split_once("\n\n").unwrap_or((text, ""));
+    /// `previous` is the commit that was deployed before.
+    pub(super) async fn describe(&self, fetched: &Fetched, previous: &str) -> FoundCommit {
+        let (headers, message) = fetched.object.split_once("\n\n").unwrap_or((&fetched.object, ""));
         let is_child = headers.lines().any(|line| line.strip_prefix("parent ") == Some(previous));
         let needs_history = refs::is_commit_id(previous) && previous != self.commit && !is_child;
         let history_rewritten = needs_history && {
@@ -117,8 +133,12 @@ impl Repository<'_> {
     }
 
     /// Writes the commit's files into `directory`, unless they exceed the limits.
-    pub(super) async fn check_out(&self, directory: &Path, usage: &mut Usage) -> Result<Submodules, Failure> {
-        let listing = self.run(&["ls-tree", "-r", "-t", "-l", "-z", &self.commit]).await?;
+    pub(super) async fn check_out(
+        &self,
+        Fetched { listing, .. }: Fetched,
+        directory: &Path,
+        usage: &mut Usage,
+    ) -> Result<Submodules, Failure> {
         if listing.is_truncated() {
             return Err(self.limits.too_many_files());
         }
@@ -149,16 +169,19 @@ impl Repository<'_> {
         run(self.git.local(&self.name)?, args).await
     }
 
-    async fn init(&self, repository: &str) -> Result<PathBuf, Failure> {
-        let format = if self.commit.len() == refs::SHA256_DIGITS { "sha256" } else { "sha1" };
-        let mut sandbox = self.git.local(repository)?;
-        sandbox.read_only(&self.git.dir.file("attributes", ATTRIBUTES)?, "/run/template/info/attributes");
-        let args = ["init", "--quiet", "--bare", "--template=/run/template", "--object-format", format];
-        let output = run(sandbox, &args).await?;
-        if output.succeeded() {
-            return Ok(self.git.dir.path().join(repository));
+    /// Creates an empty repository, as gitrepository-layout(5) describes it. `git init` would take a sandbox of its own.
+    /// No sandbox has had this directory yet, so it holds no links.
+    fn init(&self, repository: &str) -> Result<PathBuf, Failure> {
+        let dir = self.git.dir;
+        let path = dir.directory(repository)?;
+        for name in ["info", "objects", "objects/pack", "refs"] {
+            dir.directory(path.join(name))?;
         }
-        Err(Failure::node(format!("git cannot create a repository: {}", diagnosis::cause(&output.errors))))
+        let config = if self.commit.len() == refs::SHA256_DIGITS { SHA256_CONFIG } else { SHA1_CONFIG };
+        for (name, text) in [("HEAD", UNBORN_HEAD), ("config", config), ("info/attributes", ATTRIBUTES)] {
+            dir.file(&format!("{repository}/{name}"), text)?;
+        }
+        Ok(path)
     }
 
     async fn request(&self, repository: &str, max_bytes: u64, args: &[&str]) -> Result<Output, Failure> {
@@ -171,7 +194,7 @@ impl Repository<'_> {
     async fn is_rewritten(&self, previous: &str) -> Option<bool> {
         let commit = self.commit.as_str();
         // A forge that cannot leave files out then sends only those that differ.
-        self.cached.seed(self.init(HISTORY).await.ok()?, commit).await;
+        self.cached.seed(self.init(HISTORY).ok()?, commit).await;
         for depth in HISTORY_STEPS {
             let ancestors = self.history(commit, depth, commit).await?;
             if ancestors.contains(previous) {

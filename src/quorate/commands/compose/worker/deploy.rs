@@ -64,13 +64,15 @@ impl Worker<'_> {
             return Ok(Ending::InEffect);
         }
         plan::show(context, &prepared.project, &prepared.plan)?;
-        if let Some(approval) = Box::pin(self.needed_approval(&prepared)).await? {
+        let changing = self.changing_jobs(selection, &prepared.plan.changes);
+        let (approval, Bystanders { healthy, unwell }) =
+            tokio::try_join!(Box::pin(self.needed_approval(&prepared)), self.bystanders(&changing))?;
+        if let Some(approval) = approval {
             return Ok(Ending::NeedsApproval(approval));
         }
 
         let Prepared { project, images, files, mut spec, plan, data, deployed, .. } = prepared;
-        attempt.changing = self.changing_jobs(selection, &plan.changes);
-        let Bystanders { healthy, unwell } = self.bystanders(&attempt.changing).await?;
+        attempt.changing = changing;
         // A run is also judged by what it breaks, but not by what was broken before.
         let exposed = &(&selection.dependents(&attempt.changing, &deployed.0) & &healthy) - &unwell;
         // Pruning waits for every service.

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use quorate_base::time::Timestamp;
 use quorate_model::{Feature, Job, JobKind, JobSpec, JobStatus, Slot, Task, TaskId, TaskState};
 use quorate_scheduler::Relocation;
-use quorate_state::{Command, State};
+use quorate_state::{Command, State, one_shot};
 
 use crate::{
     Outcome, Reconciler, Tick,
@@ -22,6 +22,8 @@ use crate::{
 
 /// How often a job that waits for another run is reconciled.
 pub(crate) const RECHECK: Duration = Duration::from_millis(100);
+/// The same for a one-shot that waits for standby copies, whose updates touch no job.
+const COPY_RECHECK: Duration = Duration::from_millis(500);
 
 /// Starts and retries batch tasks, and marks the job complete or failed.
 pub(crate) struct Batch;
@@ -37,7 +39,12 @@ impl Reconciler for Batch {
             let Some(spec) = job.spec() else { continue };
             let JobKind::Batch { completions, parallelism } = spec.kind else { continue };
             if job.succeeded >= completions {
-                outcome.commands.push(ended(job, JobStatus::Complete));
+                let now = tick.moment(view);
+                if one_shot::awaited_copies(view, job, now).is_empty() {
+                    outcome.commands.push(ended(job, JobStatus::Complete));
+                } else {
+                    outcome.wake_job(job.id, now.saturating_add(COPY_RECHECK));
+                }
                 continue;
             }
             if !may_run(view, job, tick.moment(view), &mut outcome) {

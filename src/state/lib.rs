@@ -34,6 +34,7 @@ pub mod lab;
 pub mod neighbors;
 pub mod network;
 pub mod notification;
+pub mod one_shot;
 mod operation;
 pub mod outcome;
 pub mod placement_group;

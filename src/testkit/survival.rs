@@ -1,7 +1,7 @@
 //! Tests the survival report against the truth.
 //!
 //! A seed draws a cluster and deploys stacks on it in the [`crate::world`]. With the registry off, each machine and each zone
-//! is then unplugged and returned in turn. The report is taken just before, and the world shares no code with its simulation.
+//! is then lost and returned in turn. The report is taken just before, and the world shares no code with its simulation.
 
 mod clusters;
 mod comparison;
@@ -33,6 +33,15 @@ use crate::{
 const SETUP_MS: u64 = 10_000;
 /// How often the cluster may settle again before a report must no longer be pending.
 const MAX_SETTLINGS: usize = 8;
+
+/// How machines are lost. A report must hold for both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// They stop at once.
+    PowerCut,
+    /// They keep running, and reach no other machine.
+    CutCable,
+}
 
 /// One loss: what the report had stated, and what happened.
 #[derive(Debug, Clone, PartialEq)]
@@ -68,7 +77,7 @@ impl From<Failure> for Mismatch {
 
 /// Runs a seed to its end, or to the first mismatch.
 #[must_use]
-pub fn run(seed: u64, has_transcript: bool) -> Run {
+pub fn run(seed: u64, fault: Fault, has_transcript: bool) -> Run {
     let mut rng = Rng::seeded(seed).fork("cluster");
     let cluster = match Cluster::draw(&mut rng) {
         Ok(cluster) => cluster,
@@ -78,13 +87,14 @@ pub fn run(seed: u64, has_transcript: bool) -> Run {
         }
     };
     let world = World::scripted(seed, &cluster.nodes, &cluster.voters, has_transcript);
-    let mut drill = Drill { cluster: &cluster, world, rng, trials: Vec::new() };
+    let mut drill = Drill { cluster: &cluster, fault, world, rng, trials: Vec::new() };
     let mismatch = drill.run().err();
     Run { trials: drill.trials, mismatch, transcript: drill.world.take_transcript() }
 }
 
 struct Drill<'a> {
     cluster: &'a Cluster,
+    fault: Fault,
     world: World,
     rng: Rng,
     trials: Vec<Trial>,
@@ -103,7 +113,10 @@ impl Drill<'_> {
             let with_name =
                 |one: Mismatch| Mismatch { detail: format!("loss of {name}: {}", one.detail), ..one };
             trial.compare().map_err(with_name)?;
-            machines.iter().for_each(|machine| self.world.plug_in(machine));
+            match self.fault {
+                Fault::PowerCut => machines.iter().for_each(|machine| self.world.plug_in(machine)),
+                Fault::CutCable => self.world.repair_cables(),
+            }
             let lasting = if is_fit { trial.promises.clone() } else { BTreeSet::new() };
             self.recover(&lasting).map_err(with_name)?;
             self.trials.push(trial);
@@ -221,7 +234,7 @@ impl Drill<'_> {
         let had_failing_updates = std::mem::take(&mut self.world.disks.updates_fail);
         let had_stalled_spares = std::mem::take(&mut self.world.images.are_spares_stalled);
         self.world.line(|| format!("stated: {stated:?} with {:?}", report.gaps));
-        let observed = Observation::of_loss(&mut self.world, machines)?;
+        let observed = Observation::of_loss(&mut self.world, machines, self.fault)?;
         let is_disturbed = had_failing_updates || had_stalled_spares;
         Ok(Trial { stated, gaps: report.gaps, promises, is_disturbed, observed })
     }

@@ -44,7 +44,8 @@ fn condition(
     let command = |verb: &str| stack.command(&format!("volume {verb} {volume}"));
     let remedy = match reason {
         Reason::Copying => format!("wait, or follow it with {}", command("inspect")),
-        Reason::Missing | Reason::Stale => {
+        Reason::Stale | Reason::CatchingUp => format!("{}; see {}", problems::SPEED_UP, command("inspect")),
+        Reason::Missing => {
             format!("it needs a second ready node that its services may run on; see {}", command("inspect"))
         }
         Reason::NotPromoted => format!("bring its node or data back, or run {}", command("promote")),

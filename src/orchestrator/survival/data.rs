@@ -36,8 +36,6 @@ use crate::volumes::{
 
 /// For this long, a failed copy counts as an accident, such as an agent that was reconnecting.
 pub(super) const FAILURE_PATIENCE: Duration = Duration::from_secs(30);
-/// An update may wait for others of its node, or be repeated after a timeout. The duration of the last one shows neither.
-const UPDATE_DELAY: Duration = Duration::from_secs(10);
 /// A trial placement looks at every node, so only a few are made to explain a missing copy.
 const MAX_TRIALS: usize = 8;
 
@@ -47,6 +45,8 @@ pub(super) struct Data {
     pub(super) name: String,
     /// The node of the copy that takes over, and the span of writes that it lacks.
     pub(super) promoted: Option<(String, Duration)>,
+    /// The stated loss, which only a stale copy exceeds.
+    pub(super) limit: Duration,
     pub(super) fallback_age: Option<Duration>,
 }
 
@@ -138,22 +138,28 @@ impl<'a> Aftermath<'_, 'a> {
             let home = self.after.volume(namespace, first_name(group)).and_then(VolumeRecord::home);
             let successor =
                 surviving.iter().filter(|set| Some(set.node()) == home).max_by_key(|set| set.copied_ms());
+            let limit = lag::Limit::of(before, namespace, group);
             let promoted = successor.map(|set| {
-                let is_lossless = shutdown::is_lossless(before, group, set);
-                let age = if is_lossless {
+                let lost = if shutdown::is_lossless(before, group, set) {
                     Duration::ZERO
                 } else {
-                    lag::worst_age(before, namespace, group, set, now).saturating_add(UPDATE_DELAY)
+                    limit.loss().max(lag::age(set, now).unwrap_or_default().saturating_add(limit.run_on))
                 };
-                (set.node().to_owned(), age)
+                (set.node().to_owned(), lost)
             });
             gaps.extend(successor.and_then(|set| self.staleness(namespace, group, set)));
+            gaps.extend(successor.and_then(super::pause::of_set));
             for record in &group.volumes {
                 let backup = record.backup.as_ref().and_then(|status| status.backup_time.as_ref());
                 let ages = surviving.iter().filter_map(|set| lag::age(set, now));
                 let newest = ages.chain(backup.map(|at| now.since(moment(at)))).min();
                 let fallback_age = newest.filter(|_| promoted.is_none());
-                all.push(Data { name: name_of(record), promoted: promoted.clone(), fallback_age });
+                all.push(Data {
+                    name: name_of(record),
+                    promoted: promoted.clone(),
+                    limit: limit.loss(),
+                    fallback_age,
+                });
             }
         }
         all
@@ -162,12 +168,12 @@ impl<'a> Aftermath<'_, 'a> {
     fn staleness(&self, namespace: &str, group: &Group<'a>, set: &Set<'a>) -> Option<Gap> {
         let before = self.baseline.view;
         let now = self.baseline.inputs.now;
-        if lag::age(set, now)? <= lag::peak_age(before, namespace, group, set) {
-            return None;
-        }
-        if let Some((problems::Reason::Stale, message)) = problems::of_standby(before, namespace, group, now)
-        {
-            return Some(Gap::fatal(Kind::Data, message, inspect(group)));
+        if let Some(message) = problems::of_age(before, namespace, group, set, now) {
+            return Some(Gap::fatal(
+                Kind::Data,
+                message,
+                format!("{}; {}", problems::SPEED_UP, inspect(group)),
+            ));
         }
         let error = lasting_error(before, namespace, group, set, now)?;
         Some(Gap::warning(

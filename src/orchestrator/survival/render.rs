@@ -176,7 +176,7 @@ impl<'a> Writer<'a> {
                 continue;
             }
             impacts.push((service.job, impact));
-            self.max_lost_writes = self.max_lost_writes.max(lost_writes(impact));
+            self.max_lost_writes = self.max_lost_writes.max(stated_loss(impact));
             if impact.effect != LossEffect::StaysDown && !service.spec.is_exempt_from_survival() {
                 self.max_interruption = self.max_interruption.max(Some(impact.interruption));
             }
@@ -261,6 +261,7 @@ impl<'a> Writer<'a> {
             has(Kind::Entry)
                 .then(|| "; visitors need a floating address, managed DNS or a load balancer".to_owned()),
         );
+        parts.extend(super::caveats::qualifiers(gaps));
         parts.concat()
     }
 }
@@ -308,6 +309,11 @@ fn lost_writes(impact: &Impact) -> Option<Duration> {
     impact.data.iter().filter_map(|data| Some(data.promoted.as_ref()?.1)).max()
 }
 
+/// The same, as far as the settings allow it. A copy that lacks more has a gap.
+fn stated_loss(impact: &Impact) -> Option<Duration> {
+    impact.data.iter().filter_map(|data| Some(data.promoted.as_ref()?.1.min(data.limit))).max()
+}
+
 fn loss_message(impact: &Impact) -> String {
     if impact.starts_empty {
         return "all that is not copied".to_owned();
@@ -323,9 +329,9 @@ fn loss_message(impact: &Impact) -> String {
             None => "all, unless the machine returns".to_owned(),
         };
     }
-    lost_writes(impact)
-        .filter(|span| !span.is_zero())
-        .map_or_else(String::new, |span| format!("up to {}", words(span)))
+    let lost = lost_writes(impact).filter(|span| !span.is_zero());
+    let excess = if lost > stated_loss(impact) { ", over the limit" } else { "" };
+    lost.map_or_else(String::new, |span| format!("up to {}{excess}", words(span)))
 }
 
 fn verdict_of(severity: GapSeverity) -> SurvivalVerdict {

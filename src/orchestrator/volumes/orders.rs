@@ -97,7 +97,12 @@ impl Runner {
         let groups = protected(view);
         let copies =
             groups.iter().filter_map(|(namespace, group)| of_group(view, namespace, group, at, confirmed));
-        drains.chain(copies).filter(|order| self.take(&order.key)).collect()
+        // A first copy must not hold up the updates of the complete one that it replaces.
+        let older = groups.iter().filter_map(|(namespace, group)| {
+            standby::due_meanwhile(view, namespace, group, at)
+                .map(|set| Update::order(view, namespace, group, &set))
+        });
+        drains.chain(copies).chain(older).filter(|order| self.take(&order.key)).collect()
     }
 
     /// The next step of each move. Stopped tasks may wait for it, so the leader asks after every change.

@@ -57,7 +57,10 @@ pub(crate) fn possible_loss(report: &SurvivalReport) -> Option<String> {
     let impacts = report.scenarios.iter().flat_map(|scenario| &scenario.impacts);
     let losing = impacts.filter(|impact| impact.data.iter().any(|data| data.lost_writes.is_some()));
     let services: BTreeSet<String> = losing.map(|impact| printable(&impact.service)).collect();
-    Some(format!("if a machine dies, up to {longest} of writes can be lost in {}", list(services, MAX_NAMES)))
+    Some(format!(
+        "if a machine dies or is cut off, up to {longest} of writes can be lost in {}",
+        list(services, MAX_NAMES)
+    ))
 }
 
 /// The gaps that have one cause and one remedy.

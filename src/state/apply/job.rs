@@ -236,6 +236,10 @@ pub(super) fn set_status(
         let why = "its last task succeeded before its deadline took effect";
         return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
     }
+    if status == JobStatus::Complete && crate::one_shot::is_repeating(state, &old) {
+        let why = "a promotion has lost its writes, so it runs again";
+        return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
+    }
     put_status(state, at, &old, status, events);
     Ok(Receipt::Done)
 }

@@ -29,7 +29,7 @@ fn has_dependencies(job: &Job) -> bool {
 }
 
 /// The job's record, or an empty one.
-fn progress_of(state: &State, job: &Job) -> DependencyProgress {
+pub(crate) fn progress_of(state: &State, job: &Job) -> DependencyProgress {
     state.dependency_progress(job).cloned().unwrap_or_else(|| DependencyProgress {
         namespace: job.namespace.to_string(),
         job: job.name.to_string(),
@@ -171,9 +171,15 @@ impl State {
             Some(deployment) if deployment.peak_healthy > 0 => return true,
             _ => 1,
         };
+        let progress = self.dependency_progress(job);
+        let first_task = progress.map_or(0, |progress| progress.first_counted_task);
+        let is_of_this_run = |task: &Arc<Task>| {
+            let is_undone = task.id.0 < first_task && !task.is_live();
+            task.version.0 >= first && task.desired < TaskState::Remove && !is_undone
+        };
         job.succeeded > 0
-            || self.dependency_progress(job).is_some_and(|progress| progress.started_version >= first)
-            || self.tasks_of(job.id).any(|t| t.version.0 >= first && t.desired < TaskState::Remove)
+            || progress.is_some_and(|progress| progress.started_version >= first)
+            || self.tasks_of(job.id).any(is_of_this_run)
     }
 
     fn dependency(&self, namespace: &Name, name: &str) -> Option<&Arc<Job>> {

@@ -9,8 +9,9 @@ use super::{Service, Trial};
 const SPARE_TIME_MS: u64 = 21_000;
 /// What a report allows for copying an image, which takes no time here, in milliseconds.
 const IMAGE_TRANSFER_MS: u64 = 60_000;
-/// How much a stated loss may exceed the real one, in milliseconds: the longest interval of updates, two updates and a delay.
-const SPARE_LOSS_MS: u64 = 52_000;
+/// How much a stated loss may exceed the real one, in milliseconds: twice the longest interval of updates, and the
+/// longest fence.
+const SPARE_LOSS_MS: u64 = 90_000;
 
 /// A statement of a report that was not true.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Unplugs machines and watches the containers of the others. Of the replicated state, only the jobs' specs and the
+//! Takes machines away and watches the containers of the others. Of the replicated state, only the jobs' specs and the
 //! preparations are read.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +7,7 @@ use quorate_model::{JobId, TaskId};
 use quorate_state::pb::Preparation;
 use quorate_wire::api::LossEffect;
 
+use super::Fault;
 use crate::world::{Failure, Rollback, World};
 
 /// How often the containers are looked at, in milliseconds.
@@ -78,13 +79,18 @@ impl Service {
 }
 
 impl Observation {
-    /// Unplugs `machines` at the same moment, and leaves them off.
-    pub(super) fn of_loss(world: &mut World, machines: &[String]) -> Result<Self, Failure> {
+    /// Loses `machines` at the same moment, and leaves them so.
+    pub(super) fn of_loss(world: &mut World, machines: &[String], fault: Fault) -> Result<Self, Failure> {
         let mut services = services(world);
         let lost_leader = machines.iter().any(|machine| world.leader_machine() == Some(machine));
         world.disks.rollbacks.clear();
         let images = world.images.stored.clone();
-        machines.iter().for_each(|machine| world.unplug(machine));
+        for machine in machines {
+            match fault {
+                Fault::PowerCut => world.unplug(machine),
+                Fault::CutCable => world.cut_cable(machine),
+            }
+        }
         watch(world, &mut services, if machines.len() > 1 { MASS_SILENCE_MS } else { 0 })?;
         let complete = |(id, mut service): (JobId, Service)| {
             let image = world.state().job(id)?.spec()?.containers.values().next()?.pinned_image();
@@ -193,7 +199,8 @@ fn services(world: &World) -> BTreeMap<JobId, Service> {
 }
 
 fn serving(world: &World) -> Vec<(JobId, TaskId)> {
-    let containers = world.agents().iter().flat_map(|agent| &agent.containers);
+    let reachable = world.agents().iter().filter(|agent| !world.is_cut_off(agent.name.as_str()));
+    let containers = reachable.flat_map(|agent| &agent.containers);
     let serving = containers.filter(|(_, container)| container.serving_since().is_some());
     serving.map(|(task, container)| (container.job, *task)).collect()
 }

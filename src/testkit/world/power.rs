@@ -1,4 +1,4 @@
-//! Machines that lose power, with their agent, their containers and their manager.
+//! Machines that lose power or their cable, with their agent, their containers and their manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,15 +17,22 @@ pub(super) struct Power {
     /// The machine of the latest leader.
     leader: Option<String>,
     off: BTreeSet<String>,
+    /// The machines that run, but reach no other.
+    cut_off: BTreeSet<String>,
     /// The containers that were running on each machine that is off.
     interrupted: BTreeMap<usize, Vec<TaskId>>,
 }
 
+impl Power {
+    fn reachable_voters(&self) -> impl Iterator<Item = &String> {
+        self.voters.iter().filter(|voter| !self.off.contains(*voter) && !self.cut_off.contains(*voter))
+    }
+}
+
 impl World {
-    /// Whether most voters have power.
+    /// Whether most voters have power and their cable.
     pub(super) fn has_powered_quorum(&self) -> bool {
-        let Power { voters, off, .. } = &self.power;
-        voters.is_empty() || voters.iter().filter(|voter| !off.contains(*voter)).count() > voters.len() / 2
+        self.power.voters.is_empty() || self.power.reachable_voters().count() > self.power.voters.len() / 2
     }
 
     pub(super) fn has_power(&self, agent: usize) -> bool {
@@ -34,10 +41,9 @@ impl World {
 
     /// Chooses the machine of a new leader.
     pub(super) fn locate_leader(&mut self) {
-        let Power { voters, off, leader, .. } = &mut self.power;
-        let candidates: Vec<&String> = voters.iter().filter(|voter| !off.contains(*voter)).collect();
+        let candidates: Vec<&String> = self.power.reachable_voters().collect();
         if !candidates.is_empty() {
-            *leader = self.rng.pick(&candidates).copied().cloned();
+            self.power.leader = self.rng.pick(&candidates).copied().cloned();
         }
     }
 
@@ -62,6 +68,37 @@ impl World {
                 container.token = 0;
             }
         }
+        self.lose_voter(machine);
+    }
+
+    /// Cuts a machine's cable. Its containers go on writing until they are fenced.
+    pub(crate) fn cut_cable(&mut self, machine: &str) {
+        self.line(|| format!("{machine} is cut off"));
+        self.power.cut_off.insert(machine.to_owned());
+        if let Some(agent) = self.agent_named(machine) {
+            self.link(agent, false);
+            self.leases.cut.extend((0..self.agents.len()).flat_map(|other| [(agent, other), (other, agent)]));
+        }
+        self.lose_voter(machine);
+    }
+
+    /// Connects all machines whose cable was cut.
+    pub(crate) fn repair_cables(&mut self) {
+        for machine in std::mem::take(&mut self.power.cut_off) {
+            self.line(|| format!("{machine} is connected"));
+            if let Some(agent) = self.agent_named(&machine) {
+                self.link(agent, true);
+            }
+        }
+        self.leases.cut.clear();
+        self.schedule_election();
+    }
+
+    pub(crate) fn is_cut_off(&self, machine: &str) -> bool {
+        self.power.cut_off.contains(machine)
+    }
+
+    fn lose_voter(&mut self, machine: &str) {
         if self.leader_machine() == Some(machine) || !self.has_powered_quorum() {
             self.journal.stable_since = None;
             self.step_down(self.term);

@@ -4,7 +4,7 @@ use quorate_model::{
     Explanation, HealthState, Job, JobStatus, Manager, Name, Node, NodeStatus, RaftId, Resources, Task,
     TaskEvent, TaskState,
 };
-use quorate_state::{SeenTask, State, network::address_text, pb::NetworkAttachment};
+use quorate_state::{SeenTask, State, network::address_text, one_shot, pb::NetworkAttachment};
 
 use super::{
     deployment::deployment,
@@ -19,7 +19,8 @@ use crate::{common::timestamp, generated::api as pb};
 pub fn job(state: &State, job: &Job) -> pb::Job {
     let nodes_waiting_for_quota =
         state.quota_charge(job).map(|one| one.waiting_nodes).filter(|nodes| *nodes > 0);
-    let waiting_for = if job.status.wants_tasks() { state.unmet_dependencies(job) } else { Vec::new() };
+    let mut waiting_for = if job.status.wants_tasks() { state.unmet_dependencies(job) } else { Vec::new() };
+    waiting_for.extend(one_shot::awaited_copies(state, job, state.now()).iter().map(ToString::to_string));
     pb::Job {
         waiting_for,
         nodes_waiting_for_quota,

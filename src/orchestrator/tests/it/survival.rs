@@ -279,7 +279,7 @@ fn the_report_is_the_same_between_updates_and_comes_true() {
     let stated = impact(&first, "n0", "web");
     assert_eq!(
         (stated.message.as_str(), stated.loss_message.as_str()),
-        ("restarts on n1 from its standby copy", "up to 25s")
+        ("restarts on n1 from its standby copy", "up to 50s")
     );
     let plan = plan_outage(state(&s), &[NodeId(0)].into(), s.cluster.lab.now).unwrap();
     assert_eq!(plan.displaced[0].outcome, Ok(NodeId(1)));
@@ -297,22 +297,42 @@ fn a_replica_that_is_not_ready_can_lose_writes_too() {
     s.cluster.tell(task.id, TaskStatus { health, ..task.status.clone() });
     let report = check(&s);
     assert_eq!(outage(&report, &home, "web"), (LossEffect::Continues, Some(0)));
-    assert_eq!(impact(&report, &home, "web").loss_message, "up to 25s");
+    assert_eq!(impact(&report, &home, "web").loss_message, "up to 50s");
 }
 
 #[test]
-fn slow_and_failing_updates_raise_the_loss() {
+fn slow_and_failing_updates_fail_the_check_and_leave_the_stated_loss() {
     let mut s = deployed([promised(database(1, 1))]);
     let copies = sets(state(&s), &Group::containing(state(&s), "default", DATA))[0].names();
     let blank = pb::StandbyReport { namespace: "default".into(), copies, ..Default::default() };
     let copied_ms = Some(s.cluster.lab.now.as_millis());
-    s.run(Action::StandbyReport(pb::StandbyReport { copied_ms, update_ms: 7000, ..blank.clone() }), 0);
-    assert_eq!(check(&s).max_lost_writes.unwrap().seconds, 10 + 1 + 2 * 7 + 10);
-    s.run(Action::StandbyReport(pb::StandbyReport { error: "cannot read".into(), ..blank }), 100);
-    assert_eq!(check(&s).max_lost_writes.unwrap().seconds, 100 + 10);
-    expect(&check(&s), "Survives Warning:data:web@n0");
-    s.wait(300);
-    expect(&check(&s), "Fails Fatal:data:web@n0");
+    let took = |update_ms| pb::StandbyReport { copied_ms, update_ms, ..blank.clone() };
+    let failure = pb::StandbyReport { error: "cannot read".into(), ..blank.clone() };
+    for (report, seconds, expected, cause, loss) in [
+        (took(30_000), 0, "Fails Fatal:data:web@n0", "its last update took 30s", "up to 50s"),
+        (took(7000), 25, "Survives", "", "up to 50s"),
+        (took(7000), 1, "Pending Pending:data:web@n0", "more than 25s old", "up to 51s, over the limit"),
+        (failure, 74, "Fails Fatal:data:web@n0", "cannot read", "up to 2m5s, over the limit"),
+    ] {
+        s.run(Action::StandbyReport(report), seconds);
+        let report = check(&s);
+        expect(&report, expected);
+        has(report.gaps.first().map_or("", |gap| &gap.message), cause);
+        assert_eq!(impact(&report, "n0", "web").loss_message, loss);
+        assert_eq!(report.max_lost_writes.unwrap().seconds, 50);
+    }
+}
+
+#[test]
+fn the_stated_loss_covers_the_interval_and_the_fence() {
+    let mut hourly = promised(database(1, 1));
+    hourly.job_options.standby.get_or_insert_default().every = "1h".into();
+    // Only `survive` cuts the grace period short.
+    for (spec, seconds) in
+        [(promised(database(1, 1)), 25 + 25), (standby("5m", database(1, 1)), 25 + 30), (hourly, 7200 + 25)]
+    {
+        assert_eq!(check(&deployed([spec])).max_lost_writes.unwrap().seconds, seconds);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_base::time::Timestamp;
+use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::protection::{is_scheduled, promotion_limit};
 use quorate_state::{
     State,
@@ -12,17 +12,15 @@ use quorate_state::{
         self,
         groups::Group,
         policies,
-        standby::{self, emptied, shutdown},
+        standby::{self, Set, emptied},
     },
 };
 
-use super::{Next, Protected, is_being_created};
+use super::{
+    Next, Protected, is_being_created,
+    lag::{Lateness, Limit},
+};
 use crate::volumes::{Moment, first_name};
-
-/// A copy is stale once it has missed this many updates.
-const MISSED_UPDATES: u32 = 3;
-/// With a short interval, one slow update would otherwise be enough.
-const MIN_STALE_AGE: Duration = Duration::from_secs(300);
 
 /// A kind of problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,8 +29,10 @@ pub enum Reason {
     Copying,
     /// There is no usable copy, and none is being made.
     Missing,
-    /// The copy has missed its updates.
+    /// The copy is too old for the stated loss, or its updates are too slow.
     Stale,
+    /// The same, while its first update after a boot, a move or an edit is expected.
+    CatchingUp,
     /// The copy should be promoted now, and cannot be.
     NotPromoted,
     /// The copy leaves data out, or could not be promoted automatically.
@@ -52,7 +52,7 @@ impl Reason {
         match self {
             Self::Copying => "copying",
             Self::Missing => "missing",
-            Self::Stale => "stale",
+            Self::Stale | Self::CatchingUp => "stale",
             Self::NotPromoted => "not-promoted",
             Self::Limited => "limited",
             Self::Lost => "lost",
@@ -87,16 +87,20 @@ pub fn of_standby<'a>(
     }
 }
 
+/// Says that a set does not keep the stated loss, and why.
+pub(crate) fn of_age<'a>(
+    view: &'a State,
+    namespace: &str,
+    group: &Group<'a>,
+    set: &Set<'_>,
+    now: Timestamp,
+) -> Option<String> {
+    Protected::new(view, namespace, group)?.staleness(set, Moment { now, takeover: Timestamp::EPOCH })
+}
+
 impl Protected<'_, '_> {
     fn problem(&self, at: Moment) -> Option<(Reason, String)> {
         let (view, group) = (self.view, self.group);
-        let obstacle = || match self.next(at) {
-            Next::Blocked(blocker) => Some(blocker.to_string()),
-            _ => {
-                let copies = standby::sets(view, group).into_iter().flat_map(|set| set.copies);
-                copies.map(|copy| copy.copy_error.clone()).find(|text| !text.is_empty())
-            }
-        };
         let usable =
             standby::promotable(view, group, first_name(group)).ok().filter(|set| set.lacks(group).is_none());
         let Some(set) = usable else {
@@ -104,7 +108,7 @@ impl Protected<'_, '_> {
             let lost_home = lost_home.map(|home| format!("its own node {home} is down"));
             let has_error = |record: &&&VolumeRecord| record.nodes.values().any(|one| !one.error.is_empty());
             let unreadable = || volume::unavailable(view, group.volumes.iter().find(has_error)?);
-            let blocked = || obstacle().filter(|_| !is_being_created(view, group));
+            let blocked = || self.hindrance(at).filter(|_| !is_being_created(view, group));
             return Some(match lost_home.or_else(unreadable).or_else(blocked) {
                 Some(why) => (Reason::Missing, with_reason("it has no usable standby copy", &why)),
                 None => (Reason::Copying, "its standby copy is being made".to_owned()),
@@ -118,16 +122,45 @@ impl Protected<'_, '_> {
         if let Some(why) = group.immovable(view).or_else(|| self.unknown_node()) {
             return Some((Reason::Limited, with_reason("its standby settings cannot be followed", &why)));
         }
-        let copied = Timestamp::from_millis(set.copied_ms()?);
-        // Beyond maxAge, the copy would not be promoted.
-        let floor = promotion_limit(&self.options).map_or(MIN_STALE_AGE, |limit| limit.min(MIN_STALE_AGE));
-        let is_old = at.now.since(copied) > self.interval.saturating_mul(MISSED_UPDATES).max(floor);
-        (is_old && !shutdown::is_final(view, group, &set)).then(|| {
-            let message = format!("its standby copy has not been updated since {copied}");
-            (Reason::Stale, with_reason(&message, &obstacle().unwrap_or_default()))
-        })
+        let message = self.staleness(&set, at)?;
+        Some((if self.is_resuming(&set, at.now) { Reason::CatchingUp } else { Reason::Stale }, message))
+    }
+
+    /// What prevents the next step, or why the last update has failed.
+    fn hindrance(&self, at: Moment) -> Option<String> {
+        if let Next::Blocked(blocker) = self.next(at) {
+            return Some(blocker.to_string());
+        }
+        let copies = standby::sets(self.view, self.group).into_iter().flat_map(|set| set.copies);
+        copies.map(|copy| copy.copy_error.clone()).find(|text| !text.is_empty())
+    }
+
+    fn staleness(&self, set: &Set<'_>, at: Moment) -> Option<String> {
+        let lateness = self.lateness(set, at.now)?;
+        let limit = Limit::of(self.view, self.namespace, self.group);
+        let max_age = format_duration(limit.age);
+        let (state, cause) = match lateness {
+            Lateness::Old(copied) => (
+                format!("its standby copy is more than {max_age} old"),
+                self.hindrance(at).unwrap_or_else(|| format!("no update has finished since {copied}")),
+            ),
+            Lateness::Slow(took) => (
+                format!("its standby copy cannot be kept within {max_age}"),
+                format!("its last update took {}", format_duration(Duration::from_secs(took.as_secs()))),
+            ),
+        };
+        let risk = promotion_limit(&self.options).map(|ceiling| {
+            let stated = format_duration(limit.loss());
+            let ceiling = format_duration(ceiling);
+            format!(", so a failover can lose more than the stated {stated} of writes (standby.maxAge is {ceiling})")
+        });
+        Some(format!("{state}{}: {cause}", risk.unwrap_or_default()))
     }
 }
+
+/// The remedy for [`Reason::Stale`].
+pub(crate) const SPEED_UP: &str =
+    "check the disks and the link of both nodes, or allow for more with standby.every";
 
 /// Says that the data of a volume is gone, or can no longer be written.
 #[must_use]

@@ -61,6 +61,8 @@ pub struct Update {
     is_complete: bool,
     /// The shutdown for which the source had stopped its tasks before the update began, or 0.
     shutdown_revision: u64,
+    /// That of the view in which it was ordered, or 0 in a cluster that does not record it.
+    revision: u64,
     options: StandbyOptions,
 }
 
@@ -96,10 +98,12 @@ impl Update {
             allow_emptied: emptied.map(|record| record.spec().engine_name()).collect(),
             ..mirror::pause(view, group, &options.max_pause)
         };
+        let reclaims = set.has_former_data();
         let settings = MirrorOrder {
             mode: MirrorMode::Paused.into(),
             pause: Some(pause),
-            atomic: is_complete,
+            atomic: is_complete || reclaims,
+            reclaims,
             ..MirrorOrder::default()
         };
         let with_copy =
@@ -117,6 +121,7 @@ impl Update {
                 pairs,
                 is_complete,
                 shutdown_revision: shutdown_revision(view, source_node),
+                revision: if view.has(Feature::CopiedOneShots) { view.applied().index.0 } else { 0 },
                 options,
             }),
             ..Mirror::new([(source_node, volumes), (set.node(), copies)], &settings)
@@ -183,6 +188,7 @@ impl Update {
             },
             Ok(done) => StandbyReport {
                 copied_ms: Some(at.now.as_millis().saturating_sub(done.age_ms).max(1)),
+                copied_revision: self.revision,
                 pause_ms: done.pause_ms,
                 unwritten: done.unwritten,
                 warnings: done.warnings.iter().take(MAX_WARNINGS).map(|text| clip(text)).collect(),

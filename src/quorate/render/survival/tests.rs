@@ -86,7 +86,10 @@ gap: gpu, web (loss of n2): no room
 ✘ does not survive";
     assert_eq!(report(&shop(), Scope::Stack, &Layout::plain()).unwrap(), expected);
     assert!(report(&shop(), Scope::Cluster, &Layout::plain()).unwrap().contains("team/shop-db"));
-    assert_eq!(possible_loss(&shop()).unwrap(), "if a machine dies, up to 15s of writes can be lost in db");
+    assert_eq!(
+        possible_loss(&shop()).unwrap(),
+        "if a machine dies or is cut off, up to 15s of writes can be lost in db"
+    );
 }
 
 #[test]

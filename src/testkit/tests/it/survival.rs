@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_testkit::survival::{self, Mismatch, Trial};
+use quorate_testkit::survival::{self, Fault, Mismatch, Trial};
 use quorate_wire::api::{DataImpact, LossEffect, ServiceImpact, SurvivalVerdict};
 
 use crate::world::{fresh_base, setting};
@@ -57,6 +57,7 @@ fn situations(trial: &Trial) -> Vec<String> {
         ("promoted: path", rollbacks().any(|one| one.name.starts_with('/'))),
         ("promoted: volume", rollbacks().any(|one| !one.name.starts_with('/'))),
         ("promoted: stale copy", trial.is_disturbed && rollbacks().any(|one| one.lost_ms > 30_000)),
+        ("lost: writes until the fence", !trial.is_disturbed && rollbacks().any(|one| one.lost_ms > 25_000)),
         ("refused: stale copy", gaps.iter().any(|gap| gap.remedy.contains("maxAge"))),
         ("preempted", gaps.iter().any(|gap| gap.message.contains("higher priority"))),
         ("preemption withheld", trial.spares_stated_victim()),
@@ -71,12 +72,21 @@ fn situations(trial: &Trial) -> Vec<String> {
 
 #[test]
 fn seeds_lose_each_machine_as_the_report_states() {
+    assert_as_stated(Fault::PowerCut, REQUIRED);
+}
+
+#[test]
+fn seeds_cut_off_each_machine_as_the_report_states() {
+    assert_as_stated(Fault::CutCable, &["lost: leader", "lost: writes until the fence", "promise kept"]);
+}
+
+fn assert_as_stated(fault: Fault, required: &[&str]) {
     let first = setting("QUORATE_SEED", fresh_base().unwrap_or(0));
     let count = setting("QUORATE_SEEDS", if fresh_base().is_some() { FRESH_SEEDS } else { 0 });
     let mut reached = BTreeMap::<String, (u64, u64)>::new();
     let mut failed = Vec::new();
     for seed in FIXED_SEEDS.into_iter().chain(first..first + count) {
-        let run = survival::run(seed, false);
+        let run = survival::run(seed, fault, false);
         for situation in run.trials.iter().flat_map(situations) {
             reached.entry(situation).or_insert((0, seed)).0 += 1;
         }
@@ -90,9 +100,10 @@ fn seeds_lose_each_machine_as_the_report_states() {
         .for_each(|(situation, (count, seed))| println!("{count:>9}  {situation}, first in seed {seed}"));
     assert!(
         failed.is_empty(),
-        "seeds {failed:?} fail\nreproduce: QUORATE_SEED=N cargo nextest run -p quorate-testkit one_cluster --no-capture"
+        "seeds {failed:?} fail\nreproduce: QUORATE_CUT_CABLE={} QUORATE_SEED=N cargo nextest run -p quorate-testkit one_cluster --no-capture",
+        u8::from(fault == Fault::CutCable)
     );
-    let missing: Vec<_> = REQUIRED.iter().filter(|situation| !reached.contains_key(**situation)).collect();
+    let missing: Vec<_> = required.iter().filter(|situation| !reached.contains_key(**situation)).collect();
     assert!(missing.is_empty(), "no seed has reached {missing:?}");
 }
 
@@ -151,7 +162,7 @@ fn a_report_that_is_too_gloomy_is_caught() {
             with_effect(trial, Recovers)?.interruption.as_mut().map(|span| span.seconds += 120)
         }),
         ("far fewer writes lost", |trial| {
-            rolled_back(trial)?.lost_writes.as_mut().map(|span| span.seconds += 60)
+            rolled_back(trial)?.lost_writes.as_mut().map(|span| span.seconds += 120)
         }),
         ("quorum", |trial| (!trial.stated.quorum_lost).then(|| trial.stated.quorum_lost = true)),
         ("verdict", |trial| {
@@ -164,7 +175,7 @@ fn a_report_that_is_too_gloomy_is_caught() {
 /// Applies each falsification to the first true report that it suits, and expects the named rule to object.
 fn assert_caught(falsifications: &[(&str, Falsification)]) {
     let mut open = falsifications.to_vec();
-    for trial in (0..SEARCHED_SEEDS).flat_map(|seed| survival::run(seed, false).trials) {
+    for trial in (0..SEARCHED_SEEDS).flat_map(|seed| survival::run(seed, Fault::PowerCut, false).trials) {
         open.retain(|(rule, falsify)| {
             let mut falsified = trial.clone();
             let Some(()) = falsify(&mut falsified) else { return true };
@@ -178,12 +189,17 @@ fn assert_caught(falsifications: &[(&str, Falsification)]) {
     panic!("no trial suits the falsifications of {open:?}");
 }
 
-/// Replays `QUORATE_SEED` (default 0) and prints its transcript.
+/// Replays `QUORATE_SEED` (default 0) and prints its transcript. With `QUORATE_CUT_CABLE=1`, the machines keep their power.
 #[test]
 fn one_cluster() {
     let seed = setting("QUORATE_SEED", 0);
-    let run = survival::run(seed, true);
+    let fault = if setting("QUORATE_CUT_CABLE", 0) == 0 { Fault::PowerCut } else { Fault::CutCable };
+    let run = survival::run(seed, fault, true);
     run.transcript.iter().for_each(|line| println!("{line}"));
     assert_eq!(run.mismatch, None);
-    assert_eq!(run.trials, survival::run(seed, false).trials, "a seed gives the same history each time");
+    assert_eq!(
+        run.trials,
+        survival::run(seed, fault, false).trials,
+        "a seed gives the same history each time"
+    );
 }

@@ -8,11 +8,12 @@ use rustix::fs::{self, AtFlags, FallocateFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::record::{Block, Entry, Record, malformed};
-use super::{BLOCK_SIZE, join, metadata, top};
+use super::written::Written;
+use super::{BLOCK_SIZE, PAGE_SIZE, holding, join, metadata, top};
 use crate::entry::Special;
 use crate::error::{Context, Error, Result};
-use crate::node::{Node, Status};
-use crate::root::{FinalSymlink, Root, is_normal, split_name};
+use crate::node::{InodeId, Node, Status};
+use crate::root::{Root, is_normal};
 use crate::{BUFFER_SIZE, MAX_DEPTH};
 
 pub(super) struct Applier<'a> {
@@ -22,10 +23,16 @@ pub(super) struct Applier<'a> {
     /// The open directories, and then perhaps a file.
     stack: Vec<Open>,
     buffer: Vec<u8>,
+    /// How many `Rename` records there have been.
+    renames: u64,
+    /// Whether the last record was one.
+    follows_rename: bool,
+    pub(super) written: Option<&'a mut Written>,
 }
 
 struct Open {
     node: Node,
+    inode: InodeId,
     entry: Entry,
     path: Vec<u8>,
     /// Set for a regular file.
@@ -34,41 +41,71 @@ struct Open {
 
 impl<'a> Applier<'a> {
     pub(super) fn new(root: &'a Root) -> Result<Self> {
-        Ok(Self { root, unopened: Some(top(root)?), stack: Vec::new(), buffer: vec![0; BUFFER_SIZE] })
+        Ok(Self {
+            root,
+            unopened: Some(top(root)?),
+            stack: Vec::new(),
+            buffer: vec![0; BUFFER_SIZE],
+            renames: 0,
+            follows_rename: false,
+            written: None,
+        })
     }
 
     /// Returns whether that was the last record.
     pub(super) fn feed(&mut self, record: Record) -> Result<bool> {
+        let is_renamed = std::mem::take(&mut self.follows_rename);
         match (record, self.unopened.take()) {
             (Record::Entry(entry), Some(node)) if entry.file_type().is_dir() => {
-                self.stack.push(Open { node, entry, path: b".".to_vec(), file: None });
+                let inode = node.status().context("inspect", b".")?.id;
+                self.stack.push(Open { node, inode, entry, path: b".".to_vec(), file: None });
             }
             (_, Some(_)) => return Err(malformed()),
-            (Record::Entry(entry), None) => self.add(entry)?,
+            (Record::Entry(entry), None) => self.add(entry, is_renamed)?,
+            (Record::Rename(_), None) => {
+                self.renames += 1;
+                self.follows_rename = true;
+            }
             (Record::Remove(name), None) => {
                 let (parent, path) = parent(&self.stack, &name)?;
                 parent.remove(&name).context("remove", &path)?;
             }
-            (Record::Block(block), None) => write_block(self.stack.last().ok_or_else(malformed)?, &block)?,
+            (Record::Block(block), None) => self.write(&block, BLOCK_SIZE)?,
+            (Record::Page(page), None) => self.write(&page, PAGE_SIZE)?,
             (Record::End(_), None) => {
-                // Last, because the content changes the mtime, and may clear setuid.
                 let Open { node, entry, path, .. } = self.stack.pop().ok_or_else(malformed)?;
+                if self.stack.is_empty() {
+                    holding::clear(&node)?;
+                }
+                // Last, because the content changes the mtime, and may clear setuid.
                 metadata::write(&node, &entry, &path, &mut self.buffer)?;
             }
         }
         Ok(self.stack.is_empty())
     }
 
-    fn add(&mut self, entry: Entry) -> Result<()> {
+    fn write(&mut self, block: &Block, unit: u64) -> Result<()> {
+        let open = self.stack.last().ok_or_else(malformed)?;
+        let offset =
+            block.index.checked_mul(unit).filter(|offset| *offset < open.entry.size).ok_or_else(malformed)?;
+        if let Some(written) = &mut self.written {
+            written.write(open.inode, offset);
+        }
+        write_at(open, &block.bytes, offset, (open.entry.size - offset).min(unit))
+    }
+
+    fn add(&mut self, entry: Entry, is_renamed: bool) -> Result<()> {
         let name = entry.name.as_slice();
         let (parent, path) = parent(&self.stack, name)?;
+        if is_renamed {
+            holding::place(&self.stack[0].node, self.renames - 1, parent, name, &path)?;
+        }
         let found = Status::find(parent, name).context("inspect", &path)?;
         if entry.is_hard_link() {
             return link(self.root, parent, &entry, found, &path);
         }
         let file_type = entry.file_type();
-        let may_stay = file_type.is_dir() || (file_type.is_file() && entry.in_place);
-        let stays = may_stay && found.is_some_and(|found| found.file_type == file_type);
+        let stays = found.is_some_and(|found| entry.keeps(found.file_type));
         if !stays && found.is_some() {
             parent.remove(name).context("replace", &path)?;
         }
@@ -92,7 +129,10 @@ impl<'a> Applier<'a> {
         if let Some(file) = file.as_ref().filter(|_| status.size != entry.size) {
             file.set_len(entry.size).context("resize", &path)?;
         }
-        self.stack.push(Open { node, entry, path, file });
+        if let Some(written) = self.written.as_mut().filter(|_| file.is_some()) {
+            written.open(status.id, status.size.min(entry.size));
+        }
+        self.stack.push(Open { node, inode: status.id, entry, path, file });
         Ok(())
     }
 }
@@ -128,8 +168,7 @@ fn create(parent: &Node, entry: &Entry) -> Result<Option<File>, Errno> {
 }
 
 fn link(root: &Root, parent: &Node, entry: &Entry, found: Option<Status>, path: &[u8]) -> Result<()> {
-    let (directory, target) = split_name(&entry.target).ok_or_else(malformed)?;
-    let directory = root.resolve(directory, FinalSymlink::Follow)?;
+    let (directory, target) = holding::locate(root, &entry.target)?;
     let wanted = Status::find(&directory, target).context("inspect", &entry.target)?;
     if found.zip(wanted).is_some_and(|(found, wanted)| found.id == wanted.id) {
         return Ok(());
@@ -138,18 +177,13 @@ fn link(root: &Root, parent: &Node, entry: &Entry, found: Option<Status>, path: 
     fs::linkat(&directory, target, parent, entry.name.as_slice(), AtFlags::empty()).context("link", path)
 }
 
-fn write_block(open: &Open, block: &Block) -> Result<()> {
+/// Empty `bytes` stand for zeros.
+fn write_at(open: &Open, bytes: &[u8], offset: u64, length: u64) -> Result<()> {
     let file = open.file.as_ref().ok_or_else(malformed)?;
-    let offset = block
-        .index
-        .checked_mul(BLOCK_SIZE)
-        .filter(|offset| *offset < open.entry.size)
-        .ok_or_else(malformed)?;
-    let length = (open.entry.size - offset).min(BLOCK_SIZE);
-    if block.bytes.len() as u64 == length {
-        return file.write_all_at(&block.bytes, offset).context("write", &open.path);
+    if bytes.len() as u64 == length {
+        return file.write_all_at(bytes, offset).context("write", &open.path);
     }
-    if !block.bytes.is_empty() {
+    if !bytes.is_empty() {
         return Err(malformed());
     }
     match fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length) {
@@ -175,6 +209,25 @@ mod tests {
             gid,
             target: target.into(),
             ..Entry::default()
+        }
+    }
+
+    #[test]
+    fn no_file_from_outside_the_tree_is_renamed() {
+        let outer = tempfile::tempdir().unwrap();
+        let tree = outer.path().join("tree");
+        std::fs::write(outer.path().join("secret"), "outside").unwrap();
+        std::fs::create_dir(&tree).unwrap();
+        std::os::unix::fs::symlink(outer.path(), tree.join("exit")).unwrap();
+        for source in ["../secret", "./exit/secret"] {
+            let mut patch = Vec::new();
+            for record in
+                [Record::Entry(entry(FileType::Directory, "", "")), Record::Rename(source.into()), END]
+            {
+                super::super::record::write(&mut patch, record, &mut Vec::new()).unwrap();
+            }
+            assert!(holding::hold(&Root::open(&tree).unwrap(), &mut patch.as_slice()).is_err());
+            assert!(outer.path().join("secret").exists());
         }
     }
 

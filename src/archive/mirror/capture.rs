@@ -10,7 +10,7 @@ use rustix::fs::{self, Mode, OFlags};
 
 use super::manifest::Manifest;
 use super::record::{Depth, Entry, Reader, Record};
-use super::scan::{Output, Scan, Scanner};
+use super::scan::{Options, Output, Scan, Scanner};
 use crate::BUFFER_SIZE;
 use crate::error::{Context, Error, Result, quote};
 use crate::node::Node;
@@ -82,19 +82,25 @@ pub struct Capture {
     manifest: Manifest,
     spool: File,
     clones: Vec<Cloned>,
+    sends_pages: bool,
 }
 
-/// Like [`super::scan()`], but keeps the changes in the empty file `spool` and in clones.
+/// Like [`super::scan_with`], but keeps the changes in the empty file `spool` and in clones.
 ///
 /// Sets `largest_read` even if it fails, because that file is the likely reason for a scan that was ended as too slow.
-pub fn capture(scan: Scan<'_>, spool: File, largest_read: &mut Option<LargeFile>) -> Result<Capture, Error> {
+pub fn capture(
+    scan: Scan<'_>,
+    options: Options<'_>,
+    spool: File,
+    largest_read: &mut Option<LargeFile>,
+) -> Result<Capture, Error> {
     let mut spool = BufWriter::with_capacity(BUFFER_SIZE, spool);
     let mut clones = Clones::default();
-    let scanned = Scanner::run(scan, Output::Patch(&mut spool), Some(&mut clones));
+    let scanned = Scanner::run(scan, options, Output::Patch(&mut spool), Some(&mut clones));
     *largest_read = clones.largest_read;
     let manifest = scanned?;
     let spool = spool.into_inner().map_err(|error| error.into_error()).context("write", SPOOL)?;
-    Ok(Capture { manifest, spool, clones: clones.files })
+    Ok(Capture { manifest, spool, clones: clones.files, sends_pages: options.sends_pages })
 }
 
 impl Capture {
@@ -112,7 +118,7 @@ impl Capture {
             depth: Depth::default(),
         };
         let has_clones = !self.clones.is_empty();
-        let mut scanner = Scanner::resume(&self.manifest, storage, output, progress)?;
+        let mut scanner = Scanner::resume(&self.manifest, storage, self.sends_pages, output, progress)?;
         for Cloned { file, path } in self.clones {
             patch.replay(&mut scanner)?;
             let size = scanner.copy_manifest()?.unwrap_or_default();
@@ -124,7 +130,9 @@ impl Capture {
             return Ok(self.manifest);
         }
         scanner.copy_manifest()?;
-        scanner.finish()
+        let mut manifest = scanner.finish()?;
+        manifest.position = self.manifest.position;
+        Ok(manifest)
     }
 }
 

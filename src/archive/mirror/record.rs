@@ -25,11 +25,28 @@ pub(super) enum Record {
     /// In a patch, a name to remove from the open directory.
     #[prost(bytes, tag = "4")]
     Remove(Vec<u8>),
+    /// In a patch, the path that the file of the next entry had before the patch.
+    #[prost(bytes, tag = "5")]
+    Rename(Vec<u8>),
+    /// In a patch, the new content of one page of the open file.
+    #[prost(message, tag = "6")]
+    Page(Block),
+}
+
+impl Record {
+    /// Clears what differs between the manifests of equal trees. Returns whether there was any.
+    pub(super) fn make_portable(&mut self) -> bool {
+        match self {
+            Self::Entry(entry) => entry.make_portable(),
+            Self::Block(block) => !std::mem::take(&mut block.page_hashes).is_empty(),
+            Self::End(_) | Self::Remove(_) | Self::Rename(_) | Self::Page(_) => false,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Frame {
-    #[prost(oneof = "Record", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "Record", tags = "1, 2, 3, 4, 5, 6")]
     record: Option<Record>,
 }
 
@@ -68,6 +85,15 @@ pub(super) struct Entry {
     /// In a capture, whether the blocks are still to be read from a clone. It never leaves the machine.
     #[prost(bool, tag = "13")]
     pub(super) is_deferred: bool,
+    /// In a manifest. Like the stamp and the following fields, it means nothing to another tree.
+    #[prost(uint64, tag = "14")]
+    pub(super) inode: u64,
+    /// Whether the inode has several names.
+    #[prost(bool, tag = "15")]
+    pub(super) is_linked: bool,
+    /// Whether only those blocks were read that a patch had written.
+    #[prost(bool, tag = "16")]
+    pub(super) is_inferred: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -95,15 +121,44 @@ pub(super) struct Block {
     /// In a patch, empty for zeros.
     #[prost(bytes, tag = "2")]
     pub(super) bytes: Vec<u8>,
+    /// In the manifest of a sender, eight bytes for each page, once the file has changed.
+    #[prost(bytes, tag = "3")]
+    pub(super) page_hashes: Vec<u8>,
+}
+
+impl Block {
+    pub(super) fn new(index: u64, bytes: Vec<u8>) -> Self {
+        Self { index, bytes, page_hashes: Vec::new() }
+    }
 }
 
 impl Entry {
+    /// See [`Record::make_portable`].
+    pub(super) fn make_portable(&mut self) -> bool {
+        let had_any = self.stamp.is_some() || self.inode != 0 || self.is_linked || self.is_inferred;
+        self.stamp = None;
+        self.inode = 0;
+        self.is_linked = false;
+        self.is_inferred = false;
+        had_any
+    }
+
+    /// Whether it is a file that may have changed without a new ctime.
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.file_type().is_file() && self.stamp.is_none()
+    }
+
     pub(super) fn is_hard_link(&self) -> bool {
         self.mode == 0
     }
 
     pub(super) fn file_type(&self) -> FileType {
         FileType::from_raw_mode(self.mode)
+    }
+
+    /// In a patch, whether it changes what has its name instead of replacing that.
+    pub(super) fn keeps(&self, found: FileType) -> bool {
+        found == self.file_type() && (found.is_dir() || (found.is_file() && self.in_place))
     }
 
     /// Whether records follow that belong to it.

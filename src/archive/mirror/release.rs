@@ -1,6 +1,6 @@
 //! Frees the space that a patch gives up, before the patch takes any.
 //!
-//! A patch is in the order of names, so it can write a renamed file before it removes the old one.
+//! A patch is in the order of names, so it can write a new file before it removes an old one.
 
 use std::fs::File;
 use std::io::Read;
@@ -19,15 +19,19 @@ pub fn release(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
     let mut depth = Depth::default();
     // For each open entry, its directory if the tree has that already.
     let mut directories: Vec<Option<Node>> = Vec::new();
+    let mut follows_rename = false;
     loop {
         let record = reader.next_record()?;
         if depth.follow(&record)? {
             return Ok(());
         }
+        let is_renamed = std::mem::replace(&mut follows_rename, matches!(record, Record::Rename(_)));
         match (record, directories.last()) {
             (Record::Entry(_), None) => directories.push(Some(top(root)?)),
             (Record::Entry(entry), Some(parent)) if entry.opens() => {
-                let directory = parent.as_ref().map(|parent| visit(parent, &entry)).transpose()?;
+                // What has the name of a renamed file is not that file yet.
+                let parent = parent.as_ref().filter(|_| !is_renamed);
+                let directory = parent.map(|parent| visit(parent, &entry)).transpose()?;
                 directories.push(directory.flatten());
             }
             (Record::Remove(name), Some(Some(parent))) if is_name(&name) => {
@@ -40,19 +44,22 @@ pub fn release(root: &Root, patch: &mut dyn Read) -> Result<(), Error> {
 }
 
 /// Anything else is refused when the patch is applied.
-fn is_name(name: &[u8]) -> bool {
+pub(super) fn is_name(name: &[u8]) -> bool {
     is_normal(name) && !name.contains(&b'/')
 }
 
-/// Truncates a file that shrinks, or opens a directory that stays.
+/// Removes what is replaced, truncates a file that shrinks, or opens a directory that stays.
 fn visit(parent: &Node, entry: &Entry) -> Result<Option<Node>> {
     let name = entry.name.as_slice();
     let found = if is_name(name) { Status::find(parent, name).context("inspect", name)? } else { None };
-    let Some(found) = found.filter(|found| found.file_type == entry.file_type()) else { return Ok(None) };
+    let Some(found) = found else { return Ok(None) };
+    if !entry.keeps(found.file_type) {
+        return parent.remove(name).context("replace", name).map(|()| None);
+    }
     if found.file_type == FileType::Directory {
         return Node::open(parent, name).context("open", name).map(Some);
     }
-    if entry.in_place && entry.size < found.size {
+    if entry.size < found.size {
         let node = Node::open(parent, name).context("open", name)?;
         File::from(node.open_for_writing().context("open", name)?)
             .set_len(entry.size)

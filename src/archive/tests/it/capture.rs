@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate_archive::mirror::{self, LargeFile, Manifest, Output, Scan};
+use quorate_archive::mirror::{self, LargeFile, Manifest, Options, Output, Scan};
 
 use crate::support::{Tree, ran_in_child};
 
@@ -36,7 +36,7 @@ fn follow(source: &Tree, directory: &str) -> (u64, Option<LargeFile>) {
         };
         let scan =
             Scan { root: &root, previous: previous.as_ref(), storage: file(), settled_before: 0, progress };
-        let capture = mirror::capture(scan, file(), &mut largest).unwrap();
+        let capture = mirror::capture(scan, Options::default(), file(), &mut largest).unwrap();
         max_read = max_read.max(read);
         run("head -c 9 /dev/urandom | dd of=big bs=1 seek=1000000 conv=notrunc status=none; echo later >>z");
 

@@ -8,6 +8,7 @@ mod mirror;
 mod mounts;
 mod pack;
 mod round_trip;
+mod shortcuts;
 mod support;
 mod switch;
 mod unpack;

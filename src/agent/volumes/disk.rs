@@ -33,6 +33,12 @@ pub(super) fn private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
+/// Whether the data of a volume has a file system of its own.
+pub(super) fn is_in_image(data: &Path) -> bool {
+    let disk = data.ancestors().nth(2).map(|directory| Disk(directory.to_owned()));
+    disk.is_some_and(|disk| disk.data() == data && disk.image().exists())
+}
+
 fn find(tool: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(SYSTEM_PATH.map(PathBuf::from));

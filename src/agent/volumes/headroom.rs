@@ -8,7 +8,7 @@ const MAX_HEADROOM: u64 = 512 << 20;
 /// What stays free on a small one.
 const HEADROOM_PERCENT: u64 = 5;
 /// The bytes between two checks. The first comes only after these, so that a small file can repair a full node.
-const CHECK_INTERVAL: usize = 1 << 20;
+pub(super) const UNCHECKED_BYTES: usize = 1 << 20;
 
 /// Watches a disk while something fills it.
 pub(crate) struct Headroom {
@@ -24,7 +24,7 @@ impl Headroom {
 
     /// Counts bytes that are about to be written.
     pub(crate) fn take(&mut self, bytes: usize) -> io::Result<()> {
-        if let Some(directory) = self.watched.as_ref().filter(|_| self.unchecked_bytes >= CHECK_INTERVAL) {
+        if let Some(directory) = self.watched.as_ref().filter(|_| self.unchecked_bytes >= UNCHECKED_BYTES) {
             self.unchecked_bytes = 0;
             check(directory)?;
         }

@@ -10,6 +10,7 @@
 //! | sender | any number of passes, each a patch, and then the commit |
 //! | receiver | the digest of what it has read back |
 
+mod cache;
 mod receiver;
 mod sender;
 mod trees;
@@ -22,12 +23,22 @@ use std::sync::{Arc, Mutex};
 use quorate_base::sync::lock;
 use quorate_wire::status::{ApiError, Reason};
 
+pub(super) use self::cache::{Manifests, Purpose};
 pub(crate) use self::receiver::Receiver;
 pub(crate) use self::sender::Sender;
-pub(super) use self::trees::{Manifests, Purpose, Trees, require_room};
+pub(super) use self::trees::{Trees, require_room};
 
 const PASS: u8 = 1;
 const COMMIT: u8 = 2;
+
+// The flags with which the sender responds to each digest.
+const WANTS_MANIFEST: u8 = 1;
+const COMPACT: u8 = 2;
+
+/// An agent was replaced by an older one after the leader had chosen the form. Nothing has changed yet.
+fn other_form() -> ApiError {
+    failure("the other node uses another form of the mirror: try again")
+}
 
 pub(crate) fn failure(cause: impl Display) -> ApiError {
     ApiError::new(Reason::TransferFailed, cause.to_string())

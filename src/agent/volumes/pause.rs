@@ -1,14 +1,16 @@
 //! Pauses the containers that write some volumes, for one moment that a copy can show.
 
 mod freezer;
+mod open_files;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_archive::mirror::LargeFile;
+use quorate_archive::mirror::{LargeFile, OpenFiles};
 use quorate_base::sync::lock;
 use quorate_base::{Clock, Mono, format_duration};
 use quorate_model::TaskId;
@@ -63,7 +65,12 @@ pub(crate) trait Source: Send + 'static {
     fn volumes(&self) -> &[Opened];
 
     /// Does the least that needs the pause. `largest_read` gets the file that took longest, even after a failure.
-    fn capture(&mut self, check: Check<'_>, largest_read: &mut Option<LargeFile>) -> Result<(), ApiError>;
+    fn capture(
+        &mut self,
+        check: Check<'_>,
+        open_files: OpenFiles<'_>,
+        largest_read: &mut Option<LargeFile>,
+    ) -> Result<(), ApiError>;
 
     /// Copies what was captured, while the containers run again.
     fn copy_captured(&mut self, check: Check<'_>) -> Result<(), ApiError>;
@@ -212,15 +219,20 @@ impl Pause {
         let mut largest_read = None;
         self.pauses.record(&self.writers, None, &self.clock);
         let frozen = Frozen::begin(&self.writers, &self.record, self.limit, &in_time).map_err(failure);
-        let done = frozen.and_then(|frozen| {
-            source.capture(&in_time, &mut largest_read)?;
-            in_time().and_then(|()| frozen.confirm()).map_err(failure)
+        let done = frozen.and_then(|mut frozen| {
+            {
+                let open_files = LazyCell::new(|| frozen.open_files());
+                source.capture(&in_time, &|| (*open_files).clone(), &mut largest_read)?;
+            }
+            in_time().and_then(|()| frozen.confirm()).map_err(failure)?;
+            frozen.thaw();
+            // The containers do not wait for the watchdog to exit.
+            Ok(elapsed())
         });
-        let took = elapsed();
         self.pauses.record(&self.writers, Some(self.clock.monotonic()), &self.clock);
-        done.map_err(
-            |error| if is_overdue() { failure(overdue(self.limit, largest_read.as_ref())) } else { error },
-        )?;
+        let took = done.map_err(|error| {
+            if is_overdue() { failure(overdue(self.limit, largest_read.as_ref())) } else { error }
+        })?;
 
         let mut warnings: Vec<String> =
             source.volumes().iter().filter_map(|one| one.warning.clone()).collect();

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_archive::mirror::{LargeFile, Manifest, Output};
+use quorate_archive::mirror::{LargeFile, Manifest, OpenFiles, Output};
 use quorate_base::durable::error_text;
 use quorate_model::volume::{MAX_ID, check_name};
 use quorate_wire::agent::BackupSave;
@@ -150,7 +150,7 @@ impl Staging {
             None => self.prepare(check)?,
         };
         self.expected_bytes = Some(total);
-        self.sources.settle()?;
+        self.sources.sync()?;
         self.copy(check, total)
     }
 
@@ -211,8 +211,13 @@ impl Source for Staging {
         &self.volumes
     }
 
-    fn capture(&mut self, check: Check<'_>, largest_read: &mut Option<LargeFile>) -> Result<(), ApiError> {
-        self.sources.capture(check, largest_read)?;
+    fn capture(
+        &mut self,
+        check: Check<'_>,
+        open_files: OpenFiles<'_>,
+        largest_read: &mut Option<LargeFile>,
+    ) -> Result<(), ApiError> {
+        self.sources.capture(check, open_files, largest_read)?;
         // Nothing is delivered during the pause, so the records match the data.
         for (volume, name) in self.volumes.iter().zip(&self.names) {
             let name = delivery_record::name_in_backup(name);

@@ -1,16 +1,19 @@
 //! The end of a mirror that has the copies.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use quorate_archive::ErrorKind;
-use quorate_archive::mirror::{self, Manifest};
+use quorate_archive::mirror::{self, Manifest, Written};
+use quorate_model::quantity::memory;
 use quorate_wire::agent::{MirrorMode, MirrorOrder};
 use quorate_wire::status::{ApiError, Reason};
 
-use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure, require_room};
-use crate::volumes::headroom::WithHeadroom;
+use super::{COMMIT, COMPACT, Check, PASS, Peer, Trees, WANTS_MANIFEST, failure, other_form, require_room};
+use crate::volumes::headroom::{self, UNCHECKED_BYTES, WithHeadroom};
 use crate::volumes::journal::{self, Journal};
 use crate::volumes::transfers::is_update_stuck;
 use crate::volumes::{Opened, Volumes, mirrored_trees, staging};
@@ -64,8 +67,7 @@ impl Receiver {
             }
             copies.push(copy);
         }
-        let first = order.volumes.first().map_or("", String::as_str);
-        let trees = Trees::new(volumes, first, Purpose::Copy, paths);
+        let trees = Trees::of_order(volumes, order, paths);
         Ok(Self { order: order.clone(), trees, peer, copies, owners, journals: volumes.journals() })
     }
 
@@ -81,6 +83,10 @@ impl Receiver {
         if !(is_known && self.order.mode() == MirrorMode::Stopped) {
             self.trees.describe(check)?;
         }
+        // An update that fails leaves the copy as it is, and the next one need not read all of it again.
+        if self.order.atomic {
+            self.trees.keep();
+        }
         self.send_digests()?;
         self.send_manifests()?;
 
@@ -93,26 +99,68 @@ impl Receiver {
                 _ => return Err(failure("the other node has sent an unknown record: upgrade this agent")),
             }
         }
+        let mut written = Vec::new();
         if let Some(journal) = journal {
+            self.require_room_for(&journal)?;
             journal.commit().map_err(failure)?;
-            self.complete_journals()?;
+            written = self.complete_journals()?;
         }
         self.trees.sync()?;
-        self.trees.describe(check)?;
+        self.trees.describe_written(&written, check)?;
         self.send_digests()?;
         self.trees.keep();
         Ok(())
     }
 
-    fn complete_journals(&self) -> Result<(), ApiError> {
-        let mut copies = self.order.volumes.iter().zip(&self.copies);
-        copies
-            .try_for_each(|(name, copy)| journal::complete(&self.journals, name, &copy.data).map_err(damaged))
+    /// Refuses an update that does not fit, while the copies still show the last one.
+    fn require_room_for(&self, journal: &Journal) -> Result<(), ApiError> {
+        let mut by_device = BTreeMap::<u64, u64>::new();
+        for (index, &(position, part)) in self.owners.iter().enumerate() {
+            let root = self.trees.root(index)?;
+            let growth = journal.demand(&self.order.volumes[position], part, &root).map_err(failure)?;
+            if growth == 0 {
+                continue;
+            }
+            let directory = self.trees.path(index);
+            let bytes = by_device.entry(directory.metadata().map_err(failure)?.dev()).or_default();
+            *bytes = bytes.saturating_add(growth);
+            let (free_bytes, _) = headroom::space(directory).map_err(failure)?;
+            let needs_headroom = self.copies[position].shares_disk && *bytes >= UNCHECKED_BYTES as u64;
+            if *bytes > free_bytes
+                || (needs_headroom && !headroom::fits(directory, *bytes).map_err(failure)?)
+            {
+                let remedy = if self.copies[position].shares_disk {
+                    "free some space"
+                } else {
+                    "give the volume a larger size"
+                };
+                return Err(failure(format_args!(
+                    "the update needs {} in {}, which is nearly full, so the copy stays as it was: {remedy}",
+                    memory(bytes.next_multiple_of(1 << 20)),
+                    directory.display()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what was written to each tree.
+    fn complete_journals(&self) -> Result<Vec<Written>, ApiError> {
+        let mut written = Vec::new();
+        for (name, copy) in self.order.volumes.iter().zip(&self.copies) {
+            match journal::replay(&self.journals, name, &copy.data) {
+                Ok(of_trees) => written.extend(of_trees),
+                Err(error) if journal::is_stuck(&error) => return Err(damaged(error)),
+                // The journal stays, and completes the copy later.
+                Err(error) => return Err(failure(error)),
+            }
+        }
+        Ok(written)
     }
 
     fn send_digests(&mut self) -> Result<(), ApiError> {
         for index in self.trees.indices() {
-            self.peer.write(&self.trees.digest(index).unwrap_or_default().to_le_bytes())?;
+            self.peer.write(&self.trees.shown_digest(index)?.unwrap_or_default().to_le_bytes())?;
         }
         self.peer.flush()
     }
@@ -126,7 +174,11 @@ impl Receiver {
         let mut wanted = Vec::new();
         let mut missing_bytes = 0_u64;
         for index in self.trees.indices() {
-            if self.peer.read()? != [0] {
+            let [flags] = self.peer.read()?;
+            if (flags & COMPACT != 0) != self.order.compact {
+                return Err(other_form());
+            }
+            if flags & WANTS_MANIFEST != 0 {
                 wanted.push(index);
             }
             let their_bytes = u64::from_le_bytes(self.peer.read()?);

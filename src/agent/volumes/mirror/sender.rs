@@ -1,17 +1,18 @@
 //! The end of a mirror that has the volumes. Every method but `open` blocks.
 
-use quorate_archive::mirror::{LargeFile, Manifest, Output};
-use quorate_wire::agent::{MirrorMode, MirrorOrder};
+use quorate_archive::mirror::{LargeFile, Manifest, OpenFiles, Output};
+use quorate_wire::agent::MirrorOrder;
 use quorate_wire::status::ApiError;
 use tempfile::TempDir;
 
-use super::{COMMIT, Check, PASS, Peer, Purpose, Trees, failure};
+use super::{COMMIT, COMPACT, Check, PASS, Peer, Trees, WANTS_MANIFEST, failure, other_form};
 use crate::volumes::pause::Source;
 use crate::volumes::{Opened, Volumes};
 
 pub(crate) struct Sender {
     trees: Trees,
     peer: Peer,
+    is_compact: bool,
     /// Stands in for the delivery records of a volume that has none.
     _empty: TempDir,
     volumes: Vec<Opened>,
@@ -28,16 +29,17 @@ impl Sender {
             paths.extend([volume.data.clone(), records.unwrap_or_else(|| empty.path().to_owned())]);
             opened.push(volume);
         }
-        let purpose = if order.mode() == MirrorMode::Paused { Purpose::Standby } else { Purpose::Move };
-        let first = order.volumes.first().map_or("", String::as_str);
-        Ok(Self { trees: Trees::new(volumes, first, purpose, paths), peer, _empty: empty, volumes: opened })
+        let trees = Trees::of_order(volumes, order, paths);
+        Ok(Self { trees, peer, is_compact: order.compact, _empty: empty, volumes: opened })
     }
 
     /// Learns what the receiver has. Returns about how many bytes it lacks, or 0 if it is nearly up to date.
     pub(crate) fn greet(&mut self, _check: Check<'_>) -> Result<u64, ApiError> {
+        let digests = self.read_digests()?;
+        self.trees.resume(&digests);
         let mut unknown = Vec::new();
         for index in self.trees.indices() {
-            if self.trees.digest(index) != Some(u128::from_le_bytes(self.peer.read()?)) {
+            if self.trees.shown_digest(index)? != Some(digests[index]) {
                 unknown.push(index);
             }
         }
@@ -46,7 +48,9 @@ impl Sender {
             let is_unknown = unknown.contains(&index);
             let bytes = if is_unknown { self.trees.disk_usage(index)? } else { 0 };
             own_bytes += bytes;
-            self.peer.write(&[u8::from(is_unknown)])?;
+            let request = if is_unknown { WANTS_MANIFEST } else { 0 };
+            let form = if self.is_compact { COMPACT } else { 0 };
+            self.peer.write(&[request | form])?;
             self.peer.write(&bytes.to_le_bytes())?;
         }
         self.peer.flush()?;
@@ -54,15 +58,22 @@ impl Sender {
         for index in unknown {
             let theirs =
                 Manifest::read_from(&mut self.peer.input, self.trees.scratch_file()?).map_err(failure)?;
+            if self.trees.digest_for_peer(&theirs)? != digests[index] {
+                return Err(other_form());
+            }
             their_bytes += theirs.data_bytes();
             self.trees.start_from(index, theirs);
         }
         Ok(own_bytes.saturating_sub(their_bytes))
     }
 
+    fn read_digests(&mut self) -> Result<Vec<u128>, ApiError> {
+        self.trees.indices().map(|_| self.peer.read().map(u128::from_le_bytes)).collect()
+    }
+
     /// Sends a pass while containers may write.
     pub(crate) fn send_live(&mut self, check: Check<'_>) -> Result<(), ApiError> {
-        self.trees.settle()?;
+        self.trees.sync()?;
         self.send_at_rest(check)
     }
 
@@ -80,8 +91,8 @@ impl Sender {
         self.peer.write(&[COMMIT])?;
         self.peer.flush()?;
         let mut is_equal = true;
-        for index in self.trees.indices() {
-            is_equal &= self.trees.digest(index) == Some(u128::from_le_bytes(self.peer.read()?));
+        for (index, theirs) in self.read_digests()?.into_iter().enumerate() {
+            is_equal &= self.trees.shown_digest(index)? == Some(theirs);
         }
         self.trees.keep();
         Ok(is_equal)
@@ -93,8 +104,13 @@ impl Source for Sender {
         &self.volumes
     }
 
-    fn capture(&mut self, check: Check<'_>, largest_read: &mut Option<LargeFile>) -> Result<(), ApiError> {
-        self.trees.capture(check, largest_read)
+    fn capture(
+        &mut self,
+        check: Check<'_>,
+        open_files: OpenFiles<'_>,
+        largest_read: &mut Option<LargeFile>,
+    ) -> Result<(), ApiError> {
+        self.trees.capture(check, open_files, largest_read)
     }
 
     fn copy_captured(&mut self, check: Check<'_>) -> Result<(), ApiError> {

@@ -1,103 +1,143 @@
 //! The directories at one end of a mirror, with what is known about them. Every method blocks.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_archive::Root;
-use quorate_archive::mirror::{self, Capture, LargeFile, Manifest, Output, Scan};
-use quorate_base::sync::lock;
-use quorate_base::{Clock, Timestamp};
+use quorate_archive::mirror::{
+    self, Capture, LargeFile, Manifest, OpenFiles, Options, Output, Scan, Scope, Written,
+};
+use quorate_base::{Clock, Mono, Timestamp};
 use quorate_model::quantity::memory;
+use quorate_wire::agent::{MirrorMode, MirrorOrder};
 use quorate_wire::status::ApiError;
 
+use super::cache::{FULL_SCAN_INTERVAL, Kept, Key, Manifests, Purpose};
 use super::failure;
 use crate::volumes::Volumes;
 use crate::volumes::classes::spare;
-use crate::volumes::headroom::Headroom;
+use crate::volumes::headroom::{Headroom, UNCHECKED_BYTES};
 
 /// Covers the tick of the kernel's clock, and file systems that store only seconds.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
-/// A pass that follows this soon after a sync needs none. It only reads a few more files.
-const SYNC_INTERVAL: Duration = Duration::from_secs(30);
-
-/// What a manifest describes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::volumes) enum Purpose {
-    /// A volume, as its move has sent it.
-    Move,
-    /// A volume, as its standby copy has it.
-    Standby,
-    /// A volume, as its staging copy has it.
-    Backup,
-    /// The staging copy.
-    Staging,
-    /// A copy that this node receives.
-    Copy,
-    /// The data of a Compose project, as its takeover has copied it.
-    Takeover,
-}
-
-/// The name that the engine has for the first volume of a mirror, and what the mirror is for.
-type Key = (String, Purpose);
-
-/// The manifests between two mirrors. Without them, every file is read again.
-#[derive(Debug, Clone, Default)]
-pub(in crate::volumes) struct Manifests(Arc<Mutex<BTreeMap<Key, Vec<Manifest>>>>);
-
-impl Manifests {
-    pub(in crate::volumes) fn forget(&self, volume: &str) {
-        lock(&self.0).retain(|(name, _), _| name != volume);
-    }
-}
 
 struct Tree {
     path: PathBuf,
     manifest: Option<Manifest>,
     /// Takes the place of the manifest between a pause and the pass that follows it.
     capture: Option<Capture>,
+    needs_full_scan: bool,
 }
 
 pub(in crate::volumes) struct Trees {
     trees: Vec<Tree>,
-    key: (String, Purpose),
+    key: Key,
     cache: Manifests,
+    /// The digests of the manifests that came from the cache.
+    origin: Vec<u128>,
+    /// Whether passes visit only what has changed, which a short pause and frequent updates need.
+    is_tracked: bool,
+    /// See [`MirrorOrder::compact`].
+    is_compact: bool,
+    finds_renames: bool,
     work_dir: PathBuf,
     clock: Clock,
     synced_at: Timestamp,
+    full_scan_at: Mono,
 }
 
 impl Trees {
-    /// Takes over the manifests that the last mirror of this purpose has kept.
+    /// Takes over the manifests that the last mirror of this purpose has kept. Those of a standby copy wait for [`Self::resume`].
     pub(in crate::volumes) fn new(
         volumes: &Volumes,
         first: &str,
         purpose: Purpose,
         paths: Vec<PathBuf>,
     ) -> Self {
-        let key = (first.to_owned(), purpose);
-        let kept = lock(&volumes.manifests.0).remove(&key).filter(|kept| kept.len() == paths.len());
-        let mut kept = kept.into_iter().flatten();
-        Self {
-            trees: paths
-                .into_iter()
-                .map(|path| Tree { path, manifest: kept.next(), capture: None })
-                .collect(),
-            key,
+        let tree = |path| Tree { path, manifest: None, capture: None, needs_full_scan: true };
+        let mut trees = Self {
+            trees: paths.into_iter().map(tree).collect(),
+            key: (first.to_owned(), purpose),
             cache: volumes.manifests.clone(),
+            origin: Vec::new(),
+            is_tracked: purpose == Purpose::Backup,
+            is_compact: false,
+            finds_renames: false,
             work_dir: volumes.root.clone(),
             clock: volumes.clock.clone(),
             synced_at: Timestamp::EPOCH,
+            full_scan_at: volumes.clock.monotonic(),
+        };
+        if purpose != Purpose::Standby
+            && let Some(kept) = trees.cache.take(&trees.key)
+        {
+            trees.adopt(kept);
         }
+        trees
+    }
+
+    /// The trees of one end of a mirror between two nodes.
+    pub(super) fn of_order(volumes: &Volumes, order: &MirrorOrder, paths: Vec<PathBuf>) -> Self {
+        let is_standby = order.mode() == MirrorMode::Paused;
+        let purpose = match (order.receive, is_standby) {
+            (true, _) => Purpose::Copy,
+            (false, true) => Purpose::Standby,
+            (false, false) => Purpose::Move,
+        };
+        let first = order.volumes.first().map_or("", String::as_str);
+        Self {
+            is_tracked: is_standby,
+            is_compact: order.compact,
+            // Renames are made before the rest of a patch, so it must come from a journal.
+            finds_renames: order.compact && order.atomic,
+            ..Self::new(volumes, first, purpose, paths)
+        }
+    }
+
+    fn adopt(&mut self, kept: Kept) {
+        if kept.manifests.len() != self.trees.len() {
+            return;
+        }
+        let is_recent = self.clock.monotonic().since(kept.full_scan_at) < FULL_SCAN_INTERVAL;
+        if is_recent {
+            self.full_scan_at = kept.full_scan_at;
+        }
+        self.origin = kept.digests();
+        for (tree, manifest) in self.trees.iter_mut().zip(kept.manifests) {
+            tree.manifest = Some(manifest);
+            tree.needs_full_scan = !is_recent;
+        }
+    }
+
+    /// Continues from the kept manifests that match most of the other end's digests.
+    pub(super) fn resume(&mut self, theirs: &[u128]) {
+        let matches = |kept: &Kept| {
+            let is_equal =
+                |(own, theirs): &(&Manifest, &u128)| self.digest_for_peer(own).ok() == Some(**theirs);
+            kept.manifests
+                .iter()
+                .zip(theirs)
+                .filter(is_equal)
+                .map(|(own, _)| own.data_bytes().max(1))
+                .sum::<u64>()
+        };
+        let candidates = self.cache.all(&self.key).into_iter().rev().map(|kept| (matches(&kept), kept));
+        let best = candidates.filter(|(bytes, _)| *bytes > 0).max_by_key(|(bytes, _)| *bytes);
+        let Some((_, kept)) = best else { return };
+        self.adopt(kept);
     }
 
     /// Leaves the manifests to the next mirror.
     pub(in crate::volumes) fn keep(&mut self) {
-        let manifests = self.trees.iter_mut().filter_map(|tree| tree.manifest.take()).collect();
-        lock(&self.cache.0).insert(self.key.clone(), manifests);
+        let mut manifests: Vec<_> = self.trees.iter().filter_map(|tree| tree.manifest.clone()).collect();
+        // The next backup is hours away.
+        if self.key.1 == Purpose::Backup {
+            manifests.iter_mut().for_each(Manifest::stop_tracking);
+        }
+        let kept = Kept { manifests, full_scan_at: self.full_scan_at };
+        self.cache.keep(&self.key, kept, &self.origin, self.clock.monotonic());
     }
 
     pub(in crate::volumes) fn indices(&self) -> std::ops::Range<usize> {
@@ -122,8 +162,19 @@ impl Trees {
         self.manifest(index).map(Manifest::digest)
     }
 
+    pub(super) fn digest_for_peer(&self, manifest: &Manifest) -> Result<u128, ApiError> {
+        if self.is_compact { Ok(manifest.digest()) } else { manifest.stream_digest().map_err(failure) }
+    }
+
+    /// The digest of a tree, of the kind that the other end uses.
+    pub(super) fn shown_digest(&self, index: usize) -> Result<Option<u128>, ApiError> {
+        self.manifest(index).map(|manifest| self.digest_for_peer(manifest)).transpose()
+    }
+
     /// Makes the next pass start from what the other end has.
     pub(in crate::volumes) fn start_from(&mut self, index: usize, theirs: Manifest) {
+        // The kept manifests are those of another copy.
+        self.origin.clear();
         self.trees[index].manifest = Some(theirs);
     }
 
@@ -138,7 +189,7 @@ impl Trees {
         mirror::disk_usage(&self.root(index)?).map_err(failure)
     }
 
-    /// Writes the trees to disk.
+    /// Writes the trees to disk. The next pass can then trust the times of files that containers have not changed lately.
     pub(in crate::volumes) fn sync(&mut self) -> Result<(), ApiError> {
         let began = self.clock.now();
         self.indices().try_for_each(|index| mirror::sync(&self.root(index)?).map_err(failure))?;
@@ -146,31 +197,44 @@ impl Trees {
         Ok(())
     }
 
-    /// Lets the next pass trust the times of files that containers have not changed lately.
-    pub(in crate::volumes) fn settle(&mut self) -> Result<(), ApiError> {
-        if self.clock.now().since(self.synced_at) < SYNC_INTERVAL { Ok(()) } else { self.sync() }
-    }
-
     fn settled_before(&self) -> i64 {
         (self.synced_at.saturating_sub(CLOCK_MARGIN).as_millis() / 1000) as i64
+    }
+
+    fn options<'a>(&self, scope: Scope<'a>) -> Options<'a> {
+        Options {
+            scope: if self.is_tracked { scope } else { Scope::Untracked },
+            sends_pages: self.is_compact && self.key.1 != Purpose::Copy,
+            finds_renames: self.finds_renames,
+            written: None,
+        }
     }
 
     /// Fixes the moment that the next pass shows. `largest_read` gets the largest file that could not be cloned.
     pub(in crate::volumes) fn capture(
         &mut self,
         check: super::Check<'_>,
+        open_files: OpenFiles<'_>,
         largest_read: &mut Option<LargeFile>,
     ) -> Result<(), ApiError> {
         let mut headroom = Headroom::new(Some(self.work_dir.clone()));
-        let progress = &mut |bytes| check().and_then(|()| headroom.take(bytes as usize));
+        let options = self.options(Scope::ChangedOrOpen(open_files));
         for index in self.indices() {
+            let spool = self.scratch_file()?;
+            let watched = spool.try_clone().map_err(failure)?;
+            // Most of what is read has not changed, and a node that is running full needs its copies most.
+            let is_small = || watched.metadata().is_ok_and(|found| found.len() < UNCHECKED_BYTES as u64);
+            let progress = &mut |bytes: u64| {
+                check()?;
+                headroom.take(bytes as usize).or_else(|error| if is_small() { Ok(()) } else { Err(error) })
+            };
             let root = self.root(index)?;
             let storage = self.scratch_file()?;
             let previous = self.trees[index].manifest.take();
             let settled_before = self.settled_before();
             let scan = Scan { root: &root, previous: previous.as_ref(), storage, settled_before, progress };
             let mut largest = None;
-            let captured = mirror::capture(scan, self.scratch_file()?, &mut largest);
+            let captured = mirror::capture(scan, options, spool, &mut largest);
             *largest_read = largest_read.take().into_iter().chain(largest).max_by_key(|file| file.bytes);
             self.trees[index].capture = Some(captured.map_err(failure)?);
         }
@@ -184,24 +248,51 @@ impl Trees {
         output: Output<'_>,
         progress: &mut dyn FnMut(u64) -> io::Result<()>,
     ) -> Result<(), ApiError> {
+        let Some(capture) = self.trees[index].capture.take() else {
+            return self.scan(index, None, output, progress);
+        };
         let storage = self.scratch_file()?;
-        if let Some(capture) = self.trees[index].capture.take() {
-            self.trees[index].manifest = Some(capture.finish(storage, output, progress).map_err(failure)?);
-            return Ok(());
-        }
+        self.trees[index].manifest = Some(capture.finish(storage, output, progress).map_err(failure)?);
+        Ok(())
+    }
+
+    fn scan(
+        &mut self,
+        index: usize,
+        written: Option<&Written>,
+        output: Output<'_>,
+        progress: &mut dyn FnMut(u64) -> io::Result<()>,
+    ) -> Result<(), ApiError> {
+        let is_full = std::mem::take(&mut self.trees[index].needs_full_scan);
+        let options = Options { written, ..self.options(if is_full { Scope::Full } else { Scope::Changed }) };
+        let storage = self.scratch_file()?;
         let settled_before = self.settled_before();
         let root = self.root(index)?;
         let previous = self.trees[index].manifest.take();
         let scan = Scan { root: &root, previous: previous.as_ref(), storage, settled_before, progress };
-        self.trees[index].manifest = Some(mirror::scan(scan, output).map_err(failure)?);
+        self.trees[index].manifest = Some(mirror::scan_with(scan, options, output).map_err(failure)?);
         Ok(())
     }
 
     /// Reads back trees that only the agent writes.
     pub(in crate::volumes) fn describe(&mut self, check: super::Check<'_>) -> Result<(), ApiError> {
+        self.describe_written(&[], check)
+    }
+
+    /// Like [`Self::describe`], with all that patches have written to each tree since the last such call.
+    pub(super) fn describe_written(
+        &mut self,
+        written: &[Written],
+        check: super::Check<'_>,
+    ) -> Result<(), ApiError> {
         // Nothing maps their files into memory, so no sync is needed.
         self.synced_at = self.clock.now();
-        self.indices().try_for_each(|index| self.pass(index, Output::None, &mut |_| check()))
+        let nothing = Written::default();
+        let is_standby_copy = self.is_tracked;
+        self.indices().try_for_each(|index| {
+            let written = is_standby_copy.then(|| written.get(index).unwrap_or(&nothing));
+            self.scan(index, written, Output::None, &mut |_| check())
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 //! The engine is not involved, so it cannot delay the end of a pause, and does not mark the container unhealthy. Three things end
 //! one: the agent, a watchdog process if the agent dies or stalls, and the next agent if both were killed.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use quorate_runtime::docker::Writer;
 
+use super::open_files;
 use crate::volumes::mirror::Check;
 
 const HIERARCHY: &str = "/sys/fs/cgroup";
@@ -131,6 +133,22 @@ impl Frozen {
         Ok(frozen)
     }
 
+    /// See [`quorate_archive::mirror::OpenFiles`].
+    pub(super) fn open_files(&self) -> Option<BTreeSet<u64>> {
+        let mut inodes = BTreeSet::new();
+        for freezer in &self.all {
+            open_files::add_cgroup(freezer.0.parent()?, &mut inodes)
+                .inspect_err(|error| tracing::debug!(%error, "the pause looks at every file"))
+                .ok()?;
+        }
+        Some(inodes)
+    }
+
+    /// Resumes the containers that were frozen here.
+    pub(super) fn thaw(&mut self) {
+        self.all.drain(..std::mem::take(&mut self.own)).for_each(|freezer| freezer.thaw());
+    }
+
     /// Fails if anything has ended the pause early.
     pub(super) fn confirm(&self) -> io::Result<()> {
         if self.all.iter().all(|freezer| freezer.is_frozen().unwrap_or(false)) {
@@ -142,7 +160,7 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        self.all[..self.own].iter().for_each(Freezer::thaw);
+        self.thaw();
         if let Some(mut watchdog) = self.watchdog.take() {
             // Waiting closes its input. It must be gone before the next pause begins.
             let _gone = watchdog.wait();

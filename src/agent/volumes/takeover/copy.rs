@@ -215,7 +215,7 @@ impl DataCopy {
     pub(super) fn copy_live(&mut self, check: Check<'_>) -> Result<(), ApiError> {
         if !self.is_single_file {
             self.forward.align(check)?;
-            self.forward.source.settle()?;
+            self.forward.source.sync()?;
         }
         self.copy_at_rest(check)
     }

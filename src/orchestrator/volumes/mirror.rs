@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::protection::max_pause;
+use quorate_model::{capability, protection::max_pause};
 use quorate_state::{
     State,
     pb::StandbyReport,
@@ -66,6 +66,25 @@ impl Mirror {
     #[must_use]
     pub fn nodes(&self) -> [&str; 2] {
         [&self.sender.node, &self.receiver.node]
+    }
+
+    /// Whether the copies are not complete yet, so that all the data may have to be read.
+    #[must_use]
+    pub fn is_first_copy(&self) -> bool {
+        !self.sender.order.atomic || self.sender.order.reclaims
+    }
+
+    /// The same mirror, in the best form that the present agents of both nodes know.
+    #[must_use]
+    pub fn for_agents(&self, view: &State) -> Self {
+        let is_compact = self.nodes().into_iter().all(|name| {
+            volume::node(view, name)
+                .is_some_and(|node| node.facts.capabilities.contains(capability::COMPACT_MIRROR))
+        });
+        let mut mirror = self.clone();
+        mirror.sender.order.compact = is_compact;
+        mirror.receiver.order.compact = is_compact;
+        mirror
     }
 
     /// The report on a standby copy, and how long the mirror took if it has succeeded.

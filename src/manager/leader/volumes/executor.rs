@@ -71,11 +71,12 @@ async fn copy(duty: &Duty, mirror: &Mirror, progress: &Progress) -> (Ending, Tur
     let work = async {
         let _permit = match update.map(|update| update.occasion) {
             Some(Occasion::Schedule) => {
-                Some(duty.permits.acquire(mirror.nodes().map(|node| Lane::Standby(node.to_owned()))).await)
+                Some(duty.permits.acquire(Lane::of_standby(mirror.nodes(), mirror.is_first_copy())).await)
             }
             Some(Occasion::Handover) | None => None,
         };
-        duty.copies.mirror(mirror, progress).await
+        let mirror = Box::new(mirror.for_agents(&duty.view()));
+        duty.copies.mirror(&mirror, progress).await
     };
     let is_wanted = |view: &State| update.is_none_or(|update| update.is_wanted(view));
     let result = duty.watch(&mirror.nodes(), &is_wanted, work.boxed()).await;

@@ -12,8 +12,13 @@ use tokio::sync::watch;
 pub(super) enum Lane {
     Moves(String),
     Standby(String),
+    /// The first copy of a standby, which may take hours and so never holds up an update.
+    FirstCopies(String),
     Backups(String),
-    Repository { node: String, target: String },
+    Repository {
+        node: String,
+        target: String,
+    },
 }
 
 impl Lane {
@@ -24,12 +29,16 @@ impl Lane {
         ]
     }
 
+    pub(super) fn of_standby(nodes: [&str; 2], is_first: bool) -> Lanes {
+        nodes.map(str::to_owned).map(if is_first { Self::FirstCopies } else { Self::Standby })
+    }
+
     fn limit(&self) -> usize {
         match self {
             Self::Moves(_) | Self::Repository { .. } => 2,
             // More than one repository can take.
             Self::Backups(_) => 3,
-            Self::Standby(_) => 4,
+            Self::Standby(_) | Self::FirstCopies(_) => 4,
         }
     }
 }
@@ -140,6 +149,13 @@ mod tests {
         assert!(younger.now_or_never().is_none());
         assert!(older.now_or_never().is_some());
         assert!(start("a", "z").is_some(), "the cancelled copy has left the queue");
+    }
+
+    #[test]
+    fn first_copies_leave_the_lanes_of_updates_free() {
+        let mut usage = Usage::default();
+        while usage.admit(&Lane::of_standby(["a", "b"], true)) {}
+        assert!(usage.admit(&Lane::of_standby(["a", "b"], false)));
     }
 
     #[test]

@@ -15,6 +15,7 @@ from e2e.harness.checks import exit_on_failure
 from e2e.harness.cli import cli, leader, quorate
 from e2e.harness.commands import run_command
 from e2e.protection import database, target
+from e2e.protection.costs import measure_costs
 from e2e.protection.database import VOLUME, WORKERS, inspect, other_worker, writing
 from e2e.protection.pauses import LONG, measure_pauses
 from e2e.protection.target import BUCKET, SECRET_FLAGS, restic
@@ -144,7 +145,7 @@ def main() -> None:
     parser.add_argument("--mebibytes", type=int, default=2048, help="the size of the database, and of the large file")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--files", type=int, nargs="+", default=[100_000, 1_000_000], help="for the part `memory`")
-    parser.add_argument("--parts", default="backups,moves,pauses,memory")
+    parser.add_argument("--parts", default="backups,moves,pauses,costs,memory")
     options = parser.parse_args()
     parts = options.parts.split(",")
 
@@ -164,6 +165,8 @@ def main() -> None:
         measure_moves(options.rounds)
     if "pauses" in parts:
         measure_pauses(options.mebibytes, options.rounds)
+    if "costs" in parts:
+        measure_costs(options.mebibytes)
     if "memory" in parts:
         for files in options.files:
             measure_memory(files)

@@ -52,7 +52,7 @@ pub(crate) type Fault<'a> = &'a dyn Fn(u32, &mut VolumeStatus);
 
 fn obey_with(s: &mut Scenario, fault: Fault<'_>) {
     for node in 0..3 {
-        if state(s).node(NodeId(node)).unwrap().status != NodeStatus::Ready {
+        if state(s).node(NodeId(node)).is_none_or(|node| node.status != NodeStatus::Ready) {
             continue;
         }
         let mut report = storage(node as usize, 4);

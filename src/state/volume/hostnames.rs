@@ -60,7 +60,7 @@ fn given_by_node(state: &State, spec: &JobSpec, task: &Task) -> Option<String> {
     let is_on_overlay = if task.holds_resources() {
         state.attachment(task).is_some_and(|attachment| attachment.address != 0)
     } else {
-        state.network_settings().is_overlay() && !spec.is_disconnected()
+        state.network_need(task.job, spec).address
     };
     if is_on_overlay {
         return Some(hostname::of_task(&spec.name, task.id));

@@ -14,6 +14,7 @@ use quorate_wire::{agent, common::ReplicaHostname};
 use crate::{
     cluster::{Cluster, service},
     conditions::announce,
+    paths::named,
     scenario::{Scenario, apply, drain, release},
     volume_copies::{DATA, last, lead, move_to, obey, running, state, step},
     volumes::{database, has, storage},
@@ -54,7 +55,8 @@ fn upgraded(has_overlay: bool) -> Scenario {
     let mut lab = Lab::new();
     lab.done(Command::RaiseVersion { version: ClusterVersion::V4 }).unwrap();
     let mut cluster = Cluster::on(lab, 0);
-    let job = cluster.submit(service(0));
+    // Only a job that is created after the overlay joins it.
+    let job = cluster.submit(named("idle", service(0)));
     let mut s = Scenario { cluster, job, passes: Default::default(), fewest: 0, broken_copy: None };
     register(&mut s, ClusterVersion::V4);
     if has_overlay {
@@ -64,7 +66,8 @@ fn upgraded(has_overlay: bool) -> Scenario {
         (0..3).for_each(|node| announce(&mut s, node, &[]));
     }
     s.run(Action::Report(storage(0, 4)), 0);
-    s.run(apply(with_image(database(1, 1), "app:0")), 20);
+    s.job = s.cluster.submit(with_image(database(1, 1), "app:0"));
+    s.wait(20);
     s.run(apply(database(1, 1)), 20);
     obey(&mut s);
     s.run(Command::RaiseVersion { version: ClusterVersion::V5 }, 0);
@@ -90,12 +93,12 @@ fn every_kind_of_replacement_keeps_the_name() {
 
 #[test]
 fn runs_and_jobs_with_another_source_of_their_name_get_none() {
-    let mut named = service(1);
-    named.containers.values_mut().for_each(|main| main.options.hostname = "broker".into());
+    let mut with_hostname = service(1);
+    with_hostname.containers.values_mut().for_each(|main| main.options.hostname = "broker".into());
     let mut on_host = service(1);
     on_host.task_options.network.get_or_insert_default().mode = "host".into();
     let batch = JobSpec { kind: JobKind::Batch { completions: 1, parallelism: 1 }, ..service(1) };
-    for spec in [named, on_host, batch] {
+    for spec in [with_hostname, on_host, batch] {
         assert_eq!(names(&Scenario::new(1, spec)), [""]);
     }
     assert_eq!(

@@ -29,8 +29,10 @@ impl Reconciler for Placement {
         let now = tick.moment(view);
         let mut due = Vec::new();
         for task in pending(view, tick) {
-            if task.not_before > now {
-                outcome.wake_job(task.job, task.not_before);
+            let turn =
+                crate::precedence::end_of_preemption(view, task).unwrap_or_default().max(task.not_before);
+            if turn > now {
+                outcome.wake_job(task.job, turn);
             } else {
                 due.push(task.id);
             }

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::time::Timestamp;
 use quorate_model::{Job, JobId, JobSpec, NodeId, Task, TaskId};
 use quorate_scheduler::{Scheduled, room, schedule_around};
 use quorate_state::State;
@@ -19,6 +20,27 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Others give way unless there is room for this many replicas more, since they may take a whole pass's worth.
 const MARGIN: usize = crate::MAX_TASKS;
+
+/// How long past its grace period a preempted task may hold up the successors of the others.
+const STOP_ALLOWANCE: Duration = Duration::from_secs(5);
+
+/// Until when the successor of a preempted task waits, if other victims of the same task are still stopping.
+///
+/// The successors are placed together. Otherwise the last room would go to the victim that happens to stop first, and no forecast
+/// could say which.
+pub(crate) fn end_of_preemption(view: &State, task: &Task) -> Option<Timestamp> {
+    let earlier = view.tasks_of_slot(task.job, task.slot).filter(|other| other.id < task.id);
+    let victim = earlier.max_by_key(|other| other.id)?;
+    let preemptor = victim.tracking.preempted_by()?.task;
+    let is_fellow = |other: &Task| {
+        other.tracking.preempted_by().is_some_and(|by| by.task == preemptor) && view.is_stopping([other])
+    };
+    let specs =
+        view.tasks_on(victim.node?).filter(|other| is_fellow(other)).filter_map(|other| view.spec_of(other));
+    let grace =
+        specs.flat_map(|spec| spec.containers.values()).map(|container| container.stop.grace).max()?;
+    Some(task.created_at.saturating_add(grace.saturating_add(STOP_ALLOWANCE)))
+}
 
 /// Schedules `due`. The bulk track leaves the room that pending tasks of higher priority on the prompt track are about to take.
 pub(crate) fn schedule_in_turn(

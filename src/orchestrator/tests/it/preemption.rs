@@ -98,6 +98,29 @@ fn capacity_is_held_while_victims_stop_one_by_one() {
 }
 
 #[test]
+fn the_successors_of_victims_are_placed_together_unless_one_does_not_stop() {
+    for is_stuck in [false, true] {
+        let mut cluster = running(1, &[job(20, 2, 500)]);
+        contend(&mut cluster, job(90, 1, 1000));
+        let [first, second] = victims(&cluster)[..] else { panic!("two victims") };
+        let victim = cluster.lab.state.task(first).unwrap().clone();
+        let is_placed = |cluster: &Cluster| cluster.live(victim.job)[&victim.slot.0].node.is_some();
+        cluster.end(first, TaskState::Shutdown);
+        // The nominee may take one of them.
+        (0..2).for_each(|_| cluster.join());
+        cluster.settle();
+        assert!(!is_placed(&cluster));
+        if is_stuck {
+            cluster.lab.pass(std::time::Duration::from_secs(20));
+        } else {
+            cluster.end(second, TaskState::Shutdown);
+        }
+        cluster.settle();
+        assert!(is_placed(&cluster));
+    }
+}
+
+#[test]
 fn a_nomination_moves_when_its_node_goes_down() {
     let mut cluster = running(2, &[job(20, 2, 1000)]);
     let high = contend(&mut cluster, job(90, 1, 1000));

@@ -32,6 +32,7 @@ mod placement;
 mod precedence;
 pub mod preparation;
 pub mod promises;
+mod promotion_room;
 mod quota;
 mod reaper;
 mod rebuild;

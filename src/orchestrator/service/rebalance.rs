@@ -1,13 +1,16 @@
 //! Drives a service's rebalance, one batch of moves at a time. `surge` concludes each move.
 
-use std::time::Duration;
+use std::{cell::LazyCell, time::Duration};
 
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{Node, NodeId, SlotRole, Task, TaskId};
 use quorate_state::pb::{Rebalance, RebalanceMove, RebalanceStatus as Status, RebalanceStep};
 
 use super::{Context, replica::Replica};
-use crate::balance::{Balancer, Move};
+use crate::{
+    balance::{Balancer, Move},
+    promotion_room::PromotionRoom,
+};
 
 /// How many nodes and tasks a pass visits in search of moves before it postpones the remaining jobs.
 pub(super) const PASS_EFFORT: usize = 100_000;
@@ -175,11 +178,15 @@ fn next_batch<'a>(
     let node_delay = context.spec.auto_rebalance().filter(|_| is_automatic);
     let is_stable =
         |node: &Node| node_delay.is_none_or(|delay| context.reached(node.status_since.saturating_add(delay)));
+    let promotions = LazyCell::new(|| PromotionRoom::of(context.view));
+    let breaks_failover =
+        |node: &Node| is_automatic && promotions.is_taken_by(context.view, node, context.spec.reserve());
+    let accept = |node: &Node| is_stable(node) && !breaks_failover(node);
     let mut tasks = balancer.candidates(context.job);
     let moves = if is_automatic && !context.spec.rebalances_for_load() {
-        balancer.spreading_move(context.job, tasks, &is_stable)
+        balancer.spreading_move(context.job, tasks, &accept)
     } else {
-        balancer.batch(context.job, &mut tasks, &is_stable)
+        balancer.batch(context.job, &mut tasks, &accept)
     };
     // The state machine creates the replacement, and fills in its ID.
     let record = |found: &Move| RebalanceMove { task: found.task.0, node: found.to.0, replacement: 0 };

@@ -233,6 +233,18 @@ fn a_stateless_replacement_leaves_the_room_of_a_promotion() {
 }
 
 #[test]
+fn spreading_leaves_the_room_of_a_promotion() {
+    for (used, nodes) in [(300, 2), (400, 1)] {
+        let mut s = gathered([reserving(database(1, 0), 500), reserving(named("front", service(2)), 200)]);
+        fill(&mut s, "n1", used);
+        fill(&mut s, "n2", 900);
+        lead(&mut s, 120);
+        assert_eq!(standby_node(&s, "web"), "n1");
+        assert_eq!(BTreeSet::from_iter(tasks(&s, "front").iter().map(|task| task.node)).len(), nodes);
+    }
+}
+
+#[test]
 fn an_image_that_is_never_pulled_gets_a_spare_only_under_the_promise() {
     let mut spec = in_shop(service(1));
     spec.containers.values_mut().for_each(|container| container.pull = ImagePull::Never);

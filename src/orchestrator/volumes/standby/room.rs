@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate_model::{JobSpec, Node, Resources, SlotRole, Task, protection::promotion_limit};
+use quorate_model::{JobSpec, Node, Resources, protection::promotion_limit};
 use quorate_state::{
     State,
     pb::VolumeRecord,
@@ -10,7 +10,10 @@ use quorate_state::{
 };
 
 use super::Protected;
-use crate::volumes::{Moment, destination, first_name};
+use crate::{
+    promotion_room::lasting_spec,
+    volumes::{Moment, destination, first_name},
+};
 
 /// How long after the loss of their node a group leaves the room to one that has not been promoted.
 const TURN_PATIENCE: Duration = Duration::from_secs(120);
@@ -79,12 +82,6 @@ impl Protected<'_, '_> {
             Drawback::None
         }
     }
-}
-
-/// The spec of a task that needs room for good. A copy should not move for an update or a batch.
-fn lasting_spec<'a>(view: &'a State, task: &Task) -> Option<&'a JobSpec> {
-    let is_replica = task.is_live() && task.tracking.role == SlotRole::Primary;
-    view.spec_of(task).filter(|spec| is_replica && !spec.kind.is_batch()).map(AsRef::as_ref)
 }
 
 /// Whether other tasks can keep it off a node in ways that [`fit`] does not see.

@@ -112,7 +112,7 @@ impl Volumes {
         } else {
             self.require_copyable(turn, &site).await?;
             match &site {
-                Site::Path(path) | Site::Engine(path) if self.rivals(held).is_empty() => {
+                Site::Path(path) | Site::Engine(path) if self.needs_vacancy(held) => {
                     self.require_vacant(turn, held, path).await?;
                 }
                 Site::Driver(_) => {

@@ -116,7 +116,7 @@ impl Volumes {
             return;
         };
         let has_ended = self.runs.has_ended(name);
-        let must_stay_vacant = held.awaits_location() && self.rivals(&held).is_empty();
+        let must_stay_vacant = held.awaits_location() && self.needs_vacancy(&held);
         let now = self.clock.now();
         let known = held.clone();
         let has_changed = move || {

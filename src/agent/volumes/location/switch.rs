@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_archive::mirror;
 use quorate_runtime::Fault;
+use quorate_wire::common::CopyRole;
 
 use super::{Site, place};
 use crate::volumes::inventory::Held;
@@ -15,13 +16,20 @@ use crate::volumes::{Turn, Volumes, blocking};
 
 impl Volumes {
     /// The other records whose data is at the same location.
-    pub(in crate::volumes) fn rivals(&self, held: &Held) -> Vec<Held> {
+    fn rivals(&self, held: &Held) -> Vec<Held> {
         let is_rival = |other: &&Held| {
             let is_same_location = other.volume.namespace == held.volume.namespace
                 && other.volume.location == held.volume.location;
             is_same_location && other.volume.id != held.volume.id && (other.at_location || other.is_moving)
         };
         self.held.borrow().values().filter(is_rival).cloned().collect()
+    }
+
+    /// Whether the location of a copy must be empty, because no data of the cluster's is there to be set aside.
+    pub(in crate::volumes) fn needs_vacancy(&self, held: &Held) -> bool {
+        // No user has asked for a standby copy on this very node, so it must never push other data aside.
+        let is_standby = held.volume.role() == Some(CopyRole::Standby);
+        self.rivals(held).iter().all(|rival| is_standby && rival.is_replaced)
     }
 
     pub(in crate::volumes) async fn switch(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {

@@ -44,6 +44,7 @@ mod rebalance;
 mod refresh;
 mod replicated;
 mod restart;
+mod returns;
 mod rollout;
 mod scale;
 mod scenario;

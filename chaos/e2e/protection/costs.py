@@ -1,4 +1,4 @@
-"""Measures what a standby copy costs the application and both nodes: beside many idle files, and with one large, busy file."""
+"""Measures what a standby copy costs the application and both nodes, with many idle files or one large, busy one."""
 
 import time
 from bisect import bisect_left
@@ -20,9 +20,8 @@ PAGE_BYTES = 4096
 LOOP = "while :; do read now _ </proc/uptime; {write}; echo $now >>" + TICKS + "; sleep 0.01; done"
 APPEND = "echo $now >>/data/ledger"
 FILL = "head -c {mebibytes}m /dev/urandom >/data/file; sync /data/file; "
-OVERWRITE = (
-    "dd if=/dev/urandom of=/data/file bs=4k count=1 seek=$(((RANDOM * 32768 + RANDOM) % {blocks})) conv=notrunc status=none"
-)
+RANDOM_PAGE = "$(((RANDOM * 32768 + RANDOM) % {blocks}))"
+OVERWRITE = f"dd if=/dev/urandom of=/data/file bs=4k count=1 seek={RANDOM_PAGE} conv=notrunc status=none"
 
 
 class Usage(NamedTuple):
@@ -88,7 +87,8 @@ def compare(what: str, name: str, *, counts_writes: bool) -> None:
     figures = [
         f"p99 {protected.p99_seconds:.3f} s ({plain.p99_seconds:.3f} s without a copy)",
         f"reported pauses {pauses_ms} ms",
-        f"{more(source).cpu_seconds:.1%} of a core more on the source and {more(standby).cpu_seconds:.1%} on the standby",
+        f"{more(source).cpu_seconds:.1%} of a core more on the source",
+        f"{more(standby).cpu_seconds:.1%} more on the standby",
     ]
     if counts_writes:
         factor = more(standby).written_bytes / (protected.writes * PAGE_BYTES)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_base::format_duration;
 use quorate_state::volume::standby::Set;
+use quorate_wire::api::SurvivalGap;
 
 use super::gap::{Gap, Kind};
 
@@ -18,6 +19,12 @@ pub(super) fn of_set(set: &Set<'_>) -> Option<Gap> {
     Some(Gap::warning(Kind::Data, describe(pause_ms)?, REMEDY))
 }
 
+/// What the summary must add, since `up` shows no more than that. The report lists the other services.
+pub(super) fn qualifier(gaps: &[SurvivalGap]) -> Option<String> {
+    let gap = gaps.iter().find(|gap| gap.remedy == REMEDY)?;
+    Some(format!("; {}: {}", gap.service, gap.message))
+}
+
 fn describe(pause_ms: u64) -> Option<String> {
     let rounded = Duration::from_millis(pause_ms.checked_next_multiple_of(NOTICEABLE_MS)?);
     (pause_ms > NOTICEABLE_MS).then(|| {
@@ -28,6 +35,14 @@ fn describe(pause_ms: u64) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_summary_repeats_a_pause_and_no_other_gap() {
+        let other = SurvivalGap { service: "db".into(), message: "paused".into(), ..SurvivalGap::default() };
+        let pause = SurvivalGap { remedy: REMEDY.into(), ..other.clone() };
+        assert_eq!(qualifier(std::slice::from_ref(&other)), None);
+        assert_eq!(qualifier(&[other, pause]).unwrap(), "; db: paused");
+    }
 
     #[test]
     fn only_a_noticeable_pause_is_stated_and_it_is_rounded_up() {

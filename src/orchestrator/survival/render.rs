@@ -262,6 +262,7 @@ impl<'a> Writer<'a> {
                 .then(|| "; visitors need a floating address, managed DNS or a load balancer".to_owned()),
         );
         parts.extend(super::caveats::qualifiers(gaps));
+        parts.extend(super::pause::qualifier(gaps));
         parts.concat()
     }
 }

@@ -143,7 +143,7 @@ impl<'a> Baseline<'a> {
         Some(if cannot_deploy {
             gap
         } else {
-            Gap { is_awaited: service.spec.survives_node_loss(), ..gap.tolerated() }
+            Gap { is_awaited: service.spec.survives_node_loss(), lacks_replicas: true, ..gap.tolerated() }
         })
     }
 

@@ -117,7 +117,7 @@ fn anticipate(gaps: &mut Vec<Gap>, later: &[Gap]) {
         return;
     }
     for gap in gaps.iter_mut().filter(|gap| gap.is_awaited) {
-        if gap.is_fatal() || !later.iter().any(|other| other.kind == gap.kind) {
+        if gap.is_fatal() || !later.iter().any(|other| gap.goes_on_as(other)) {
             *gap = gap.being_closed();
         }
     }

@@ -58,6 +58,8 @@ pub(super) struct Gap {
     pub(super) is_awaited: bool,
     /// Whether something has failed, so that the cluster's next attempt will probably fail too.
     pub(super) needs_attention: bool,
+    /// Whether it is about replicas that do not run. Its kind then says why, and that may change while they stay missing.
+    pub(super) lacks_replicas: bool,
     /// The job whose own gap is the cause. A report that counts that one leaves this one out.
     pub(super) follows: Option<JobId>,
 }
@@ -71,6 +73,7 @@ impl Gap {
             remedy: remedy.into(),
             is_awaited: true,
             needs_attention: false,
+            lacks_replicas: false,
             follows: None,
         }
     }
@@ -105,6 +108,11 @@ impl Gap {
     /// The same cause, where the service survives it.
     pub(super) fn tolerated(self) -> Self {
         Self { needs_attention: self.needs_attention, ..Self::warning(self.kind, self.message, self.remedy) }
+    }
+
+    /// Whether a `later` gap shows that this one has not been closed.
+    pub(super) fn goes_on_as(&self, later: &Self) -> bool {
+        self.kind == later.kind || (self.lacks_replicas && later.lacks_replicas)
     }
 
     pub(super) fn is_fatal(&self) -> bool {

@@ -8,8 +8,9 @@ use quorate_wire::api::{DataImpact, LossEffect, ServiceImpact, SurvivalVerdict};
 use crate::world::{fresh_base, setting};
 
 /// Together they reach all of [`REQUIRED`]. A longer run prints the first seed that reaches each situation.
-/// In 900146, spreading moves a replica after the loss. In the last one, the data of a replica that was not running is promoted.
-const FIXED_SEEDS: [u64; 10] = [1, 2, 5, 9, 14, 33, 58, 900_117, 900_146, 265_323_489_371_966];
+/// In 5037, a deployment whose replicas do not fit is about to fail. In 900146, spreading moves a replica after the loss. In the last
+/// one, the data of a replica that was not running is promoted.
+const FIXED_SEEDS: [u64; 11] = [1, 2, 5, 9, 14, 33, 58, 5037, 900_117, 900_146, 265_323_489_371_966];
 /// Further seeds with `QUORATE_FRESH_SEEDS=1`. `QUORATE_SEEDS` overrides their count, and `QUORATE_SEED` the first.
 const FRESH_SEEDS: u64 = 128;
 /// How many seeds are searched for a report to falsify.

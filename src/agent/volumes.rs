@@ -77,10 +77,6 @@ const ORDER_WAIT: Duration = Duration::from_secs(10);
 const OUTDATED_ROLE: &str = "another copy has replaced this one, or this one the volume, after the backup that the \
     cluster was restored from: choose the right copy with quorate volume promote NAME --copy COPY --force";
 
-/// The status of a kept copy that was promoted before the leader had heard that it is partial.
-const PARTIAL: &str = "it has only the files that differed from the volume that replaced it: choose another copy with \
-    quorate volume promote NAME --copy COPY --force";
-
 /// The exclusive right to work on one volume. Blocking work shares it, and so keeps it if its task is cancelled.
 pub(crate) type Turn = Arc<OwnedMutexGuard<()>>;
 
@@ -394,11 +390,7 @@ impl Volumes {
         } else {
             Box::pin(self.provide_storage(turn, held)).await?;
         }
-        self.conclude_exchange(turn, held).await?;
         if held.volume.copy.is_none() {
-            if held.is_partial() {
-                return Err(Fault::unavailable(PARTIAL));
-            }
             held.set_former(FormerData::Unspecified);
         }
         let name = held.volume.engine_name();

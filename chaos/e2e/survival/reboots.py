@@ -120,7 +120,6 @@ class Reboots(Drill):
 def read_and_remove_kept_copies() -> None:
     for kept in copies("KEPT"):
         name = kept["name"]
-        expect(kept.get("partial"), f"{name} is a whole copy")
         file = BED / f"{name}.tar"
         quorate("volume", "export", name, "--file", file)
         with tarfile.open(file) as archive:

@@ -88,9 +88,6 @@ pub(super) struct Held {
     /// The `superseded_ms` since which the data was found to be unchanged.
     #[prost(uint64, tag = "26")]
     pub(super) proven_ms: u64,
-    /// While a seed is being exchanged, the inode of the directory with all its data.
-    #[prost(uint64, tag = "27")]
-    pub(super) exchanged_inode: u64,
 }
 
 impl Held {

@@ -1,7 +1,7 @@
 //! Turns the data that this node had before a failover or a move into its standby copy, ahead of that copy's first update.
 //!
 //! No step removes anything. Data that is known to have no write of its own only leaves its location. A seed, which may have some,
-//! is compared with the volume. The files that differ are copied into the empty standby copy, and one rename then exchanges the two.
+//! stays whole, and is copied into the empty standby copy. If the volume has all its content, the leader is left to delete it.
 
 use std::fs;
 use std::io;
@@ -10,13 +10,10 @@ use std::path::Path;
 
 use quorate_archive::Root;
 use quorate_archive::mirror::{self, salvage};
-use quorate_base::durable::sync_parent;
 use quorate_runtime::Fault;
 use quorate_wire::agent::{FormerData, MirrorOrder};
 use quorate_wire::common::CopyRole;
 use quorate_wire::status::{ApiError, Reason};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
 use tokio::sync::OwnedRwLockWriteGuard;
 
 use super::headroom::Headroom;
@@ -56,46 +53,12 @@ fn last_change(data: &Path, includes_top: bool) -> io::Result<i128> {
 }
 
 /// Fills the directory of a standby copy from a seed, and syncs it. Blocks.
-fn fill(
-    seed: &Path,
-    copy: &Opened,
-    only: Option<&salvage::Unique>,
-    check: Check<'_>,
-) -> Result<(), ApiError> {
+fn fill(seed: &Path, copy: &Opened, check: Check<'_>) -> Result<(), ApiError> {
     let target = open(&copy.data)?;
     let mut headroom = Headroom::new(copy.shares_disk.then(|| copy.data.clone()));
     let progress = &mut |bytes: u64| check().and_then(|()| headroom.take(bytes as usize));
-    let copied = salvage::copy(&open(seed)?, &target, only, progress).and_then(|()| mirror::sync(&target));
-    copied
-        .map_err(|error| failure(format_args!("cannot set aside the writes that the volume lacks: {error}")))
-}
-
-/// Returns false if the file system cannot do it. Blocks.
-fn exchange(one: &Path, other: &Path) -> io::Result<bool> {
-    match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
-        Err(Errno::XDEV | Errno::INVAL) => return Ok(false),
-        result => result?,
-    }
-    sync_parent(one).and_then(|()| sync_parent(other)).map(|()| true)
-}
-
-impl Held {
-    /// Whether it is a kept copy whose other files a standby copy has taken.
-    pub(super) fn is_partial(&self) -> bool {
-        matches!(self.former(), FormerData::Partial | FormerData::Redundant)
-    }
-
-    /// Notes whether the exchange that was about to happen has. Blocks.
-    fn conclude_exchange(&mut self) -> io::Result<()> {
-        let data = self.data_dir().ok_or(io::ErrorKind::NotFound)?;
-        if fs::metadata(&data)?.ino() != self.exchanged_inode {
-            let has_files = fs::read_dir(&data)?.next().is_some();
-            self.set_former(if has_files { FormerData::Partial } else { FormerData::Redundant });
-            self.forget_content();
-        }
-        self.exchanged_inode = 0;
-        Ok(())
-    }
+    let copied = salvage::copy(&open(seed)?, &target, progress).and_then(|()| mirror::sync(&target));
+    copied.map_err(|error| failure(format_args!("cannot copy the data that this node had before: {error}")))
 }
 
 impl Volumes {
@@ -137,7 +100,7 @@ impl Volumes {
         };
         // It is gone if it had no file of its own, or if a user has deleted it.
         if let Some(seed) = self.all().into_iter().find(is_seed) {
-            Box::pin(self.take_over(&seed.volume.engine_name(), copy, link)).await?;
+            Box::pin(self.seed_from(&seed.volume.engine_name(), copy, link)).await?;
         } else {
             drop(copy);
         }
@@ -208,12 +171,9 @@ impl Volumes {
         Ok(())
     }
 
-    /// Gives `copy` the data of a seed, which keeps the files that the other end lacks.
-    async fn take_over(&self, name: &str, copy: Opened, link: &Link) -> Result<(), ApiError> {
-        let (_, held) = self.provided(name).await?;
-        if held.is_partial() {
-            return Ok(());
-        }
+    /// Gives `copy` the data of a seed, and notes if the other end has all of that.
+    async fn seed_from(&self, name: &str, copy: Opened, link: &Link) -> Result<(), ApiError> {
+        self.provided(name).await?;
         let (claim, turn, mut held) = self.seize(name, CopyRole::Kept).await?;
         Box::pin(self.vacate(&turn, &mut held)).await.map_err(|fault| unusable(&held, &fault))?;
         drop((claim, turn));
@@ -221,93 +181,27 @@ impl Volumes {
 
         let seed = Box::pin(self.open_for_copy(name)).await?;
         let data = seed.data.clone();
-        let shares_disk = seed.shares_disk && copy.shares_disk;
         let compare = move |peer: &mut Option<Peer>, check: Check<'_>| {
             let peer = borrow(peer)?;
             let changed_ns = last_change(&seed.data, false).map_err(failure)?;
             let root = open(&seed.data)?;
-            let unique = salvage::find_unique(&root, &mut peer.input, &mut peer.output, &mut |_| check());
-            let unique = unique.map_err(failure)?;
-            fill(&seed.data, &copy, shares_disk.then_some(&unique), check)?;
-            drop(seed);
-            Ok((copy, changed_ns, unique.is_empty()))
+            let has_own =
+                salvage::has_own_content(&root, &mut peer.input, &mut peer.output, &mut |_| check());
+            let is_redundant = !has_own.map_err(failure)?;
+            fill(&seed.data, &copy, check)?;
+            drop((seed, copy));
+            Ok((changed_ns, is_redundant))
         };
-        let (copy, changed_ns, is_redundant) = link.run(compare).await?;
+        let (changed_ns, is_redundant) = link.run(compare).await?;
 
         let (_claim, turn, mut held) = self.seize(name, CopyRole::Kept).await?;
         let is_moved = held.data_dir().as_ref() != Some(&data);
-        let inspected = data.clone();
-        let inspect = move || Ok((last_change(&inspected, false)?, fs::metadata(&inspected)?.ino()));
-        let (now_changed_ns, inode) = blocking(&turn, inspect).await.map_err(failure)?;
-        if is_moved || now_changed_ns != changed_ns {
-            return Err(refusal(
-                Reason::WrongState,
-                &held,
-                "its kept copy was changed during the comparison",
-            ));
-        }
-        if shares_disk {
-            held.exchanged_inode = inode;
-            held.forget_content();
-            self.record(&turn, &held).await.map_err(failure)?;
-            let seed_data = data.clone();
-            let copy_data = copy.data.clone();
-            let exchanged = blocking(&turn, move || exchange(&seed_data, &copy_data)).await;
-            self.conclude_exchange(&turn, &mut held).await.map_err(failure)?;
-            self.record(&turn, &held).await.map_err(failure)?;
-            if exchanged.map_err(failure)? {
-                self.manifests.forget(name);
-                return Ok(());
-            }
-            link.run(move |_, check| fill(&data, &copy, None, check)).await?;
-        }
-        // The seed stays whole. A volume with a size takes up all of that anyway.
-        if is_redundant {
+        let now_changed_ns = blocking(&turn, move || last_change(&data, false)).await.map_err(failure)?;
+        // A user may have written to it during the comparison.
+        if is_redundant && !is_moved && now_changed_ns == changed_ns {
             held.set_former(FormerData::Redundant);
-        }
-        self.record(&turn, &held).await.map_err(failure)
-    }
-
-    /// Completes the record of a seed whose exchange was begun, also by an earlier agent.
-    pub(super) async fn conclude_exchange(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
-        if held.exchanged_inode != 0 {
-            let mut concluded = held.clone();
-            *held = blocking(turn, move || concluded.conclude_exchange().map(|()| concluded)).await?;
+            self.record(&turn, &held).await.map_err(failure)?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_restarted_agent_finds_out_whether_a_seed_was_exchanged() {
-        for (is_exchanged, has_own_file, expected) in [
-            (false, true, FormerData::Unspecified),
-            (true, true, FormerData::Partial),
-            (true, false, FormerData::Redundant),
-        ] {
-            let node = tempfile::tempdir().unwrap();
-            let [seed, copy] = ["seed", "copy"].map(|name| node.path().join(name));
-            [&seed, &copy].into_iter().for_each(|directory| fs::create_dir(directory).unwrap());
-            fs::write(seed.join("all"), "rows").unwrap();
-            if has_own_file {
-                fs::write(copy.join("lost"), "row").unwrap();
-            }
-            let mut held = Held {
-                driver: "local".to_owned(),
-                path: seed.to_string_lossy().into_owned(),
-                exchanged_inode: fs::metadata(&seed).unwrap().ino(),
-                ..Held::default()
-            };
-            if is_exchanged {
-                assert!(exchange(&seed, &copy).unwrap());
-            }
-            held.conclude_exchange().unwrap();
-            assert_eq!((held.former(), held.exchanged_inode), (expected, 0));
-            assert_eq!(copy.join("all").exists(), is_exchanged);
-        }
     }
 }

@@ -1,11 +1,10 @@
-//! Finds the files of an old tree that its successor on another machine lacks, and copies them out of it.
+//! Finds out whether an old tree has content that its successor on another machine lacks, and copies such a tree locally.
 //!
 //! Only content counts. After a power cut, a file can have data that is newer than its times.
 //!
 //! The old end sends batches of questions, and an empty batch to finish. A question names a path, a type and a length. Its response is
 //! the digest of that much of the successor's file, so a file that has only grown since counts as present.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt as _;
@@ -29,40 +28,9 @@ const MAX_PATH_BYTES: usize = (MAX_DEPTH + 1) * 256;
 const BLOCK_BYTES: u64 = 64 << 10;
 /// The response for a path that is missing, shorter, or of another type.
 const ABSENT: u128 = 0;
-/// SQLite's logs cannot be read without their database, nor that without them.
-const LOG_SUFFIXES: [&[u8]; 2] = [b"-wal", b"-journal"];
 
 /// Gets the number of bytes that were read or written since its last call. An error ends the work.
 pub type Progress<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
-
-/// The files and symlinks whose content only the old tree has.
-#[derive(Debug, Default)]
-pub struct Unique(BTreeSet<Vec<u8>>);
-
-impl Unique {
-    fn insert(&mut self, path: &[u8]) {
-        self.0.insert(database_of(path).to_vec());
-    }
-
-    fn has(&self, path: &[u8]) -> bool {
-        self.0.contains(database_of(path))
-    }
-
-    fn has_any_below(&self, directory: &[u8]) -> bool {
-        let prefix = join(directory, b"");
-        self.0.range(prefix.clone()..).next().is_some_and(|path| path.starts_with(&prefix))
-    }
-
-    /// Whether the successor has everything.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-fn database_of(path: &[u8]) -> &[u8] {
-    LOG_SUFFIXES.iter().find_map(|suffix| path.strip_suffix(*suffix)).unwrap_or(path)
-}
 
 struct Question {
     path: Vec<u8>,
@@ -196,38 +164,38 @@ pub fn last_change(root: &Root) -> Result<i128, Error> {
     Ok(latest)
 }
 
-/// Compares a tree with the one for which the other end runs [`respond`].
-pub fn find_unique(
+/// Whether a tree has a file or symlink whose content the one for which the other end runs [`respond`] lacks.
+pub fn has_own_content(
     old: &Root,
     input: &mut dyn Read,
     output: &mut dyn Write,
     progress: Progress<'_>,
-) -> Result<Unique, Error> {
-    let mut unique = Unique::default();
-    let mut ask = |batch: &[Question]| -> Result<()> {
+) -> Result<bool, Error> {
+    let mut differs = |batch: &[Question]| -> Result<bool> {
         send(batch, output)?;
         // Both ends read their files at the same time.
         let own = batch.iter().map(|one| one.digest_in(old, progress)).collect::<Result<Vec<_>>>()?;
-        for (question, own) in batch.iter().zip(own) {
+        let mut differs = false;
+        // Every response is read, because the mirror continues on this stream.
+        for own in own {
             let theirs = u128::from_le_bytes(read_array(input)?);
-            if theirs == ABSENT || theirs != own {
-                unique.insert(&question.path);
-            }
+            differs |= theirs == ABSENT || theirs != own;
         }
-        Ok(())
+        Ok(differs)
     };
+    let mut has_own = false;
     let mut batch = Vec::new();
     walk(&top(old)?, b".", 0, &mut |path, status| {
         let is_symlink = status.file_type.is_symlink();
-        if is_symlink || status.file_type.is_file() {
+        if !has_own && (is_symlink || status.file_type.is_file()) {
             batch.push(Question { path: path.to_vec(), is_symlink, length: status.size });
         }
-        if batch.len() == MAX_BATCH { ask(&std::mem::take(&mut batch)) } else { Ok(()) }
+        if batch.len() == MAX_BATCH {
+            has_own = differs(&std::mem::take(&mut batch))?;
+        }
+        Ok(())
     })?;
-    if !batch.is_empty() {
-        ask(&batch)?;
-    }
-    Ok(unique)
+    Ok(has_own || (!batch.is_empty() && differs(&batch)?))
 }
 
 /// Ends the other end's [`respond`], whether or not anything was compared.
@@ -241,7 +209,7 @@ fn send(batch: &[Question], output: &mut dyn Write) -> Result<()> {
     output.flush().map_err(Error::stream)
 }
 
-/// Serves [`find_unique`] from a tree that containers may be changing, until the other end calls [`finish`].
+/// Serves [`has_own_content`] from a tree that containers may be changing, until the other end calls [`finish`].
 pub fn respond(
     successor: &Root,
     input: &mut dyn Read,
@@ -263,28 +231,27 @@ pub fn respond(
     }
 }
 
-/// Replaces the content of `target` with the directories, files and symlinks of `old`, or with `only` these.
+/// Replaces the content of `target` with the directories, files and symlinks of `old`.
 ///
 /// `progress` gets the bytes that take up space, which those of a clone do not.
-pub fn copy(old: &Root, target: &Root, only: Option<&Unique>, progress: Progress<'_>) -> Result<(), Error> {
+pub fn copy(old: &Root, target: &Root, progress: Progress<'_>) -> Result<(), Error> {
     let target = top(target)?;
     let mut leftovers = Listing::open(&target, b".")?;
     while let Some(name) = leftovers.next()? {
         target.remove(&name).context("remove", &name)?;
     }
-    let mut copier = Copier { only, progress, buffer: vec![0; BUFFER_SIZE] };
+    let mut copier = Copier { progress, buffer: vec![0; BUFFER_SIZE] };
     let source = top(old)?;
     copier.entries(&source, &target, b".", 0)?;
     copier.metadata(&source, &target, b".")
 }
 
-struct Copier<'a, 'b> {
-    only: Option<&'a Unique>,
-    progress: Progress<'b>,
+struct Copier<'a> {
+    progress: Progress<'a>,
     buffer: Vec<u8>,
 }
 
-impl Copier<'_, '_> {
+impl Copier<'_> {
     fn entries(&mut self, from: &Node, to: &Node, path: &[u8], depth: usize) -> Result<()> {
         let mut listing = Listing::open(from, path)?;
         while let Some(name) = listing.next()? {
@@ -295,11 +262,6 @@ impl Copier<'_, '_> {
             let source = Node::open(from, &name).context("open", &path)?;
             let status = source.status().context("inspect", &path)?;
             let is_directory = status.file_type.is_dir();
-            let is_chosen =
-                |only: &Unique| if is_directory { only.has_any_below(&path) } else { only.has(&path) };
-            if !self.only.is_none_or(is_chosen) {
-                continue;
-            }
             let created = match status.file_type {
                 FileType::Directory => fs::mkdirat(to, name.as_slice(), Mode::RWXU).map_err(io::Error::from),
                 FileType::Symlink => {
@@ -352,18 +314,18 @@ mod tests {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn compare(old: &Root, successor: &Root) -> Unique {
+    fn differs(old: &Root, successor: &Root) -> bool {
         let (near, far) = UnixStream::pair().unwrap();
         std::thread::scope(|scope| {
             scope.spawn(|| respond(successor, &mut &far, &mut &far, &mut |_| Ok(())).unwrap());
-            let unique = find_unique(old, &mut &near, &mut &near, &mut |_| Ok(()));
+            let has_own = has_own_content(old, &mut &near, &mut &near, &mut |_| Ok(()));
             finish(&mut &near).unwrap();
-            unique.unwrap()
+            has_own.unwrap()
         })
     }
 
     #[test]
-    fn only_the_files_with_content_that_the_successor_lacks_are_copied() {
+    fn content_that_the_successor_lacks_is_found_and_the_old_tree_is_copied_whole() {
         let start =
             "mkdir -p old/a/b old/many kept/leftover; cd old; seq 99999 >a/b/rows; seq 9 >log; ln -s log link
             seq 9 >app.db; seq 9 >app.db-wal; truncate -s 1G sparse; echo end >>sparse
@@ -371,26 +333,27 @@ mod tests {
         let overwrite =
             "printf x | dd of=old/a/b/rows bs=1 seek=200000 conv=notrunc; touch -r new/a/b/rows old/a/b/rows";
         for (change, expected) in [
-            (":", ""),
-            ("seq 9 >>new/log; echo later >new/other; touch new/app.db; mkfifo old/pipe", ""),
-            ("echo lost >>old/log; echo other >>new/log", "./log"),
-            (overwrite, "./a/b/rows"),
-            ("echo lost >old/many/99; echo lost >old/a/new", "./a/new ./many/99"),
-            ("echo lost >old/app.db-wal", "./app.db ./app.db-wal"),
-            ("ln -sf app.db old/link", "./link"),
-            ("rm new/log; mkfifo new/log", "./log"),
-            ("printf x | dd of=new/sparse bs=1 seek=9999999 conv=notrunc", "./sparse"),
+            (":", false),
+            ("seq 9 >>new/log; echo later >new/other; touch new/app.db; mkfifo old/pipe", false),
+            ("echo lost >>old/log; echo other >>new/log", true),
+            (overwrite, true),
+            ("echo lost >old/many/99; echo lost >old/a/new", true),
+            ("echo lost >old/app.db-wal", true),
+            ("ln -sf app.db old/link", true),
+            ("rm new/log; mkfifo new/log", true),
+            ("printf x | dd of=new/sparse bs=1 seek=9999999 conv=notrunc", true),
         ] {
             let node = tempfile::tempdir().unwrap();
             shell(node.path(), &format!("{start}; {change}"));
             let [old, new, kept] =
                 ["old", "new", "kept"].map(|name| Root::open(&node.path().join(name)).unwrap());
-            let unique = compare(&old, &new);
-            copy(&old, &kept, Some(&unique), &mut |_| Ok(())).unwrap();
-            let list = "cd kept; for f in $(find . ! -type d -o -empty ! -name . | sort); do
-                [ -L $f ] || cmp $f ../old/$f; echo $f; done | xargs; [ $(du -sk . | cut -f1) -lt 2000 ]";
-            assert_eq!(shell(node.path(), list).trim(), expected, "{change}");
-            assert_eq!(unique.is_empty(), expected.is_empty(), "{change}");
+            assert_eq!(differs(&old, &new), expected, "{change}");
+            copy(&old, &kept, &mut |_| Ok(())).unwrap();
+            shell(
+                node.path(),
+                "diff -r --no-dereference -x pipe -x sparse old kept; [ $(du -sk kept | cut -f1) -lt 4000 ]",
+            );
+            assert_eq!(shell(node.path(), "tail -c 4 kept/sparse"), "end\n");
         }
     }
 
@@ -400,8 +363,8 @@ mod tests {
         shell(node.path(), "mkdir old; seq 9 | tee old/db.quorate-file >db");
         let old = Root::open(&node.path().join("old")).unwrap();
         let successor = Root::open_file(&node.path().join("db")).unwrap();
-        assert!(compare(&old, &successor).is_empty());
+        assert!(!differs(&old, &successor));
         shell(node.path(), "echo lost >>old/db.quorate-file");
-        assert!(!compare(&old, &successor).is_empty());
+        assert!(differs(&old, &successor));
     }
 }

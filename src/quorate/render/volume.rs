@@ -131,8 +131,7 @@ fn transfer(volume: &Volume) -> Option<String> {
 /// `standby copy of pgdata`
 fn role(volume: &Volume) -> Option<String> {
     let copy = volume.copy.as_ref()?;
-    let extent = if volume.partial { ", only the files that differed" } else { "" };
-    Some(format!("{} copy of {}{extent}", word(copy.role().as_str_name(), "COPY_ROLE"), copy.volume))
+    Some(format!("{} copy of {}", word(copy.role().as_str_name(), "COPY_ROLE"), copy.volume))
 }
 
 fn copy(volume: &Volume, now: Timestamp) -> Option<String> {

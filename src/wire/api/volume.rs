@@ -1,7 +1,7 @@
 //! Volumes as clients see them.
 
 use quorate_base::time::Timestamp;
-use quorate_state::{pb::VolumeRecord, volume::standby::former};
+use quorate_state::pb::VolumeRecord;
 
 use crate::{
     common::timestamp,
@@ -47,7 +47,6 @@ pub fn volume(record: &VolumeRecord) -> Volume {
         tasks: Vec::new(),
         copy: spec.copy.clone(),
         copy_time: copy_time(record),
-        partial: former::is_partial(record),
         frees_location: false,
         backup: record.backup.clone(),
         standby: None,

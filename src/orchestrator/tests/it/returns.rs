@@ -106,8 +106,8 @@ fn data_that_was_changed_after_its_last_copy_is_kept() {
 }
 
 #[test]
-fn after_a_power_cut_the_kept_copy_seeds_the_standby_copy_and_stays_only_if_it_has_files() {
-    for (found, kept) in [(FormerData::Partial, "Kept@n0 "), (FormerData::Redundant, "")] {
+fn after_a_power_cut_the_kept_copy_seeds_the_standby_copy_and_stays_only_if_it_has_lost_writes() {
+    for (found, kept) in [(FormerData::Unspecified, "Kept@n0 "), (FormerData::Redundant, "")] {
         let (mut s, id) = current(automatic());
         cut_power(&mut s);
         boot(&mut s, 0);
@@ -115,9 +115,10 @@ fn after_a_power_cut_the_kept_copy_seeds_the_standby_copy_and_stays_only_if_it_h
         assert_eq!(sets(&s)[1].copies[0].spec().seed_id, id);
         lead_with(&mut s, 20, &reports(&id, found));
         assert_eq!(places(&s), format!("{kept}Standby@n0 web.data.0@n1"));
-        if found == FormerData::Partial {
+        if found == FormerData::Unspecified {
             let Action::Promote(forced) = promote(true) else { unreachable!() };
-            has(&s.refused(Action::Promote(pb::VolumePromote { copy: id, ..forced })), "only the files");
+            s.run(Action::Promote(pb::VolumePromote { copy: id, ..forced }), 0);
+            has(&places(&s), "web.data.0@n0");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Former data: what a node had before a copy on another node took its place. It becomes that node's standby copy.
 //!
 //! Data without a write that the volume lacks is a retired copy, which only changes its role. Other data is a kept copy. It is
-//! the seed of a new standby copy, and is left with the files that differ from the volume.
+//! the seed of a new standby copy, and stays whole unless the volume turns out to have all its content.
 
 use quorate_model::{Feature, capability, protection::standby_interval, volume::overlaps};
 use quorate_proto::{
@@ -22,7 +22,7 @@ use crate::{
 pub(super) enum Fate {
     /// It has no write that the copy lacks.
     Retired,
-    /// It is kept, and shrinks to the files that differ.
+    /// It is kept, and the next standby copy on its node starts from it.
     Seed,
     /// It is kept as it is, because it may be damaged, or a user may want it back.
     Kept,
@@ -83,12 +83,6 @@ fn is_intact(record: &VolumeRecord) -> bool {
 
 fn reported(record: &VolumeRecord) -> FormerData {
     record.nodes.values().next().map_or(FormerData::Unspecified, |report| report.former())
-}
-
-/// Whether a kept copy has only the files that differed from its volume.
-#[must_use]
-pub fn is_partial(record: &VolumeRecord) -> bool {
-    matches!(reported(record), FormerData::Partial | FormerData::Redundant)
 }
 
 /// Whether it is former data without a write that its volume lacks.
@@ -242,7 +236,7 @@ pub(super) fn spare(tx: &mut Transaction<'_>, copy: VolumeRecord) -> Option<Volu
     // A node that has gone down meanwhile gets another attempt. Any other failure would repeat itself.
     let was_interrupted = copy.has_former_data && !volume::is_ready(state, set.node());
     let NodeVolume { namespace, seed_id, .. } = copy.spec();
-    let seed = state.volume(namespace, seed_id).filter(|seed| was_interrupted && !is_partial(seed));
+    let seed = state.volume(namespace, seed_id).filter(|_| was_interrupted);
     if let Some(seed) = seed.cloned() {
         tx.put(VolumeRecord { reusable: true, ..seed });
     }
@@ -259,7 +253,7 @@ pub(in crate::volume) fn store_reported(tx: &mut Transaction<'_>, record: Volume
         }
         FormerData::Foreign if is_unproven => copies::keep(tx, record),
         FormerData::Redundant if is_kept && is_idle(tx.state, &record) => copies::erase(tx, &record),
-        FormerData::Foreign | FormerData::Partial | FormerData::Redundant => {
+        FormerData::Foreign | FormerData::Redundant => {
             tx.put(VolumeRecord { reusable: false, ..record });
         }
         FormerData::Modified | FormerData::Unspecified => tx.put(record),

@@ -7,7 +7,7 @@ use quorate_model::{
 use quorate_proto::{agent::NodeVolume, common::CopyRole};
 
 use super::{
-    discard, emptied::is_emptied, former, has_failed_disk, is_lost, original, promotable, shutdown, summary,
+    discard, emptied::is_emptied, has_failed_disk, is_lost, original, promotable, shutdown, summary,
 };
 use crate::{
     ErrorKind, Rejection, State,
@@ -152,11 +152,6 @@ fn chosen_copy<'a>(state: &'a State, promote: &VolumePromote) -> Result<&'a Volu
     if name == copy_name || !is_usable || !replaced.is_none_or(fits) {
         let why = "it needs two different local volumes of the same kind, of which the copy has data";
         return Err(wrong_state(format!("volume {copy_name} cannot take the place of {name}: {why}")));
-    }
-    if former::is_partial(record) {
-        return Err(wrong_state(format!(
-            "volume {copy_name} has only the files that differed from its volume: read them with quorate cp"
-        )));
     }
     replaced.map_or(Ok(()), copies::require_replaceable)?;
     if users(state, namespace).iter().any(|(mounted, _)| mounted == copy_name) {

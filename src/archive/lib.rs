@@ -2,10 +2,12 @@
 //!
 //! All calls block, and callers buffer the stream. The README lists the guarantees and the limits.
 
+#![cfg_attr(not(feature = "mirror"), allow(dead_code, reason = "only mirrors use some helpers"))]
+
 mod entry;
 mod error;
 mod format;
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", feature = "mirror"))]
 pub mod mirror;
 mod node;
 mod pack;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{JobSpec, NodeId, NodeStatus, capability};
+use quorate_model::{JobSpec, NodeId, NodeStatus, Volume, VolumeOptions, capability};
 use quorate_orchestrator::volumes::standby::due_meanwhile;
 use quorate_state::{
     Command,
@@ -12,8 +12,9 @@ use quorate_state::{
 use quorate_wire::agent::{FormerData, VolumeStatus};
 
 use crate::{
-    paths::writing,
-    scenario::{Scenario, drain},
+    cluster::service,
+    paths::{mount, named, writing},
+    scenario::{Scenario, apply, drain},
     standby::{automatic, lead_with, promotions, protected, sets, shut_down},
     volume_copies::{DATA, at, lead, move_to, obey, places, promote, running, state},
     volumes::{delete, has},
@@ -121,6 +122,27 @@ fn after_a_power_cut_the_kept_copy_seeds_the_standby_copy_and_stays_only_if_it_h
             has(&places(&s), "web.data.0@n0");
         }
     }
+}
+
+#[test]
+fn a_kept_copy_that_was_in_use_when_it_was_found_redundant_stays() {
+    let (mut s, id) = current(automatic());
+    cut_power(&mut s);
+    boot(&mut s, 0);
+    let options = VolumeOptions { external: true, ..VolumeOptions::default() };
+    let kept = Volume::Named { source: id.clone(), options };
+    s.run(apply(mount(named("rescue", service(1)), kept, false)), 0);
+    let redundant = reports(&id, FormerData::Redundant);
+    lead_with(&mut s, 5, &redundant);
+    s.cluster.delete("rescue", true);
+    lead_with(&mut s, 5, &redundant);
+    lead_with(&mut s, 5, &|node, status| {
+        redundant(node, status);
+        if status.former() == FormerData::Redundant {
+            status.error = "any later change of its report".to_owned();
+        }
+    });
+    has(&places(&s), "Kept@n0");
 }
 
 #[test]

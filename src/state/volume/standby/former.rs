@@ -247,12 +247,17 @@ pub(super) fn spare(tx: &mut Transaction<'_>, copy: VolumeRecord) -> Option<Volu
 pub(in crate::volume) fn store_reported(tx: &mut Transaction<'_>, record: VolumeRecord) {
     let is_kept = record.spec().role() == Some(CopyRole::Kept);
     let is_unproven = record.spec().superseded_ms > 0 && (record.reusable || record.has_former_data);
+    // A copy that was in use when it was found redundant may have got writes since.
+    let earlier = tx.state.volume(&record.spec().namespace, &record.spec().name);
+    let is_news = earlier.is_none_or(|earlier| reported(earlier) != reported(&record));
     match reported(&record) {
         FormerData::Modified if is_unproven => {
             tx.put(VolumeRecord { reusable: true, ..copies::as_kept(tx.state, record) });
         }
         FormerData::Foreign if is_unproven => copies::keep(tx, record),
-        FormerData::Redundant if is_kept && is_idle(tx.state, &record) => copies::erase(tx, &record),
+        FormerData::Redundant if is_kept && is_news && is_idle(tx.state, &record) => {
+            copies::erase(tx, &record)
+        }
         FormerData::Foreign | FormerData::Redundant => {
             tx.put(VolumeRecord { reusable: false, ..record });
         }

@@ -23,6 +23,7 @@ pub(super) enum Kind {
     Limit,
     Replication,
     Consistency,
+    Pause,
 }
 
 impl Kind {
@@ -43,6 +44,7 @@ impl Kind {
             Self::Limit => "limit",
             Self::Replication => "replication",
             Self::Consistency => "consistency",
+            Self::Pause => "pause",
         }
     }
 }

@@ -16,12 +16,12 @@ const REMEDY: &str =
 /// States the pause of the last update, if visitors notice it.
 pub(super) fn of_set(set: &Set<'_>) -> Option<Gap> {
     let pause_ms = set.copies.iter().map(|copy| copy.pause_ms).max()?;
-    Some(Gap::warning(Kind::Data, describe(pause_ms)?, REMEDY))
+    Some(Gap::warning(Kind::Pause, describe(pause_ms)?, REMEDY))
 }
 
 /// What the summary must add, since `up` shows no more than that. The report lists the other services.
 pub(super) fn qualifier(gaps: &[SurvivalGap]) -> Option<String> {
-    let gap = gaps.iter().find(|gap| gap.remedy == REMEDY)?;
+    let gap = gaps.iter().find(|gap| gap.kind == Kind::Pause.as_str())?;
     Some(format!("; {}: {}", gap.service, gap.message))
 }
 
@@ -39,7 +39,7 @@ mod tests {
     #[test]
     fn the_summary_repeats_a_pause_and_no_other_gap() {
         let other = SurvivalGap { service: "db".into(), message: "paused".into(), ..SurvivalGap::default() };
-        let pause = SurvivalGap { remedy: REMEDY.into(), ..other.clone() };
+        let pause = SurvivalGap { kind: "pause".into(), ..other.clone() };
         assert_eq!(qualifier(std::slice::from_ref(&other)), None);
         assert_eq!(qualifier(&[other, pause]).unwrap(), "; db: paused");
     }

@@ -1,4 +1,4 @@
-//! Keeps the one-shot services of a stack in step with its standby copies (ADR 0077).
+//! Keeps the one-shots of a stack, which are its batch services and one-off commands, in step with its standby copies (ADR 0077).
 //!
 //! A migration writes through another service, so every volume of its stack may have its writes. A copy has them if its
 //! update was ordered after the success was recorded.
@@ -6,7 +6,10 @@
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Job, JobKind, JobStatus, Revision, Task, protection::promotion_limit};
+use quorate_model::{
+    Feature, Job, JobKind, JobStatus, Revision, Task, TaskState,
+    protection::{promotion_limit, standby_interval},
+};
 
 use crate::{
     State,
@@ -23,8 +26,8 @@ use crate::{
     },
 };
 
-/// A copy that cannot be updated holds nothing up once it is this old. That outlasts a failover.
-const MAX_AWAITED_AGE: Duration = Duration::from_secs(90);
+/// How long a copy that cannot be updated is awaited, from the success or from when its update was due. That outlasts a failover.
+const PATIENCE: Duration = Duration::from_secs(90);
 
 /// A standby copy that lacks the writes of a one-shot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,22 +47,32 @@ impl fmt::Display for AwaitedCopy<'_> {
     }
 }
 
-/// The number of successes that a job needs, if it is a one-shot service of a stack.
+/// The number of successes that a job needs, if it is a one-shot of a stack.
 fn completions(state: &State, job: &Job) -> Option<u32> {
     let spec = job.spec()?;
     let JobKind::Batch { completions, .. } = spec.kind else { return None };
-    let is_service = !spec.job_options.stack.is_empty()
+    let is_one_shot = !spec.job_options.stack.is_empty()
         && !spec.job_options.indexed
         && !spec.is_template()
-        && spec.task_options.one_off.is_none()
         && state.run(job.id).is_none();
-    (is_service && state.has(Feature::CopiedOneShots)).then_some(completions)
+    (is_one_shot && state.has(Feature::CopiedOneShots)).then_some(completions)
+}
+
+/// A one-off command is never repeated, so it fails where a service would run again.
+fn is_one_off(job: &Job) -> bool {
+    job.spec().is_some_and(|spec| spec.task_options.one_off.is_some())
 }
 
 /// The revision of the last success of a one-shot that has had all of them, and is not complete yet.
 fn unconfirmed_since(state: &State, job: &Job) -> Option<u64> {
     let has_succeeded = job.status == JobStatus::Active && job.succeeded >= completions(state, job)?;
     has_succeeded.then(|| progress_of(state, job).succeeded_revision)
+}
+
+/// Whether a one-shot has succeeded, and is not complete yet.
+#[must_use]
+pub fn is_unconfirmed(state: &State, job: &Job) -> bool {
+    unconfirmed_since(state, job).is_some()
 }
 
 /// The one-shots of the stacks that mount a group.
@@ -90,6 +103,8 @@ pub fn awaits<'a>(state: &'a State, group: &Group<'a>, set: &Set<'_>) -> bool {
 pub fn awaited_copies<'a>(state: &'a State, job: &'a Job, now: Timestamp) -> Vec<AwaitedCopy<'a>> {
     let Some(revision) = unconfirmed_since(state, job) else { return Vec::new() };
     let namespace = job.namespace.as_str();
+    let successes = state.tasks_of(job.id).filter(|task| task.status.state == TaskState::Complete);
+    let succeeded_at = successes.map(|task| task.status.at).max().unwrap_or(now);
     let awaited = |group: &Group<'a>| {
         let name = group.volumes.first().copied()?.spec().name.as_str();
         let set = standby::promotable(state, group, name).ok().filter(|set| lacks(set, revision))?;
@@ -98,8 +113,9 @@ pub fn awaited_copies<'a>(state: &'a State, job: &'a Job, now: Timestamp) -> Vec
             && set.emptied_ms().is_none()
             && group.immovable(state).is_none();
         let obstacle = obstacle(state, group, &set);
-        let age = now.since(Timestamp::from_millis(set.copied_ms()?));
-        let is_given_up = obstacle.is_some() && age > MAX_AWAITED_AGE;
+        let interval = standby_interval(&policies::standby(state, namespace, group))?;
+        let due_at = Timestamp::from_millis(set.copied_ms()?).saturating_add(interval);
+        let is_given_up = obstacle.is_some() && now.since(due_at.min(succeeded_at)) >= PATIENCE;
         (can_be_updated && !is_given_up).then(|| AwaitedCopy { volume: name, node: set.node(), obstacle })
     };
     let groups = groups::of_jobs(state, namespace, &state.with_stack_jobs(job));
@@ -134,18 +150,20 @@ pub(crate) fn is_repeating(state: &State, job: &Job) -> bool {
         && progress_of(state, job).first_counted_task > 0
 }
 
-/// Makes the one-shots run again whose writes a promotion is about to lose.
+/// Takes their successes from the one-shots whose writes a promotion is about to lose.
 pub(crate) fn repeat_lost(tx: &mut Transaction<'_>, promote: &VolumePromote) {
     for (job, has_lost_success) in undone_by(tx.state, promote) {
-        // With `started_version`, the wait for its dependencies begins again.
-        let progress = DependencyProgress {
-            started_version: 0,
-            first_counted_task: tx.state.meta.next_task,
-            ..progress_of(tx.state, &job)
-        };
+        let runs_again = !is_one_off(&job);
+        let mut progress = progress_of(tx.state, &job);
+        progress.first_counted_task = tx.state.meta.next_task;
+        if runs_again {
+            // The wait for its dependencies begins again.
+            progress.started_version = 0;
+        }
         tx.state.put_unwatched(progress);
         if has_lost_success {
-            put_status(tx.state, tx.edit.at, &Job { succeeded: 0, ..job }, JobStatus::Active, tx.events);
+            let status = if runs_again { JobStatus::Active } else { JobStatus::Failed };
+            put_status(tx.state, tx.edit.at, &Job { succeeded: 0, ..job }, status, tx.events);
         }
     }
 }
@@ -165,7 +183,8 @@ fn undone_by(state: &State, promote: &VolumePromote) -> Vec<(Job, bool)> {
     let undone = |job: &Job| {
         let has_lost_success = job.succeeded > 0 && lacks(&set, progress_of(state, job).succeeded_revision);
         let is_running = state.tasks_of(job.id).any(|task| task.is_live() && task.node.is_some());
-        let is_wanted = matches!(job.status, JobStatus::Active | JobStatus::Complete);
+        let is_wanted =
+            job.status == JobStatus::Active || (job.status == JobStatus::Complete && !is_one_off(job));
         (is_wanted && (has_lost_success || is_running)).then(|| (job.clone(), has_lost_success))
     };
     beside(state, &group).into_iter().filter_map(undone).collect()

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_model::{Job, Task, TaskState, Term};
-use quorate_state::{Command, State};
+use quorate_state::{Command, State, one_shot};
 use tracing::{debug, info};
 
 use crate::{
@@ -50,5 +50,7 @@ fn needs_client(view: &State, job: &Job) -> bool {
     // A silent node may have started the task without being able to report it.
     let may_have_started = |task: &Task| task.status.state >= TaskState::Running || view.is_lost(task);
     let is_waiting = || job.status.wants_tasks() && !view.tasks_of(job.id).any(|task| may_have_started(task));
-    job.status != quorate_model::JobStatus::Purging && (one_off.remove || is_waiting())
+    // Its client is no longer attached, but waits to learn whether the standby copies have got the writes.
+    let is_awaited = one_shot::is_unconfirmed(view, job);
+    job.status != quorate_model::JobStatus::Purging && !is_awaited && (one_off.remove || is_waiting())
 }

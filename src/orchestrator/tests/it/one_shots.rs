@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_model::{JobId, JobSpec, JobStatus, NodeId, NodeStatus, TaskState, options::Dependency};
+use quorate_model::{
+    JobId, JobSpec, JobStatus, NodeId, NodeStatus, RestartCondition, TaskState,
+    options::{Dependency, OneOffOptions},
+};
 use quorate_orchestrator::volumes::{
     mirror::{Ending, Mirror, interrupted},
     orders::{Runner, Work},
@@ -30,6 +33,16 @@ fn after(job: &str, condition: &str, mut spec: JobSpec) -> JobSpec {
 /// Starts `import` on n2, after the database `web`.
 fn start(s: &mut Scenario) -> JobId {
     let job = s.cluster.submit(in_shop(only_on("n2", after("web", "healthy", batch(1, 1)))));
+    s.wait(0);
+    job
+}
+
+/// The same as `compose run` does it.
+fn start_one_off(s: &mut Scenario) -> JobId {
+    let mut spec = in_shop(only_on("n2", after("web", "healthy", batch(1, 1))));
+    spec.restart.condition = RestartCondition::Never;
+    spec.task_options.one_off = Some(OneOffOptions { job: "web".to_owned(), ..OneOffOptions::default() });
+    let job = s.cluster.submit(spec);
     s.wait(0);
     job
 }
@@ -159,4 +172,47 @@ fn nothing_waits_without_a_copy_that_could_take_over() {
     s.wait(0);
     finish(&mut s, outside);
     assert_eq!(status(&s, outside), JobStatus::Complete);
+}
+
+#[test]
+fn a_one_off_command_is_complete_only_after_an_update() {
+    let mut s = protected(automatic());
+    let job = start_one_off(&mut s);
+    finish(&mut s, job);
+    has(&waiting_for(&s, job), "to have its writes");
+    let update = due_update(&s).unwrap();
+    conclude(&mut s, &update, true);
+    fail_over(&mut s);
+    assert_eq!(status(&s, job), JobStatus::Complete);
+}
+
+#[test]
+fn a_one_off_command_whose_writes_are_lost_fails_and_is_not_repeated() {
+    for ends_first in [true, false] {
+        let mut s = protected(automatic());
+        let job = start_one_off(&mut s);
+        if ends_first {
+            finish(&mut s, job);
+        }
+        fail_over(&mut s);
+        if !ends_first {
+            finish(&mut s, job);
+        }
+        assert_eq!(status(&s, job), JobStatus::Failed, "{ends_first}");
+        lead(&mut s, 30);
+        assert_eq!((state(&s).tasks_of(job).count(), s.cluster.count(job, TaskState::Complete)), (1, 1));
+    }
+}
+
+#[test]
+fn a_copy_with_a_long_interval_is_awaited_through_a_failover() {
+    let mut spec = automatic();
+    let standby = spec.job_options.standby.as_mut().unwrap();
+    (standby.every, standby.max_age) = ("10m".to_owned(), "1h".to_owned());
+    let mut s = protected(spec);
+    s.wait(200);
+    let job = start_one_off(&mut s);
+    finish(&mut s, job);
+    fail_over(&mut s);
+    assert_eq!(status(&s, job), JobStatus::Failed);
 }

@@ -1,5 +1,6 @@
 //! `compose run`
 
+mod copies;
 mod streams;
 mod submit;
 mod waiting;
@@ -175,7 +176,14 @@ pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure>
             .written(&json!({"namespace": job.namespace, "name": job.name}), &job.name, || job.name.clone());
     }
     let mut signals = Signals::listen()?;
-    let (has_started, ended) = Box::pin(streams::connect(context, &submitted, &one_off, &mut signals)).await;
+    let (has_started, mut ended) =
+        Box::pin(streams::connect(context, &submitted, &one_off, &mut signals)).await;
+    if ended.is_ok() {
+        ended = tokio::select! {
+            copied = Box::pin(copies::until_copied(context, &submitted)) => copied,
+            (_, interrupted) = signals.next() => Err(interrupted),
+        };
+    }
     if one_off.remove || !has_started {
         tokio::select! {
             () = remove(context, job) => {}

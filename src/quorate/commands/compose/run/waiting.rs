@@ -17,7 +17,7 @@ use crate::render::words::printable;
 
 const POLL: Duration = Duration::from_millis(200);
 /// A quicker start shows no progress.
-const SILENT: Duration = Duration::from_secs(2);
+pub(super) const SILENT: Duration = Duration::from_secs(2);
 
 /// Waits until the job's task has started. Pulling its image has no time limit.
 pub(super) async fn until_started(context: &Context, submitted: &Submitted) -> Result<(), Failure> {
@@ -85,7 +85,11 @@ async fn survey(context: &Context, submitted: &Submitted) -> Result<Survey, Fail
     Ok(Survey { all, waiting_for, tasks })
 }
 
-async fn read(context: &Context, submitted: &Submitted, job: &str) -> Result<(Job, Vec<Task>), Failure> {
+pub(super) async fn read(
+    context: &Context,
+    submitted: &Submitted,
+    job: &str,
+) -> Result<(Job, Vec<Task>), Failure> {
     let namespace = submitted.job.namespace.clone();
     let request = GetJobRequest { namespace: namespace.clone(), name: job.to_owned(), ..Default::default() };
     let found = context.client.get_job(request).await?.job.unwrap_or_default();

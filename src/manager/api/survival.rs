@@ -9,11 +9,16 @@ use quorate_model::{InvalidList, Job, JobSpec, explain::abbreviate, survival::NO
 use quorate_orchestrator::{
     promises::{
         admission::{self, Admission},
-        cause, fatal_gaps,
+        cause, fatal_gaps, watch,
     },
     survival::{Inputs, Scope, fail_if_down, report, unrecorded_images},
 };
-use quorate_state::{Command, ErrorKind, Rejection, State, access::Permission, pb::ImageOperation, promise};
+use quorate_state::{
+    Actor, Command, ErrorKind, Rejection, State,
+    access::Permission,
+    pb::{BrokenPromise, ImageOperation, PromiseChanges, stack_operation::Action},
+    promise,
+};
 use quorate_wire::{
     api::{
         self as pb, SurvivalGap, SurvivalReport, namespace,
@@ -22,6 +27,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 use tonic::Request;
+use tracing::debug;
 
 use super::{JobApi, common::apply_to};
 use crate::{access, core::Core, relay::Lookups, request::name, stack_reports};
@@ -47,12 +53,31 @@ pub(super) async fn check_stack(
     let images = unrecorded_images(&view, Scope::Stack { namespace: &namespace, name: stack.as_str() });
     let inputs =
         Inputs { found_images: api.relays.find_images(&view, &images).await, ..core.survival_inputs(&view) };
+    // The leader's own watch knows only the recorded images, and would take back a verdict that rests on others.
+    let broken =
+        promise::broken_by_stack(&view, namespace.as_str(), stack.as_str()).filter(|_| images.is_empty());
     let own_core = core.clone();
     let work = move |view: &State| {
         check(&own_core, view, &inputs, Scope::Stack { namespace: &namespace, name: stack.as_str() })
     };
-    let report = Some(core.plans.check(&view, work).await?);
-    Ok(pb::CheckStackResponse { meta: Some(core.meta(&view)), report })
+    let report = core.plans.check(&view, work).await?;
+    if let Some(broken) = broken.filter(|_| watch::holds(&report)) {
+        Box::pin(end_record(core, broken.clone())).await;
+    }
+    Ok(pb::CheckStackResponse { meta: Some(core.meta(&view)), report: Some(report) })
+}
+
+/// Does what the leader's watch would do some seconds later, so that the status is not degraded after a check has passed.
+async fn end_record(core: &Core, broken: BrokenPromise) {
+    let leadership = core.node.leadership().borrow().clone();
+    if !leadership.me {
+        return;
+    }
+    let command = Action::RecordPromises(PromiseChanges { broken: Vec::new(), ended: vec![broken] }).into();
+    let actor = Actor::Manager(core.name.clone());
+    if let Err(error) = core.proposer.submit_fenced(actor, leadership.term, command).await {
+        debug!(%error, "cannot record that a promise holds again");
+    }
 }
 
 pub(super) async fn check_cluster(

@@ -77,7 +77,7 @@ impl Watch {
             let streaks = self.0.entry(key.clone()).or_default();
             let recorded = promise::broken(view, namespace, subject);
             let lasted = |since: &mut Option<Mono>| now.since(*since.get_or_insert(now));
-            if report.promise() <= SurvivalVerdict::Survives {
+            if holds(report) {
                 // At once, so that the status agrees with `check`. The patience keeps the record from flapping.
                 *streaks = Streaks::default();
                 changes.ended.extend(recorded.cloned());
@@ -104,6 +104,12 @@ impl Watch {
         changes.ended.truncate(MAX_CHANGES);
         changes
     }
+}
+
+/// Whether a report ends the record of a broken promise.
+#[must_use]
+pub fn holds(report: &SurvivalReport) -> bool {
+    report.promise() <= SurvivalVerdict::Survives
 }
 
 fn has_closed(recorded: &BrokenPromise, report: &SurvivalReport) -> bool {

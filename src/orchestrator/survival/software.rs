@@ -13,7 +13,7 @@ struct Software {
     names: &'static [&'static str],
     /// The settings that list members.
     peers: &'static [&'static str],
-    /// The settings whose value all members share.
+    /// The settings whose value all members share, if they have them.
     shared: &'static [&'static str],
     /// The settings with the number of members.
     sizes: &'static [&'static str],
@@ -25,7 +25,7 @@ const BLANK: Software =
     Software { title: "", names: &[], peers: &[], shared: &[], sizes: &[], companion: "" };
 /// Stands for the image among the settings.
 const IMAGE: &str = "own_image";
-/// Stands for each argument that is a URL.
+/// Stands for the URLs among the arguments of `minio server`.
 const URL: &str = "url_argument";
 
 const KNOWN: &[Software] = &[
@@ -52,7 +52,8 @@ const KNOWN: &[Software] = &[
         title: "a Kafka cluster",
         names: &["kafka"],
         peers: &["controller_quorum_voters", "controller_quorum_bootstrap_servers"],
-        shared: &["zookeeper_connect"],
+        // Kafka Connect and the REST proxy have the same setting under other prefixes.
+        shared: &["kafka_zookeeper_connect", "kafka_cfg_zookeeper_connect"],
         ..BLANK
     },
     Software {
@@ -142,7 +143,17 @@ fn host_of(entry: &str) -> Option<&str> {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let host = address.split([':', '/']).next()?.trim_matches(['[', ']', '"', '\'']);
     let is_port = host.bytes().all(|digit| digit.is_ascii_digit());
-    (!is_port && !matches!(host, "localhost" | "127.0.0.1")).then_some(host)
+    (!is_port && !matches!(host, "localhost" | "127.0.0.1" | "0.0.0.0")).then_some(host)
+}
+
+/// The URLs after `server`, as far as that command goes. A script beside it may name the server's own address.
+fn server_urls<'a>(words: &[&'a str]) -> Vec<&'a str> {
+    let is_command = |position: &usize| {
+        words[*position] == "server" && words[..*position].last().is_none_or(|word| word.ends_with("minio"))
+    };
+    let Some(position) = (0..words.len()).find(is_command) else { return Vec::new() };
+    let arguments = words[position..].iter().copied().take_while(|word| !word.contains(['&', ';', '|']));
+    arguments.filter(|word| word.starts_with("http")).collect()
 }
 
 impl<'a> Instance<'a> {
@@ -160,10 +171,9 @@ impl<'a> Instance<'a> {
                 let next = words.get(position + 1).copied().filter(|next| !next.starts_with('-'));
                 let (name, value) = word.split_once('=').unwrap_or((word, next.unwrap_or_default()));
                 settings.push((setting_name(name), value));
-            } else if word.starts_with("http") && words.contains(&"server") {
-                settings.push((URL.to_owned(), word));
             }
         }
+        settings.extend(server_urls(&words).into_iter().map(|url| (URL.to_owned(), url)));
         Self { spec, image, words, settings }
     }
 
@@ -185,38 +195,45 @@ impl<'a> Instance<'a> {
             setting.strip_suffix(name).is_some_and(|rest| rest.is_empty() || rest.ends_with('_'))
         };
         let values = self.settings.iter().filter(|(setting, _)| is_named(setting)).map(|(_, value)| *value);
-        values.filter(|value| !matches!(*value, "" | "no" | "false")).collect()
+        values.filter(|value| !matches!(*value, "" | "0" | "no" | "off" | "false")).collect()
     }
 
-    fn hosts(&self, software: &Software) -> BTreeSet<&'a str> {
-        let lists = software.peers.iter().flat_map(|name| self.values(name));
-        lists.flat_map(|list| list.split([',', ';', ' ', '\n'])).filter_map(host_of).collect()
+    /// The hosts of each setting that lists members. Two settings may have different names for one member.
+    fn host_lists(&self, software: &Software) -> Vec<BTreeSet<&'a str>> {
+        let hosts = |name: &&str| {
+            let entries = self.values(name).into_iter().flat_map(|list| list.split([',', ';', ' ', '\n']));
+            entries.filter_map(host_of).collect::<BTreeSet<_>>()
+        };
+        software.peers.iter().map(hosts).filter(|hosts| !hosts.is_empty()).collect()
     }
 
     /// Whether its own settings and replicas show that it is not alone.
     fn has_peers(&self, software: &Software) -> bool {
-        let hosts = self.hosts(software);
+        let lists = self.host_lists(software);
         // MinIO writes `minio{1...4}`.
-        let lists_several = hosts.len() > 1 || hosts.iter().any(|host| host.contains("..."));
+        let lists_several =
+            lists.iter().any(|hosts| hosts.len() > 1 || hosts.iter().any(|host| host.contains("...")));
         let mut sizes = software.sizes.iter().flat_map(|name| self.values(name));
         let expects_several = sizes.any(|size| size.parse::<u32>().is_ok_and(|size| size > 1));
-        let can_join = !hosts.is_empty() || software.shared.iter().any(|name| !self.values(name).is_empty());
+        let can_join = !lists.is_empty() || software.shared.iter().any(|name| !self.values(name).is_empty());
         lists_several || expects_several || (can_join && self.spec.kind.width() > 1)
     }
 
     fn is_peer_of(&self, other: &Self, software: &Software) -> bool {
-        let agrees = |name: &&str| self.values(name).iter().any(|value| other.values(name).contains(value));
-        software.shared.iter().any(agrees) || self.lists(other, software) || other.lists(self, software)
+        let pairs = software.shared.iter().map(|name| (self.values(name), other.values(name)));
+        let common: Vec<_> = pairs.filter(|(own, theirs)| !own.is_empty() && !theirs.is_empty()).collect();
+        let agrees = !common.is_empty()
+            && common.iter().all(|(own, theirs)| own.iter().any(|value| theirs.contains(value)));
+        agrees || self.lists(other, software) || other.lists(self, software)
     }
 
     fn lists(&self, other: &Self, software: &Software) -> bool {
         let service = other.spec.labels.get(SERVICE_LABEL).map(String::as_str);
         let hostname = other.spec.main_container().map(|main| main.options.hostname.as_str());
-        let hosts = self.hosts(software);
-        [Some(other.spec.name.as_str()), service, hostname]
-            .into_iter()
-            .flatten()
-            .any(|name| hosts.contains(name))
+        let aliases = other.spec.task_options.networks.iter().flat_map(|network| &network.aliases);
+        let names = [Some(other.spec.name.as_str()), service, hostname].into_iter().flatten();
+        let lists = self.host_lists(software);
+        names.chain(aliases.map(String::as_str)).any(|name| lists.iter().any(|hosts| hosts.contains(name)))
     }
 }
 
@@ -269,6 +286,13 @@ mod tests {
                 "ab",
             ),
             (&["minio/minio | server http://minio{1...4}/data"], "a"),
+            (&["own | /usr/bin/minio server --address :9000 http://a/data http://b/data"], "a"),
+            (&["percona/percona-xtradb-cluster", "percona/percona-xtradb-cluster | | CLUSTER_JOIN=a"], "ab"),
+            (&["bitnami/kafka | | KAFKA_CFG_ZOOKEEPER_CONNECT=z:2181"; 2], "ab"),
+            (
+                &["zookeeper | | ZOO_SERVERS=server.1=0.0.0.0:2888:3888 server.2=b:2888:3888", "zookeeper"],
+                "ab",
+            ),
             (&["rabbitmq:4 | | RABBITMQ_ERLANG_COOKIE=x"; 2], "ab"),
             (&["nats | -js", "nats | -js --routes nats://user:secret@a:6222"], "ab"),
         ];
@@ -295,6 +319,16 @@ mod tests {
             &["elasticsearch | | discovery.type=single-node | cluster.initial_master_nodes=a"],
             &["minio/minio | server /data --console-address :9001", "minio/mc | alias set own http://a:9000"],
             &["rabbitmq | | RABBITMQ_ERLANG_COOKIE=x", "rabbitmq"],
+            &[
+                "confluentinc/cp-kafka | | KAFKA_ZOOKEEPER_CONNECT=z:2181",
+                "confluentinc/cp-kafka-rest | | KAFKA_REST_ZOOKEEPER_CONNECT=z:2181",
+                "confluentinc/cp-kafka-connect | | CONNECT_ZOOKEEPER_CONNECT=z:2181",
+            ],
+            &["zookeeper | | ZOO_SERVERS=server.1=a:2888:3888;0.0.0.0:2181"],
+            &["elasticsearch | | discovery.seed_hosts=a | cluster.initial_master_nodes=node-1"],
+            &["spilo-16 | | SCOPE=one", "spilo-16 | | SCOPE=other"],
+            &["minio/minio | server /data", "minio/mc | echo no server yet; mc alias set own http://a:9000"],
+            &["minio/minio | minio server /data & mc alias set own http://a:9000 && curl http://b/ready"],
         ];
         for services in table {
             assert_eq!(members(1, services), "", "{services:?}");

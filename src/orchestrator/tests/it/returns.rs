@@ -111,6 +111,7 @@ fn after_a_power_cut_the_kept_copy_seeds_the_standby_copy_and_stays_only_if_it_h
     for (found, kept) in [(FormerData::Unspecified, "Kept@n0 "), (FormerData::Redundant, "")] {
         let (mut s, id) = current(automatic());
         cut_power(&mut s);
+        has(&promotions(&s)[0], ", unless it turns out to have no lost write");
         boot(&mut s, 0);
         lead(&mut s, 1);
         assert_eq!(sets(&s)[1].copies[0].spec().seed_id, id);

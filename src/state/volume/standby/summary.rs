@@ -86,7 +86,6 @@ fn whereabouts(old: &VolumeRecord, fate: Fate) -> String {
     let Some((node, report)) = old.nodes.first_key_value() else { return String::new() };
     let data = if is_lost(old) { "what is left of the old data" } else { "the old data" };
     let path = if report.path.is_empty() { String::new() } else { format!(", in {}", report.path) };
-    let outlook =
-        if fate == Fate::Seed { ", and shrinks to the files that differ once that node is back" } else { "" };
+    let outlook = if fate == Fate::Seed { ", unless it turns out to have no lost write" } else { "" };
     format!("; {data} is kept as volume {} on {node}{path}{outlook}", old.spec().id)
 }

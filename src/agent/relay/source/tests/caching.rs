@@ -72,9 +72,10 @@ async fn a_damaged_cache_is_replaced() {
 async fn a_run_that_is_killed_while_it_fetches_leaves_the_cache_usable() {
     let (forge, _, node) = warm().await;
     let second = forge.commit("README", "1");
+    // Git outlives its run by a moment. If it could go on without its files, it would ask for everything.
+    let is_stalled = forge.stall_next_fetch();
     tokio::select! {
-        biased;
-        () = until(|| forge.take_sent_bytes() > 0) => {}
+        () = until(is_stalled) => {}
         report = node.deploy(&forge, run_of(&second)) => panic!("{report:?}"),
     }
     success(&node.deploy(&forge, run_of(&second)).await);

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -28,6 +28,7 @@ pub(super) struct Forge {
 struct Traffic {
     sent_bytes: AtomicUsize,
     logins: AtomicUsize,
+    stalls_next_fetch: AtomicBool,
 }
 
 impl Forge {
@@ -49,6 +50,12 @@ impl Forge {
     /// The bytes of the responses since the last call.
     pub(super) fn take_sent_bytes(&self) -> usize {
         self.traffic.sent_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    /// The next request after a greeting gets no response. The result tells whether it has arrived.
+    pub(super) fn stall_next_fetch(&self) -> impl Fn() -> bool {
+        self.traffic.stalls_next_fetch.store(true, Ordering::Relaxed);
+        || !self.traffic.stalls_next_fetch.load(Ordering::Relaxed)
     }
 
     /// How many requests had credentials.
@@ -115,6 +122,9 @@ async fn respond(
         return StatusCode::UNAUTHORIZED.into_response();
     }
     let is_greeting = uri.path().ends_with("/info/refs");
+    if !is_greeting && traffic.stalls_next_fetch.swap(false, Ordering::Relaxed) {
+        std::future::pending::<()>().await;
+    }
     let mut command = git(&dir);
     command.args(["upload-pack", "--stateless-rpc"]).args(is_greeting.then_some("--advertise-refs")).arg(".");
     command.env("GIT_PROTOCOL", if uri.path().starts_with("/old") { "version=0" } else { "version=2" });

@@ -34,7 +34,7 @@ pub use self::manifest::Manifest;
 use self::record::{Depth, Reader};
 pub use self::release::release;
 pub use self::scan::{OpenFiles, Options, Output, Scan, Scope, scan, scan_with};
-pub use self::switch::{install, is_vacant, single_file, withdraw};
+pub use self::switch::{clear, install, is_vacant, single_file, withdraw};
 pub use self::written::Written;
 use crate::MAX_DEPTH;
 use crate::error::{Context, Error, Result};

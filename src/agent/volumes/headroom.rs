@@ -49,6 +49,11 @@ pub(crate) fn check(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Whether a disk may have no room even for a directory or a record.
+pub(super) fn is_full(path: &Path) -> bool {
+    space(path).is_ok_and(|(free_bytes, _)| free_bytes < UNCHECKED_BYTES as u64)
+}
+
 /// Whether a directory's disk can take `bytes` without becoming nearly full.
 pub(super) fn fits(directory: &Path, bytes: u64) -> io::Result<bool> {
     let (free_bytes, total_bytes) = space(directory)?;

@@ -312,6 +312,7 @@ impl Volumes {
             return Ok(false);
         }
         held.proven_ms = order.superseded_ms;
+        Box::pin(self.clear_if_full(turn, held)).await?;
         Box::pin(self.vacate(turn, held)).await.map(|()| true)
     }
 

@@ -70,6 +70,19 @@ pub fn withdraw(path: &Path, copy: &Path, is_mount_point: bool) -> io::Result<()
     sync_parents(path)
 }
 
+/// Deletes what [`withdraw`] would take from `path`, which needs no space. A directory itself stays.
+pub fn clear(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+        Ok(found) if found.is_dir() => {
+            let directory = Node::open_root(path)?;
+            content(path)?.try_for_each(|name| directory.remove(name?.as_bytes()))
+        }
+        Ok(_) => fs::remove_file(path),
+    }
+}
+
 /// The file in the copy of a single file.
 pub fn single_file(copy: &Path) -> io::Result<Option<PathBuf>> {
     let entries = fs::read_dir(copy)?.take(2).collect::<io::Result<Vec<_>>>()?;

@@ -12,7 +12,7 @@ use quorate_wire::common::CopyRole;
 use super::{Site, place};
 use crate::volumes::inventory::Held;
 use crate::volumes::mounts::Mounts;
-use crate::volumes::{Turn, Volumes, blocking};
+use crate::volumes::{Turn, Volumes, blocking, headroom};
 
 impl Volumes {
     /// The other records whose data is at the same location.
@@ -97,18 +97,35 @@ impl Volumes {
         held.at_location && (held.is_replaced || held.emptied || self.held.borrow().values().any(shares_path))
     }
 
-    /// Takes data that a copy has replaced away from its location, if it is still there.
-    pub(in crate::volumes) async fn vacate(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
-        if !held.at_location {
-            return Ok(());
-        }
+    /// Fails unless the data at a location is the cluster's own, and nothing writes it.
+    async fn require_abandoned(&self, turn: &Turn, held: &Held) -> Result<(), Fault> {
         if self.is_foreign(held) {
             return Err(Fault::unavailable(
                 "it may have other data on this node now, which is never overwritten",
             ));
         }
         self.require_source(turn, held).await?;
-        self.require_unused(held).await?;
+        self.require_unused(held).await
+    }
+
+    /// Deletes unwanted data at its location if a disk is too full for [`Self::vacate`], which creates directories and records.
+    pub(super) async fn clear_if_full(&self, turn: &Turn, held: &Held) -> Result<(), Fault> {
+        let Some(path) = held.data_dir().filter(|_| held.at_location) else { return Ok(()) };
+        let disks = [path.clone(), self.root.clone()];
+        if !blocking(turn, move || Ok(disks.iter().any(|disk| headroom::is_full(disk)))).await? {
+            return Ok(());
+        }
+        self.require_abandoned(turn, held).await?;
+        require_no_mount_below(&path)?;
+        blocking(turn, move || mirror::clear(&path)).await
+    }
+
+    /// Takes data that a copy has replaced away from its location, if it is still there.
+    pub(in crate::volumes) async fn vacate(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        if !held.at_location {
+            return Ok(());
+        }
+        self.require_abandoned(turn, held).await?;
         let site = self.site(turn, &held.volume.location).await?;
         Box::pin(self.set_aside(turn, held)).await?;
         match site {
@@ -122,10 +139,7 @@ impl Volumes {
     pub(super) async fn set_aside(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
         let name = held.volume.engine_name();
         let path = self.destination(turn, held).await?;
-        if let Some(point) = Mounts::read().below(&path) {
-            let text = format!("cannot set {} aside: unmount {} first", path.display(), point.display());
-            return Err(Fault::unavailable(text));
-        }
+        require_no_mount_below(&path)?;
         let (copy_dir, data) = if matches!(self.site(turn, &held.volume.location).await?, Site::Engine(_)) {
             let data = self.create_plain_volume(&name).await?;
             (PathBuf::new(), data)
@@ -213,6 +227,11 @@ impl Volumes {
         tracing::info!(location = held.volume.location, "a copy has become the data at its location");
         self.record(turn, held).await
     }
+}
+
+fn require_no_mount_below(path: &Path) -> Result<(), Fault> {
+    let Some(point) = Mounts::read().below(path) else { return Ok(()) };
+    Err(Fault::unavailable(format!("cannot set {} aside: unmount {} first", path.display(), point.display())))
 }
 
 fn cannot_rename(from: &Path, to: &Path) -> impl Fn(io::Error) -> io::Error {

@@ -38,6 +38,18 @@ fn an_interrupted_move_into_a_mount_point_is_completed() {
 }
 
 #[test]
+fn clearing_a_path_spares_other_copies_and_what_links_lead_to() {
+    let node = Tree::in_memory(&format!(
+        "{COPY}; mkdir other copy/.quorate-volumes; touch file other/a copy/.quorate-volumes/b; ln -s ../other copy/link"
+    ));
+    for name in ["copy", "file", "absent"] {
+        mirror::clear(&node.path(name)).unwrap();
+        assert!(mirror::is_vacant(&node.path(name)).unwrap(), "{name}");
+    }
+    assert_eq!(node.query("find . ! -type d | sort"), "./copy/.quorate-volumes/b ./other/a");
+}
+
+#[test]
 fn nothing_at_the_path_is_overwritten() {
     let file = "mkdir copy; echo a >copy/data.quorate-file";
     for (copy, foreign, path) in [

@@ -230,6 +230,9 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result
     let failed: Vec<String> = failed_nodes(&existing).into_iter().map(str::to_owned).collect();
     // A complete set stays until the new one is. Without this, failed attempts would pile up.
     let unfinished = existing.into_iter().filter(|set| set.copied_ms().is_none());
+    // So does former data, which shows an earlier moment in full.
+    let is_last_resort = |set: &Set<'_>| set.node() != create.node && set.has_sole_former_data(&before);
+    let unfinished = unfinished.filter(|set| !is_last_resort(set));
     // One that has found other data in its place marks its node as unfit.
     let unfinished = unfinished.filter(|set| !set.copies.iter().any(|copy| copies::is_occupied(copy)));
     let unfinished: Vec<VolumeRecord> = unfinished.flat_map(|set| set.copies).cloned().collect();

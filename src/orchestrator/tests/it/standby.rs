@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Constraint, JobSpec, Name, NodeCondition, NodeId, NodeStatus, TaskState};
+use quorate_model::{Constraint, JobSpec, Name, NodeCondition, NodeId, NodeStatus, TaskState, capability};
 use quorate_orchestrator::volumes::standby::{LastChanges, last_changes, warnings};
 use quorate_state::{
     Command,
@@ -46,6 +46,16 @@ pub(crate) fn protected(spec: JobSpec) -> Scenario {
 
 pub(crate) fn lead_with(s: &mut Scenario, seconds: u64, fault: Fault<'_>) {
     (0..seconds).for_each(|_| lead_once_with(s, fault));
+}
+
+/// Registers a node as after a boot, with a current agent.
+pub(crate) fn boot(s: &mut Scenario, node: u32) {
+    let node = state(s).node(NodeId(node)).unwrap().clone();
+    let mut facts = node.facts.clone();
+    facts.conditions.clear();
+    facts.capabilities.insert(capability::RETURNS.to_owned());
+    let facts = Arc::new(facts);
+    s.run(Command::RegisterNode { name: node.name.clone(), agent: node.agent.clone(), facts }, 0);
 }
 
 fn register(s: &mut Scenario, is_shutting_down: bool) {
@@ -95,6 +105,39 @@ pub(crate) fn promotions(s: &Scenario) -> Vec<String> {
 
 fn alerts(s: &mut Scenario) -> String {
     pass(&mut s.cluster).join("\n")
+}
+
+#[test]
+fn former_data_whose_first_update_fails_stays_until_another_copy_is_complete() {
+    let fill_disk: fn(&mut Scenario) = |s| {
+        let failure = pb::StandbyReport {
+            namespace: "default".into(),
+            copies: sets(s)[0].names(),
+            error: "node n0: the disk is full".into(),
+            is_receiver_error: true,
+            ..Default::default()
+        };
+        (0..2).for_each(|_| s.run(Action::StandbyReport(failure.clone()), 0));
+    };
+    let cut_power: fn(&mut Scenario) = |s| {
+        s.cluster.judge(NodeId(0), NodeStatus::Down);
+        s.wait(15);
+    };
+    for fault in [fill_disk, cut_power] {
+        let mut s = protected(automatic());
+        (0..3).for_each(|node| boot(&mut s, node));
+        shut_down(&mut s);
+        s.cluster.judge(NodeId(0), NodeStatus::Down);
+        lead(&mut s, 45);
+        boot(&mut s, 0);
+        lead(&mut s, 1);
+        assert!(sets(&s)[0].has_former_data());
+        fault(&mut s);
+        lead(&mut s, 1);
+        assert_eq!(places(&s), "Standby@n0 Standby@n2 web.data.0@n1");
+        lead(&mut s, 5);
+        assert_eq!(places(&s), "Standby@n2 web.data.0@n1");
+    }
 }
 
 #[test]

@@ -69,6 +69,12 @@ impl Set<'_> {
     pub fn has_former_data(&self) -> bool {
         self.copies.iter().any(|copy| copy.has_former_data)
     }
+
+    /// Whether they are all that is left of that data, because no kept copy has it.
+    pub(super) fn has_sole_former_data(&self, state: &State) -> bool {
+        let has_seed = |copy: &NodeVolume| state.volume(&copy.namespace, &copy.seed_id).is_some();
+        !self.is_lost() && self.copies.iter().any(|copy| copy.has_former_data && !has_seed(copy.spec()))
+    }
 }
 
 fn is_supported(state: &State, record: &VolumeRecord) -> bool {

@@ -18,7 +18,7 @@ use tokio::sync::OwnedRwLockWriteGuard;
 
 use super::headroom::Headroom;
 use super::inventory::Held;
-use super::mirror::{Check, Peer, Shared, failure};
+use super::mirror::{Check, Peer, Shared, failure, require_room};
 use super::staging::Staging;
 use super::transfers::{refusal, unusable};
 use super::{Opened, Turn, Volumes, blocking};
@@ -55,9 +55,15 @@ fn last_change(data: &Path, includes_top: bool) -> io::Result<i128> {
 /// Fills the directory of a standby copy from a seed, and syncs it. Blocks.
 fn fill(seed: &Path, copy: &Opened, check: Check<'_>) -> Result<(), ApiError> {
     let target = open(&copy.data)?;
-    let mut headroom = Headroom::new(copy.shares_disk.then(|| copy.data.clone()));
+    let shared_disk = copy.shares_disk.then_some(&copy.data);
+    let reserve = |bytes| {
+        let room = shared_disk.map_or(Ok(()), |directory| require_room(directory, bytes, "it"));
+        room.map_err(|error| io::Error::other(error.message))
+    };
+    let mut headroom = Headroom::new(shared_disk.cloned());
     let progress = &mut |bytes: u64| check().and_then(|()| headroom.take(bytes as usize));
-    let copied = salvage::copy(&open(seed)?, &target, progress).and_then(|()| mirror::sync(&target));
+    let copied =
+        salvage::copy(&open(seed)?, &target, &reserve, progress).and_then(|()| mirror::sync(&target));
     copied.map_err(|error| failure(format_args!("cannot copy the data that this node had before: {error}")))
 }
 

@@ -9,15 +9,17 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt as _;
 
-use rustix::fs::{self, FileType, Mode, OFlags, SeekFrom};
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::listing::Listing;
-use super::{join, metadata, stored_name, top};
+use super::{disk_usage, holding, join, metadata, stored_name, top};
 use crate::error::{Context, Error, ErrorKind, Result};
 use crate::node::{Node, Status};
+use crate::pack::links::Links;
 use crate::root::{FinalSymlink, Root};
+use crate::summary::Report;
 use crate::{BUFFER_SIZE, MAX_DEPTH};
 
 /// The responses to this many questions fit into any pipe, so neither end waits for the other to read.
@@ -233,21 +235,34 @@ pub fn respond(
 
 /// Replaces the content of `target` with the directories, files and symlinks of `old`.
 ///
-/// `progress` gets the bytes that take up space, which those of a clone do not.
-pub fn copy(old: &Root, target: &Root, progress: Progress<'_>) -> Result<(), Error> {
-    let target = top(target)?;
-    let mut leftovers = Listing::open(&target, b".")?;
+/// A clone takes no space. Before the first file that cannot be cloned, `reserve` gets the size of `old`, and may refuse it.
+/// `progress` gets the bytes that take up space.
+pub fn copy(
+    old: &Root,
+    target: &Root,
+    reserve: &dyn Fn(u64) -> io::Result<()>,
+    progress: Progress<'_>,
+) -> Result<(), Error> {
+    let from = top(old)?;
+    let to = top(target)?;
+    let mut leftovers = Listing::open(&to, b".")?;
     while let Some(name) = leftovers.next()? {
-        target.remove(&name).context("remove", &name)?;
+        to.remove(&name).context("remove", &name)?;
     }
-    let mut copier = Copier { progress, buffer: vec![0; BUFFER_SIZE] };
-    let source = top(old)?;
-    copier.entries(&source, &target, b".", 0)?;
-    copier.metadata(&source, &target, b".")
+    let links = Links::default();
+    let mut copier =
+        Copier { old, target, reserve: Some(reserve), progress, links, buffer: vec![0; BUFFER_SIZE] };
+    copier.entries(&from, &to, b".", 0)?;
+    copier.metadata(&from, &to, b".")
 }
 
 struct Copier<'a> {
+    old: &'a Root,
+    target: &'a Root,
+    /// Until it has been called.
+    reserve: Option<&'a dyn Fn(u64) -> io::Result<()>>,
     progress: Progress<'a>,
+    links: Links,
     buffer: Vec<u8>,
 }
 
@@ -261,19 +276,20 @@ impl Copier<'_> {
             }
             let source = Node::open(from, &name).context("open", &path)?;
             let status = source.status().context("inspect", &path)?;
-            let is_directory = status.file_type.is_dir();
-            let created = match status.file_type {
-                FileType::Directory => fs::mkdirat(to, name.as_slice(), Mode::RWXU).map_err(io::Error::from),
+            match status.file_type {
+                FileType::Directory => fs::mkdirat(to, name.as_slice(), Mode::RWXU).context("copy", &path)?,
                 FileType::Symlink => {
                     let target = source.read_link().context("read", &path)?;
-                    fs::symlinkat(target.as_slice(), to, name.as_slice()).map_err(io::Error::from)
+                    fs::symlinkat(target.as_slice(), to, name.as_slice()).context("copy", &path)?;
                 }
-                FileType::RegularFile => self.file(&source, status.size, to, &name),
+                FileType::RegularFile => match self.links.visit(&path, &status, &mut Report::default()) {
+                    Some(earlier) => self.link(&earlier, to, &name, &path)?,
+                    None => self.file(&source, status.size, to, &name, &path)?,
+                },
                 _ => continue,
-            };
-            created.context("copy", &path)?;
+            }
             let copy = Node::open(to, &name).context("open", &path)?;
-            if is_directory {
+            if status.file_type.is_dir() {
                 self.entries(&source, &copy, &path, depth + 1)?;
             }
             self.metadata(&source, &copy, &path)?;
@@ -281,16 +297,26 @@ impl Copier<'_> {
         Ok(())
     }
 
-    fn file(&mut self, source: &Node, size: u64, directory: &Node, name: &[u8]) -> io::Result<()> {
-        let source = File::from(source.open_for_reading()?);
+    fn link(&self, earlier: &[u8], directory: &Node, name: &[u8], path: &[u8]) -> Result<()> {
+        let (parent, earlier) = holding::locate(self.target, earlier)?;
+        fs::linkat(&parent, earlier, directory, name, AtFlags::empty()).context("link", path)
+    }
+
+    fn file(&mut self, source: &Node, size: u64, directory: &Node, name: &[u8], path: &[u8]) -> Result<()> {
+        let source = File::from(source.open_for_reading().context("open", path)?);
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let copy = File::from(fs::openat(directory, name, flags, Mode::RUSR | Mode::WUSR)?);
-        (self.progress)(0)?;
+        let copy = fs::openat(directory, name, flags, Mode::RUSR | Mode::WUSR).context("create", path)?;
+        let copy = File::from(copy);
+        (self.progress)(0).map_err(Error::stream)?;
         if fs::ioctl_ficlone(&copy, &source).is_ok() {
             return Ok(());
         }
-        copy.set_len(size)?;
+        if let Some(reserve) = self.reserve.take() {
+            reserve(disk_usage(self.old)?).map_err(Error::stream)?;
+        }
+        copy.set_len(size).context("resize", path)?;
         read_blocks(&source, size, self.progress, &mut |offset, block| copy.write_all_at(block, offset))
+            .context("copy", path)
     }
 
     fn metadata(&mut self, source: &Node, copy: &Node, path: &[u8]) -> Result<()> {
@@ -348,13 +374,26 @@ mod tests {
             let [old, new, kept] =
                 ["old", "new", "kept"].map(|name| Root::open(&node.path().join(name)).unwrap());
             assert_eq!(differs(&old, &new), expected, "{change}");
-            copy(&old, &kept, &mut |_| Ok(())).unwrap();
+            copy(&old, &kept, &|_| Ok(()), &mut |_| Ok(())).unwrap();
             shell(
                 node.path(),
                 "diff -r --no-dereference -x pipe -x sparse old kept; [ $(du -sk kept | cut -f1) -lt 4000 ]",
             );
             assert_eq!(shell(node.path(), "tail -c 4 kept/sparse"), "end\n");
         }
+    }
+
+    #[test]
+    fn a_copy_asks_for_its_room_first_and_takes_no_more_for_hard_links() {
+        // It has no reflinks.
+        let node = tempfile::tempdir_in("/dev/shm").unwrap();
+        shell(node.path(), "mkdir -p old/d new; head -c 3000000 /dev/urandom >old/d/a; ln old/d/a old/z");
+        let [old, new] = ["old", "new"].map(|name| Root::open(&node.path().join(name)).unwrap());
+        let refuse = |bytes: u64| Err(io::Error::other(format!("{} MB", bytes / 1_000_000)));
+        assert_eq!(copy(&old, &new, &refuse, &mut |_| Ok(())).unwrap_err().message, "3 MB");
+        assert_eq!(disk_usage(&new).unwrap(), 0);
+        copy(&old, &new, &|_| Ok(()), &mut |_| Ok(())).unwrap();
+        shell(node.path(), "diff -r old new; [ new/d/a -ef new/z ]");
     }
 
     #[test]

@@ -12,6 +12,38 @@ use crate::volumes::mirror::{Peer, Receiver, Sender, Shared};
 
 /// After a pass that took longer, another one shortens the pause.
 pub(super) const LONG_PASS: Duration = Duration::from_secs(2);
+/// How many passes wait for the end of a burst of changes on the file system, such as the pull of an image.
+const FIRST_COPY_RETRIES: u32 = 10;
+/// The same for a copy that is growing older meanwhile.
+const UPDATE_RETRIES: u32 = 2;
+
+/// Decides when the passes end and the pause begins, which covers what has changed since the last one began.
+struct Passes {
+    previous: Duration,
+    retries: u32,
+}
+
+impl Passes {
+    fn new(order: &MirrorOrder) -> Self {
+        let retries = if is_first_copy(order) { FIRST_COPY_RETRIES } else { UPDATE_RETRIES };
+        Self { previous: Duration::MAX, retries }
+    }
+
+    /// Passes go on while they get much shorter, or while the pause would have to visit every file.
+    fn needs_another(&mut self, took: Duration, has_lost_track: bool) -> bool {
+        let previous = std::mem::replace(&mut self.previous, took);
+        if took > LONG_PASS && took <= previous / 2 {
+            return true;
+        }
+        let is_retried = has_lost_track && self.retries > 0;
+        self.retries -= u32::from(is_retried);
+        is_retried
+    }
+}
+
+fn is_first_copy(order: &MirrorOrder) -> bool {
+    !order.atomic || order.reclaims
+}
 
 impl Relays {
     pub(super) async fn mirror(&self, order: MirrorOrder, mut link: Link<'_>) -> Result<(), Ended> {
@@ -82,19 +114,17 @@ impl Relays {
             }
             MirrorMode::Paused => {
                 // This pass makes a copy promotable. The leases must name its node by then, as any later grant does.
-                if !order.atomic || order.reclaims {
+                if is_first_copy(order) {
                     self.core.lease.next_grant().await;
                 }
-                let mut previous = Duration::MAX;
-                // The pause covers what changes during the last pass, so passes go on while they get much shorter.
+                let mut passes = Passes::new(order);
                 loop {
                     let pass_began = clock.monotonic();
                     sender.run(Sender::send_live).await?;
                     let took = clock.monotonic().since(pass_began);
-                    if took <= LONG_PASS || took > previous / 2 {
+                    if !passes.needs_another(took, sender.run(Sender::has_lost_track).await?) {
                         break;
                     }
-                    previous = took;
                 }
                 let mut pause = order.pause.clone().unwrap_or_default();
                 // An incomplete copy has nothing to lose.
@@ -119,5 +149,29 @@ impl Relays {
             },
         };
         Ok(CopyResult { differs: !is_equal, ..result })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many passes run, if they take these seconds and the first `lost` of them lose track of the changes.
+    fn count(atomic: bool, seconds: &[u64], lost: usize) -> usize {
+        let mut passes = Passes::new(&MirrorOrder { atomic, ..MirrorOrder::default() });
+        let mut all = seconds.iter().cycle().enumerate();
+        let last = all.position(|(at, took)| !passes.needs_another(Duration::from_secs(*took), at < lost));
+        last.unwrap() + 1
+    }
+
+    #[test]
+    fn passes_go_on_while_they_get_much_shorter() {
+        assert_eq!([&[1][..], &[60, 20, 1], &[60, 40]].map(|seconds| count(true, seconds, 0)), [1, 3, 2]);
+    }
+
+    #[test]
+    fn the_pause_waits_for_a_pass_that_has_kept_track_but_not_for_ever() {
+        assert_eq!(count(false, &[60, 1, 1, 1], 3), 4);
+        assert_eq!([false, true].map(|atomic| count(atomic, &[1], usize::MAX)), [11, 3]);
     }
 }

@@ -217,6 +217,13 @@ impl Position {
         Some(Self { log, device, number })
     }
 
+    /// Whether some of the changes since then are unknown by now.
+    pub(super) fn is_lost(&self) -> bool {
+        let Ok(mut log) = self.log.lock() else { return true };
+        log.catch_up();
+        self.number < log.first
+    }
+
     /// The changes up to a later position, unless some are unknown.
     pub(super) fn changes_until(&self, later: &Self) -> Option<Changes> {
         let log = self.log.lock().ok().filter(|_| Arc::ptr_eq(&self.log, &later.log))?;

@@ -58,6 +58,12 @@ impl Manifest {
         self.segments.iter().fold(0, |sum, segment| sum.saturating_add(segment.data_bytes))
     }
 
+    /// Whether its file system has had more changes since its scan than can be recorded, so that the next scan visits everything.
+    #[must_use]
+    pub fn has_lost_track(&self) -> bool {
+        self.position.as_ref().is_some_and(Position::is_lost)
+    }
+
     /// Ends the recording of changes, which costs every writer on the file system a little.
     pub fn stop_tracking(&mut self) {
         self.position = None;

@@ -77,6 +77,12 @@ impl Sender {
         self.send_at_rest(check)
     }
 
+    /// Whether a pause would have to visit every file, only because too much has changed on a file system since the last pass.
+    pub(crate) fn has_lost_track(&mut self, _check: Check<'_>) -> Result<bool, ApiError> {
+        let mut manifests = self.trees.indices().filter_map(|index| self.trees.manifest(index));
+        Ok(manifests.any(Manifest::has_lost_track))
+    }
+
     /// Sends a pass without waiting for the disk first.
     pub(crate) fn send_at_rest(&mut self, check: Check<'_>) -> Result<(), ApiError> {
         self.peer.write(&[PASS])?;

@@ -210,7 +210,9 @@ fn lost_events_and_other_file_systems_lead_to_a_full_scan_as_root() {
     let limit: u32 =
         fs::read_to_string("/proc/sys/fs/fanotify/max_queued_events").unwrap().trim().parse().unwrap();
     pair.source.run(&format!("mkdir t; cd t; seq {limit} | xargs touch; cd ..; rm -r t; echo 2 >rows"));
+    assert!(pair.sent.as_ref().unwrap().has_lost_track());
     assert!(pair.update(nothing_open).visited > IDLE_FILES);
+    assert!(!pair.sent.as_ref().unwrap().has_lost_track());
     assert_eq!(pair.update(nothing_open).visited, 0);
 
     pair.source.run("mount -t tmpfs none mount");

@@ -139,5 +139,7 @@ features! {
         ReplicaHostnames,
         /// One-shots that are done only once the standby copies have their writes, and run again if those are lost.
         CopiedOneShots,
+        /// A grace period under `survive` that is too short to delay the failover.
+        PromptFences,
     }
 }

@@ -10,8 +10,10 @@ use std::{
 
 /// Covers clock drift and the time that a stop takes to be enforced.
 const MARGIN: Duration = Duration::from_secs(5);
-/// The longest grace period after a lapse under `survive`, where the failover waits for it.
+/// The longest grace period after a lapse under `survive`, for an agent of any release.
 const SURVIVAL_GRACE: Duration = Duration::from_secs(5);
+/// The same with [`crate::Feature::PromptFences`]. It ends early enough for the margin to cover it and its enforcement.
+const PROMPT_GRACE: Duration = Duration::from_secs(2);
 
 /// How long a fenced task may run after its agent sent a heartbeat that the leader confirmed. Finding the successor of a
 /// frozen leader can take more than one node lease.
@@ -27,11 +29,24 @@ pub fn extension(node_lease: Duration) -> Duration {
     instance_lease(node_lease).saturating_sub(node_lease)
 }
 
-/// The time from a lapse to SIGKILL, given the grace periods of the task's containers.
+/// The longest time from a lapse to SIGKILL, given the grace periods of the task's containers.
 #[must_use]
 pub fn lapse_grace(periods: impl Iterator<Item = Duration>, is_for_survival: bool) -> Duration {
     let longest = periods.max().unwrap_or_default();
     if is_for_survival { longest.min(SURVIVAL_GRACE) } else { longest }
+}
+
+/// The [`lapse_grace`] that an agent with [`crate::Feature::PromptFences`] gives.
+#[must_use]
+pub fn prompt_grace(periods: impl Iterator<Item = Duration>, is_for_survival: bool) -> Duration {
+    let grace = lapse_grace(periods, is_for_survival);
+    if is_for_survival { grace.min(PROMPT_GRACE) } else { grace }
+}
+
+/// The leader's [`fencing_delay`] for a task that only `survive` fences, if its agent gives the [`prompt_grace`].
+#[must_use]
+pub fn prompt_delay(node_lease: Duration) -> Duration {
+    fencing_delay(node_lease, Duration::ZERO)
 }
 
 /// How long a successor waits after the task's node was marked down, and after the task was last confirmed.
@@ -180,6 +195,8 @@ mod tests {
     fn the_leader_waits_longer_than_the_agent_takes() {
         for lease in [3, 5, 600].map(secs) {
             assert!(lease + fencing_delay(lease, secs(10)) > instance_lease(lease) + secs(10));
+            let killed = instance_lease(lease) + prompt_grace([secs(10)].into_iter(), true);
+            assert!(lease + prompt_delay(lease) >= killed + secs(3));
         }
     }
 

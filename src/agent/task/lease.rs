@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_base::{Clock, Mono};
-use quorate_model::fencing::{InstanceLease, extension, instance_lease, lapse_grace};
+use quorate_model::fencing::{InstanceLease, extension, instance_lease, prompt_grace};
 use quorate_model::{ClusterVersion, TaskId, TaskState};
 pub(crate) use quorate_network::fencing::boot_id;
 use quorate_network::fencing::{Filter, Instance, Leases, Promises, Store, uptime};
@@ -371,5 +371,5 @@ fn is_being_fenced(entry: &TaskEntry) -> bool {
 
 fn grace_of(entry: &TaskEntry) -> Duration {
     let containers = entry.assigned.workload.iter().flat_map(|workload| workload.spec.containers.values());
-    lapse_grace(containers.map(|container| container.stop.grace), entry.assigned.control.is_fenced())
+    prompt_grace(containers.map(|container| container.stop.grace), entry.assigned.control.is_fenced())
 }

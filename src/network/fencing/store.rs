@@ -127,9 +127,9 @@ impl Store {
         limited.map_or(Ok(()), |instance| self.write_limit(task, CONFIRMED, instance))
     }
 
-    /// Writes the second of uptime at which the task's watchdogs kill it. A working agent has done so by then.
+    /// Writes the second of uptime at which the task's watchdogs kill it: the first one after its grace period.
     fn write_limit(&self, task: u64, extension: &str, instance: &Instance) -> io::Result<()> {
-        let limit = instance.lease.deadline().map(|at| at.saturating_add(instance.grace).as_secs() + 2);
+        let limit = instance.lease.deadline().map(|at| at.saturating_add(instance.grace).as_secs() + 1);
         self.write(&format!("{task}.{extension}"), &limit.unwrap_or(i32::MAX as u64))
     }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{
     Feature, Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState,
-    fencing::{fencing_delay, lapse_grace},
+    fencing::{fencing_delay, lapse_grace, prompt_delay},
 };
 
 use crate::State;
@@ -191,11 +191,16 @@ impl State {
     #[must_use]
     pub fn fencing_delay(&self, task: &Task) -> Option<Duration> {
         let spec = self.spec_of(task).filter(|_| self.is_fenced(task))?;
+        let node_lease = self.settings().node_lease;
+        let is_for_survival = crate::promise::fences::is_confirmed(task);
+        let is_agent_prompt = self.has(Feature::PromptFences)
+            && self.node_of(task).is_some_and(|node| node.facts.has(Feature::PromptFences));
+        // A job that asks for a single instance may share its storage with the successor, so it keeps the whole margin.
+        if is_for_survival && is_agent_prompt && !spec.single_instance() {
+            return Some(prompt_delay(node_lease));
+        }
         let periods = spec.containers.values().map(|container| container.stop.grace);
-        Some(fencing_delay(
-            self.settings().node_lease,
-            lapse_grace(periods, crate::promise::fences::is_confirmed(task)),
-        ))
+        Some(fencing_delay(node_lease, lapse_grace(periods, is_for_survival)))
     }
 
     /// Why a task is not placed or not replaced, where the scheduler's explanation does not say.

@@ -336,6 +336,23 @@ fn the_stated_loss_covers_the_interval_and_the_fence() {
 }
 
 #[test]
+fn a_failover_waits_for_the_grace_period_only_for_an_older_agent_or_a_single_instance() {
+    let delay =
+        |s: &Scenario| state(s).tasks().find_map(|task| state(s).fencing_delay(task)).unwrap().as_secs();
+    let mut s = deployed([promised(database(1, 1))]);
+    assert_eq!(delay(&s), 15);
+
+    let mut older = state(&s).node(NodeId(0)).unwrap().facts.clone();
+    assert!(older.capabilities.remove(&quorate_model::capability::spec_capability(5)));
+    s.cluster.lab.node_with(0, older).unwrap();
+    assert_eq!(delay(&s), 20);
+
+    let mut single = promised(database(1, 1));
+    single.job_options.on_node_loss.get_or_insert_default().single_instance = true;
+    assert_eq!(delay(&deployed([single])), 20);
+}
+
+#[test]
 fn a_promise_is_pending_until_its_copies_exist() {
     let mut s = machines();
     s.cluster.submit(in_shop(pinned(promised(database(1, 1)))));

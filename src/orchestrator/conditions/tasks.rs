@@ -5,6 +5,7 @@ use quorate_state::{
     access::Permission,
     notification::{AlertKind, alert_key, last_failure, with_reason},
     pb::OpenAlert,
+    volume::members,
 };
 use quorate_wire::api::{ServiceVerdict, verdict::reason};
 
@@ -23,10 +24,12 @@ pub(super) fn check(stack: &Stack<'_>) -> Vec<Condition> {
 }
 
 /// How bad it is that a service has a problem.
-pub(super) fn impact(service: &Service<'_>) -> Severity {
+pub(super) fn impact(stack: &Stack<'_>, service: &Service<'_>) -> Severity {
     // Nobody visits a one-shot service. Those that wait for it have conditions of their own.
     let is_serving = service.status.counts.is_some_and(|counts| counts.ready > 0);
-    if is_serving || service.spec.kind.is_batch() { Severity::Degraded } else { Severity::Down }
+    let is_tolerable =
+        is_serving || service.spec.kind.is_batch() || members::is_dispensable(stack.view, service.spec);
+    if is_tolerable { Severity::Degraded } else { Severity::Down }
 }
 
 /// Whether a service is on its way, and nothing has gone wrong so far.
@@ -89,17 +92,17 @@ fn shortage(stack: &Stack<'_>, service: &Service<'_>) -> Option<Condition> {
             Condition::new(Severity::Pending, "converging", subject, &status.message, watch)
         }
         _ if !status.remedy.is_empty() => {
-            Condition::new(impact(service), &status.reason, subject, &status.message, &status.remedy)
+            Condition::new(impact(stack, service), &status.reason, subject, &status.message, &status.remedy)
         }
         // A crash loop looks healthy during each of its short runs.
         _ if is_looping => {
             let last = last_failure(stack.view, stack.view.tasks_of(service.job.id).map(AsRef::as_ref));
             let message = with_reason("it has crashed repeatedly, and has not been stable since", &last);
             let remedy = format!("read its output: {}", stack.compose(&format!("logs {}", service.name)));
-            Condition::new(impact(service), reason::CRASH_LOOP, subject, message, remedy)
+            Condition::new(impact(stack, service), reason::CRASH_LOOP, subject, message, remedy)
         }
         ServiceVerdict::Healthy => return None,
-        _ => Condition::new(impact(service), reason::NODE_DOWN, subject, &status.message, watch),
+        _ => Condition::new(impact(stack, service), reason::NODE_DOWN, subject, &status.message, watch),
     };
     let is_quiet = is_announced(stack, service, &condition);
     Some(Condition { is_quiet, ..condition }.needs(Permission::ReadTask))

@@ -145,8 +145,8 @@ impl<'a> Stack<'a> {
         let remedy = if !spec.declares_replication() {
             let per_slot = if has_replicas { "perSlot: true, " } else { "" };
             format!(
-                "give each volume x-quorate: {{{per_slot}replication: synchronous}} (or asynchronous), so that a member \
-                 waits for its machine instead"
+                "keep the data in named volumes with x-quorate: {{{per_slot}replication: synchronous}} (or asynchronous), \
+                 so that a member waits for its machine instead"
             )
         } else if !has_peers {
             "set replication on the volumes of all members, which must be services of this stack with one image".to_owned()

@@ -30,14 +30,17 @@ impl Aftermath<'_, '_> {
         };
         let left = peers.iter().filter(serves).count();
         let total = peers.len() + 1;
-        let is_synchronous = service.spec.member_volumes().any(|volume| volume.options.is_synchronous());
-        let is_enough = 2 * left > total || (2 * left == total && !is_synchronous);
-        if !is_enough {
+        if !members::suffice(service.spec, left, total) {
             let message = format!("only {left} of {total} members would remain");
-            let remedy = "run at least three members, each on a machine of its own: see quorate volume move";
+            let remedy = if peers.iter().all(|peer| members::serves(self.baseline.view, peer)) {
+                "run at least three members, each on a machine of its own: see quorate volume move"
+            } else {
+                "bring back the members that are not running"
+            };
             return impact.stay_down(Gap::fatal(Kind::Spread, message, remedy));
         }
-        impact.has_replication_lag = !is_synchronous;
+        impact.has_replication_lag =
+            !service.spec.member_volumes().any(|volume| volume.options.is_synchronous());
         let failover = service.spec.failover_time().unwrap_or_default();
         let message = format!("waits for its machine, with {left} of {total} members serving");
         impact.worsen(LossEffect::Continues, REROUTING.max(failover), message);

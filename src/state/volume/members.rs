@@ -34,6 +34,26 @@ pub fn peers<'a>(state: &'a State, spec: &JobSpec) -> Vec<&'a Job> {
     .collect()
 }
 
+/// Whether the application goes on with only `serving` of its `total` members. A synchronous one needs a majority.
+#[must_use]
+pub fn suffice(spec: &JobSpec, serving: usize, total: usize) -> bool {
+    let is_synchronous = spec.member_volumes().any(|volume| volume.options.is_synchronous());
+    2 * serving > total || (2 * serving == total && !is_synchronous)
+}
+
+/// Whether a member has a task that is ready.
+#[must_use]
+pub fn serves(state: &State, member: &Job) -> bool {
+    state.tasks_of(member.id).any(|task| state.is_ready(task))
+}
+
+/// Whether enough other members serve now to do without this one.
+#[must_use]
+pub fn is_dispensable(state: &State, spec: &JobSpec) -> bool {
+    let peers = peers(state, spec);
+    suffice(spec, peers.iter().filter(|peer| serves(state, peer)).count(), peers.len() + 1)
+}
+
 /// Whether other members have all the data of a group.
 #[must_use]
 pub fn covers(state: &State, group: &Group<'_>) -> bool {

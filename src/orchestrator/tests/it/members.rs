@@ -9,7 +9,7 @@ use quorate_state::{
     pb::{self, volume_operation::Action},
     volume::{groups::Group, standby::sets},
 };
-use quorate_wire::api::{SurvivalReport, SurvivalVerdict};
+use quorate_wire::api::{StackHealth, SurvivalReport, SurvivalVerdict};
 
 use crate::{
     cluster::{Cluster, service},
@@ -108,6 +108,19 @@ fn declared_members_get_a_node_each_and_wait_for_it() {
 
     lose_home_of(&mut s, "e3");
     assert_eq!((homes(&s), s.ready().len()), (before, 0));
+}
+
+#[test]
+fn the_stack_is_down_only_once_too_few_members_serve() {
+    let mut s = deployed(["e1", "e2", "e3"].map(|name| etcd(name, "synchronous")));
+    let health = |s: &Scenario| crate::conditions::report(&s.cluster).status.health();
+    lose_home_of(&mut s, "e3");
+    assert_eq!(health(&s), StackHealth::Degraded);
+    let report = check(&s);
+    assert_eq!(report.verdict(), SurvivalVerdict::Fails);
+    has(&report.gaps.iter().find(|gap| gap.service == "e1").unwrap().remedy, "bring back the members");
+    lose_home_of(&mut s, "e2");
+    assert_eq!(health(&s), StackHealth::Down);
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub(super) struct Held {
     /// As in [`VolumeStatus`], except that `is_replaced` stands for foreign data.
     #[prost(enumeration = "FormerData", tag = "23")]
     pub(super) former: i32,
-    /// Whether another directory has taken the place of its location since a task last ran on it.
+    /// Whether another directory or other files have taken the place of its data since a task last ran on it.
     #[prost(bool, tag = "24")]
     pub(super) is_replaced: bool,
     /// The `role_changed_ms` of the standby copy for which former data was put in place.

@@ -187,8 +187,9 @@ impl Volumes {
         }
         held.lost = false;
         held.emptied = verdict == Verdict::Emptied;
-        let has_other_top = held.witness.as_ref().is_some_and(|earlier| next.has_other_top(earlier));
-        let is_replaced = held.is_replaced || (verdict == Verdict::Intact && has_other_top);
+        let has_other_data =
+            held.witness.as_ref().is_some_and(|earlier| next.shows_other_data(earlier, finding));
+        let is_replaced = held.is_replaced || (verdict == Verdict::Intact && has_other_data);
         held.is_replaced = held.at_location && is_replaced && !(was_used && held.volume.copy.is_none());
         match verdict {
             Verdict::Intact => held.witness = Some(next),

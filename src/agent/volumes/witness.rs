@@ -156,9 +156,10 @@ impl Witness {
         self.is_spool
     }
 
-    /// Whether it has seen another directory than `earlier` has.
-    pub(super) fn has_other_top(&self, earlier: &Self) -> bool {
-        self.top.zip(earlier.top).is_some_and(|(now, then)| now != then)
+    /// Whether the look that has led to it and to `finding` has seen another directory than `earlier` has, or only other files.
+    pub(super) fn shows_other_data(&self, earlier: &Self, finding: Finding) -> bool {
+        let has_other_top = self.top.zip(earlier.top).is_some_and(|(now, then)| now != then);
+        has_other_top || matches!(finding, Finding::Gone { .. })
     }
 
     pub(super) fn may_have_data(&self) -> bool {
@@ -328,6 +329,23 @@ mod tests {
             run(node.path(), change);
             let verdicts = [true, false].map(|was_used| verdict(&witness, &data, Intact, was_used));
             assert_eq!(verdicts, [when_used, when_idle], "{start}; {change}");
+        }
+    }
+
+    #[test]
+    fn other_files_under_the_same_names_are_other_data() {
+        for (change, expected) in [
+            ("rm data/version; echo more >>data/base/1; seq 9 >data/new", false),
+            ("rm -r data/*; seq 99 >data/version", true),
+            ("mv data old; cp -a old data", true),
+        ] {
+            let node = tempfile::tempdir().unwrap();
+            let data = node.path().join("data");
+            run(node.path(), DATABASE);
+            let earlier = witness_of(&data, &Witness::default());
+            run(node.path(), change);
+            let (finding, next) = earlier.look(&data, Intact, Clock::system().now());
+            assert_eq!(next.shows_other_data(&earlier, finding), expected, "{change}");
         }
     }
 

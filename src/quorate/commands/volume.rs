@@ -246,16 +246,18 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
     let mut failures = Vec::new();
     let mut remainders = BTreeMap::new();
     let mut are_all_paths = true;
+    let mut titles = Vec::new();
     for text in &args.names {
         let (namespace, name) = qualify(context, text);
         // The deletion reports whatever is wrong with the name.
         let found = find(context, &namespace, &name).await.ok().flatten();
         let remainder = found.as_ref().and_then(remaining_data);
         remainders.extend(remainder.map(|text| (label(&namespace, &name), text)));
+        titles.push(with_freed_path(text, found.as_ref()));
         are_all_paths &= found.is_some_and(|volume| !volume.location.is_empty() && volume.copy.is_none());
     }
     let action = if are_all_paths { "Forget the node of" } else { "Delete all data in" };
-    confirm(&context.global, &format!("{action} volume {}?", args.names.join(", ")))?;
+    confirm(&context.global, &format!("{action} volume {}?", titles.join(", ")))?;
     let mut volumes = Vec::new();
     for text in &args.names {
         let (namespace, name) = qualify(context, text);
@@ -280,14 +282,28 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
     Failure::of_all(failures).map_or(Ok(()), Err)
 }
 
+/// A copy that was set aside lies in a directory that is named after it.
+fn is_set_aside(copy: &Volume) -> bool {
+    copy.path.contains(&copy.name)
+}
+
+/// Adds to a volume's name the path that is deleted with it, where a user may have put other files since.
+fn with_freed_path(name: &str, volume: Option<&Volume>) -> String {
+    match volume.filter(|volume| volume.frees_location && !is_set_aside(volume)) {
+        Some(Volume { location, node, .. }) => {
+            printable(&format!("{name} (everything in {location} on {node})"))
+        }
+        None => name.to_owned(),
+    }
+}
+
 /// What deleting the record of a path leaves on its node.
 fn remaining_data(volume: &Volume) -> Option<String> {
-    let Volume { location, path, node, .. } = volume;
+    let Volume { location, node, .. } = volume;
     let text = match volume.copy.as_ref().map(CopyOf::role) {
         _ if location.is_empty() || volume.frees_location => return None,
         None => format!("the data stays in {location}"),
-        // A copy that was set aside lies in a directory that is named after it, and is deleted.
-        Some(CopyRole::Kept | CopyRole::Retired) if !path.contains(&volume.name) => {
+        Some(CopyRole::Kept | CopyRole::Retired) if !is_set_aside(volume) => {
             format!("the data stays in {location} on {node}")
         }
         Some(_) => return None,
@@ -330,4 +346,28 @@ async fn classes(context: &Context) -> Result<(), Failure> {
     printer.list(&all, &all.classes, name, || {
         printer.table_or(empty, CLASSES, &all.classes, &ListArgs::default())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_question_names_a_path_whose_files_are_deleted() {
+        for (path, frees_location, expected) in [
+            ("/srv/app", true, "kept (everything in /srv/app on m3)"),
+            ("/srv/app", false, "kept"),
+            ("/volumes/kept.copy/data", true, "kept"),
+        ] {
+            let copy = Volume {
+                name: "kept".into(),
+                location: "/srv/app".into(),
+                node: "m3".into(),
+                path: path.into(),
+                frees_location,
+                ..Volume::default()
+            };
+            assert_eq!(with_freed_path("kept", Some(&copy)), expected);
+        }
+    }
 }

@@ -87,18 +87,20 @@ pub fn schedule_around(
     claims.hold_nominated(&mut ledger, view.nominees().map(|task| task.id));
     claims.hold(&mut ledger, &view.claimants().map(|task| task.id).collect::<Vec<_>>());
     claims.hold(&mut ledger, vacated);
+    let mut promotions = Promotions::reserve(&mut ledger);
     let (successors, others) = groups.split_at(groups.partition_point(|group| group.affinity.claims));
     for group in successors {
         let need = Need::of(view, &ledger, group);
         claims.release(&mut ledger, &group.tasks);
-        let left = &group.tasks[place::place(&mut ledger, group, &need, &mut placed)..];
+        let left = &group.tasks[promotions.place(&mut ledger, group, &need, &mut placed)..];
         if !left.is_empty() {
             unplaced.push((Arc::new(explain::explain(&mut ledger, &need)), left.to_vec()));
             claims.hold_nominated(&mut ledger, left.iter().copied());
             claims.hold(&mut ledger, left);
         }
     }
-    let mut promotions = Promotions::reserve(&mut ledger);
+    // A successor may have left the room that it had claimed.
+    promotions.renew(&mut ledger);
     // From here on nodes only fill up, so a need that failed once will fail again, unless it may use reserved room.
     let mut hopeless: BTreeMap<Need, Vec<TaskId>> = BTreeMap::new();
     for group in others {

@@ -20,6 +20,7 @@ use crate::{
     Scheduled,
     group::{self, Group, Need},
     ledger::Ledger,
+    promotions,
 };
 
 /// A pass makes no further nomination once its plan names this many tasks.
@@ -57,7 +58,8 @@ pub fn preempt(
     }
     groups.sort_by_key(|group| Reverse(group.priority));
     let forecast = Forecast::new(view, &scheduled.placed);
-    let survey = Survey::new(view, vacated);
+    let after_placements = forecast.state().clone();
+    let survey = Survey::new(view, vacated, promotions::held(&after_placements));
     let mut planner = Planner { view, ledger: Ledger::new(view), forecast, survey };
     for group in &groups {
         planner.replay(group);

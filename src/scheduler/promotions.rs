@@ -26,13 +26,36 @@ struct Reservation<'a> {
     hold: Option<Hold>,
 }
 
+/// Room that is set aside on a node.
+pub(crate) struct Held<'a> {
+    pub(crate) job: JobId,
+    pub(crate) slot: Slot,
+    pub(crate) node: NodeId,
+    pub(crate) spec: &'a JobSpec,
+}
+
+/// What a pass on `view` would set aside.
+pub(crate) fn held(view: &State) -> Vec<Held<'_>> {
+    let mut all = Promotions::of(view);
+    if !all.is_empty() {
+        all.hold(&mut Ledger::new(view));
+    }
+    let held = all.0.into_iter().filter(|(_, one)| one.hold.is_some());
+    held.map(|((job, slot), Reservation { node, spec, .. })| Held { job, slot, node, spec }).collect()
+}
+
 /// The room that is set aside in a ledger.
 #[derive(Default)]
 pub(crate) struct Promotions<'a>(BTreeMap<(JobId, Slot), Reservation<'a>>);
 
 impl<'a> Promotions<'a> {
     pub(crate) fn reserve(ledger: &mut Ledger<'a>) -> Self {
-        let view = ledger.view;
+        let mut all = Self::of(ledger.view);
+        all.hold(ledger);
+        all
+    }
+
+    fn of(view: &'a State) -> Self {
         let mut all = Self::default();
         for lost in view.nodes().filter(|node| node.status == NodeStatus::Down) {
             for task in view.tasks_on(lost.id).filter(|task| awaits_successor(view, task)) {
@@ -42,7 +65,6 @@ impl<'a> Promotions<'a> {
                 all.0.insert((task.job, task.slot), Reservation { node, spec, hold: None });
             }
         }
-        all.hold(ledger);
         all
     }
 
@@ -57,6 +79,11 @@ impl<'a> Promotions<'a> {
 
     fn release(&mut self, ledger: &mut Ledger<'_>) {
         self.0.values_mut().filter_map(|one| one.hold.take()).for_each(|hold| ledger.release(hold));
+    }
+
+    pub(crate) fn renew(&mut self, ledger: &mut Ledger<'_>) {
+        self.release(ledger);
+        self.hold(ledger);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

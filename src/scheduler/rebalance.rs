@@ -16,6 +16,7 @@ use crate::{
     group::{Affinity, Group, Need},
     ledger::{FULL, Ledger, load},
     place::Placer,
+    promotions::Promotions,
     score::{self, Key, POINT, Rank},
     spread,
 };
@@ -88,11 +89,12 @@ pub fn next_move(view: &State, tasks: &[&Task], accept: &dyn Fn(&Node) -> bool) 
         Affinity { volume_slot: crate::volumes::slot(view, spec, first.slot), ..Affinity::default() };
     let group = Group { job: first.job, spec, priority: spec.priority, affinity, tasks: vec![first.id] };
     let mut ledger = Ledger::new(view);
-    // A move takes no room that is kept for a preemptor or for the successor in an update.
+    // A move takes no room that is kept for a preemptor, for the successor in an update, or for a promotion.
     let claimants: Vec<TaskId> = view.claimants().map(|task| task.id).collect();
     let mut claims = Claims::new(view);
     claims.hold_nominated(&mut ledger, view.nominees().map(|task| task.id));
     claims.hold(&mut ledger, &claimants);
+    Promotions::reserve(&mut ledger);
 
     let need = Need::of(view, &ledger, &group);
     let placer = Placer::new(&mut ledger, &group, &need);

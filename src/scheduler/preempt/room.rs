@@ -6,7 +6,7 @@ use quorate_model::{JobSpec, Node, NodeId, Task, TaskId, preemption::outranks};
 use quorate_state::State;
 
 use super::victims::{self, Victim};
-use crate::group::Need;
+use crate::{group::Need, promotions::Held};
 
 /// The harm that a set of victims suffers. The fields are compared in order, and lower is better.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,19 +39,21 @@ pub(super) struct Room {
 pub(super) struct Survey<'a> {
     /// The capacity that deployments keep for their slots.
     claims: BTreeMap<NodeId, Vec<(TaskId, &'a JobSpec)>>,
+    /// The capacity that is kept for tasks that will start on a standby copy.
+    promotions: Vec<Held<'a>>,
     /// Nominees that run only in the forecast, and so cannot be stopped.
     pub(super) admitted: BTreeSet<TaskId>,
 }
 
 impl<'a> Survey<'a> {
-    pub(super) fn new(view: &'a State, vacated: &[TaskId]) -> Self {
+    pub(super) fn new(view: &'a State, vacated: &[TaskId], promotions: Vec<Held<'a>>) -> Self {
         let mut claims: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for task in view.claimants().chain(vacated.iter().filter_map(|id| view.task(*id))) {
             if let Some((node, spec)) = crate::claims::claimed(view, task) {
                 claims.entry(node).or_default().push((task.id, spec));
             }
         }
-        Self { claims, admitted: BTreeSet::new() }
+        Self { claims, promotions, admitted: BTreeSet::new() }
     }
 
     /// The cheapest way to fit `task` on `node`, as far as capacity goes.
@@ -87,6 +89,13 @@ impl<'a> Survey<'a> {
             let still_claims = claimant.is_unplaced() || !claimant.is_live();
             if still_claims && is_peer(claimant) {
                 add(&mut demand, &usage(need, spec, |_| 0));
+            }
+        }
+        for held in self.promotions.iter().filter(|held| held.node == node.id) {
+            let is_counted = |one: &Task| one.id == task.id || self.admitted.contains(&one.id);
+            let still_waits = !state.tasks_of_slot(held.job, held.slot).any(|one| is_counted(one));
+            if still_waits && !outranks(priority, held.spec.priority) {
+                add(&mut demand, &usage(need, held.spec, |_| 0));
             }
         }
         // A resource that the task does not want needs no victim, even if it is overcommitted.

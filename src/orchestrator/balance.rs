@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_model::{Job, JobId, Node, NodeId, Task, TaskId};
+use quorate_model::{Job, JobId, Node, NodeId, Resources, Task, TaskId};
 pub use quorate_scheduler::Move;
 use quorate_scheduler::next_move;
 use quorate_state::{State, pb::Rebalance};
+
+use crate::promotion_room::PromotionRoom;
 
 /// A suggestion begins no further batch after this many moves.
 const MAX_MOVES: usize = 1000;
@@ -16,13 +18,14 @@ const SUGGESTION_EFFORT: usize = 10_000_000;
 pub(crate) struct Balancer<'a> {
     view: &'a State,
     planned: Option<State>,
+    promotions: Option<PromotionRoom>,
     effort: usize,
 }
 
 impl<'a> Balancer<'a> {
     /// `effort` bounds the nodes and tasks that its searches visit.
     pub(crate) fn new(view: &'a State, effort: usize) -> Self {
-        Self { view, planned: None, effort }
+        Self { view, planned: None, promotions: None, effort }
     }
 
     pub(crate) fn is_exhausted(&self) -> bool {
@@ -75,6 +78,27 @@ impl<'a> Balancer<'a> {
             return Vec::new();
         }
         self.batch(job, &mut vec![task], &|node| is_better(node) && accept(node))
+    }
+
+    /// Plans one move that takes a replica out of the room that a failover would need, as after the replica's own failover.
+    pub(crate) fn room_making_move(
+        &mut self,
+        job: &Job,
+        tasks: Vec<&Task>,
+        accept: &dyn Fn(&Node) -> bool,
+    ) -> Vec<Move> {
+        let reserve = job.spec().map(|spec| spec.reserve()).unwrap_or_default();
+        // Finding the failovers reads every task.
+        if reserve == Resources::default() {
+            return Vec::new();
+        }
+        let promotions = self.promotions.get_or_insert_with(|| PromotionRoom::of(self.view));
+        let view = self.planned.as_ref().unwrap_or(self.view);
+        let is_in_the_way = |task: &&Task| {
+            view.node_of(task).is_some_and(|node| promotions.is_blocked_by(view, node, reserve))
+        };
+        let Some(task) = tasks.into_iter().find(is_in_the_way) else { return Vec::new() };
+        self.batch(job, &mut vec![task], accept)
     }
 }
 

@@ -1,8 +1,8 @@
-//! The room that tasks would need beside their standby copies, which a move that nobody has asked for must leave free.
+//! The room that tasks would need beside their standby copies, which automatic moves leave free, and give back.
 
 use std::collections::BTreeMap;
 
-use quorate_model::{JobSpec, Node, NodeId, Resources, SlotRole, Task};
+use quorate_model::{JobSpec, Node, NodeId, NodeStatus, Resources, SlotRole, Task};
 use quorate_state::{
     State,
     pb::VolumeRecord,
@@ -33,6 +33,14 @@ impl PromotionRoom {
         let free = node.facts.allocatable().minus(view.usage(node.id));
         let mut needs = self.0.get(&node.id).into_iter().flat_map(BTreeMap::values);
         needs.any(|need| need.fits(free) && !need.plus(reserve).fits(free))
+    }
+
+    /// Whether a future failover does not fit on `node`, but would without a task of this size.
+    pub(crate) fn is_blocked_by(&self, view: &State, node: &Node, reserve: Resources) -> bool {
+        let free = node.facts.allocatable().minus(view.usage(node.id));
+        let is_up = |home: NodeId| view.node(home).is_some_and(|home| home.status == NodeStatus::Ready);
+        let mut needs = self.0.get(&node.id).into_iter().flatten();
+        needs.any(|(home, need)| is_up(*home) && !need.fits(free) && need.fits(free.plus(reserve)))
     }
 }
 

@@ -184,7 +184,8 @@ fn next_batch<'a>(
     let accept = |node: &Node| is_stable(node) && !breaks_failover(node);
     let mut tasks = balancer.candidates(context.job);
     let moves = if is_automatic && !context.spec.rebalances_for_load() {
-        balancer.spreading_move(context.job, tasks, &accept)
+        let spreading = balancer.spreading_move(context.job, tasks.clone(), &accept);
+        if spreading.is_empty() { balancer.room_making_move(context.job, tasks, &accept) } else { spreading }
     } else {
         balancer.batch(context.job, &mut tasks, &accept)
     };

@@ -15,6 +15,7 @@ use quorate_orchestrator::{
 use quorate_state::{
     lab,
     pb::{self, stack_operation, volume_operation::Action},
+    preemption,
     volume::standby,
 };
 use quorate_wire::{agent::ImageVolume, api::SurvivalVerdict};
@@ -230,6 +231,36 @@ fn a_stateless_replacement_leaves_the_room_of_a_promotion() {
     lead(&mut s, 20);
     set_status(&mut s, 0, NodeStatus::Down);
     assert_eq!(["web", "front"].map(|job| tasks(&s, job)[0].node), [1, 2].map(|id| Some(NodeId(id))));
+}
+
+#[test]
+fn a_replacement_that_may_preempt_leaves_the_room_of_a_promotion() {
+    let front = reserving(named("front", service(1)), 300);
+    let mut s = gathered([reserving(database(1, 0), 600), front.clone()]);
+    s.run(apply(in_shop(front)), 0);
+    s.run(preemption::configure(true), 0);
+    fill(&mut s, "n1", 200);
+    let mut victim = only_on("n2", reserving(named("victim", service(1)), 800));
+    victim.priority = 10;
+    s.run(apply(victim), 0);
+    lead(&mut s, 20);
+    set_status(&mut s, 0, NodeStatus::Down);
+    assert_eq!(["web", "front"].map(|job| tasks(&s, job)[0].node), [1, 2].map(|id| Some(NodeId(id))));
+}
+
+#[test]
+fn a_replica_leaves_a_node_where_a_promotion_would_lack_its_room() {
+    for (used, node) in [(300, 1), (400, 2), (700, 1)] {
+        let mut data = reserving(database(1, 0), 500);
+        data.job_options.standby.get_or_insert_default().node = "n1".into();
+        let mut s = gathered([data, reserving(named("front", service(2)), 200)]);
+        s.cluster.judge(NodeId(2), NodeStatus::Down);
+        lead(&mut s, 120);
+        fill(&mut s, "n1", used);
+        set_status(&mut s, 2, NodeStatus::Ready);
+        let nodes = BTreeSet::from_iter(tasks(&s, "front").iter().filter_map(|task| task.node));
+        assert_eq!(nodes, [0, node].map(NodeId).into(), "with {used} used");
+    }
 }
 
 #[test]

@@ -1,11 +1,8 @@
 //! The node that had the data becomes the standby, after a reboot, a drain or a power cut.
 
-use std::sync::Arc;
-
-use quorate_model::{JobSpec, NodeId, NodeStatus, Volume, VolumeOptions, capability};
+use quorate_model::{JobSpec, NodeId, NodeStatus, Volume, VolumeOptions};
 use quorate_orchestrator::volumes::standby::due_meanwhile;
 use quorate_state::{
-    Command,
     pb::{self, rollout_operation::Kind, volume_operation::Action},
     volume::{CopyRole, groups::Group, locations::name_of, orders},
 };
@@ -15,20 +12,10 @@ use crate::{
     cluster::service,
     paths::{mount, named, writing},
     scenario::{Scenario, apply, drain},
-    standby::{automatic, lead_with, promotions, protected, sets, shut_down},
+    standby::{automatic, boot, lead_with, promotions, protected, sets, shut_down},
     volume_copies::{DATA, at, lead, move_to, obey, places, promote, running, state},
     volumes::{delete, has},
 };
-
-/// Registers a node as after a boot, with a current agent.
-fn boot(s: &mut Scenario, node: u32) {
-    let node = state(s).node(NodeId(node)).unwrap().clone();
-    let mut facts = node.facts.clone();
-    facts.conditions.clear();
-    facts.capabilities.insert(capability::RETURNS.to_owned());
-    let facts = Arc::new(facts);
-    s.run(Command::RegisterNode { name: node.name.clone(), agent: node.agent.clone(), facts }, 0);
-}
 
 /// The job on n0 and its copy on n1. Also returns the ID of the data.
 fn current(spec: JobSpec) -> (Scenario, String) {

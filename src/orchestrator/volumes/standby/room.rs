@@ -1,6 +1,9 @@
 //! Judges a node as the place to which a group fails over, together with the other groups of the same home.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorate_model::{JobSpec, Node, Resources, protection::promotion_limit};
 use quorate_state::{
@@ -51,7 +54,7 @@ impl Protected<'_, '_> {
         };
         let tasks = self.group.placed_tasks(view);
         let specs: Vec<&JobSpec> = tasks.iter().filter_map(|task| lasting_spec(view, task)).collect();
-        let mut arriving = specs.clone();
+        let mut rivals: BTreeMap<_, Vec<&JobSpec>> = BTreeMap::new();
         let mut is_apart = false;
         let others = view
             .tasks_on(home.id)
@@ -60,14 +63,16 @@ impl Protected<'_, '_> {
             let Some(spec) = lasting_spec(view, task) else { continue };
             let copy = standby::copy_for(view, task)
                 .filter(|copy| own.is_none_or(|own| seniority(copy) < seniority(own)));
-            match copy.and_then(VolumeRecord::home) {
-                Some(name) if name == node.name.as_str() => {
-                    arriving.extend(Some(spec).filter(|spec| fit(view, node, &[spec])))
-                }
-                Some(_) => is_apart |= specs.iter().any(|one| share_machine(one, spec)),
-                None => {}
+            let Some((copy, name)) = copy.and_then(|copy| Some((copy, copy.home()?))) else { continue };
+            if name == node.name.as_str() {
+                rivals.entry(seniority(copy)).or_default().push(spec);
+            } else {
+                is_apart |= specs.iter().any(|one| share_machine(one, spec));
             }
         }
+        // A copy is promoted only if all its tasks fit.
+        let promotable = rivals.into_values().filter(|theirs| fit(view, node, theirs));
+        let arriving: Vec<&JobSpec> = specs.iter().copied().chain(promotable.flatten()).collect();
         let fails_trial = || {
             specs.iter().any(|spec| needs_trial(spec))
                 && destination::obstacle(view, self.group, node).is_some()

@@ -5,12 +5,14 @@
 
 mod clusters;
 mod comparison;
+mod layout;
 mod observation;
+mod recovery;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorate_base::rand::Rng;
-use quorate_model::{ClusterVersion, Feature, ImagePull, Name, Task};
+use quorate_model::{ClusterVersion, Feature, ImagePull, JobSpec, Name, Task};
 use quorate_orchestrator::survival::{self, Inputs, Member, Scope};
 use quorate_state::{
     Command,
@@ -31,7 +33,7 @@ use crate::{
 
 /// Enough for the nodes to register, and for a user's command to arrive despite lost messages, in milliseconds.
 const SETUP_MS: u64 = 10_000;
-/// How often the cluster may settle again before a report must no longer be pending.
+/// How often the cluster may settle again before its work in progress must be done.
 const MAX_SETTLINGS: usize = 8;
 
 /// How machines are lost. A report must hold for both.
@@ -87,8 +89,10 @@ pub fn run(seed: u64, fault: Fault, has_transcript: bool) -> Run {
         }
     };
     let world = World::scripted(seed, &cluster.nodes, &cluster.voters, has_transcript);
-    let mut drill = Drill { cluster: &cluster, fault, world, rng, trials: Vec::new() };
+    let mut drill =
+        Drill { cluster: &cluster, fault, world, rng, trials: Vec::new(), loaded: BTreeSet::new() };
     let mismatch = drill.run().err();
+    drill.note_layout();
     Run { trials: drill.trials, mismatch, transcript: drill.world.take_transcript() }
 }
 
@@ -98,17 +102,25 @@ struct Drill<'a> {
     world: World,
     rng: Rng,
     trials: Vec<Trial>,
+    /// Each machine with an image that was put there without the cluster's knowledge.
+    loaded: BTreeSet<(usize, String)>,
 }
 
 impl Drill<'_> {
     fn run(&mut self) -> Result<(), Mismatch> {
         self.set_up()?;
+        if let Some(spec) = self.refused_job() {
+            // Its constraint may exclude the node on which another job has already put their shared data.
+            let may_conflict = !spec.placement.constraints.is_empty() && !spec.volumes.is_empty();
+            let refusal = Mismatch { rule: "setup", detail: format!("{} was refused", spec.name) };
+            return if may_conflict { Ok(()) } else { Err(refusal) };
+        }
         let mut losses = self.cluster.losses();
         self.rng.shuffle(&mut losses);
         for (name, machines) in losses {
             self.load_missing_images()?;
             self.disturb()?;
-            let is_fit = self.is_fit();
+            let expectation = self.expectation();
             let trial = self.lose(&name, &machines)?;
             let with_name =
                 |one: Mismatch| Mismatch { detail: format!("loss of {name}: {}", one.detail), ..one };
@@ -117,20 +129,13 @@ impl Drill<'_> {
                 Fault::PowerCut => machines.iter().for_each(|machine| self.world.plug_in(machine)),
                 Fault::CutCable => self.world.repair_cables(),
             }
-            let lasting = if is_fit { trial.promises.clone() } else { BTreeSet::new() };
-            self.recover(&lasting).map_err(with_name)?;
+            self.recover(&trial.promises, expectation).map_err(with_name)?;
             self.trials.push(trial);
         }
         Ok(())
     }
 
-    /// Whether a promise that holds must last. With fewer managers it holds only while no task is on their machines, and a task
-    /// that waits for room takes what a failover frees.
-    fn is_fit(&self) -> bool {
-        self.cluster.voters.len() >= 3 && self.world.state().unplaced_count() == 0
-    }
-
-    fn set_up(&mut self) -> Result<(), Mismatch> {
+    fn set_up(&mut self) -> Result<(), Failure> {
         self.world.submit(Command::RaiseVersion { version: ClusterVersion::NEWEST });
         while !self.world.state().has(Feature::Stacks) {
             self.world.advance(SETUP_MS)?;
@@ -149,11 +154,12 @@ impl Drill<'_> {
         }
         observation::settle(&mut self.world)?;
         self.world.images.is_registry_off = true;
+        Ok(())
+    }
+
+    fn refused_job(&self) -> Option<&JobSpec> {
         let mut specs = self.cluster.stacks.iter().flat_map(|stack| &stack.jobs);
-        match specs.find(|spec| self.world.state().job_named(&spec.namespace, &spec.name).is_none()) {
-            Some(spec) => Err(Mismatch { rule: "setup", detail: format!("{} was refused", spec.name) }),
-            None => Ok(()),
-        }
+        specs.find(|spec| self.world.state().job_named(&spec.namespace, &spec.name).is_none())
     }
 
     /// Only in an overlay can a fenced task outlast the quorum.
@@ -197,8 +203,11 @@ impl Drill<'_> {
             };
             let Some(task) = view.tasks().find(is_retrying) else { break };
             for container in view.spec_of(task).into_iter().flat_map(|spec| spec.containers.values()) {
-                let machines = 0..self.cluster.nodes.len();
-                self.world.images.stored.extend(machines.map(|index| (index, container.pinned_image())));
+                for image in (0..self.cluster.nodes.len()).map(|index| (index, container.pinned_image())) {
+                    if self.world.images.stored.insert(image.clone()) {
+                        self.loaded.insert(image);
+                    }
+                }
             }
             self.world.advance(task.not_before.since(now).as_millis() as u64)?;
             observation::settle(&mut self.world)?;
@@ -234,32 +243,16 @@ impl Drill<'_> {
         let had_failing_updates = std::mem::take(&mut self.world.disks.updates_fail);
         let had_stalled_spares = std::mem::take(&mut self.world.images.are_spares_stalled);
         self.world.line(|| format!("stated: {stated:?} with {:?}", report.gaps));
-        let observed = Observation::of_loss(&mut self.world, machines, self.fault)?;
+        self.note_layout();
+        let observed = Observation::of_loss(&mut self.world, machines, self.fault, &self.loaded)?;
+        self.note_layout();
         let is_disturbed = had_failing_updates || had_stalled_spares;
         Ok(Trial { stated, gaps: report.gaps, promises, is_disturbed, observed })
     }
 
-    /// With all machines back, nothing stays pending, and the promises that held before hold again.
-    fn recover(&mut self, promises: &BTreeSet<String>) -> Result<(), Mismatch> {
-        let mut result = Ok(());
-        for _ in 0..MAX_SETTLINGS {
-            observation::settle(&mut self.world)?;
-            result = self.cluster.stacks.iter().filter(|stack| stack.is_promised).try_for_each(|stack| {
-                let report = self.stack_report(stack.name);
-                let rule = if report.verdict() == SurvivalVerdict::Pending {
-                    "pending ends"
-                } else if promises.contains(stack.name) && report.promise() != SurvivalVerdict::Survives {
-                    "promise holds again"
-                } else {
-                    return Ok(());
-                };
-                Err(Mismatch { rule, detail: report.summary })
-            });
-            if result.is_ok() {
-                break;
-            }
-        }
-        result
+    fn note_layout(&mut self) {
+        let view = self.world.state().clone();
+        self.world.line(|| layout::describe(&view));
     }
 
     fn stack_report(&self, name: &str) -> SurvivalReport {

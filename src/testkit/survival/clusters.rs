@@ -21,6 +21,8 @@ const STACKS: [&str; 3] = ["shop", "blog", "wiki"];
 const ZONES: [&str; 3] = ["a", "b", "c"];
 /// `standby.maxAge` of the jobs that set it themselves, in seconds.
 pub(super) const MAX_AGE_S: u64 = 90;
+/// Their `standby.every`, in seconds and in ascending order.
+pub(super) const INTERVALS_S: [u64; 3] = [5, 10, 30];
 
 /// Machines, and what is deployed on them.
 pub(super) struct Cluster {
@@ -197,7 +199,7 @@ fn protect_by_hand(rng: &mut Rng, spec: &mut JobSpec) {
     let has_standby = !spec.volumes.is_empty() && rng.chance(0.7);
     let auto_promote = has_standby && rng.chance(0.8);
     if has_standby {
-        let every = pick(rng, &["5s", "10s", "30s"], "10s").to_owned();
+        let every = format!("{}s", pick(rng, &INTERVALS_S, 10));
         let max_age = format!("{MAX_AGE_S}s");
         spec.job_options.standby =
             Some(StandbyOptions { every, max_age, auto_promote, ..Default::default() }.into());

@@ -1,17 +1,24 @@
 //! Compares a report with what has happened. Too gloomy a report is as wrong as too bright a one.
 
-use quorate_wire::api::{GapSeverity, LossEffect, ServiceImpact, SurvivalVerdict};
+use std::cmp::Ordering;
 
-use super::{Service, Trial};
+use quorate_model::Slot;
+use quorate_wire::api::{DataImpact, GapSeverity, LossEffect, ServiceImpact, SurvivalVerdict};
+
+use super::{Service, Trial, clusters::INTERVALS_S};
 
 /// How much a stated interruption may exceed the real one beyond the stated start time, in milliseconds. A report allows for an
 /// election, a full lease, the propagation, a promotion, and the grace period of a preempted task.
 const SPARE_TIME_MS: u64 = 21_000;
 /// What a report allows for copying an image, which takes no time here, in milliseconds.
 const IMAGE_TRANSFER_MS: u64 = 60_000;
-/// How much a stated loss may exceed the real one, in milliseconds: twice the longest interval of updates, and the
-/// longest fence.
-const SPARE_LOSS_MS: u64 = 90_000;
+/// How long a task may write on a machine that is cut off, in milliseconds: three leases, its grace period, and a margin.
+const RUN_ON_MS: u64 = 3 * 5_000 + 10_000 + 5_000;
+/// How much a stated loss may exceed the real one, in milliseconds. It is a limit, which allows a copy twice its interval, while a
+/// power cut just after an update loses next to nothing.
+const SPARE_LOSS_MS: u64 = 2 * INTERVALS_S[INTERVALS_S.len() - 1] * 1_000 + RUN_ON_MS;
+
+type Rule = fn(&Trial, &ServiceImpact, &Service) -> Result<(), Mismatch>;
 
 /// A statement of a report that was not true.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +38,11 @@ fn millis(seconds: Option<i64>) -> u64 {
     seconds.map_or(0, |seconds| seconds.unsigned_abs() * 1_000)
 }
 
+/// The slot whose own volume this is.
+fn slot_of(data: &DataImpact) -> Option<Slot> {
+    Some(Slot(data.name.rsplit_once('.')?.1.parse().ok()?))
+}
+
 impl Trial {
     /// Checks each statement about this loss.
     ///
@@ -39,14 +51,17 @@ impl Trial {
     pub fn compare(&self) -> Result<(), Mismatch> {
         let lost_quorum = self.observed.lost_quorum;
         ensure(self.stated.quorum_lost == lost_quorum, "quorum", || format!("really lost: {lost_quorum}"))?;
-        // The report counts a preemption that the registry's return would bring. That moves other tasks, so only the
-        // verdict is comparable.
-        if self.spares_stated_victim() {
-            return self.compare_verdict();
-        }
+        let rules: &[Rule] = if self.has_traded_room() {
+            &[]
+        } else if self.spares_stated_victim() {
+            // The report counts a preemption that the registry's return would bring, so it may only be too gloomy.
+            &[Self::compare_harm, Self::compare_writes]
+        } else {
+            &[Self::compare_tasks, Self::compare_effect, Self::compare_time, Self::compare_writes]
+        };
         let unaffected = ServiceImpact::default();
         // A wrong statement about one service explains those about its dependents, so each rule goes over all services.
-        for rule in [Self::compare_tasks, Self::compare_effect, Self::compare_time, Self::compare_writes] {
+        for rule in rules {
             for (job, service) in self.observed.services.iter().filter(|(_, one)| !one.before.is_empty()) {
                 let stated = self.stated.impacts.iter().find(|impact| impact.job == *job);
                 rule(self, stated.unwrap_or(&unaffected), service).map_err(|mismatch| Mismatch {
@@ -58,14 +73,31 @@ impl Trial {
         self.compare_verdict()
     }
 
-    /// Whether a service has lost fewer tasks than stated, while a preemption waits for an image.
+    /// Whether a service has lost fewer tasks than stated, while the task that would preempt them has no image.
     #[must_use]
     pub fn spares_stated_victim(&self) -> bool {
         let is_spared = |impact: &ServiceImpact| {
             let service = self.observed.services.get(&impact.job);
             service.is_some_and(|service| service.stopped.len() < impact.replicas_lost as usize)
         };
-        self.observed.has_withheld_preemption && self.stated.impacts.iter().any(is_spared)
+        self.observed.lacks_image && self.stated.impacts.iter().any(is_spared)
+    }
+
+    /// Whether one service has got the last room in place of another. The machines of a zone are marked down in the order of their
+    /// last heartbeats, which no report can know.
+    fn has_traded_room(&self) -> bool {
+        let surpluses = || {
+            self.stated.impacts.iter().filter_map(|impact| {
+                let service = self.observed.services.get(&impact.job)?;
+                Some(service.after.len().cmp(&(impact.replicas_after as usize)))
+            })
+        };
+        self.stated.machines.len() > 1 && surpluses().any(Ordering::is_gt) && surpluses().any(Ordering::is_lt)
+    }
+
+    fn compare_harm(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
+        let effect = self.observed.effect(service);
+        ensure(effect <= stated.effect(), "effect", || format!("{effect:?}, not {:?}", stated.effect()))
     }
 
     fn compare_tasks(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
@@ -94,12 +126,15 @@ impl Trial {
         if stated.effect() != LossEffect::Recovers {
             return Ok(());
         }
-        let needed = self.observed.with_needs(service);
+        let needed = self.observed.with_served_needs(service);
         let back_ms = needed.iter().filter_map(|one| one.back_ms).max().unwrap_or(0);
         let stated_ms = millis(stated.interruption.map(|span| span.seconds));
         let detail = || format!("back after {back_ms} ms, not {stated_ms} ms");
         ensure(back_ms <= stated_ms, "too late", detail)?;
-        let transfer_ms = if needed.iter().any(|one| one.fetched_image) { IMAGE_TRANSFER_MS } else { 0 };
+        // The order in which a zone's machines are marked down may lead to a node that has the image.
+        let may_differ = self.stated.machines.len() > 1 && self.gaps.iter().any(|gap| gap.kind == "image");
+        let transfer_ms =
+            if may_differ || needed.iter().any(|one| one.fetched_image) { IMAGE_TRANSFER_MS } else { 0 };
         let start_ms = millis(stated.start_time.map(|span| span.seconds));
         ensure(stated_ms <= back_ms + start_ms + transfer_ms + SPARE_TIME_MS, "much sooner", detail)
     }
@@ -119,7 +154,11 @@ impl Trial {
         }
         // Services that share data have one rollback between them, and one that stays down has none.
         let has_all_back = service.after.len() >= service.before.len() && !service.stopped.is_empty();
-        for data in stated.data.iter().filter(|data| has_all_back && !data.standby_node.is_empty()) {
+        // A replica that was waiting for room may have started in place of another.
+        let is_mounted = |data: &DataImpact| {
+            has_all_back && slot_of(data).is_none_or(|slot| service.slots_after.contains(&slot))
+        };
+        for data in stated.data.iter().filter(|data| is_mounted(data) && !data.standby_node.is_empty()) {
             let mut rollbacks = self.observed.services.values().flat_map(|one| &one.rollbacks);
             let took_over = rollbacks.any(|one| one.name == data.name && one.node == data.standby_node);
             ensure(took_over, "standby node", || {
@@ -137,17 +176,28 @@ impl Trial {
             let detail = || format!("{job} stays down");
             ensure(!(is_down && survives), "verdict", detail)?;
             ensure(!(is_down && self.promises.contains(&service.stack)), "promise", detail)?;
-            let is_explained = self.gaps.iter().any(|gap| {
-                let is_its_own = gap.job == *job && !gap.remedy.is_empty();
-                is_its_own && gap.severity() > GapSeverity::Warning
-            });
-            ensure(!service.after.is_empty() || is_explained, "gap", detail)?;
+            ensure(!service.after.is_empty() || self.is_explained(job), "gap", detail)?;
         }
-        // Data that is unreachable or stale fails a scenario too, and so does work in progress.
+        // Data that is unreachable or stale fails a scenario too, and so do work in progress and a service that was down already.
         let is_harmed = |service: &Service| {
-            self.observed.is_down(service) || (service.has_data && service.after.len() < service.before.len())
+            let lacks_data =
+                service.has_data && !service.stopped.is_empty() && service.after.len() < service.wanted;
+            let was_down = self.observed.with_needs(service).iter().any(|one| one.before.is_empty());
+            self.observed.is_down(service) || lacks_data || was_down
         };
-        let has_cause = self.is_disturbed || counted().any(|(_, service)| is_harmed(service));
+        let has_cause = self.is_disturbed
+            || self.spares_stated_victim()
+            || counted().any(|(_, service)| is_harmed(service));
         ensure(survives || has_cause, "verdict", || format!("all came back, despite {:?}", self.gaps))
+    }
+
+    /// Whether a job has a gap with a remedy. One that the cluster is about to close is left out beside that of a dependency.
+    fn is_explained(&self, job: &str) -> bool {
+        let has_own_gap = self.gaps.iter().any(|gap| {
+            let is_its_own = gap.job == job && !gap.remedy.is_empty();
+            is_its_own && gap.severity() > GapSeverity::Warning
+        });
+        let mut needs = self.observed.services.get(job).into_iter().flat_map(|service| &service.needs);
+        has_own_gap || (self.is_disturbed && needs.any(|needed| self.is_explained(needed)))
     }
 }

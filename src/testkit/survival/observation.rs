@@ -1,10 +1,10 @@
-//! Takes machines away and watches the containers of the others. Of the replicated state, only the jobs' specs and the
-//! preparations are read.
+//! Takes machines away and watches the containers of the others. Of the replicated state, only the jobs' specs, the
+//! tasks' slots and the waits for images are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{JobId, TaskId};
-use quorate_state::pb::Preparation;
+use quorate_model::{JobId, Slot, TaskId};
+use quorate_state::{State, pb::Preparation};
 use quorate_wire::api::LossEffect;
 
 use super::Fault;
@@ -29,8 +29,8 @@ pub struct Observation {
     pub lost_leader: bool,
     /// Whether no leader was elected afterwards.
     pub lost_quorum: bool,
-    /// Whether a task still waits for its image before it preempts others.
-    pub has_withheld_preemption: bool,
+    /// Whether a task still tries to get its image.
+    pub lacks_image: bool,
     /// By the name of the job.
     pub services: BTreeMap<String, Service>,
 }
@@ -48,29 +48,33 @@ pub struct Service {
     pub has_host_port: bool,
     /// The jobs without which it is of no use to its clients.
     pub needs: Vec<String>,
+    /// How many replicas it should have.
+    pub wanted: usize,
     /// The containers that served before.
     pub before: BTreeSet<TaskId>,
     /// Those of them that have ceased to, even for a moment.
     pub stopped: BTreeSet<TaskId>,
     /// The containers that serve in the end.
     pub after: BTreeSet<TaskId>,
+    /// Their slots.
+    pub slots_after: BTreeSet<Slot>,
     /// When its last interruption ended, in milliseconds since the loss.
     pub back_ms: Option<u64>,
-    /// Whether its image had to be copied to a node.
+    /// Whether its image had to be copied to a node, for all that the cluster knew.
     pub fetched_image: bool,
     /// The writes that its new containers did not find.
     pub rollbacks: Vec<Rollback>,
 }
 
 impl Service {
-    /// The effect on its own containers.
+    /// The effect on its own containers. If all have stopped, only luck can have started a replacement in time.
     #[must_use]
     pub fn task_effect(&self) -> LossEffect {
         if self.stopped.is_empty() {
             LossEffect::Unspecified
         } else if self.after.is_empty() {
             LossEffect::StaysDown
-        } else if self.back_ms.is_some() {
+        } else if self.back_ms.is_some() || self.stopped == self.before {
             LossEffect::Recovers
         } else {
             LossEffect::Continues
@@ -79,12 +83,17 @@ impl Service {
 }
 
 impl Observation {
-    /// Loses `machines` at the same moment, and leaves them so.
-    pub(super) fn of_loss(world: &mut World, machines: &[String], fault: Fault) -> Result<Self, Failure> {
+    /// Loses `machines` at the same moment, and leaves them so. The cluster does not know of the `loaded` images.
+    pub(super) fn of_loss(
+        world: &mut World,
+        machines: &[String],
+        fault: Fault,
+        loaded: &BTreeSet<(usize, String)>,
+    ) -> Result<Self, Failure> {
         let mut services = services(world);
         let lost_leader = machines.iter().any(|machine| world.leader_machine() == Some(machine));
         world.disks.rollbacks.clear();
-        let images = world.images.stored.clone();
+        let images = &world.images.stored - loaded;
         for machine in machines {
             match fault {
                 Fault::PowerCut => world.unplug(machine),
@@ -98,25 +107,38 @@ impl Observation {
                 let runs_it = service.after.iter().any(|task| agent.containers.contains_key(task));
                 runs_it && !images.contains(&(index, image.clone()))
             });
+            service.slots_after =
+                service.after.iter().filter_map(|task| Some(world.state().task(*task)?.slot)).collect();
             service.rollbacks = world.disks.rollbacks.iter().filter(|one| one.job == id).cloned().collect();
             Some((world.state().job(id)?.name.to_string(), service))
         };
         let services = services.into_iter().filter_map(complete).collect();
-        let view = world.state();
-        let mut preparing = view.list::<Preparation>("").filter_map(|record| view.task(TaskId(record.task)));
-        let has_withheld_preemption = preparing.any(|task| task.is_unplaced());
         Ok(Self {
             lost_leader,
             lost_quorum: world.leader_machine().is_none(),
-            has_withheld_preemption,
+            lacks_image: lacks_image(world.state()),
             services,
         })
     }
 
     /// A service and all that it needs, directly or not.
     pub(super) fn with_needs<'a>(&'a self, service: &'a Service) -> Vec<&'a Service> {
-        let needed = service.needs.iter().filter_map(|job| self.services.get(job));
-        needed.flat_map(|other| self.with_needs(other)).chain([service]).collect()
+        self.with_needs_among(service, &|_| true)
+    }
+
+    /// Those through which a loss can reach it. One that served nobody passes nothing on.
+    pub(super) fn with_served_needs<'a>(&'a self, service: &'a Service) -> Vec<&'a Service> {
+        self.with_needs_among(service, &|other| !other.before.is_empty())
+    }
+
+    fn with_needs_among<'a>(
+        &'a self,
+        service: &'a Service,
+        counts: &dyn Fn(&Service) -> bool,
+    ) -> Vec<&'a Service> {
+        let needed =
+            service.needs.iter().filter_map(|job| self.services.get(job)).filter(|other| counts(other));
+        needed.flat_map(|other| self.with_needs_among(other, counts)).chain([service]).collect()
     }
 
     /// The effect on the clients of a service.
@@ -126,7 +148,7 @@ impl Observation {
         if has_changed_address {
             return LossEffect::StaysDown;
         }
-        self.with_needs(service).into_iter().map(Service::task_effect).max().unwrap_or_default()
+        self.with_served_needs(service).into_iter().map(Service::task_effect).max().unwrap_or_default()
     }
 
     /// Whether its clients are not served in the end, for whatever reason.
@@ -134,6 +156,13 @@ impl Observation {
         self.effect(service) == LossEffect::StaysDown
             || self.with_needs(service).iter().any(|one| one.after.is_empty())
     }
+}
+
+/// Whether a preemption waits for an image, or a task is retried. Here only a missing image makes a task fail.
+fn lacks_image(view: &State) -> bool {
+    let mut preparing = view.list::<Preparation>("").filter_map(|record| view.task(TaskId(record.task)));
+    preparing.any(|task| task.is_unplaced())
+        || view.tasks().any(|task| task.is_live() && task.attempt > 0 && !view.is_ready(task))
 }
 
 /// Lets time pass until the same containers keep serving.
@@ -160,7 +189,7 @@ fn watch(
                 }
                 let earlier = if previous.is_some() { &service.after } else { &service.before };
                 // Spreading may later move a replica, and stops it only once an additional one serves.
-                let was_surplus = earlier.len() > service.before.len() && tasks.len() >= service.before.len();
+                let was_surplus = earlier.len() > service.wanted && tasks.len() >= service.wanted;
                 if !was_surplus {
                     service
                         .stopped
@@ -190,6 +219,7 @@ fn services(world: &World) -> BTreeMap<JobId, Service> {
             has_data: !spec.volumes.is_empty(),
             has_host_port: !spec.ports.is_empty(),
             needs: required.map(|dependency| dependency.job.clone()).collect(),
+            wanted: world.state().desired_count(job) as usize,
             before: tasks_of(&serving, job.id),
             ..Service::default()
         };

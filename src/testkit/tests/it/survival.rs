@@ -7,10 +7,28 @@ use quorate_wire::api::{DataImpact, LossEffect, ServiceImpact, SurvivalVerdict};
 
 use crate::world::{fresh_base, setting};
 
-/// Together they reach all of [`REQUIRED`]. A longer run prints the first seed that reaches each situation.
-/// In 5037, a deployment whose replicas do not fit is about to fail. In 900146, spreading moves a replica after the loss. In the last
-/// one, the data of a replica that was not running is promoted.
-const FIXED_SEEDS: [u64; 11] = [1, 2, 5, 9, 14, 33, 58, 5037, 900_117, 900_146, 265_323_489_371_966];
+/// With [`RARE_SEEDS`], they reach all of [`REQUIRED`]. A longer run prints the first seed that reaches each situation.
+const FIXED_SEEDS: [u64; 7] = [1, 2, 5, 9, 14, 33, 58];
+/// Seeds that once failed, for these reasons.
+const RARE_SEEDS: &[u64] = &[
+    1155,                // A task that may preempt wants the room of a promotion.
+    1189,                // There is room for only one of two promises.
+    5037,                // A deployment whose replicas do not fit is about to fail.
+    5063,                // A waiting replica starts in place of a lost one.
+    5077,                // A dependency is down before the loss.
+    5165,                // A deployment runs until its deadline.
+    7034,                // A pending gap is left out beside that of a dependency.
+    7090,                // A promoted database takes the room of another one.
+    7136,                // The machines of a zone are marked down one by one.
+    7368,                // A replacement serves just before the other replica is preempted.
+    7435,                // Spreading wants the room of a promotion.
+    8328,                // The tasks of an older copy fit one by one, but not together.
+    900_117,             // A preemption waits for an image.
+    900_146,             // Spreading moves a replica after the loss.
+    900_267,             // As 1155, with victims.
+    21_368_184_025_332,  // A replacement stays in the room of a standby copy.
+    265_323_489_371_966, // The data of a replica that was not running is promoted.
+];
 /// Further seeds with `QUORATE_FRESH_SEEDS=1`. `QUORATE_SEEDS` overrides their count, and `QUORATE_SEED` the first.
 const FRESH_SEEDS: u64 = 128;
 /// How many seeds are searched for a report to falsify.
@@ -86,7 +104,7 @@ fn assert_as_stated(fault: Fault, required: &[&str]) {
     let count = setting("QUORATE_SEEDS", if fresh_base().is_some() { FRESH_SEEDS } else { 0 });
     let mut reached = BTreeMap::<String, (u64, u64)>::new();
     let mut failed = Vec::new();
-    for seed in FIXED_SEEDS.into_iter().chain(first..first + count) {
+    for seed in FIXED_SEEDS.iter().chain(RARE_SEEDS).copied().chain(first..first + count) {
         let run = survival::run(seed, fault, false);
         for situation in run.trials.iter().flat_map(situations) {
             reached.entry(situation).or_insert((0, seed)).0 += 1;

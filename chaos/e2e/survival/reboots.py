@@ -5,6 +5,7 @@ No command is given meanwhile. Visitors must see what `compose check` stated, an
 
 import argparse
 import http.client
+import re
 import secrets
 import tarfile
 import time
@@ -126,7 +127,9 @@ def read_and_remove_kept_copies() -> None:
             files = [member for member in archive if member.isfile()]
         expect(files, f"{name} has no files")
         quorate("volume", "rm", name, "--yes")
-        remains = [path for path in BED.glob("hosts/*/var/lib/*/**/*") if name in path.name]
+        # The name ends with a number, with which that of another copy can begin.
+        own_name = re.compile(re.escape(name) + r"(?!\d)")
+        remains = [path for path in BED.glob("hosts/*/var/lib/*/**/*") if own_name.search(path.name)]
         expect_equal(f"what is left of {name}", remains, [])
         passed(f"{name} had {len(files)} files of {sum(one.size for one in files) >> 10} KiB, and is removed")
 

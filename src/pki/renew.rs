@@ -131,10 +131,9 @@ impl Tls {
                 return Ok(None);
             }
             if let Some(mut enrollment) = response.enrollment {
-                let known = self.shared.membership.borrow().managers.clone();
-                // Managers that have all moved list their old addresses until they have a leader again.
-                if response.stale && !known.is_empty() {
-                    enrollment.managers = known;
+                if response.stale {
+                    let known = self.shared.membership.borrow().managers.clone();
+                    enrollment.managers = with_new_managers(known, enrollment.managers);
                 }
                 *revision = enrollment.revision;
                 let reissued = !enrollment.certificate.is_empty();
@@ -210,8 +209,38 @@ impl Tls {
     }
 }
 
+/// What a node learns from the list of a manager without a leader.
+///
+/// Managers that have all moved list their old addresses until they have a leader again, so known ones keep theirs. A manager that
+/// was just removed, though, may be the only one left to name its successors.
+fn with_new_managers(
+    mut known: Vec<ManagerAddresses>,
+    mut listed: Vec<ManagerAddresses>,
+) -> Vec<ManagerAddresses> {
+    listed.retain(|manager| known.iter().all(|other| other.name != manager.name));
+    known.append(&mut listed);
+    known
+}
+
 /// Whether half its lifetime has passed, or it was issued by a clock that was ahead.
 fn is_due(certificate: &Certificate, now: Timestamp) -> bool {
     let issued = certificate.issued_at();
     now < certificate.not_before || now.since(issued) >= certificate.not_after.since(issued) / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manager_without_a_leader_adds_managers_and_changes_no_address() {
+        let at = |name: &str, agents: &str| ManagerAddresses {
+            name: name.to_owned(),
+            agents: agents.to_owned(),
+            ..ManagerAddresses::default()
+        };
+        let known = vec![at("m1", "moved:7421"), at("m2", "b:7421")];
+        let merged = with_new_managers(known.clone(), vec![at("m1", "a:7421"), at("m3", "c:7421")]);
+        assert_eq!(merged, [known, vec![at("m3", "c:7421")]].concat());
+    }
 }

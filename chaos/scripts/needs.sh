@@ -222,6 +222,18 @@ need_browser() {
     PYTHON=$VENV/bin/python
 }
 
+# Machines with a kernel of their own. QUORATE_KERNEL names a prebuilt kernel, and QUORATE_KERNELS the cache of built ones.
+need_kernels() {
+    ((EUID == 0)) || fail "the machines need namespaces and tap devices: run this as root"
+    # The machines run this machine's programs.
+    need_commands conntrack dockerd:docker.io drbdadm:drbd-utils ip:iproute2 iptables mkfs.ext4:e2fsprogs nft:nftables \
+        pgrep:procps restic socat strip:binutils
+    PYTHON=/usr/bin/python3
+    "$PYTHON" -c 'import psycopg2' 2>/dev/null || apt_install python3-psycopg2
+    [[ -n ${QUORATE_KERNEL:-} ]] || QUORATE_KERNEL=$(locked kernel "$ROOT/chaos/e2e/harness/kernels/build.sh")
+    export QUORATE_KERNEL
+}
+
 # Debian machines with systemd. QUORATE_MACHINES names the directory for them and their root image.
 need_machines() {
     export QUORATE_MACHINES=${QUORATE_MACHINES:-$TARGET/machines}

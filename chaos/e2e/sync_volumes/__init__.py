@@ -1,0 +1,1 @@
+"""The drills and the benchmark of synchronous volumes."""

@@ -1,0 +1,198 @@
+"""Scenarios in which a user changes a synchronous volume."""
+
+import tarfile
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import Any
+
+from e2e.harness.checks import expect, expect_equal, passed
+from e2e.harness.kernels.bed import Bed, slowly
+from e2e.harness.wait import Wait
+from e2e.sync_volumes.databases import POSTGRES, SQLITE
+from e2e.sync_volumes.engine_log import start_requests
+from e2e.sync_volumes.stack import DIRECTORIES, SYNCHRONOUS, Stack
+
+ASYNCHRONOUS = {"survive": "node-loss"}
+UNPROTECTED: dict[str, Any] = {}
+REPOSITORY = "/var/lib/backups"
+UNSIZED_MEBIBYTES = 1280
+
+
+def expect_on_drbd(stack: Stack, wanted: bool) -> None:
+    mounts = [line.split() for line in stack.inside("cat /proc/mounts").checked().stdout.splitlines()]
+    on_drbd = {target for source, target, *_ in mounts if source.startswith("/dev/drbd")}
+    expect_equal("the directories on DRBD", on_drbd, set(DIRECTORIES) if wanted else set())
+    expect_equal("whether the status shows a synchronous copy", stack.sync_state() is not None, wanted)
+
+
+def until_no_resources(bed: Bed) -> None:
+    def is_gone() -> bool:
+        return not any("quorate-" in machine.run("drbdsetup show all") for machine in bed.machines)
+
+    slowly.until("Quorate's DRBD resources to be removed", is_gone)
+
+
+@contextmanager
+def restarts_once(stack: Stack) -> Iterator[None]:
+    began = time.monotonic()
+    yield
+    stack.until_steady()
+    requests = [request for machine in stack.bed.machines for request in start_requests(machine, began)]
+    expect_equal(f"the number of container starts, {requests}", len(requests), len(stack.clients))
+
+
+def convert(bed: Bed) -> None:
+    """Existing data of every kind becomes synchronous and asynchronous again, each time with one restart."""
+    stack = Stack(bed, (POSTGRES, SQLITE))
+    stack.mount_every_kind()
+    stack.protect(ASYNCHRONOUS)
+    stack.up()
+    stack.write_notes("existing")
+    with stack.under_writes():
+        for word, settings in (("on", SYNCHRONOUS), ("off", ASYNCHRONOUS)):
+            began = time.monotonic()
+            with restarts_once(stack):
+                stack.protect(settings)
+                stack.up()
+            expect_on_drbd(stack, settings is SYNCHRONOUS)
+            stack.expect_notes("existing")
+            stack.expect_nothing_lost()
+            passed(f"turned {word} with one restart; writes stopped for {stack.longest_gap(began):.1f} s")
+    until_no_resources(bed)
+
+
+def cut_power_during_up(stack: Stack) -> None:
+    """The machine of the data loses power once the service has stopped for the conversion."""
+    primary = stack.primary()
+    # The machine waits, since asking it again and again could miss the moment.
+    until_stopped = f"docker wait {stack.container(primary)}"
+    with ThreadPoolExecutor() as pool:
+        stopped = pool.submit(primary.attempt, until_stopped, 300)
+        up = pool.submit(stack.attempt, "up")
+        Wait(300, interval=0.02).until("the service to stop", lambda: stopped.done() or up.done())
+        is_interrupted = not up.done()
+        primary.cut_power()
+        primary.power_on()
+    expect(is_interrupted, f"`up` ended before the power cut:\n{up.result().output}")
+    stack.bed.until_healthy()
+
+
+def interrupted_conversion(bed: Bed) -> None:
+    """A power cut interrupts the conversion in each direction. The service returns without a command."""
+    stack = Stack(bed)
+    stack.mount_every_kind()
+    # An asynchronous copy might take over, and would lack writes by design.
+    stack.protect(UNPROTECTED)
+    stack.up()
+    stack.write_notes("existing")
+    with stack.under_writes():
+        for word, settings in (("on", SYNCHRONOUS), ("off", UNPROTECTED)):
+            stack.protect(settings)
+            cut_power_during_up(stack)
+            stack.expect_nothing_lost()
+            stack.up()
+            expect_on_drbd(stack, settings is SYNCHRONOUS)
+            stack.expect_notes("existing")
+            passed(f"turned {word} through a power cut")
+    until_no_resources(bed)
+
+
+def backup(bed: Bed) -> None:
+    """A backup under writes is restored in place, and the restored data reaches the standby."""
+    stack = Stack(bed, (POSTGRES, SQLITE))
+    stack.mount_every_kind()
+    stack.protect(SYNCHRONOUS | {"backup": {"target": REPOSITORY, "passwordSecret": "restic"}})
+    stack.project["secrets"] = {"restic": {"file": "./password"}}
+    (stack.file.parent / "password").write_text("correct horse")
+    for machine in bed.machines:
+        machine.run(f"rm -rf {REPOSITORY}; mkdir {REPOSITORY}")
+    stack.up()
+    stack.write_notes("saved")
+    with stack.under_writes():
+        saved = [client.writes.copy() for client in stack.clients]
+        stack.compose("backup")
+    stack.write_notes("damaged")
+    stack.compose("restore", "--yes")
+    stack.expect_notes("saved")
+    stack.fail_over()
+    stack.expect_notes("saved")
+    for client, writes in zip(stack.clients, saved, strict=True):
+        stored = {int(row) for row in client.query("select number from ledger")}
+        missing = {write.number for write in writes} - stored
+        expect_equal(f"writes that the restored {client.name} lacks", missing, set())
+
+
+def export(bed: Bed) -> None:
+    """An export has the volume's files, and nothing of the disk around them."""
+    stack = Stack(bed)
+    stack.up()
+    stack.inside("echo exported >/named/note").checked()
+    file = stack.file.with_name("export.tar")
+    bed.quorate("volume", "export", stack.volume, "--file", file)
+    with tarfile.open(file) as archive:
+        members = {member.name.removeprefix("./"): member for member in archive if member.name.strip("./")}
+        expect_equal("the archive's files", set(members), {"note"})
+        note = archive.extractfile(members["note"])
+        expect_equal("the exported note", note and note.read(), b"exported\n")
+
+
+def expect_room(stack: Stack, mebibytes: int) -> None:
+    """A file of this size can be written, and is intact on the standby."""
+    checksum = stack.write_ballast(mebibytes).checked().stdout
+    stack.fail_over()
+    expect_equal("the large file on the standby", stack.inside("md5sum /named/ballast").checked().stdout, checksum)
+
+
+def grow(bed: Bed) -> None:
+    """A size is a limit, and can be raised."""
+    stack = Stack(bed)
+    volume = stack.project["volumes"][SQLITE.name]
+    volume["x-quorate"] = {"size": "64MiB"}
+    stack.up()
+    overflow = stack.write_ballast(128)
+    expect("No space left" in overflow.output, f"128 MiB in a volume of 64 MiB: {overflow.output}")
+    stack.inside("rm /named/ballast").checked()
+    with stack.under_writes():
+        volume["x-quorate"] = {"size": "256MiB"}
+        stack.up()
+        expect_room(stack, 128)
+
+
+def grow_unsized(bed: Bed) -> None:
+    """A volume without a size takes much more than it had when it was created."""
+    stack = Stack(bed)
+    stack.up()
+    with stack.under_writes():
+        expect_room(stack, UNSIZED_MEBIBYTES)
+
+
+def move(bed: Bed) -> None:
+    """The volume moves to the machine that had no copy."""
+    stack = Stack(bed)
+    stack.mount_every_kind()
+    stack.up()
+    stack.write_notes("moved")
+    before = stack.until_protected()
+    with stack.under_writes():
+        bed.quorate("volume", "move", stack.volume, before.third.name)
+        expect_equal("the primary", stack.until_protected().primary, before.third)
+    expect_on_drbd(stack, True)
+    stack.expect_notes("moved")
+
+
+def drain(bed: Bed) -> None:
+    """A drain of the primary's machine swaps the roles."""
+    stack = Stack(bed)
+    stack.up()
+    before = stack.until_protected()
+    with stack.under_writes():
+        began = time.monotonic()
+        bed.quorate("node", "drain", before.primary.name)
+        stack.until_steady()
+        gap = stack.longest_gap(began)
+        bed.quorate("node", "undrain", before.primary.name)
+        after = stack.until_protected()
+        expect_equal("the primary and the standby", (after.primary, after.standby), (before.standby, before.primary))
+    passed(f"writes stopped for {gap:.1f} s")

@@ -1,0 +1,131 @@
+"""An outside client that writes and reads through every machine at once, and records each acknowledgement."""
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import count, pairwise
+
+from e2e.harness.checks import Failure, expect
+from e2e.harness.kernels.bed import Bed
+from e2e.harness.kernels.machine import Machine, patiently
+from e2e.sync_volumes.databases import Ask, Database
+
+# The pause of each connection between two statements.
+INTERVAL = 0.5
+# A database serves again once it has acknowledged so many writes within so many seconds.
+STEADY_WRITES = 6
+STEADY_SECONDS = 3
+QUERY_SECONDS = 60
+
+
+@dataclass(frozen=True)
+class Write:
+    number: int
+    began: float
+    acknowledged: float
+
+
+class Client:
+    """Its connections through the old primary's machine stay open during a fault, so a second primary would show:
+    as a read that lacks an acknowledged write, or as a write that is acknowledged and then lost."""
+
+    def __init__(self, bed: Bed, database: Database) -> None:
+        self.bed = bed
+        self.database = database
+        self.name = database.name
+        self.writes: list[Write] = []
+        self.stale_reads: list[str] = []
+        self.last_error = ""
+        self._numbers = count(1)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        self.query("create table if not exists ledger (number integer primary key)")
+        [highest] = self.query("select coalesce(max(number), 0) from ledger")
+        self._numbers = count(int(highest) + 1)
+        stopped = threading.Event()
+        for machine in self.bed.machines:
+            for step in (self._write, self._read):
+                # A held statement cannot be interrupted, so nothing waits for these threads.
+                threading.Thread(target=self._repeat, args=(step, machine, stopped), daemon=True).start()
+        try:
+            self.until_steady()
+            yield
+        finally:
+            stopped.set()
+
+    def query(self, statement: str) -> list[str]:
+        """Runs a statement through any machine, once the database answers."""
+
+        def through(machine: Machine, result: Future[list[str]]) -> None:
+            try:
+                with self.database.connect(machine.address) as ask:
+                    result.set_result(ask(statement))
+            except Failure as failure:
+                result.set_exception(failure)
+
+        def through_any() -> list[str]:
+            errors = []
+            for machine in self.bed.machines:
+                result: Future[list[str]] = Future()
+                threading.Thread(target=through, args=(machine, result), daemon=True).start()
+                try:
+                    return result.result(QUERY_SECONDS)
+                except (Failure, TimeoutError) as error:
+                    errors.append(repr(error))
+            raise Failure(f"{self.name} did not run `{statement}`: {errors}")
+
+        return patiently.retry(through_any)
+
+    def writes_since(self, moment: float) -> list[Write]:
+        """The acknowledged writes that were sent after that moment."""
+        return [write for write in self.writes if write.began > moment]
+
+    def is_steady(self, since: float) -> bool:
+        return len(self.writes_since(max(since, time.monotonic() - STEADY_SECONDS))) >= STEADY_WRITES
+
+    def until_steady(self) -> None:
+        now = time.monotonic()
+        is_steady = patiently.comes_true(lambda: self.is_steady(now), patiently.seconds)
+        expect(is_steady, f"{self.name} takes no writes; the last error: {self.last_error}")
+
+    def longest_gap(self, since: float) -> float:
+        """The longest time without an acknowledgement, from that moment until now."""
+        times = sorted(write.acknowledged for write in self.writes if write.acknowledged > since)
+        return max(later - earlier for earlier, later in pairwise([since, *times, time.monotonic()]))
+
+    def expect_nothing_lost(self) -> None:
+        acknowledged = self.writes.copy()
+        stored = {int(row) for row in self.query("select number from ledger")}
+        lost = [write.number for write in acknowledged if write.number not in stored]
+        expect(not lost, f"{self.name} has lost {len(lost)} acknowledged writes, such as {lost[:5]}")
+        expect(not self.stale_reads, f"{self.name} served {len(self.stale_reads)} stale reads: {self.stale_reads[:5]}")
+
+    def _repeat(self, step: Callable[[Ask, Machine], None], machine: Machine, stopped: threading.Event) -> None:
+        # The connections take turns, which keeps the gaps between acknowledgements short.
+        stopped.wait(INTERVAL * machine.number / len(self.bed.machines))
+        while not stopped.is_set():
+            try:
+                with self.database.connect(machine.address) as ask:
+                    while not stopped.is_set():
+                        step(ask, machine)
+                        stopped.wait(INTERVAL)
+            except Failure as failure:
+                self.last_error = str(failure)
+                stopped.wait(INTERVAL)
+
+    def _write(self, ask: Ask, _: Machine) -> None:
+        number = next(self._numbers)
+        began = time.monotonic()
+        ask(f"insert into ledger values ({number})")
+        self.writes.append(Write(number, began, time.monotonic()))
+
+    def _read(self, ask: Ask, machine: Machine) -> None:
+        if not self.writes:
+            return
+        latest = self.writes[-1].number
+        if ask(f"select count(*) from ledger where number = {latest}") == ["0"]:
+            self.stale_reads.append(f"{time.strftime('%T', time.gmtime())} through {machine}, without write {latest}")

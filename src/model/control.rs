@@ -46,6 +46,12 @@ impl Control {
         self.fenced_since().is_some()
     }
 
+    /// Whether its successor waits only until it is cut off, because its data is synchronous.
+    #[must_use]
+    pub fn has_brief_fence(&self) -> bool {
+        self.0.as_ref().is_some_and(|control| control.has_brief_fence)
+    }
+
     /// The generation that an agent must have reached to know of the fence.
     #[must_use]
     pub fn fenced_since(&self) -> Option<u32> {

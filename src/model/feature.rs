@@ -141,5 +141,7 @@ features! {
         CopiedOneShots,
         /// A grace period under `survive` that is too short to delay the failover.
         PromptFences,
+        /// Standby copies that have every synced write, and the brief fences of their tasks.
+        SynchronousCopies,
     }
 }

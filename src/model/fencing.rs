@@ -14,6 +14,12 @@ const MARGIN: Duration = Duration::from_secs(5);
 const SURVIVAL_GRACE: Duration = Duration::from_secs(5);
 /// The same with [`crate::Feature::PromptFences`]. It ends early enough for the margin to cover it and its enforcement.
 const PROMPT_GRACE: Duration = Duration::from_secs(2);
+/// By how much packets reach a briefly fenced task for longer than its node can be silent without being marked down.
+const BRIEF_EXCESS: Duration = Duration::from_secs(1);
+/// The kernel enforces that by itself, and the successor's container has yet to be created afterwards.
+const BRIEF_MARGIN: Duration = Duration::from_millis(250);
+/// The leader's [`fencing_delay`] for a briefly fenced task, which cannot write its synchronous disk any more (ADR 0079).
+pub const BRIEF_DELAY: Duration = BRIEF_EXCESS.saturating_add(BRIEF_MARGIN);
 
 /// How long a fenced task may run after its agent sent a heartbeat that the leader confirmed. Finding the successor of a
 /// frozen leader can take more than one node lease.
@@ -55,6 +61,12 @@ pub fn fencing_delay(node_lease: Duration, lapse_grace: Duration) -> Duration {
     extension(node_lease).saturating_add(lapse_grace).saturating_add(MARGIN)
 }
 
+/// How long a node starts no successor after it has confirmed a task.
+#[must_use]
+pub fn promised_span(node_lease: Duration, lapse_grace: Duration, is_brief: bool) -> Duration {
+    if is_brief { node_lease.saturating_add(BRIEF_DELAY) } else { fencing_delay(node_lease, lapse_grace) }
+}
+
 /// The lease of one fenced task. Nodes are named by the numbers of their IDs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InstanceLease {
@@ -64,6 +76,8 @@ pub struct InstanceLease {
     pub successors: Option<BTreeSet<u32>>,
     /// When each one's last confirmation ends.
     pub confirmed: BTreeMap<u32, Duration>,
+    /// Whether the task is cut off at [`Self::brief_deadline`], well before it must stop.
+    pub is_brief: bool,
 }
 
 impl InstanceLease {
@@ -74,6 +88,21 @@ impl InstanceLease {
         let confirmations =
             successors.iter().map(|node| self.confirmed.get(node).copied().unwrap_or_default());
         Some(confirmations.min()?.max(self.granted))
+    }
+
+    /// When packets must no longer reach a briefly fenced task. `None` if nothing can succeed it.
+    ///
+    /// Unlike the lease, this resumes with the next grant or confirmation. A grant counts only if it names the task's
+    /// successors, which it no longer does once a copy has been promoted.
+    #[must_use]
+    pub fn brief_deadline(&self, node_lease: Duration) -> Option<Duration> {
+        let Some(successors) = &self.successors else { return Some(Duration::ZERO) };
+        let span = node_lease.saturating_add(BRIEF_EXCESS);
+        let shorten = |end: Duration, full_span: Duration| end.saturating_add(span).saturating_sub(full_span);
+        let confirmations =
+            successors.iter().map(|node| self.confirmed.get(node).copied().unwrap_or_default());
+        let confirmed = shorten(confirmations.min()?, extension(node_lease));
+        Some(confirmed.max(shorten(self.granted, instance_lease(node_lease))))
     }
 
     /// Whether the task must not run.
@@ -100,7 +129,11 @@ impl InstanceLease {
     /// The nodes to ask now. There are none while the grant outlasts what they could give.
     #[must_use]
     pub fn nodes_to_ask(&self, node_lease: Duration, now: Duration) -> Vec<u32> {
-        let is_due = now.saturating_add(extension(node_lease)) > self.granted && !self.is_lapsed(now);
+        // A brief fence leaves time to miss only one grant, of which there are five in a node lease.
+        let patience = if self.is_brief { node_lease * 3 / 10 } else { node_lease };
+        let lacks_grant =
+            now.saturating_add(instance_lease(node_lease)) > self.granted.saturating_add(patience);
+        let is_due = lacks_grant && !self.is_lapsed(now);
         self.successors.iter().flatten().copied().filter(|_| is_due).collect()
     }
 
@@ -125,6 +158,8 @@ pub struct Witness {
     pub is_asker_down: bool,
     /// Whether the leader has reported that this node has no complete copy of any of the asker's data.
     pub lacks_complete_copy: bool,
+    /// Whether the task is briefly fenced, and a synchronous disk of this node is still connected to the asker.
+    pub receives_writes: bool,
 }
 
 impl Witness {
@@ -133,7 +168,8 @@ impl Witness {
     /// A leader alone is no reason to refuse: when a quorum returns, the asker may be the last to find it.
     #[must_use]
     pub const fn confirms(self) -> bool {
-        let is_failing_over = self.has_leader && self.is_asker_down && !self.lacks_complete_copy;
+        let is_worth_keeping = self.lacks_complete_copy || self.receives_writes;
+        let is_failing_over = self.has_leader && self.is_asker_down && !is_worth_keeping;
         !self.has_successor && !is_failing_over
     }
 }
@@ -198,6 +234,22 @@ mod tests {
             let killed = instance_lease(lease) + prompt_grace([secs(10)].into_iter(), true);
             assert!(lease + prompt_delay(lease) >= killed + secs(3));
         }
+    }
+
+    #[test]
+    fn a_brief_fence_closes_before_any_successor_may_start() {
+        let mut lease = InstanceLease { is_brief: true, ..granted(Some(&[2])) };
+        assert_eq!(lease.brief_deadline(NODE_LEASE), Some(secs(6)));
+        assert!(NODE_LEASE + BRIEF_DELAY > secs(6));
+        assert_eq!([1, 2].map(|now| lease.nodes_to_ask(NODE_LEASE, secs(now))), [vec![], vec![2]]);
+
+        lease.confirm(2, secs(4), NODE_LEASE, secs(5));
+        assert_eq!(lease.brief_deadline(NODE_LEASE), Some(secs(10)));
+        assert!(secs(4) + promised_span(NODE_LEASE, secs(2), true) > secs(10));
+
+        lease.grant(secs(24), None, true, secs(9));
+        assert_eq!(lease.brief_deadline(NODE_LEASE), Some(Duration::ZERO), "it was replaced");
+        assert_eq!(granted(Some(&[])).brief_deadline(NODE_LEASE), None);
     }
 
     #[test]

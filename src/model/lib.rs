@@ -16,6 +16,7 @@ pub mod container;
 pub mod control;
 pub mod dependency;
 pub mod device;
+pub mod disk;
 pub mod explain;
 mod feature;
 pub mod fencing;

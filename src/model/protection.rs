@@ -121,6 +121,7 @@ pub fn inherit_standby(own: &mut StandbyOptions, wider: &StandbyOptions) {
         own.disabled |= wider.disabled;
         own.auto_promote |= wider.auto_promote;
     }
+    own.sync |= wider.sync;
     fill(&mut own.every, &wider.every);
     fill(&mut own.node, &wider.node);
     fill(&mut own.max_age, &wider.max_age);
@@ -282,7 +283,7 @@ fn check_standby(options: &StandbyOptions, out: &mut InvalidList) {
         out.push("standby.every", format!("too short: at least {}", format_duration(MIN_INTERVAL)));
     }
     match duration(&options.max_age) {
-        None if options.auto_promote => {
+        None if options.auto_promote && !options.sync => {
             out.push(
                 "standby.maxAge",
                 "is missing: say how much an automatic promotion may lose, such as 5m",

@@ -47,6 +47,14 @@ impl JobSpec {
         self.job_options.standby.is_some() || (self.promises_data() && !self.volumes.is_empty())
     }
 
+    /// Whether it asks for a synchronous copy of what it mounts.
+    #[must_use]
+    pub fn asks_for_sync(&self) -> bool {
+        let is_set =
+            self.job_options.standby.as_ref().is_some_and(|standby| standby.sync && !standby.disabled);
+        is_set && !self.kind.is_global() && !self.is_exempt_from_survival() && !self.replicates_data()
+    }
+
     /// Its placement strategy in a cluster with this default.
     #[must_use]
     pub fn strategy(&self, default: Strategy) -> Strategy {
@@ -77,12 +85,17 @@ impl JobSpec {
 
 /// Fills in what the settings and policies of promised data leave open.
 pub fn complete_standby(options: &mut StandbyOptions) {
+    options.auto_promote = true;
+    complete_times(options);
+}
+
+/// Fills in the times, without which settings ask for no copy and no promotion.
+pub fn complete_times(options: &mut StandbyOptions) {
     let max_age = duration(&options.max_age);
     let fitting = max_age.map_or(STANDBY_INTERVAL, |limit| limit / INTERVALS_PER_MAX_AGE);
     let default = Duration::from_secs(fitting.as_secs()).clamp(MIN_INTERVAL, STANDBY_INTERVAL);
     let every = duration(&options.every).unwrap_or(default);
     options.every = format_duration(every);
-    options.auto_promote = true;
     if max_age.is_none() {
         let limit = every.saturating_mul(INTERVALS_PER_MAX_AGE);
         options.max_age = format_duration(limit.clamp(STANDBY_MAX_AGE, MAX_WAIT));

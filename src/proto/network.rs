@@ -28,6 +28,8 @@ pub mod own_port {
     pub const MANAGER_ADMIN: u16 = 7480;
     /// An agent's health checks and metrics.
     pub const AGENT_ADMIN: u16 = 7481;
+    /// Within the tunnel, one for each synchronous disk of a node. They lie above Linux's ports for outgoing connections.
+    pub const DISKS: std::ops::RangeInclusive<u16> = 61500..=61755;
 }
 
 /// Every port in [`own_port`].

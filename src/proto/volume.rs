@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use crate::{
     agent::NodeVolume,
-    common::{CopyOf, CopyRole, VolumeOptions, VolumeTransfer, VolumeTransferPhase},
-    state::VolumeRecord,
+    common::{CopyOf, CopyRole, SyncState, VolumeOptions, VolumeTransfer, VolumeTransferPhase},
+    state::{DiskPair, PairedDisk, VolumeRecord},
 };
 
 impl VolumeOptions {
@@ -71,6 +71,12 @@ impl NodeVolume {
         self.copy.as_ref().map(CopyOf::role)
     }
 
+    /// The ID of the synchronous disk that has its data, if one does.
+    #[must_use]
+    pub fn disk_id(&self) -> Option<&str> {
+        self.disk.as_ref().map(|part| part.disk_id.as_str())
+    }
+
     /// Whether tasks and users may write it. Quorate overwrites or deletes the other copies.
     #[must_use]
     pub fn is_writable(&self) -> bool {
@@ -90,6 +96,26 @@ impl VolumeRecord {
     #[must_use]
     pub fn home(&self) -> Option<&str> {
         self.nodes.keys().next().filter(|_| !self.spec().shared).map(String::as_str)
+    }
+}
+
+impl DiskPair {
+    /// The disk that is mounted.
+    #[must_use]
+    pub fn primary(&self) -> &PairedDisk {
+        static EMPTY: LazyLock<PairedDisk> = LazyLock::new(PairedDisk::default);
+        self.primary.as_ref().unwrap_or(&EMPTY)
+    }
+
+    /// The primary, and the standby if there is one.
+    pub fn disks(&self) -> impl Iterator<Item = &PairedDisk> {
+        self.primary.iter().chain(&self.standby)
+    }
+
+    /// Whether the standby has every synced write.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.state() == SyncState::InSync
     }
 }
 

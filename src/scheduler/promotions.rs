@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use quorate_base::time::Timestamp;
 use quorate_model::{
     JobId, JobSpec, Node, NodeId, NodeStatus, Slot, Task, TaskId, TaskState, protection::promotion_limit,
 };
@@ -161,8 +160,8 @@ fn destination(view: &State, task: &Task, lost: &Node) -> Option<NodeId> {
     // Reading the whole namespace for each lost task would slow down the repair.
     let own = groups::of_jobs(view, namespace, &view.with_stack_jobs(view.job(task.job)?));
     let group = own.iter().find(|group| group.names().any(|member| member == name))?;
-    let set = standby::promotable(view, group, name).ok()?;
-    let age = lost.status_since.since(Timestamp::from_millis(set.copied_ms()?));
+    let set = standby::promotable(view, group, name).ok().filter(|set| !set.is_behind(group))?;
+    let age = set.age(lost.status_since)?;
     let limit = promotion_limit(&policies::standby(view, namespace, group))?;
     volume::node(view, set.node()).filter(|_| age <= limit).map(|node| node.id)
 }

@@ -5,7 +5,7 @@ pub mod stranded;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Feature, Node, NodeId, NodeStatus, Task, TaskId};
+use quorate_model::{Feature, JobSpec, Node, NodeId, NodeStatus, Task, TaskId};
 
 use crate::{
     State,
@@ -37,6 +37,17 @@ fn local_data<'a>(state: &'a State, task: &Task) -> Option<Vec<&'a VolumeRecord>
     Some(data.collect())
 }
 
+/// Whether a fenced task that is being assigned needs only a brief fence: the kernel can cut it off, and it can write no data
+/// of its own once its standby has taken over (ADR 0079).
+pub(crate) fn suffices_briefly(state: &State, task: &Task) -> bool {
+    let is_synchronous = |data: Vec<&VolumeRecord>| data.iter().all(|record| record.spec().disk.is_some());
+    let can_be_cut_off =
+        |spec: &JobSpec| !spec.single_instance() && state.network_need(task.job, spec).address;
+    local_data(state, task).is_some_and(is_synchronous)
+        && successors(state, task).is_some()
+        && state.spec_of(task).is_some_and(|spec| can_be_cut_off(spec))
+}
+
 /// Those of the [`successors`] that have a copy which `counts`.
 fn standby_nodes(state: &State, task: &Task, counts: fn(&VolumeRecord) -> bool) -> Option<BTreeSet<NodeId>> {
     let home = state.node_of(task).filter(|_| state.needs_lease(task))?;
@@ -58,7 +69,9 @@ fn standby_nodes(state: &State, task: &Task, counts: fn(&VolumeRecord) -> bool) 
 
 /// The [`successors`] that a grant names for each task of a node.
 pub fn successors_on(state: &State, node: NodeId) -> impl Iterator<Item = (TaskId, BTreeSet<u32>)> {
-    let wanted = state.tasks_on(node).filter(|task| task.is_live());
+    // A briefly fenced task that no grant names is cut off, which would end its connections while it stops.
+    let is_stopping_briefly = |task: &Task| task.holds_resources() && task.control().has_brief_fence();
+    let wanted = state.tasks_on(node).filter(move |task| task.is_live() || is_stopping_briefly(task));
     wanted
         .filter_map(move |task| Some((task.id, successors(state, task)?.iter().map(|node| node.0).collect())))
 }

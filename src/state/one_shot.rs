@@ -84,7 +84,7 @@ fn beside<'a>(state: &'a State, group: &Group<'a>) -> Vec<&'a Job> {
 }
 
 fn lacks(set: &Set<'_>, revision: u64) -> bool {
-    set.copies.iter().any(|copy| copy.copied_revision < revision)
+    !set.is_in_sync() && set.copies.iter().any(|copy| copy.copied_revision < revision)
 }
 
 fn fails_over<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> bool {
@@ -109,6 +109,7 @@ pub fn awaited_copies<'a>(state: &'a State, job: &'a Job, now: Timestamp) -> Vec
         let name = group.volumes.first().copied()?.spec().name.as_str();
         let set = standby::promotable(state, group, name).ok().filter(|set| lacks(set, revision))?;
         let can_be_updated = set.matches(group)
+            && !set.is_synchronous()
             && set.fault().is_none()
             && set.emptied_ms().is_none()
             && group.immovable(state).is_none();
@@ -180,6 +181,9 @@ fn undone_by(state: &State, promote: &VolumePromote) -> Vec<(Job, bool)> {
     }
     let planned = standby::plan(state, promote).unwrap_or_default();
     let set = Set { copies: planned.into_iter().map(|(_, copy)| copy).collect() };
+    if set.is_in_sync() {
+        return Vec::new();
+    }
     let undone = |job: &Job| {
         let has_lost_success = job.succeeded > 0 && lacks(&set, progress_of(state, job).succeeded_revision);
         let is_running = state.tasks_of(job.id).any(|task| task.is_live() && task.node.is_some());

@@ -35,6 +35,8 @@ impl State {
         meta.next_job = small(meta.next_job);
         meta.next_node = small(meta.next_node);
         self.skip_network_cursors();
+        let revision = self.meta.applied.index.0;
+        crate::volume::disks::distrust_all(&mut self, revision);
         self
     }
 }

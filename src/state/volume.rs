@@ -4,6 +4,7 @@ pub mod backups;
 mod commands;
 pub mod copies;
 pub mod data_groups;
+pub mod disks;
 pub mod groups;
 pub mod hostnames;
 pub mod image_volumes;
@@ -52,6 +53,7 @@ pub(crate) const KINDS: &[Kind] = &[
     Kind::of::<VolumeTransfer>(),
     Kind::of::<VolumePolicy>(),
     Kind::of::<StrandedTask>(),
+    Kind::of::<crate::pb::DiskPair>(),
     Kind::of::<crate::pb::KeptHostname>(),
     Kind::of::<quorate_proto::common::ConfinedTarget>(),
 ];
@@ -197,7 +199,11 @@ pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
             Action::ReportShutdown(_) | Action::KeepStandby(_) | Action::SyncFences(_) | Action::Accept(_),
         ) => ClusterVersion::V4,
         Some(Action::Create(create)) if create.image.is_some() => ClusterVersion::V5,
-        Some(Action::KeepHostnames(_)) => ClusterVersion::V5,
+        Some(Action::KeepHostnames(_) | Action::ReportDisks(_)) => ClusterVersion::V5,
+        Some(Action::StartMove(start)) if start.conversion.is_some() => ClusterVersion::V5,
+        Some(Action::SetPolicy(policy)) if policy.standby.as_ref().is_some_and(|standby| standby.sync) => {
+            ClusterVersion::V5
+        }
         Some(Action::StartRestore(start)) if start.volumes.iter().any(|one| !one.hostnames.is_empty()) => {
             ClusterVersion::V5
         }
@@ -227,6 +233,12 @@ pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Result<Receipt, Rejection> {
+    let receipt = act(tx, operation)?;
+    disks::settle(tx);
+    Ok(receipt)
+}
+
+fn act(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Result<Receipt, Rejection> {
     match &operation.action {
         Some(Action::Create(create)) => commands::create(tx, create)?,
         Some(Action::Delete(delete)) => commands::delete(tx, delete)?,
@@ -252,6 +264,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::SyncFences(sync)) => crate::promise::fences::sync(tx, sync),
         Some(Action::Accept(accept)) => standby::emptied::accept(tx, accept)?,
         Some(Action::KeepHostnames(keep)) => hostnames::keep(tx, keep)?,
+        Some(Action::ReportDisks(report)) => disks::reports::apply(tx, report),
         Some(Action::RebuildReplica(rebuild)) => replicated::rebuild(tx, rebuild)?,
         Some(Action::ReleaseStranded(slot)) => crate::fencing::stranded::release(tx, slot)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
@@ -290,6 +303,7 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
         }
         Some(Action::Accept(one)) => format!("accept the content of volume {}/{}", one.namespace, one.name),
         Some(Action::KeepHostnames(keep)) => format!("keep host names in {}", keep.namespace),
+        Some(Action::ReportDisks(report)) => format!("record the synchronous disks of {}", report.node),
         Some(Action::RebuildReplica(one)) => format!("rebuild slot {} of job {}", one.slot, one.job),
         Some(Action::ReleaseStranded(slot)) => format!("unblock slot {slot}"),
         None => String::new(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::{Rng, TaskGroup};
-use quorate_model::fencing::{Witness, fencing_delay};
+use quorate_model::fencing::{Witness, promised_span};
 use serde::{Deserialize, Serialize};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
@@ -39,6 +39,9 @@ pub(super) struct Request {
     slot: String,
     /// For how long the other node must start no successor.
     span: Duration,
+    /// Whether the task's fence is brief.
+    #[serde(default)]
+    is_brief: bool,
 }
 
 impl Request {
@@ -126,8 +129,9 @@ pub(super) fn requests(store: &Store, run: u64) -> io::Result<Vec<(u32, Request)
     let asked_at = now()?;
     let mut due = Vec::new();
     for (task, instance) in tasks {
-        let span = fencing_delay(node_lease, instance.grace);
-        let request = Request { run, asked_at, task, slot: instance.slot, span };
+        let is_brief = instance.lease.is_brief;
+        let span = promised_span(node_lease, instance.grace, is_brief);
+        let request = Request { run, asked_at, task, slot: instance.slot, span, is_brief };
         let nodes = instance.lease.nodes_to_ask(node_lease, asked_at);
         due.extend(nodes.into_iter().map(|node| (node, request.clone())));
     }
@@ -138,7 +142,8 @@ pub(super) fn take_confirmation(store: &Store, run: u64, node: u32, request: &Re
     let mut leases = store.leases()?;
     let Some(instance) = leases.tasks.get_mut(&request.task) else { return Ok(()) };
     // The settings can have changed since the request.
-    let is_long_enough = request.span >= fencing_delay(leases.node_lease, instance.grace);
+    let is_long_enough =
+        request.span >= promised_span(leases.node_lease, instance.grace, instance.lease.is_brief);
     if request.run != run || !is_long_enough {
         return Ok(());
     }
@@ -215,10 +220,16 @@ fn retain_confirmable(store: &Store, asked: &mut Vec<(Peer, Request)>) -> io::Re
     let own = store.leases()?;
     let has_leader = store.has_leader() == Some(true);
     let incomplete_sources = store.incomplete_sources();
+    let connected_sources = store.connected_sources();
     asked.retain(|(peer, request)| {
-        let has_successor = own.tasks.values().any(|instance| instance.slot == request.slot);
-        let lacks_complete_copy = incomplete_sources.contains(&peer.node);
-        Witness { has_successor, has_leader, is_asker_down: peer.is_down, lacks_complete_copy }.confirms()
+        let witness = Witness {
+            has_successor: own.tasks.values().any(|instance| instance.slot == request.slot),
+            has_leader,
+            is_asker_down: peer.is_down,
+            lacks_complete_copy: incomplete_sources.contains(&peer.node),
+            receives_writes: request.is_brief && connected_sources.contains(&peer.node),
+        };
+        witness.confirms()
     });
     Ok(())
 }

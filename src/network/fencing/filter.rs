@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use super::{Leases, POLL, Store, uptime};
+use quorate_model::fencing::InstanceLease;
+
+use super::{Instance, Leases, POLL, Store, uptime};
 use crate::daemon::files::HostClaim;
 use crate::host::nft;
 
 /// Deadlines are rounded up to a multiple of this many seconds, so that few renewals run `nft`. The fence's margin covers it.
 const STEP_SECONDS: u64 = 3;
+/// The deadline of a brief fence has no such margin, and is rounded down to a multiple of this instead.
+const BRIEF_STEP_SECONDS: u64 = 2;
 /// A load that took longer has set timeouts that end too late.
 const MAX_LOAD_TIME: Duration = Duration::from_secs(1);
 /// The agent steps in for a daemon that is this far behind.
@@ -87,10 +91,17 @@ impl Filter {
 
 pub(super) fn deadlines(leases: &Leases) -> Deadlines {
     // An address can have passed to a later task, whose entry wins.
-    let by_address: BTreeMap<_, _> =
-        leases.tasks.values().filter_map(|task| Some((task.address?, task.lease.deadline()))).collect();
-    let round_up = |deadline: Duration| (deadline.as_secs() + 1).next_multiple_of(STEP_SECONDS);
-    by_address.into_iter().filter_map(|(address, deadline)| Some((address, round_up(deadline?)))).collect()
+    let entry = |task: &Instance| Some((task.address?, rounded_deadline(&task.lease, leases.node_lease)));
+    let by_address: BTreeMap<_, _> = leases.tasks.values().filter_map(entry).collect();
+    by_address.into_iter().filter_map(|(address, deadline)| Some((address, deadline?))).collect()
+}
+
+fn rounded_deadline(lease: &InstanceLease, node_lease: Duration) -> Option<u64> {
+    if lease.is_brief {
+        let second = lease.brief_deadline(node_lease)?.as_secs();
+        return Some(second - second % BRIEF_STEP_SECONDS);
+    }
+    Some((lease.deadline()?.as_secs() + 1).next_multiple_of(STEP_SECONDS))
 }
 
 /// Every packet for a task passes the postrouting hook with the task's address, whether it is forwarded, translated or from

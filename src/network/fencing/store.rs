@@ -24,6 +24,8 @@ const CONFIRMED: &str = "confirmed";
 const LEADER: &str = "leader";
 /// The last `Heard.incomplete_sources`.
 const INCOMPLETE_SOURCES: &str = "incomplete-sources";
+/// The nodes to which a synchronous standby of this one is connected.
+const CONNECTED_SOURCES: &str = "connected-sources";
 
 /// A node's fenced tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +59,8 @@ struct Grant {
     successors: Option<BTreeSet<u32>>,
     #[serde(skip)]
     confirmed: BTreeMap<u32, Duration>,
+    #[serde(default)]
+    is_brief: bool,
 }
 
 type Confirmations = BTreeMap<u64, BTreeMap<u32, Duration>>;
@@ -153,14 +157,27 @@ impl Store {
 
     /// Publishes the down nodes of whose data this node has only incomplete copies.
     pub fn set_incomplete_sources(&self, nodes: &[u32]) {
-        if self.incomplete_sources() != nodes && self.write(INCOMPLETE_SOURCES, &nodes).is_err() {
+        self.set_sources(INCOMPLETE_SOURCES, nodes);
+    }
+
+    /// Publishes the nodes whose writes a synchronous standby of this one receives.
+    pub fn set_connected_sources(&self, nodes: &[u32]) {
+        self.set_sources(CONNECTED_SOURCES, nodes);
+    }
+
+    fn set_sources(&self, file: &str, nodes: &[u32]) {
+        if self.read::<Vec<u32>>(file).unwrap_or_default() != nodes && self.write(file, &nodes).is_err() {
             // An outdated list would hold up a failover.
-            self.remove_where(|name| name == INCOMPLETE_SOURCES);
+            self.remove_where(|name| name == file);
         }
     }
 
     pub(super) fn incomplete_sources(&self) -> Vec<u32> {
         self.read(INCOMPLETE_SOURCES).unwrap_or_default()
+    }
+
+    pub(super) fn connected_sources(&self) -> Vec<u32> {
+        self.read(CONNECTED_SOURCES).unwrap_or_default()
     }
 
     /// Whether the agent has heard a leader lately. `None` if it has not said.

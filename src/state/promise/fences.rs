@@ -107,7 +107,17 @@ pub(crate) fn assigned(state: &State, task: Task) -> Task {
         return task;
     }
     let inherited = task.control().to_message().unwrap_or_default();
-    with_control(task, TaskControl { fenced_since, max_restart_delay_ms: millis(limit), ..inherited })
+    let control = TaskControl {
+        fenced_since,
+        max_restart_delay_ms: millis(limit),
+        has_brief_fence: false,
+        ..inherited
+    };
+    let task = with_control(task, control.clone());
+    if fenced_since.is_some() && crate::fencing::suffices_briefly(state, &task) {
+        return with_control(task, TaskControl { has_brief_fence: true, ..control });
+    }
+    task
 }
 
 /// The tasks of a group that lack their fence, or have one that they no longer need.
@@ -129,7 +139,10 @@ pub(crate) fn sync(tx: &mut Transaction<'_>, FenceSync { namespace, name }: &Fen
     let view = tx.state.clone();
     for task in outdated(&view, namespace, &Group::containing(&view, namespace, name)) {
         let lacks_fence = !task.control().is_fenced();
-        amend(tx, task, |control| control.fenced_since = lacks_fence.then_some(control.generation));
+        amend(tx, task, |control| {
+            control.fenced_since = lacks_fence.then_some(control.generation);
+            control.has_brief_fence = false;
+        });
     }
 }
 

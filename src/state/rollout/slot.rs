@@ -191,6 +191,9 @@ impl State {
     #[must_use]
     pub fn fencing_delay(&self, task: &Task) -> Option<Duration> {
         let spec = self.spec_of(task).filter(|_| self.is_fenced(task))?;
+        if task.control().has_brief_fence() {
+            return Some(quorate_model::fencing::BRIEF_DELAY);
+        }
         let node_lease = self.settings().node_lease;
         let is_for_survival = crate::promise::fences::is_confirmed(task);
         let is_agent_prompt = self.has(Feature::PromptFences)

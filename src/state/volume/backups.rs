@@ -220,7 +220,14 @@ pub(super) fn start_restore(tx: &mut Transaction<'_>, start: &RestoreStart) -> R
     tx.check_room(namespace, Usage::of(Cap::Volumes, volumes.len() as u64))?;
 
     let models: Vec<NodeVolume> = volumes.iter().map(|one| model_of(tx.state, namespace, one)).collect();
+    let is_synchronous = models.iter().any(|model| model.disk.is_some());
+    if is_synchronous {
+        super::disks::require_support(tx.state, node)?;
+    }
     let copies = copies::create(tx, &Vec::from_iter(&models), node, CopyRole::Incoming)?;
+    if is_synchronous {
+        super::disks::create(tx, namespace, &copies, None);
+    }
     let pair = |(volume, copy): (&RestoredVolume, String)| TransferredVolume {
         name: volume.name.clone(),
         copy,

@@ -105,6 +105,13 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     let state = &*tx.state;
     let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?.clone();
     transfers::require_idle(state, namespace, name)?;
+    if copies::is_path_on_disk(record.spec()) && !force {
+        return Err(super::wrong_state(format!(
+            "the files of {} are in a synchronous volume: turn standby.sync off to put them back, or pass --force to keep \
+             them as a copy",
+            record.spec().location
+        )));
+    }
     let mut tasks = users(state, namespace);
     // A path above or below this one has a record of its own.
     let location = &record.spec().location;

@@ -165,13 +165,17 @@ pub(super) fn require_replaceable(volume: &NodeVolume) -> Result<(), Rejection> 
 }
 
 fn new_copy(state: &State, volume: &NodeVolume, role: CopyRole) -> VolumeRecord {
-    let id = new_id(state, &volume.name);
+    with_id(state, volume, role, new_id(state, &volume.name))
+}
+
+/// An empty copy that has no node and no synchronous disk yet.
+pub(super) fn with_id(state: &State, volume: &NodeVolume, role: CopyRole, id: String) -> VolumeRecord {
     let image = volume.image.clone().map(|image| ImageVolume {
         engine_name: anonymous_name(&format!("{}/{id}", volume.namespace)),
         task_id: 0,
         ..image
     });
-    let blank = NodeVolume { id, image, role_changed_ms: 0, accepted_ms: 0, ..volume.clone() };
+    let blank = NodeVolume { id, image, role_changed_ms: 0, accepted_ms: 0, disk: None, ..volume.clone() };
     let mut copy = as_copy(state, &blank, role, state.applied().index.0);
     // It may become a volume that does not exist yet.
     copy.labels.clone_from(&volume.labels);
@@ -270,6 +274,7 @@ pub(super) fn as_kept(state: &State, copy: VolumeRecord) -> VolumeRecord {
         reusable: false,
         returned: false,
         has_former_data: false,
+        sync_state: 0,
         ..copy
     }
 }
@@ -306,8 +311,20 @@ pub(super) fn release_standby(tx: &mut Transaction<'_>, volume: &NodeVolume) {
     }
 }
 
+/// Whether it is a location whose files are there only while its synchronous disk is mounted.
+#[must_use]
+pub fn is_path_on_disk(volume: &NodeVolume) -> bool {
+    volume.disk.is_some() && volume.copy.is_none() && !volume.location.is_empty()
+}
+
 /// Deletes a record, and orders its nodes to delete the data. At a location, they delete only what a copy has replaced.
+///
+/// The files of a path outlive its record. Those on a synchronous disk would go with that, and so become a kept copy.
 pub(super) fn erase(tx: &mut Transaction<'_>, record: &VolumeRecord) {
+    if is_path_on_disk(record.spec()) {
+        tx.delete::<VolumeRecord>(&record.key());
+        return keep(tx, VolumeRecord { copied_ms: tx.state.now().as_millis(), ..record.clone() });
+    }
     let state = &*tx.state;
     let knows_it = |node: &&String| {
         record.spec().location.is_empty()

@@ -179,9 +179,16 @@ impl<'a> Group<'a> {
 pub fn of_namespace<'a>(state: &'a State, namespace: &str) -> Vec<Group<'a>> {
     let Ok(space) = namespace.parse::<Name>() else { return Vec::new() };
     let mut links = Links::default();
+    let mut by_disk = BTreeMap::<&str, BTreeSet<String>>::new();
     for record in state.list::<VolumeRecord>(&format!("{namespace}/")) {
-        links.mounts.entry(member_name(state, record)).or_default();
+        let name = member_name(state, record);
+        if let Some(disk_id) = record.spec().disk_id().filter(|_| record.spec().copy.is_none()) {
+            by_disk.entry(disk_id).or_default().insert(name.clone());
+        }
+        links.mounts.entry(name).or_default();
     }
+    // A synchronous disk fails over as a whole, even if no task mounts its volumes together any more.
+    by_disk.into_values().for_each(|together| links.tie(None, together));
     let jobs: Vec<&'a Job> = state
         .jobs_by_name(Some(&space), None)
         .filter_map(|job| state.job(job.id))
@@ -310,7 +317,7 @@ impl<'a> Anchors<'a> {
 struct Links<'a> {
     /// For each volume, its positions in `replicas`.
     mounts: BTreeMap<String, Vec<usize>>,
-    replicas: Vec<(&'a Job, BTreeSet<String>)>,
+    replicas: Vec<(Option<&'a Job>, BTreeSet<String>)>,
 }
 
 impl<'a> Links<'a> {
@@ -320,11 +327,15 @@ impl<'a> Links<'a> {
             |name: &String| state.volume(job.namespace.as_str(), name).is_some_and(|one| one.spec().shared);
         let (shared, local): (BTreeSet<String>, BTreeSet<String>) = names.into_iter().partition(is_shared);
         for together in shared.into_iter().map(|name| BTreeSet::from([name])).chain([local]) {
-            for name in &together {
-                self.mounts.entry(name.clone()).or_default().push(self.replicas.len());
-            }
-            self.replicas.push((job, together));
+            self.tie(Some(job), together);
         }
+    }
+
+    fn tie(&mut self, job: Option<&'a Job>, together: BTreeSet<String>) {
+        for name in &together {
+            self.mounts.entry(name.clone()).or_default().push(self.replicas.len());
+        }
+        self.replicas.push((job, together));
     }
 
     /// Removes a volume and all that are connected to it, and returns them with their jobs.
@@ -335,7 +346,7 @@ impl<'a> Links<'a> {
         while let Some(name) = pending.pop() {
             for position in self.mounts.remove(&name).unwrap_or_default() {
                 let (job, together) = &mut self.replicas[position];
-                jobs.insert(job.name.clone(), *job);
+                jobs.extend(job.map(|job| (job.name.clone(), job)));
                 pending.append(&mut Vec::from_iter(std::mem::take(together)));
             }
             names.insert(name);

@@ -9,12 +9,13 @@ use quorate_model::{Drain, Feature, Job, Node, Task, TaskState, protection::chec
 use quorate_proto::{
     agent::NodeVolume,
     common::{
-        CopyRole, TransferredVolume, VolumeTransfer, VolumeTransferKind as Kind, VolumeTransferPhase as Phase,
+        CopyRole, SyncState, TransferredVolume, VolumeTransfer, VolumeTransferKind as Kind,
+        VolumeTransferPhase as Phase,
     },
 };
 
 use super::{
-    copies,
+    copies, disks,
     groups::{self, Group},
     transfers::{self, copies_of, enter, stale},
     wrong_state,
@@ -22,7 +23,7 @@ use super::{
 use crate::{
     Change, ErrorKind, Object, Receipt, Rejection, State,
     apply::Transaction,
-    pb::{DeploymentStatus, MoveStart, VolumeRecord},
+    pb::{DeploymentStatus, DiskPair, MoveStart, VolumeRecord},
     tables::event,
 };
 
@@ -49,18 +50,25 @@ pub(super) fn require_current_agent(state: &State, group: &Group<'_>) -> Result<
 }
 
 pub(super) fn start(tx: &mut Transaction<'_>, start: &MoveStart) -> Result<Receipt, Rejection> {
-    let MoveStart { namespace, name, node, limit_rate } = start;
+    let MoveStart { namespace, name, node, limit_rate, conversion } = start;
     check_rate("limit_rate", *limit_rate).map_err(|invalid| Rejection::Invalid(invalid.into()))?;
     let group = movable_group(tx.state, namespace, name)?;
     let source_node = group.node().unwrap_or_default().to_owned();
-    if source_node == *node {
+    if source_node == *node && conversion.is_none() {
         return Err(wrong_state(format!("volume {name} is already on node {node}")));
     }
     let reused = super::standby::reusable(tx.state, &group, node).map(|set| set.names());
+    let new_disk = new_disk(tx.state, start, &group)?;
     let volumes: Vec<NodeVolume> = group.volumes.iter().map(|record| record.spec().clone()).collect();
     let names = match reused {
         Some(names) => names,
-        None => copies::create(tx, &Vec::from_iter(&volumes), node, CopyRole::Incoming)?,
+        None => {
+            let names = copies::create(tx, &Vec::from_iter(&volumes), node, CopyRole::Incoming)?;
+            if let Some(NewDisk { standby_node }) = new_disk {
+                disks::create(tx, namespace, &names, standby_node.as_deref());
+            }
+            names
+        }
     };
     let pair = |(volume, copy): (NodeVolume, String)| TransferredVolume {
         name: volume.name,
@@ -77,6 +85,50 @@ pub(super) fn start(tx: &mut Transaction<'_>, start: &MoveStart) -> Result<Recei
         ..VolumeTransfer::default()
     };
     Ok(transfers::begin(tx, transfer))
+}
+
+/// The synchronous disk that a move fills. Its standby is in sync before the switch, so the data is never without one.
+struct NewDisk {
+    standby_node: Option<String>,
+}
+
+fn new_disk<'a>(
+    state: &'a State,
+    start: &MoveStart,
+    group: &Group<'a>,
+) -> Result<Option<NewDisk>, Rejection> {
+    let is_wanted = disks::is_wanted(state, &start.namespace, group);
+    let standby_node = match &start.conversion {
+        Some(conversion) if conversion.standby_node.is_empty() == is_wanted => return Err(stale()),
+        Some(conversion) if is_wanted => Some(conversion.standby_node.clone()),
+        None if is_wanted && disks::is_used_by(group) => {
+            let pair = disks::of_group(state, group);
+            let former = pair.iter().flat_map(|pair| pair.standby.iter().chain(&pair.primary));
+            let can_stay = |name: &&String| {
+                let is_able = |node: &Node| node.takes_tasks() && disks::obstacle(state, node).is_none();
+                **name != start.node && super::node(state, name).is_some_and(is_able)
+            };
+            former.map(|disk| &disk.node).find(can_stay).cloned()
+        }
+        _ => return Ok(None),
+    };
+    // A standby that exists needs no room for another disk.
+    if super::standby::reusable(state, group, &start.node).is_none() {
+        disks::require_support(state, &start.node)?;
+    }
+    Ok(Some(NewDisk { standby_node }))
+}
+
+/// The pair with the disk that a move's copies are on: a new one, or the group's own if its standby takes over.
+#[must_use]
+pub fn destination_pair<'a>(state: &'a State, transfer: &VolumeTransfer) -> Option<&'a DiskPair> {
+    disks::of_volume(state, state.volume(&transfer.namespace, &transfer.volumes.first()?.copy)?.spec())
+}
+
+/// Whether a move's copies are on a synchronous standby that may lack writes.
+fn has_stale_copies(state: &State, transfer: &VolumeTransfer) -> bool {
+    let mut copies = transfer.volumes.iter().filter_map(|one| state.volume(&transfer.namespace, &one.copy));
+    copies.any(|copy| matches!(copy.sync_state(), SyncState::Stale | SyncState::Syncing))
 }
 
 /// Why a move that has not switched can no longer succeed.
@@ -180,7 +232,8 @@ pub(super) fn thaw(tx: &mut Transaction<'_>, transfer: VolumeTransfer, reason: &
 pub(super) fn switch(tx: &mut Transaction<'_>, mut transfer: VolumeTransfer) -> Result<(), Rejection> {
     let state = &*tx.state;
     let group = transfers::group(state, &transfer);
-    if outdated(state, &transfer, &group).is_some() || !group.placed_tasks(state).is_empty() {
+    let is_outdated = outdated(state, &transfer, &group).is_some() || has_stale_copies(state, &transfer);
+    if is_outdated || !group.placed_tasks(state).is_empty() {
         return Err(stale());
     }
     let copies = copies_of(state, &transfer)?;
@@ -192,7 +245,8 @@ pub(super) fn switch(tx: &mut Transaction<'_>, mut transfer: VolumeTransfer) -> 
 /// The task that the destination has refused, if none has started there or still may.
 #[must_use]
 pub fn refused_task<'a>(state: &'a State, transfer: &VolumeTransfer, group: &Group<'a>) -> Option<&'a Task> {
-    let destination = super::node(state, &transfer.node)?.id;
+    // Going back to those would give up whatever they lack.
+    let destination = super::node(state, &transfer.node).filter(|_| !has_stale_copies(state, transfer))?.id;
     let is_new = |task: &&Task| task.node == Some(destination) && task.changed.0 >= transfer.phase_revision;
     let of_jobs = group.jobs.iter().flat_map(|job| state.tasks_of(job.id)).map(AsRef::as_ref);
     let tasks: Vec<&Task> = of_jobs.filter(is_new).collect();

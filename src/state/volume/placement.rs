@@ -10,7 +10,7 @@ use quorate_model::{
 use quorate_proto::agent::NodeVolume;
 
 use super::{
-    data_groups, image_volumes,
+    data_groups, disks, image_volumes,
     locations::{self, claims, history, mounts},
     members, replicated, storage_of, transfers,
 };
@@ -37,6 +37,8 @@ pub struct Demand {
     is_dispensable: bool,
     /// For a job without data, the node that has the rest of its data group.
     data_group_node: Option<String>,
+    /// Whether new volumes are to be synchronous.
+    needs_disk: bool,
     /// Why no node can do.
     conflict: Option<String>,
 }
@@ -68,6 +70,9 @@ impl Demand {
         if spec.replicates_data() {
             demand.add_peers(state, spec, slot);
         }
+        let has_only_new_volumes =
+            !demand.volumes.is_empty() && demand.unbound().count() == demand.volumes.len();
+        demand.needs_disk = spec.asks_for_sync() && has_only_new_volumes;
         demand.peer_nodes.extend(members::nodes_to_avoid(state, spec));
         demand.data_group_node =
             data_groups::node_for_new_data(state, spec, slot).map(|node| node.name.to_string());
@@ -157,6 +162,9 @@ impl Demand {
         }
         if let Some(home) = self.data_group_node.as_ref().filter(|home| *home != node.name.as_str()) {
             return Err(format!("the rest of its data group is on {home} (placement.dataGroup)"));
+        }
+        if let Some(why) = self.needs_disk.then(|| disks::obstacle(state, node)).flatten() {
+            return Err(why);
         }
         let elsewhere = self.paths.iter().find(|(_, home)| home != node.name.as_str());
         if let Some((location, home)) = elsewhere.filter(|_| self.own_node != Some(node.id)) {
@@ -385,9 +393,15 @@ pub(crate) fn bind(state: &mut State, task: &Task, node: NodeId, events: &mut Ve
     let Some(spec) = state.spec_of(task).filter(|spec| matters(spec)).cloned() else { return };
     let Some(node) = state.node(node).cloned() else { return };
     let demand = Demand::of(state, &spec, task.slot);
+    let new: Vec<String> = demand.unbound().map(str::to_owned).collect();
+    let job = state.job(task.job).cloned();
     change(state, events, |tx| {
         demand.commit(tx, Some(node.name.as_str()));
         claims::bind(tx, &spec, node.name.as_str());
+        if let Some(job) = &job {
+            disks::take_new(tx, job, &new, &node);
+        }
+        disks::settle(tx);
     });
 }
 

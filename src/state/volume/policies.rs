@@ -5,7 +5,7 @@ use quorate_model::{
     protection::{check_policy, inherit_backup, inherit_standby, scope, secrets},
     proto::timestamp,
     secret::DataKind,
-    survival::complete_standby,
+    survival::{complete_standby, complete_times},
 };
 use quorate_proto::common::{JobProtection, VolumePolicy};
 
@@ -114,8 +114,15 @@ pub fn standby<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> Stan
     }
     if !options.disabled && is_promised(state, group) {
         complete_standby(&mut options);
+    } else if options.sync && (!options.every.is_empty() || !leaves_copy_to_survive(group)) {
+        complete_times(&mut options);
     }
     options
+}
+
+/// Whether `sync` only chooses the kind of a copy, because `survive` decides which data gets one.
+fn leaves_copy_to_survive(group: &Group<'_>) -> bool {
+    group.jobs.iter().filter_map(|job| job.spec()).any(|spec| !spec.job_options.survive.is_empty())
 }
 
 /// Whether `survive` asks for a standby copy of a group. Shared storage, and data that its application replicates, outlive a

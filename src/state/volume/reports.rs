@@ -42,7 +42,8 @@ pub fn orders(state: &State, node: &str) -> VolumeOrders {
 
 /// Whether an agent watches or fills this location. A nested one is part of the path around it.
 pub(super) fn is_kept_by_agent(state: &State, record: &VolumeRecord) -> bool {
-    record.spec().copy.is_some() || (record.written && locations::holder(state, record).is_none())
+    let has_own_place = record.spec().copy.is_some() || record.spec().disk.is_some();
+    has_own_place || (record.written && locations::holder(state, record).is_none())
 }
 
 /// The part of a report that would change the state, if any.
@@ -63,6 +64,7 @@ pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
     for status in &report.volumes {
         if let Some(record) = updated(tx.state, &before, status) {
             emptied::note(tx, &record);
+            super::disks::adopt(tx, &record);
             former::store_reported(tx, record);
         }
     }
@@ -143,6 +145,10 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
         && volume.driver.is_empty()
         && volume.driver_options.is_empty()
         && volume.location.is_empty()
+        && volume.disk.as_ref().is_none_or(|part| {
+            let is_named = |name: &&String| check_name("name", name, MAX_ID).is_ok();
+            state.has(Feature::SynchronousCopies) && [&part.disk_id, &part.directory].iter().all(is_named)
+        })
         && volume.copy.as_ref().is_none_or(|copy| check_name("name", &copy.volume, MAX_ID).is_ok())
         && volume
             .image

@@ -6,15 +6,16 @@ mod promotion;
 pub mod shutdown;
 mod summary;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
+use quorate_base::time::Timestamp;
 use quorate_model::{Feature, Task};
-use quorate_proto::common::{CopyRole, VolumeTransferKind};
+use quorate_proto::common::{CopyRole, SyncState, VolumeTransferKind};
 
 pub(super) use self::promotion::promote;
 pub use self::promotion::{automatic_cause, is_lossless, kept_by, plan};
 use super::{
-    copies,
+    copies, disks,
     groups::Group,
     moves,
     transfers::{self, clip, stale},
@@ -23,7 +24,7 @@ use super::{
 use crate::{
     Rejection, State,
     apply::Transaction,
-    pb::{StandbyCreate, StandbyRelease, StandbyReport, VolumeRecord},
+    pb::{DiskPair, StandbyCreate, StandbyRelease, StandbyReport, VolumeRecord},
 };
 
 /// After this many updates in a row that its own node has failed, a copy is replaced.
@@ -52,6 +53,38 @@ impl<'a> Set<'a> {
     #[must_use]
     pub fn copied_ms(&self) -> Option<u64> {
         self.copies.iter().map(|copy| copy.copied_ms).min().filter(|at| *at > 0)
+    }
+
+    /// Whether they are on a synchronous disk.
+    #[must_use]
+    pub fn is_synchronous(&self) -> bool {
+        self.copies.iter().any(|copy| copy.spec().disk.is_some())
+    }
+
+    /// Whether they have every synced write. [`Self::copied_ms`] is then the time since which that is so.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.is_synchronous() && self.copies.iter().all(|copy| copy.sync_state() == SyncState::InSync)
+    }
+
+    /// Whether only a user may promote them, because they lack writes that were acknowledged as replicated.
+    #[must_use]
+    pub fn is_behind(&self, group: &Group<'_>) -> bool {
+        (self.is_synchronous() || disks::is_used_by(group)) && !self.is_in_sync()
+    }
+
+    /// The span of writes that they lack at some moment. `None` while they are incomplete.
+    #[must_use]
+    pub fn age(&self, at: Timestamp) -> Option<Duration> {
+        let copied = Timestamp::from_millis(self.copied_ms()?);
+        Some(if self.is_in_sync() { Duration::ZERO } else { at.since(copied) })
+    }
+
+    /// Whether they are on the standby of this pair.
+    #[must_use]
+    pub fn is_standby_of(&self, pair: &DiskPair) -> bool {
+        let disk_id = self.copies.first().and_then(|copy| copy.spec().disk_id());
+        pair.standby.as_ref().is_some_and(|disk| Some(disk.id.as_str()) == disk_id)
     }
 
     /// Their names.
@@ -98,11 +131,13 @@ impl<'a> Set<'a> {
         })
     }
 
-    /// Whether there is a copy of the same size for each volume of the group.
+    /// Whether there is a copy of the same size and kind for each volume of the group.
     #[must_use]
     pub fn matches(&self, group: &Group<'_>) -> bool {
         group.volumes.iter().map(|record| record.spec()).all(|volume| {
-            self.copy_of(&volume.name).is_some_and(|copy| copy.spec().size_bytes == volume.size_bytes)
+            self.copy_of(&volume.name).map(VolumeRecord::spec).is_some_and(|copy| {
+                copy.size_bytes == volume.size_bytes && copy.disk.is_some() == volume.disk.is_some()
+            })
         })
     }
 }
@@ -155,7 +190,9 @@ pub fn promotable<'a>(state: &'a State, group: &Group<'a>, name: &str) -> Result
         unavailable(state, copy).or_else(|| has_failed_disk(copy).then(|| DISK_FAILED.to_owned()))
     };
     let obstacle = |set: &Set<'_>| set.copies.iter().find_map(unusable);
-    let best = complete.into_iter().max_by_key(|set| (obstacle(set).is_none(), set.copied_ms()));
+    let best = complete
+        .into_iter()
+        .max_by_key(|set| (obstacle(set).is_none(), !set.is_behind(group), set.copied_ms()));
     let best = best.ok_or_else(|| format!("volume {name} has no complete standby copy"))?;
     obstacle(&best).map_or(Ok(best), |why| Err(format!("the standby copy cannot be used: {why}")))
 }
@@ -184,6 +221,12 @@ pub fn reusable<'a>(state: &'a State, group: &Group<'a>, node: &str) -> Option<S
         || !group.node().is_some_and(is_current)
     {
         return None;
+    }
+    if disks::is_used_by(group) {
+        // The move waits until it has caught up.
+        let pair = disks::of_group(state, group)?;
+        let is_usable = |set: &Set<'_>| set.node() == node && set.matches(group) && set.fault().is_none();
+        return sets(state, group).into_iter().find(|set| set.is_standby_of(pair) && is_usable(set));
     }
     sets(state, group).into_iter().rfind(|set| {
         let is_intact = set.copied_ms().is_some() && set.fault().is_none() && set.emptied_ms().is_none();
@@ -226,6 +269,12 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result
     if group.node() == Some(&create.node) {
         return Err(stale());
     }
+    let pair = disks::of_group(&before, &group);
+    if pair.is_some() {
+        disks::require_support(&before, &create.node)?;
+    } else if disks::is_used_by(&group) {
+        return Err(stale());
+    }
     let existing = sets(&before, &group);
     let failed: Vec<String> = failed_nodes(&existing).into_iter().map(str::to_owned).collect();
     // A complete set stays until the new one is. Without this, failed attempts would pile up.
@@ -237,6 +286,9 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result
     let unfinished = unfinished.filter(|set| !set.copies.iter().any(|copy| copies::is_occupied(copy)));
     let unfinished: Vec<VolumeRecord> = unfinished.flat_map(|set| set.copies).cloned().collect();
     let names = former::create_copies(tx, &before, &group, &create.node)?;
+    if let Some(pair) = pair {
+        disks::replace_standby(tx, pair, &names);
+    }
     if tx.state.has(Feature::Handovers) && !failed.is_empty() {
         for copy in named(tx.state, &create.namespace, &names)? {
             tx.put(VolumeRecord { failed_nodes: failed.clone(), ..copy });
@@ -308,6 +360,10 @@ pub(super) fn release(tx: &mut Transaction<'_>, release: &StandbyRelease) -> Res
         record.filter(is_spare).cloned().ok_or_else(stale)
     };
     for copy in release.copies.iter().map(find).collect::<Result<Vec<_>, _>>()? {
+        // A pair would record its copy again.
+        if let Some(pair) = disks::of_volume(tx.state, copy.spec()).cloned() {
+            disks::unpair(tx, pair);
+        }
         discard(tx, copy);
     }
     Ok(())

@@ -47,6 +47,7 @@ pub fn volume(record: &VolumeRecord) -> Volume {
         tasks: Vec::new(),
         copy: spec.copy.clone(),
         copy_time: copy_time(record),
+        synchronous: spec.disk.is_some(),
         frees_location: false,
         backup: record.backup.clone(),
         standby: None,

@@ -7,7 +7,7 @@ use quorate_base::Rng;
 use quorate_state::{
     Command, CommandKind, Operation, Receipt,
     lab::Lab,
-    pb::{SlotAction, operation::Area, rollout_operation::Kind},
+    pb::{DiskPair, SlotAction, operation::Area, rollout_operation::Kind},
 };
 
 use crate::{generator, properties::MAX_COMMANDS};
@@ -53,6 +53,7 @@ struct Accepted {
     kinds: BTreeSet<CommandKind>,
     cases: BTreeSet<Case>,
     actions: BTreeSet<SlotAction>,
+    has_standby_disk: bool,
 }
 
 impl Accepted {
@@ -82,8 +83,10 @@ fn the_generator_gets_every_command_accepted() {
             {
                 accepted.record(&envelope.command);
             }
+            accepted.has_standby_disk |= lab.state.list::<DiskPair>("").any(|pair| pair.standby.is_some());
         }
     }
+    assert!(accepted.has_standby_disk, "no script has paired two synchronous disks");
     let mut operations = all_operations();
     assert!(operations.len() >= 69, "only {} operation cases were found", operations.len());
     operations.retain(|operation| case_of(operation).is_none_or(|case| !accepted.cases.contains(&case)));

@@ -2,6 +2,7 @@
 
 mod basic;
 mod copies;
+mod disks;
 mod image_updates;
 mod intents;
 mod replicas;
@@ -30,7 +31,7 @@ struct Generator<'a> {
 pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
     let mut generator = Generator { rng: Rng::seeded(seed), state: &lab.state };
     let guided = generator.towards_rebuild(seed).or_else(|| generator.towards_stranding(seed));
-    let guided = guided.or_else(|| generator.source_command(seed));
+    let guided = guided.or_else(|| generator.source_command(seed)).or_else(|| generator.towards_disks(seed));
     let command = guided.unwrap_or_else(|| generator.command());
     let rng = &mut generator.rng;
     // A rare leap lets long deadlines pass.

@@ -6,6 +6,7 @@ mod clock;
 mod cluster;
 mod control;
 mod coverage;
+mod disks;
 mod generator;
 mod jobs;
 mod nodes;

@@ -224,7 +224,9 @@ fn given_up<'a>(state: &'a State, spec: &JobSpec) -> Vec<&'a VolumeRecord> {
         let NodeVolume { namespace, name, location, stack, .. } = record.spec();
         let is_narrowed =
             written.iter().any(|one| one.location != *location && contains(location, &one.location));
+        // The files on a synchronous disk would leave the path with their record.
         (spec.exemption(location).is_some() || (record.written && is_narrowed))
+            && record.spec().disk.is_none()
             && (stack.is_empty() || *stack == options.stack)
             && transfers::active(state, namespace, name).is_none()
             && crate::stack::awaited_restore(state, record).is_none()

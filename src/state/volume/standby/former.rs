@@ -22,6 +22,8 @@ use crate::{
 pub(super) enum Fate {
     /// It has no write that the copy lacks.
     Retired,
+    /// Its synchronous disk becomes the standby, when the pair follows the records.
+    Standby,
     /// It is kept, and the next standby copy on its node starts from it.
     Seed,
     /// It is kept as it is, because it may be damaged, or a user may want it back.
@@ -52,7 +54,7 @@ impl Fate {
         match self {
             Self::Retired => tx.put(retired(tx.state, replaced, promoted.copied_ms)),
             Self::Seed => tx.put(VolumeRecord { reusable: true, ..replaced }),
-            Self::Kept => {}
+            Self::Standby | Self::Kept => {}
         }
     }
 }
@@ -80,6 +82,7 @@ impl Set<'_> {
 fn is_supported(state: &State, record: &VolumeRecord) -> bool {
     let node = record.home().and_then(|home| volume::node(state, home));
     state.has(Feature::Returns)
+        && record.spec().disk.is_none()
         && node.is_some_and(|node| node.facts.capabilities.contains(capability::RETURNS))
 }
 
@@ -213,6 +216,15 @@ pub(in crate::volume) fn release_source(tx: &mut Transaction<'_>, source: Volume
     let state = &*tx.state;
     let namespace = &source.spec().namespace;
     let group = Group::containing(state, namespace, original(&source));
+    // The two disks of a pair have swapped their roles.
+    if source.spec().role() == Some(CopyRole::Standby) {
+        return false;
+    }
+    // Its data can never become a standby copy.
+    if source.spec().disk.is_some() || volume::disks::is_used_by(&group) {
+        let switched_ms = source.copied_ms;
+        return copies::release(tx, retired(state, source, switched_ms));
+    }
     let is_protected = standby_interval(&policies::standby(state, namespace, &group)).is_some();
     if !is_protected || !is_supported(state, &source) {
         return copies::release(tx, source);

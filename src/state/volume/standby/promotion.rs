@@ -78,7 +78,8 @@ pub fn plan<'a>(
     }
     state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?;
     let set = promotable(state, &group, name).map_err(wrong_state)?;
-    if is_outdated {
+    // The primary may have been allowed to write alone since this was planned.
+    if is_outdated || (promote.automatic && set.is_behind(&group)) {
         return Err(stale());
     }
     let is_available = group.volumes.iter().all(|member| unavailable(state, member).is_none());
@@ -176,6 +177,7 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
     let records = summary::of(tx.state, promote, &planned, &tx.edit.by);
     let planned: Vec<(String, String)> =
         planned.into_iter().map(|(name, copy)| (name, copy.spec().name.clone())).collect();
+    let is_halted = is_lossless(tx.state, promote);
     crate::one_shot::repeat_lost(tx, promote);
     for (name, _) in &planned {
         if let Some(transfer) = transfers::active(tx.state, namespace, name).cloned() {
@@ -189,7 +191,7 @@ pub(in crate::volume) fn promote(tx: &mut Transaction<'_>, promote: &VolumePromo
             crate::fencing::stranded::forget_volume(tx, namespace, name);
         }
     }
-    if records.iter().any(|(record, _)| record.lossless) {
+    if is_halted {
         end_halted_tasks(tx, namespace, &promote.name);
     }
     for ((name, copy), (record, fate)) in planned.into_iter().zip(records) {

@@ -37,7 +37,10 @@ pub fn progress(state: &State, group: &Group<'_>, set: &Set<'_>) -> Option<LastU
 /// Whether a set has every write up to the shutdown of the group's node, which has not been heard from since.
 #[must_use]
 pub fn is_final(state: &State, group: &Group<'_>, set: &Set<'_>) -> bool {
-    set.lacks(group).is_none() && progress(state, group, set).is_some_and(|update| update.is_final)
+    let is_released =
+        || set.is_in_sync() && volume::disks::of_group(state, group).is_some_and(|pair| pair.is_released);
+    set.lacks(group).is_none()
+        && progress(state, group, set).is_some_and(|update| update.is_final || is_released())
 }
 
 /// Whether a set is final, and no task can have written since. After a boot, only a single instance waits for the leader.

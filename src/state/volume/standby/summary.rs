@@ -24,6 +24,7 @@ pub(super) fn of<'a>(
     let set = Set { copies: planned.iter().map(|(_, copy)| *copy).collect() };
     let cause = automatic_cause(state, &group).filter(|_| promote.automatic).unwrap_or(PromotionCause::User);
     let lossless = shutdown::is_lossless(state, &group, &set);
+    let is_in_sync = set.is_in_sync() && set.lacks(&group).is_none() && set.matches(&group);
     let home = group.node().unwrap_or_default();
     let why = match cause {
         PromotionCause::NodeDown => format!("automatically, because node {home} is down"),
@@ -40,6 +41,7 @@ pub(super) fn of<'a>(
         let loss = match replaced {
             None => "it has replaced no data".to_owned(),
             Some(_) if lossless => "no write was lost".to_owned(),
+            Some(_) if is_in_sync => "no synced write was lost".to_owned(),
             Some(_) if shutdown::is_final(state, &group, &set) => {
                 format!(
                     "no write was lost, unless {home} has started its tasks again without reaching a manager"
@@ -52,13 +54,15 @@ pub(super) fn of<'a>(
             Some(old) => format!("{} are lost", lost_writes(state, old, copy)),
         };
         let node = copy.home().unwrap_or_default();
-        let fate = replaced.map_or(Fate::Kept, |old| Fate::of(state, promote, old, cause, lossless));
-        let kept = replaced.filter(|_| fate != Fate::Retired);
+        let fate_of =
+            |old| if is_in_sync { Fate::Standby } else { Fate::of(state, promote, old, cause, lossless) };
+        let fate = replaced.map_or(Fate::Kept, fate_of);
+        let kept = replaced.filter(|_| matches!(fate, Fate::Seed | Fate::Kept));
         let whereabouts = kept.map(|old| whereabouts(old, fate)).unwrap_or_default();
         let promotion = Promotion {
             time_ms: state.now().as_millis(),
             cause: cause.into(),
-            lossless,
+            lossless: lossless || is_in_sync,
             kept: kept.map(|old| old.spec().id.clone()).unwrap_or_default(),
             message: format!("its copy on {node} was promoted {why}; {loss}{whereabouts}"),
         };

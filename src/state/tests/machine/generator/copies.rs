@@ -25,9 +25,16 @@ impl Generator<'_> {
         let copies = Vec::from_iter(self.rng.pick(&self.copies()).cloned());
         let saved = pb::SavedBackup { id: "1a".into(), time_ms: 1, ..Default::default() };
         match self.rng.below(26) {
+            0 if self.rng.chance(0.3) => self.disk_report(node),
             0..=5 => Action::Report(self.obedient_report(node)),
             6..=7 => Action::Create(pb::VolumeCreate { namespace, name, options: None, node, image: None }),
-            8..=9 => Action::StartMove(pb::MoveStart { namespace, name, node, limit_rate: 0 }),
+            8..=9 => Action::StartMove(pb::MoveStart {
+                namespace,
+                name,
+                node,
+                limit_rate: 0,
+                conversion: self.conversion(),
+            }),
             10 if self.flag() => Action::KeepHostnames(pb::HostnamesKeep {
                 namespace,
                 replicas: vec![self.replica_hostname()],

@@ -1,0 +1,318 @@
+//! Synchronous disks: what their pairs record when claims, promotions, moves, deletions and restores meet.
+
+use quorate_base::id::ClusterId;
+use quorate_model::{
+    Epoch, JobSpec, Mount, NodeStatus, Resources, TaskState, Term, Volume, VolumeOptions, capability,
+    disk::{DiskClaim, DiskRole, SyncState},
+    options::{MountOptions, StandbyOptions},
+};
+use quorate_proto::agent::DiskStatus;
+use quorate_state::{
+    Command,
+    lab::{self, Lab},
+    pb::{self, DiskPair, TransferStepKind, VolumeRecord, network_operation, volume_operation::Action},
+    volume::{self, CopyRole, VolumeTransfer, disks, locations},
+};
+
+use crate::{create, name, refusal, service};
+
+const NAMESPACE: &str = "default";
+const DATA: &str = "data";
+const PATH: &str = "/srv/data";
+const NODES: [&str; 2] = ["n1", "n2"];
+
+fn act(lab: &mut Lab, action: Action) {
+    lab.done(action.into()).unwrap();
+}
+
+/// Two nodes that can have synchronous disks.
+fn cluster() -> Lab {
+    let mut lab = Lab::newest();
+    let mut settings = lab.state.network_settings().clone();
+    settings.mode = "overlay".into();
+    lab.done(network_operation::Action::Configure(settings).into()).unwrap();
+    let mut facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
+    facts.capabilities = capability::supported();
+    for number in [1, 2] {
+        let node = lab.node_with(number, facts.clone()).unwrap().0;
+        let peer = pb::NetworkPeer { node, address: format!("192.0.2.{number}"), ..Default::default() };
+        lab.done(network_operation::Action::Announce(peer).into()).unwrap();
+    }
+    create_volumes(&mut lab);
+    for node in NODES {
+        act(&mut lab, Action::ReportDisks(pb::DiskReport { node: node.into(), ..Default::default() }));
+    }
+    lab
+}
+
+/// Has both nodes report that they have all their volumes.
+fn create_volumes(lab: &mut Lab) {
+    for node in NODES {
+        let mut volumes = volume::orders(&lab.state, node).keep;
+        volumes.iter_mut().for_each(|status| status.created = true);
+        let mut report = pb::StorageReport { node: node.into(), volumes, ..Default::default() };
+        report.classes.entry("local".into()).or_default().capacity_bytes = 100 << 30;
+        act(lab, Action::Report(report));
+    }
+}
+
+fn database(volume: Volume) -> JobSpec {
+    let mut spec = service(1);
+    spec.job_options.survive = "node-loss".into();
+    spec.job_options.standby = Some(StandbyOptions { sync: true, ..Default::default() }.into());
+    for container in spec.containers.values_mut() {
+        container.mounts.push(Mount { volume: name(DATA), target: "/data".into(), read_only: false });
+    }
+    spec.volumes.insert(name(DATA), volume);
+    spec
+}
+
+/// A task that runs on n1, whose volume has a standby on n2 that is in sync.
+fn in_sync() -> Lab {
+    let mut lab = cluster();
+    let options = VolumeOptions { managed: true, ..Default::default() };
+    let job = lab.job(database(Volume::Named { source: DATA.into(), options })).unwrap();
+    create(&mut lab, job, 1);
+    let task = lab.state.tasks().next().unwrap().id;
+    let node = volume::node(&lab.state, "n1").unwrap().id;
+    lab.done(Command::AssignTasks { placements: vec![(task, node)] }).unwrap();
+    lab.report(task, TaskState::Running).unwrap();
+    create_volumes(&mut lab);
+    let standby = pb::StandbyCreate { namespace: NAMESPACE.into(), name: DATA.into(), node: "n2".into() };
+    act(&mut lab, Action::CreateStandby(standby));
+    create_volumes(&mut lab);
+    let claim = claim(&pair(&lab), DiskClaim::InSync);
+    act(&mut lab, claim);
+    assert_eq!(layout(&lab), (vec!["n1".to_owned(), "n2".to_owned()], SyncState::InSync));
+    lab
+}
+
+fn pairs(lab: &Lab) -> Vec<DiskPair> {
+    lab.state.list::<DiskPair>("").cloned().collect()
+}
+
+/// The pair that has the volume.
+fn pair(lab: &Lab) -> DiskPair {
+    disks::of_volume(&lab.state, lab.state.volume(NAMESPACE, DATA).unwrap().spec()).unwrap().clone()
+}
+
+/// The nodes of its primary and its standby, and its state.
+fn layout(lab: &Lab) -> (Vec<String>, SyncState) {
+    let pair = pair(lab);
+    (pair.disks().map(|disk| disk.node.clone()).collect(), pair.state())
+}
+
+/// The role, the node and the disk of each copy.
+fn copies(lab: &Lab) -> Vec<(CopyRole, String, String)> {
+    let describe = |record: &VolumeRecord| {
+        Some((record.spec().role()?, record.home()?.to_owned(), record.spec().disk_id()?.to_owned()))
+    };
+    lab.state.list::<VolumeRecord>("").filter_map(describe).collect()
+}
+
+/// A report of the primary, in the session of `seen`.
+fn report(seen: &DiskPair, status: DiskStatus) -> Action {
+    let primary = seen.primary();
+    let status =
+        DiskStatus { id: primary.id.clone(), namespace: NAMESPACE.into(), session: seen.session, ..status };
+    Action::ReportDisks(pb::DiskReport {
+        node: primary.node.clone(),
+        disks: vec![status],
+        ..Default::default()
+    })
+}
+
+fn claim(seen: &DiskPair, claim: DiskClaim) -> Action {
+    report(seen, DiskStatus { claim: claim.into(), is_mounted: true, ..Default::default() })
+}
+
+fn promotion(automatic: bool) -> Action {
+    Action::Promote(pb::VolumePromote {
+        namespace: NAMESPACE.into(),
+        name: DATA.into(),
+        automatic,
+        ..Default::default()
+    })
+}
+
+fn lose_n1(lab: &mut Lab) {
+    let node = volume::node(&lab.state, "n1").unwrap().id;
+    lab.done(Command::SetNodeStatus { node, status: NodeStatus::Down, reason: Default::default() }).unwrap();
+}
+
+/// A step of the active move.
+fn step(lab: &Lab, kind: TransferStepKind) -> Action {
+    let transfer = lab.state.list::<VolumeTransfer>("").find(|one| one.is_active()).unwrap();
+    Action::Step(pb::TransferStep {
+        namespace: NAMESPACE.into(),
+        id: transfer.id.clone(),
+        phase_revision: transfer.phase_revision,
+        kind: kind.into(),
+        ..Default::default()
+    })
+}
+
+fn take_step(lab: &mut Lab, kind: TransferStepKind) {
+    let step = step(lab, kind);
+    act(lab, step);
+}
+
+/// A move to the standby's node, whose task has stopped.
+fn frozen() -> Lab {
+    let mut lab = in_sync();
+    let start = pb::MoveStart {
+        namespace: NAMESPACE.into(),
+        name: DATA.into(),
+        node: "n2".into(),
+        ..Default::default()
+    };
+    act(&mut lab, Action::StartMove(start));
+    let task = lab.state.tasks().next().unwrap().id;
+    // First, because a task whose deployment has not ended is not stopped for a move.
+    lab.report(task, TaskState::Shutdown).unwrap();
+    take_step(&mut lab, TransferStepKind::Freeze);
+    lab
+}
+
+#[test]
+fn a_primary_that_may_write_alone_prevents_the_promotion() {
+    let mut lab = in_sync();
+    let before = pair(&lab);
+    lose_n1(&mut lab);
+    assert!(lab.clone().done(promotion(true).into()).is_ok());
+
+    act(&mut lab, claim(&before, DiskClaim::Alone));
+    refusal(&mut lab, promotion(true).into());
+    assert_eq!((pair(&lab).state(), pair(&lab).session), (SyncState::Stale, before.session + 1));
+
+    act(&mut lab, claim(&before, DiskClaim::InSync));
+    assert_eq!(pair(&lab).state(), SyncState::Stale, "a late claim belongs to the session that has ended");
+}
+
+#[test]
+fn a_promotion_keeps_the_former_primary_from_writing_alone() {
+    let mut lab = in_sync();
+    let before = pair(&lab);
+    lose_n1(&mut lab);
+    act(&mut lab, promotion(true));
+    let promoted = pair(&lab);
+    assert_eq!(layout(&lab), (vec!["n2".to_owned(), "n1".to_owned()], SyncState::Stale));
+    assert!(promoted.session > before.session);
+
+    // Not even in the new session does the claim of a standby count.
+    for session in [before.session, promoted.session] {
+        act(&mut lab, claim(&DiskPair { session, ..before.clone() }, DiskClaim::Alone));
+        assert_eq!(pair(&lab).session, promoted.session);
+    }
+    assert_eq!(disks::orders::of_node(&lab.state, "n1").keep[0].role(), DiskRole::Standby);
+}
+
+#[test]
+fn a_move_to_the_standby_swaps_the_roles_and_stays_in_sync() {
+    let mut lab = frozen();
+    let before = pair(&lab);
+    assert!(disks::orders::of_node(&lab.state, "n1").keep[0].release);
+    act(&mut lab, report(&before, DiskStatus { is_released: true, ..Default::default() }));
+    take_step(&mut lab, TransferStepKind::Switch);
+    take_step(&mut lab, TransferStepKind::Succeed);
+
+    let after = pair(&lab);
+    assert_eq!(layout(&lab), (vec!["n2".to_owned(), "n1".to_owned()], SyncState::InSync));
+    assert!(after.session > before.session && after.role_changed_ms > before.role_changed_ms);
+    assert_eq!(pairs(&lab).len(), 1, "no disk is made");
+    assert_eq!(copies(&lab), [(CopyRole::Standby, "n1".to_owned(), before.primary().id.clone())]);
+    assert!(!disks::orders::of_node(&lab.state, "n2").keep[0].release);
+}
+
+#[test]
+fn a_move_does_not_switch_to_a_standby_that_has_become_stale() {
+    let mut lab = frozen();
+    let switch = step(&lab, TransferStepKind::Switch);
+    assert!(lab.clone().done(switch.clone().into()).is_ok());
+    let claim = claim(&pair(&lab), DiskClaim::Alone);
+    act(&mut lab, claim);
+    refusal(&mut lab, switch.into());
+}
+
+#[test]
+fn a_users_promotion_of_a_stale_copy_keeps_the_data_of_both_disks() {
+    let mut lab = in_sync();
+    let before = pair(&lab);
+    act(&mut lab, claim(&before, DiskClaim::Alone));
+    lose_n1(&mut lab);
+    act(&mut lab, promotion(false));
+
+    assert_eq!(pair(&lab).primary().id, before.standby.as_ref().unwrap().id);
+    assert_eq!(copies(&lab), [(CopyRole::Kept, "n1".to_owned(), before.primary().id.clone())]);
+    for node in NODES {
+        let orders = disks::orders::of_node(&lab.state, node);
+        let roles: Vec<_> = orders.keep.iter().map(|order| (order.role(), order.has_peer)).collect();
+        assert_eq!(roles, [(DiskRole::Primary, false)], "neither may overwrite the other");
+        assert!(orders.delete.is_empty());
+    }
+}
+
+#[test]
+fn a_synchronous_path_is_deleted_only_by_force_and_leaves_its_files_as_a_copy() {
+    let mut lab = cluster();
+    let mut spec = database(Volume::Bind { source: PATH.into() });
+    spec.job_options.placement.get_or_insert_default().with_data.push(PATH.into());
+    for container in spec.containers.values_mut() {
+        let options = MountOptions { target: "/data".into(), holds_data: true, ..Default::default() };
+        container.options.mount_options.push(options);
+    }
+    lab.job(spec).unwrap();
+    let locate = pb::VolumeLocate {
+        namespace: NAMESPACE.into(),
+        location: PATH.into(),
+        node: "n1".into(),
+        written: true,
+        ..Default::default()
+    };
+    act(&mut lab, Action::Locate(locate));
+    create_volumes(&mut lab);
+    let record = locations::name_of(PATH);
+    let start = pb::MoveStart {
+        namespace: NAMESPACE.into(),
+        name: record.clone(),
+        node: "n1".into(),
+        limit_rate: 0,
+        conversion: Some(pb::Conversion { standby_node: "n2".into() }),
+    };
+    act(&mut lab, Action::StartMove(start));
+    create_volumes(&mut lab);
+    for kind in [TransferStepKind::Freeze, TransferStepKind::Switch, TransferStepKind::Succeed] {
+        take_step(&mut lab, kind);
+    }
+    let disk = lab.state.volume(NAMESPACE, &record).unwrap().spec().disk_id().unwrap().to_owned();
+
+    let delete =
+        |force| Action::Delete(pb::VolumeDelete { namespace: NAMESPACE.into(), name: record.clone(), force });
+    assert!(refusal(&mut lab, delete(false).into()).to_string().contains("--force"));
+    act(&mut lab, delete(true));
+    assert!(lab.state.volume(NAMESPACE, &record).is_none());
+    assert!(copies(&lab).contains(&(CopyRole::Kept, "n1".to_owned(), disk.clone())), "{:?}", copies(&lab));
+    let orders = disks::orders::of_node(&lab.state, "n1");
+    assert_eq!((&orders.keep[0].id, orders.delete.len()), (&disk, 0));
+}
+
+#[test]
+fn a_restored_state_trusts_no_standby_until_its_primary_says_so_again() {
+    let mut lab = in_sync();
+    let backed_up = pair(&lab);
+    lab.state = lab.state.renewed(ClusterId::from_u128(5), Epoch(3_600), Term(2));
+    lab.at = lab.state.applied();
+    lose_n1(&mut lab);
+    refusal(&mut lab, promotion(true).into());
+
+    // The nodes may have seen many sessions since the backup.
+    for session in backed_up.session..backed_up.session + 100 {
+        act(&mut lab, claim(&DiskPair { session, ..backed_up.clone() }, DiskClaim::InSync));
+    }
+    assert_eq!(pair(&lab).state(), SyncState::Stale);
+
+    let claim = claim(&pair(&lab), DiskClaim::InSync);
+    act(&mut lab, claim);
+    act(&mut lab, promotion(true));
+    assert_eq!(pair(&lab).primary().node, "n2");
+}

@@ -1,0 +1,102 @@
+//! Records what nodes report about their synchronous disks.
+//!
+//! A claim counts only in the session in which it was made, and a promotion ends that session too. So of a primary that
+//! wants to write alone and the promotion of its standby, exactly one succeeds.
+
+use quorate_model::volume::MAX_SIZE;
+use quorate_proto::{
+    agent::{DiskClaim, DiskStatus},
+    common::SyncState,
+};
+
+use super::{of_disk, orders, settling::make_stale};
+use crate::{
+    State,
+    apply::Transaction,
+    pb::{DiskPair, DiskReport, NodeStorage},
+    volume::{storage_of, transfers::clip},
+};
+
+/// DRBD takes no longer one.
+const MAX_SECRET: usize = 63;
+
+/// The part of a report that would change the state, if any.
+#[must_use]
+pub fn changes(state: &State, mut report: DiskReport) -> Option<DiskReport> {
+    // Placement takes a node with this record for one whose storage is known.
+    let storage = state.get::<NodeStorage>(&report.node)?;
+    report.obstacle = clip(&report.obstacle);
+    report.disks.retain(|status| updated(state, &report.node, status).is_some());
+    report.deleted.retain(|id| storage.deleting_disks.contains(id));
+    let has_new_obstacle = storage.disk_obstacle.as_ref() != Some(&report.obstacle);
+    (has_new_obstacle || !report.disks.is_empty() || !report.deleted.is_empty()).then_some(report)
+}
+
+pub(in crate::volume) fn apply(tx: &mut Transaction<'_>, report: &DiskReport) {
+    for status in &report.disks {
+        if let Some(pair) = updated(tx.state, &report.node, status) {
+            tx.put(pair);
+        }
+    }
+    let mut storage = storage_of(tx.state, &report.node);
+    storage.disk_obstacle = Some(clip(&report.obstacle));
+    storage.deleting_disks.retain(|id| !report.deleted.contains(id));
+    if tx.state.get(&report.node) != Some(&storage) {
+        tx.put(storage);
+    }
+}
+
+/// The pair after a status, if that changes it.
+fn updated(state: &State, node: &str, status: &DiskStatus) -> Option<DiskPair> {
+    let old = of_disk(state, &status.namespace, &status.id).filter(|pair| pair.session == status.session)?;
+    let mut pair = old.clone();
+    let mut disks = pair.primary.iter_mut().chain(&mut pair.standby);
+    let disk = disks.find(|disk| disk.id == status.id && disk.node == node)?;
+    disk.is_mounted = status.is_mounted;
+    disk.is_connected = status.is_connected;
+    disk.error = clip(&status.error);
+    if status.is_connected {
+        // The primary no longer counts its changes from the origin.
+        pair.origin = 0;
+    }
+    if status.id == pair.primary().id {
+        follow_primary(state, &mut pair, status);
+    }
+    (pair != *old).then_some(pair)
+}
+
+fn follow_primary(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
+    pair.is_new &= !status.is_mounted;
+    pair.is_released = status.is_released && orders::must_release(state, pair);
+    if status.wanted_bytes > pair.size_bytes {
+        let may_grow = orders::on_primary(state, pair).any(|record| record.spec().size_bytes == 0);
+        if may_grow {
+            pair.size_bytes = status.wanted_bytes.min(MAX_SIZE).max(pair.size_bytes);
+        }
+    }
+    let is_usable_secret =
+        status.secret.len() <= MAX_SECRET && status.secret.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if pair.standby.is_some() && pair.secret.is_empty() && is_usable_secret {
+        pair.secret.clone_from(&status.secret);
+    }
+    match status.claim() {
+        DiskClaim::Alone => make_stale(state, pair),
+        DiskClaim::InSync if pair.standby.is_some() && !pair.is_in_sync() => {
+            pair.set_state(SyncState::InSync);
+            pair.synced_ms = state.now().as_millis().max(1);
+            pair.percent = 100;
+        }
+        DiskClaim::InSync | DiskClaim::Unspecified => {}
+    }
+    if !pair.is_in_sync() {
+        follow_progress(pair, status.percent);
+    }
+}
+
+fn follow_progress(pair: &mut DiskPair, percent: Option<u32>) {
+    pair.set_state(if percent.is_some() { SyncState::Syncing } else { SyncState::Stale });
+    pair.percent = percent.unwrap_or(0).min(99);
+    if percent.is_some() {
+        pair.synced_ms = 0;
+    }
+}

@@ -1,6 +1,7 @@
 //! The services of the agent port, and what the leader knows about its agents.
 
 pub(crate) mod absences;
+mod disks;
 pub(crate) mod dispatcher;
 pub(crate) mod enrollment;
 pub(crate) mod image_copies;

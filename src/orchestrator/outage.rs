@@ -21,7 +21,7 @@ use quorate_state::{
 use crate::{
     timeline::{Agents, Budget, Timeline, Unfinished},
     volumes::{
-        Moment,
+        Moment, ideal_disks,
         orders::{self, Order, Work},
         protected,
         standby::{confirmations::LastConfirmed, lag::worst_age},
@@ -147,7 +147,7 @@ impl<'a> Playout<'a> {
                 .extend(group.tasks(before).into_iter().filter(|task| task.is_live() && task.node.is_none()));
             for set in sets(before, group).iter().filter(|set| set.copied_ms().is_some()) {
                 with_standby.entry(*namespace).or_default().extend(group.jobs.iter().map(|job| job.id));
-                if shutdown::is_final(before, group, set) {
+                if set.is_synchronous() || shutdown::is_final(before, group, set) {
                     continue;
                 }
                 // The nodes die just before an update ends, so that the outcome does not change from second to second.
@@ -167,6 +167,10 @@ impl<'a> Playout<'a> {
                 status: NodeStatus::Down,
                 reason: String::new(),
             });
+        }
+        // The disks on the other nodes have noticed by then.
+        for report in ideal_disks::after_loss(&timeline.state().clone(), &names) {
+            timeline.propose(report);
         }
         let lost =
             nodes.iter().flat_map(|node| before.tasks_on(*node)).filter(|task| task.is_live()).collect();

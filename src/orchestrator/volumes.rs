@@ -6,6 +6,7 @@ pub mod backups;
 pub mod coverage;
 pub mod destination;
 pub mod drain;
+pub mod ideal_disks;
 pub mod mirror;
 pub mod moves;
 pub mod orders;
@@ -59,6 +60,7 @@ pub fn configured_in<'a>(view: &'a State, namespace: &str) -> Vec<Group<'a>> {
     let prefix = format!("{namespace}/");
     let is_leftover = |record: &VolumeRecord| {
         record.spec().copy.is_some()
+            || record.spec().disk.is_some()
             || record.backup.as_ref().is_some_and(|status| status.staged || status.job_settings.is_some())
     };
     let has_settings = |job: &Job| {

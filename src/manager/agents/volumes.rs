@@ -257,6 +257,17 @@ impl NodeStorageService for NodeStorageApi {
         Ok(Response::new(pb::SyncVolumesResponse { recorded, ..response }))
     }
 
+    async fn sync_disks(
+        &self,
+        request: Request<pb::SyncDisksRequest>,
+    ) -> Result<Response<pb::SyncDisksResponse>, Status> {
+        speaks_for(request.extensions().get::<Identity>(), &request.get_ref().node)?;
+        let body = request.into_inner();
+        let view = self.core.view(None).await?;
+        let node = node_of(&view, &body.node, &body.agent_id)?.name.clone();
+        Ok(Response::new(Box::pin(super::disks::sync(&self.core, view, node, body)).await?))
+    }
+
     async fn report_shutdown(
         &self,
         request: Request<pb::ReportShutdownRequest>,

@@ -13,8 +13,11 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_base::{TaskGroup, TaskKind, sync::lock};
-use quorate_model::{Feature, Term};
-use quorate_orchestrator::volumes::{protected, standby::lag::PLAN_INTERVAL};
+use quorate_model::{Feature, NodeId, Term};
+use quorate_orchestrator::volumes::{
+    Moment, protected,
+    standby::{confirmations::LastConfirmed, lag::PLAN_INTERVAL},
+};
 use quorate_state::{
     Resource as _, State,
     pb::VolumeRecord,
@@ -63,7 +66,15 @@ async fn run(duty: Arc<Duty>) -> Result<(), Infallible> {
 fn resume_transfers(duty: &Arc<Duty>) {
     // The view is taken with the lock, so that it has the effects of every order whose key is free.
     let at = duty.moment();
-    let orders = lock(&duty.runner).plan_moves(&duty.view(), at);
+    let orders = {
+        let mut runner = lock(&duty.runner);
+        let view = duty.view();
+        let mut orders = runner.plan_moves(&view, at);
+        orders.extend(
+            runner.plan_failovers(&view, at, &|witness, home| last_confirmed(duty, &view, at, witness, home)),
+        );
+        orders
+    };
     orders.into_iter().for_each(|order| executor::start(duty, order));
     for transfer in duty.view().list::<VolumeTransfer>("").filter(|transfer| transfer.is_active()) {
         let key = transfer.key();
@@ -78,17 +89,19 @@ fn resume_transfers(duty: &Arc<Duty>) {
     }
 }
 
+fn last_confirmed(duty: &Duty, view: &State, at: Moment, witness: NodeId, home: NodeId) -> LastConfirmed {
+    let now = (duty.core().clock.monotonic(), at.now);
+    duty.copies.dispatcher.heartbeats().last_confirmed(witness, home, view.settings().node_lease, now)
+}
+
 /// Starts whatever is due.
 fn plan(duty: &Arc<Duty>, view: &State) {
     if !view.has(Feature::VolumeCopies) {
         return;
     }
     let at = duty.moment();
-    let last_confirmed = |witness, home| {
-        let now = (duty.core().clock.monotonic(), at.now);
-        duty.copies.dispatcher.heartbeats().last_confirmed(witness, home, view.settings().node_lease, now)
-    };
-    let orders = lock(&duty.runner).plan_copies(view, at, &last_confirmed);
+    let confirmed = |witness, home| last_confirmed(duty, view, at, witness, home);
+    let orders = lock(&duty.runner).plan_copies(view, at, &confirmed);
     orders.into_iter().for_each(|order| executor::start(duty, order));
     let mut running = backups::running(view);
     for (namespace, group) in protected(view) {

@@ -64,7 +64,7 @@ fn judge_standby(
     for subject in subjects {
         let verdict = match problem {
             None => Verdict::Fine("its standby copy is current, or is no longer asked for"),
-            Some((Reason::Copying | Reason::CatchingUp, _)) => Verdict::Undecided,
+            Some((Reason::Copying | Reason::CatchingUp | Reason::Syncing, _)) => Verdict::Undecided,
             Some((reason, message)) => Verdict::failing_as(reason.as_str(), message),
         };
         survey.judge(AlertKind::StandbyFailed, namespace, &subject, verdict);

@@ -43,8 +43,9 @@ fn condition(
 ) -> Condition {
     let command = |verb: &str| stack.command(&format!("volume {verb} {volume}"));
     let remedy = match reason {
-        Reason::Copying => format!("wait, or follow it with {}", command("inspect")),
+        Reason::Copying | Reason::Syncing => format!("wait, or follow it with {}", command("inspect")),
         Reason::Stale | Reason::CatchingUp => format!("{}; see {}", problems::SPEED_UP, command("inspect")),
+        Reason::Behind => format!("{}; see {}", problems::RECONNECT, command("inspect")),
         Reason::Missing => {
             format!("it needs a second ready node that its services may run on; see {}", command("inspect"))
         }

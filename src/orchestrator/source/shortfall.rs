@@ -101,5 +101,6 @@ impl Shortfall {
 }
 
 fn has_copy<'a>(view: &'a State, group: &Group<'a>) -> bool {
-    standby::promotable(view, group, first_name(group)).is_ok_and(|set| set.lacks(group).is_none())
+    standby::promotable(view, group, first_name(group))
+        .is_ok_and(|set| set.lacks(group).is_none() && !set.is_behind(group))
 }

@@ -95,6 +95,7 @@ impl<'a> Stack<'a> {
         let is_promoted = |group: &&Group<'a>| {
             let options = policies::standby(view, namespace, group);
             standby_interval(&options).and(promotion_limit(&options)).is_some()
+                && !options.sync
                 && group.immovable(view).is_none()
         };
         let distinct = groups.filter(|group| seen.insert(first_name(group).to_owned()));

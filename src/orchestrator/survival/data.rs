@@ -136,14 +136,14 @@ impl<'a> Aftermath<'_, 'a> {
             let mut surviving = sets(before, group);
             surviving.retain(|set| set.copied_ms().is_some() && set.is_available(self.after));
             let home = self.after.volume(namespace, first_name(group)).and_then(VolumeRecord::home);
-            let successor =
-                surviving.iter().filter(|set| Some(set.node()) == home).max_by_key(|set| set.copied_ms());
+            let on_new_home = surviving.iter().filter(|set| Some(set.node()) == home);
+            let successor = on_new_home.max_by_key(|set| (set.is_in_sync(), set.copied_ms()));
             let limit = lag::Limit::of(before, namespace, group);
             let promoted = successor.map(|set| {
                 let lost = if shutdown::is_lossless(before, group, set) {
                     Duration::ZERO
                 } else {
-                    limit.loss().max(lag::age(set, now).unwrap_or_default().saturating_add(limit.run_on))
+                    limit.loss().max(set.age(now).unwrap_or_default().saturating_add(limit.run_on))
                 };
                 (set.node().to_owned(), lost)
             });
@@ -151,7 +151,7 @@ impl<'a> Aftermath<'_, 'a> {
             gaps.extend(successor.and_then(super::pause::of_set));
             for record in &group.volumes {
                 let backup = record.backup.as_ref().and_then(|status| status.backup_time.as_ref());
-                let ages = surviving.iter().filter_map(|set| lag::age(set, now));
+                let ages = surviving.iter().filter_map(|set| set.age(now));
                 let newest = ages.chain(backup.map(|at| now.since(moment(at)))).min();
                 let fallback_age = newest.filter(|_| promoted.is_none());
                 all.push(Data {
@@ -165,9 +165,33 @@ impl<'a> Aftermath<'_, 'a> {
         all
     }
 
+    fn not_in_sync(&self, namespace: &str, group: &Group<'a>) -> Option<Gap> {
+        let (reason, message) =
+            problems::of_sync(self.baseline.view, namespace, group, self.baseline.inputs.now)?;
+        let remedy = match reason {
+            problems::Reason::Behind => format!("{}; {}", problems::RECONNECT, inspect(group)),
+            problems::Reason::Missing => "correct that, or remove standby.sync".to_owned(),
+            _ => format!("wait, or {}", inspect(group)),
+        };
+        Some(Gap::fatal(Kind::Data, format!("{} can be lost: {message}", describe(group)), remedy))
+    }
+
+    /// Whether the writes of a service wait until its synchronous standby is recorded as lost.
+    pub(super) fn loses_standby(&self, service: &Service<'_>) -> bool {
+        let is_lost = |group: &&Group<'a>| {
+            let pair = volume::disks::of_group(self.baseline.view, group).filter(|pair| pair.is_in_sync());
+            pair.and_then(|pair| pair.standby.as_ref())
+                .is_some_and(|disk| self.loss.machines.contains(&disk.node))
+        };
+        self.baseline.groups_of(service).iter().any(is_lost)
+    }
+
     fn staleness(&self, namespace: &str, group: &Group<'a>, set: &Set<'a>) -> Option<Gap> {
         let before = self.baseline.view;
         let now = self.baseline.inputs.now;
+        if let Some(gap) = self.not_in_sync(namespace, group) {
+            return Some(gap);
+        }
         if let Some(message) = problems::of_age(before, namespace, group, set, now) {
             return Some(Gap::fatal(
                 Kind::Data,
@@ -250,6 +274,9 @@ impl<'a> Aftermath<'_, 'a> {
         if promotion_limit(&options).is_none() {
             let message = format!("{subject} has a standby copy that only a user can promote");
             return Gap::fatal(Kind::Data, message, format!("set standby.autoPromote, or {ADD_PROMISE}"));
+        }
+        if let Some(gap) = self.not_in_sync(namespace, group) {
+            return gap;
         }
         let set = promotable(before, group, first_name(group)).ok().filter(|set| set.lacks(group).is_none());
         match set.and_then(|set| volume::node(self.after, set.node())) {

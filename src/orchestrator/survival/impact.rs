@@ -107,6 +107,14 @@ impl Aftermath<'_, '_> {
             // A service without any running replica has a gap that says so.
             if replicas > 0 {
                 impact.data = self.data(service, &mut impact.gaps);
+                if self.loses_standby(service) {
+                    let message = "its writes wait until its standby copy is recorded as lost".to_owned();
+                    impact.worsen(
+                        LossEffect::Continues,
+                        crate::volumes::standby::synchronous::STALL,
+                        message,
+                    );
+                }
             }
             return impact;
         };

@@ -243,7 +243,10 @@ impl<'a> Writer<'a> {
         let zones = if scenarios.iter().any(|one| one.loss.is_zone) { " or zone" } else { "" };
         let mut parts = vec![format!("Survives the loss of any one machine{zones}")];
         parts.extend(self.max_interruption.map(|span| format!(": back within {}", words(span))));
-        parts.extend(self.max_lost_writes.map(|span| format!(", losing up to {} of writes", words(span))));
+        parts.extend(self.max_lost_writes.map(|span| match span {
+            Duration::ZERO => ", losing no synced write".to_owned(),
+            _ => format!(", losing up to {} of writes", words(span)),
+        }));
         let lags =
             scenarios.iter().flat_map(|one| &one.impacts).any(|(_, impact)| impact.has_replication_lag);
         parts.extend(lags.then(|| "; asynchronous replication can lose writes".to_owned()));

@@ -23,6 +23,7 @@ use crate::{
     image_copies::{self, Wanted},
     timeline::{Budget, Timeline, Unfinished},
     volumes::{
+        ideal_disks,
         mirror::Ending,
         orders::{Order, Runner, Work},
         standby::confirmations::LastConfirmed,
@@ -104,6 +105,7 @@ impl Settling<'_> {
         let at = self.timeline.moment();
         let mut is_progress = false;
         let mut commands: Vec<Command> = created_volumes(&view).into_iter().map(Command::from).collect();
+        commands.extend(ideal_disks::reports(&view).into_iter().map(Command::from));
         commands.extend(copied_images(&view, self.began, at.now));
         if self.purpose == Purpose::Forecast {
             let waiting = view.jobs().filter(|job| {

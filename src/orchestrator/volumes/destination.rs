@@ -7,7 +7,7 @@ use quorate_scheduler::Relocation;
 use quorate_state::{
     State,
     device_paths::DeviceNeeds,
-    volume::{NodeVolume, Trial, copies, groups::Group, replicated},
+    volume::{NodeVolume, Trial, copies, disks, groups::Group, replicated},
 };
 
 /// A trial placement looks at every node, so only the most promising ones get one.
@@ -79,9 +79,12 @@ pub fn choose<'a, R: Ord + Copy>(
     let mut obstacles = BTreeMap::<String, Vec<String>>::new();
     let mut refuse = |node: &Node, why: String| obstacles.entry(why).or_default().push(node.name.to_string());
     let mut candidates = Vec::new();
+    let needs_disk = volumes.first().is_some_and(|volume| disks::is_wanted(view, &volume.namespace, group));
     for node in view.nodes().map(AsRef::as_ref) {
         let Some(rank) = rank(node) else { continue };
-        match excluded(group, node).map_or_else(|| copies::room(view, volumes, node), Err) {
+        let unfit =
+            excluded(group, node).or_else(|| needs_disk.then(|| disks::obstacle(view, node)).flatten());
+        match unfit.map_or_else(|| copies::room(view, volumes, node), Err) {
             Ok(room) => candidates.push(((rank, Reverse(room), view.active_task_count(node.id)), node)),
             Err(why) => refuse(node, why),
         }

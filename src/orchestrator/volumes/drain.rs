@@ -172,6 +172,7 @@ fn progress<'a>(view: &'a State, node: &Node, group: &Group<'a>, now: Timestamp)
             name: name.to_owned(),
             node: chosen.name.to_string(),
             limit_rate: node.drain.as_ref().map_or(0, |drain| drain.move_limit_rate),
+            conversion: None,
         }),
         Err(why) => Progress::Blocked(why),
     }

@@ -1,6 +1,7 @@
 //! The next step of a move.
 
 pub mod passes;
+mod synchronous;
 
 use std::time::Duration;
 
@@ -44,8 +45,10 @@ pub fn next(view: &State, transfer: &VolumeTransfer, at: Moment) -> Next {
     match (transfer.phase(), borrowing_obstacle(view, transfer)) {
         (Phase::Starting, _) => starting(view, transfer, &group, at),
         (_, Some(why)) => fail(why),
-        (Phase::Finishing, None) => finishing(view, transfer, &group, at),
-        (_, None) => copying(view, transfer, &group, at),
+        (Phase::Finishing, None) => {
+            synchronous::instead_of(finishing(view, transfer, &group, at), view, transfer, at)
+        }
+        (_, None) => synchronous::instead_of(copying(view, transfer, &group, at), view, transfer, at),
     }
 }
 
@@ -128,7 +131,9 @@ pub fn when_copied(view: &State, transfer: &VolumeTransfer) -> Next {
     if let Some(why) = volume::node(view, name).and_then(refusal) {
         return fail(format!("node {name} {why}"));
     }
-    moves::freeze_obstacle(view, transfer, &group).map_or(Next::Step(Step::Freeze, String::new()), Next::Wait)
+    let obstacle = synchronous::awaited_standby(view, transfer)
+        .or_else(|| moves::freeze_obstacle(view, transfer, &group));
+    obstacle.map_or(Next::Step(Step::Freeze, String::new()), Next::Wait)
 }
 
 /// The step that lets the tasks run on the source again, after their last changes could not be copied.

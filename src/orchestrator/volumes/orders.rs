@@ -11,15 +11,15 @@ use std::{
 use quorate_model::{Feature, NodeId};
 use quorate_state::{
     Resource as _, State,
-    pb::volume_operation::Action,
-    volume::{VolumeTransfer, VolumeTransferKind, groups::Group},
+    pb::{DiskPair, volume_operation::Action},
+    volume::{self, VolumeTransfer, VolumeTransferKind, disks, groups::Group},
 };
 
 use super::{
     Moment, drain, first_name,
     mirror::{Ending, Mirror},
     moves::passes::Passes,
-    protected,
+    protected, protected_in,
     standby::{
         self, Next,
         confirmations::{self, LastConfirmed},
@@ -103,6 +103,25 @@ impl Runner {
                 .map(|set| Update::order(view, namespace, group, &set))
         });
         drains.chain(copies).chain(older).filter(|order| self.take(&order.key)).collect()
+    }
+
+    /// The promotions of synchronous standbys that are due. Nothing else delays them, so the leader asks after every change.
+    pub fn plan_failovers(&mut self, view: &State, at: Moment, confirmed: Confirmations<'_>) -> Vec<Order> {
+        let has_lost_primary = |pair: &&DiskPair| {
+            pair.is_in_sync()
+                && pair.standby.as_ref().is_some_and(|disk| !disk.is_connected)
+                && !volume::is_ready(view, &pair.primary().node)
+        };
+        let lost = view.list::<DiskPair>("").filter(has_lost_primary);
+        let namespaces: BTreeSet<&str> = lost.map(|pair| pair.namespace.as_str()).collect();
+        let mut orders = Vec::new();
+        for namespace in namespaces {
+            let mut groups = protected_in(view, namespace);
+            groups.retain(|group| disks::of_group(view, group).is_some_and(|pair| has_lost_primary(&pair)));
+            orders.extend(groups.iter().filter_map(|group| of_group(view, namespace, group, at, confirmed)));
+        }
+        orders.retain(|order| self.take(&order.key));
+        orders
     }
 
     /// The next step of each move. Stopped tasks may wait for it, so the leader asks after every change.

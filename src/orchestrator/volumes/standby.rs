@@ -2,6 +2,7 @@
 
 mod blocker;
 pub mod confirmations;
+mod conversion;
 mod former;
 mod handover;
 pub mod lag;
@@ -10,6 +11,7 @@ pub mod problems;
 mod promotion;
 mod room;
 mod spreading;
+pub mod synchronous;
 pub mod update;
 pub mod warnings;
 
@@ -19,11 +21,11 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Feature, options::StandbyOptions, protection::standby_interval};
 use quorate_state::{
     State,
-    pb::{FenceSync, StandbyKeep, StandbyRelease, volume_operation::Action},
+    pb::{DiskPair, FenceSync, StandbyKeep, StandbyRelease, volume_operation::Action},
     promise::fences,
     stack::awaited_restore,
     volume::{
-        self, VolumeTransferKind,
+        self, VolumeTransferKind, disks,
         groups::Group,
         policies,
         standby::{self, Set, emptied, shutdown},
@@ -71,6 +73,10 @@ pub fn next<'a>(view: &'a State, namespace: &str, group: &Group<'a>, at: Moment)
     }
     if let Some(protected) = Protected::new(view, namespace, group) {
         return protected.next(at);
+    }
+    if disks::is_used_by(group) {
+        let is_due = is_available(view, group) && conversion::is_due(view, namespace, group);
+        return if is_due { conversion::off(view, namespace, group, at) } else { Next::Rest };
     }
     // A stack that is down takes its settings with it, which is no order to delete anything.
     let is_unwanted = policies::standby(view, namespace, group).disabled || !group.jobs.is_empty();
@@ -132,7 +138,13 @@ impl<'a, 'b> Protected<'a, 'b> {
         if group.volumes.iter().any(|record| record.frozen) && !self.is_shutting_down() {
             return Next::Rest;
         }
-        self.maintain(at)
+        if conversion::is_due(view, self.namespace, group) {
+            return self.convert(at);
+        }
+        match disks::of_group(view, group) {
+            Some(pair) => self.maintain_pair(pair, at),
+            None => self.maintain(at),
+        }
     }
 
     /// Whether the tasks have stopped for a shutdown of their machine, which now waits for the last update.
@@ -206,7 +218,7 @@ impl<'a, 'b> Protected<'a, 'b> {
             Some(last) => !last.is_final,
             None => self.is_due(&set, at.now),
         };
-        if is_due { Next::Update(set) } else { Next::Rest }
+        if is_due && !set.is_synchronous() { Next::Update(set) } else { Next::Rest }
     }
 
     /// Holds the copies from before a volume was emptied, and then sets them aside.
@@ -267,6 +279,8 @@ pub fn last_changes(view: &State, node: &str, at: Moment) -> LastChanges {
             continue;
         }
         let is_pending = match protected.next(at) {
+            // It is final once the node has unmounted its disk.
+            _ if disks::of_group(view, group).is_some_and(DiskPair::is_in_sync) => true,
             Next::Update(_) | Next::Propose(_) => true,
             Next::Rest | Next::Blocked(_) => is_available(view, group) && is_being_created(view, group),
         };

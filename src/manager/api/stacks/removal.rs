@@ -1,7 +1,7 @@
 //! What removing or pruning a stack deletes. `PlanStackRemoval` reads that from one view on any manager, like a listing.
 
 use quorate_model::{Invalid, Name, secret::DataKind};
-use quorate_state::State;
+use quorate_state::{State, volume::copies::is_path_on_disk};
 use quorate_wire::{
     api::{
         self as pb, namespace,
@@ -42,8 +42,17 @@ pub(super) fn decide(
     request: &pb::PlanStackRemovalRequest,
 ) -> Result<pb::PlanStackRemovalResponse, ApiError> {
     check_flags(request).map_err(invalid)?;
-    let planned = removal::plan(request, inventory(view, namespace, stack, Scope::of(request)));
-    planned.map_err(|UnknownService(service)| unknown_service(namespace, stack, service))
+    let mut inventory = inventory(view, namespace, stack, Scope::of(request));
+    // The files of such a path would go with its record, so no flag deletes that.
+    let is_synchronous_path = |volume: &mut pb::Volume| {
+        view.volume(&volume.namespace, &volume.name).is_some_and(|record| is_path_on_disk(record.spec()))
+    };
+    let spared = Vec::from_iter(inventory.volumes.extract_if(.., is_synchronous_path));
+    let mut plan = removal::plan(request, inventory)
+        .map_err(|UnknownService(service)| unknown_service(namespace, stack, service))?;
+    let kept = spared.into_iter().map(|volume| pb::KeptVolume { volume: Some(volume), directory: false });
+    plan.kept_volumes.extend(kept);
+    Ok(plan)
 }
 
 pub(super) fn unknown_service(namespace: &Name, stack: &Name, mut service: String) -> ApiError {

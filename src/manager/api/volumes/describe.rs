@@ -6,7 +6,7 @@ use quorate_base::Timestamp;
 use quorate_model::{Task, protection::standby_interval};
 use quorate_orchestrator::volumes::{
     Moment, configured_in,
-    standby::{Next, next, warnings},
+    standby::{Next, next, problems, warnings},
 };
 use quorate_state::{
     State,
@@ -55,9 +55,17 @@ fn standby_of<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> Vec<(S
         }
     };
     let limitations = warnings::limitations(view, namespace, group);
+    let pair = volume::disks::of_group(view, group);
+    let is_paired = |set: &standby::Set<'_>| pair.is_some_and(|pair| set.is_standby_of(pair));
+    let obstacle = obstacle.or_else(|| Some(problems::of_sync(view, namespace, group, view.now())?.1));
+    let sync_of = |set: &standby::Set<'_>, copy: &VolumeRecord| pb::VolumeSync {
+        state: copy.sync_state,
+        percent: pair.filter(|_| is_paired(set)).map_or(0, |pair| pair.percent),
+        encrypted: view.network_settings().is_wireguard(),
+    };
     let describe = |name: &str| {
         let with_copy = sets.iter().filter_map(|set| Some((set, set.copy_of(name)?)));
-        let best = with_copy.max_by_key(|(_, copy)| copy.copied_ms);
+        let best = with_copy.max_by_key(|(set, copy)| (is_paired(set), copy.copied_ms));
         let mut standby = best.map_or_else(pb::VolumeStandby::default, |(set, copy)| pb::VolumeStandby {
             name: copy.spec().name.clone(),
             node: set.node().to_owned(),
@@ -66,6 +74,7 @@ fn standby_of<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> Vec<(S
             pause_ms: copy.pause_ms,
             is_final: shutdown::is_final(view, group, set),
             warnings: copy.copy_warnings.clone(),
+            sync: set.is_synchronous().then(|| sync_of(set, copy)),
         });
         standby.message = obstacle.clone().unwrap_or(standby.message);
         standby.warnings.extend(limitations.iter().cloned());

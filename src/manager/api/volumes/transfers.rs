@@ -51,7 +51,8 @@ impl VolumeApi {
         let (namespace, volume) = volume_key(&self.core.node.view(), &request.namespace, &request.name)?;
         let node = name("node", &request.node)?.to_string();
         check_rate("limit_rate", request.limit_rate).map_err(invalid)?;
-        let start = MoveStart { namespace, name: volume, node, limit_rate: request.limit_rate };
+        let start =
+            MoveStart { namespace, name: volume, node, limit_rate: request.limit_rate, conversion: None };
         require_room_for_tasks(&self.core.node.view(), &start)?;
         let command = Action::StartMove(start).into();
         let key = idempotency_key(&request.request_id, &command)?;

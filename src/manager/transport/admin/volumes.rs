@@ -21,9 +21,8 @@ pub(super) fn volume_gauges(view: &State, now: Timestamp) -> Vec<ProtectedVolume
         let history = History::of(&group);
         let backups = backups(&history, &policies::backup(view, namespace, &group), now);
         let sets = standby::sets(view, &group);
-        let copied_ms =
-            sets.iter().filter(|set| set.lacks(&group).is_none()).filter_map(standby::Set::copied_ms).max();
-        let age = now.since(copied_ms.map_or(history.since, Timestamp::from_millis));
+        let ages = sets.iter().filter(|set| set.lacks(&group).is_none()).filter_map(|set| set.age(now));
+        let age = ages.min().unwrap_or_else(|| now.since(history.since));
         let standby = standby_interval(&policies::standby(view, namespace, &group)).map(|every| (age, every));
         let names = group.volumes.iter().map(|record| record.spec().name.clone());
         all.extend(names.map(|name| ProtectedVolume {

@@ -58,6 +58,7 @@ mod stranded;
 mod stuck;
 mod succession;
 mod survival;
+mod synchronous;
 mod visitors;
 mod volume_copies;
 mod volumes;

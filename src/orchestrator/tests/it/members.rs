@@ -197,6 +197,7 @@ fn a_data_group_on_two_machines_stays_protected_until_it_is_moved_together() {
             name: "git".into(),
             node,
             limit_rate: 0,
+            conversion: None,
         }),
         0,
     );

@@ -63,7 +63,13 @@ pub(crate) fn locate(location: &str, node: &str, written: bool) -> Action {
 
 fn move_to(path: &str, node: &str) -> Action {
     let namespace = "default".into();
-    Action::StartMove(pb::MoveStart { namespace, name: name_of(path), node: node.into(), limit_rate: 0 })
+    Action::StartMove(pb::MoveStart {
+        namespace,
+        name: name_of(path),
+        node: node.into(),
+        limit_rate: 0,
+        conversion: None,
+    })
 }
 
 fn home<'a>(s: &'a Scenario, path: &str) -> Option<&'a str> {

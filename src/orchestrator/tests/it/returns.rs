@@ -221,7 +221,13 @@ fn deleting_a_kept_copy_frees_its_path_only_while_that_has_the_clusters_data() {
         }
         let name = name_of("/srv/data");
         let kept = state(&s).volume("default", &name).unwrap().spec().id.clone();
-        let start = pb::MoveStart { namespace: "default".into(), name, node: "n1".into(), limit_rate: 0 };
+        let start = pb::MoveStart {
+            namespace: "default".into(),
+            name,
+            node: "n1".into(),
+            limit_rate: 0,
+            conversion: None,
+        };
         s.run(Action::StartMove(start), 0);
         lead(&mut s, 40);
         lead_with(&mut s, 1, &|node, status| {

@@ -30,7 +30,7 @@ use crate::{
 const EVERYTHING: Scope<'static> = Scope::Jobs { includes: &|_| true, zones: true };
 
 /// Three nodes with one CPU each, in an overlay network.
-fn machines() -> Scenario {
+pub(crate) fn machines() -> Scenario {
     let mut cluster = Cluster::preparing(3);
     let job = cluster.submit(named("idle", service(0)));
     let mut s = Scenario { cluster, job, passes: Default::default(), fewest: 0, broken_copy: None };
@@ -44,7 +44,7 @@ fn machines() -> Scenario {
     s
 }
 
-fn pinned(mut spec: JobSpec) -> JobSpec {
+pub(crate) fn pinned(mut spec: JobSpec) -> JobSpec {
     spec.containers.values_mut().for_each(|container| container.digest = Some(format!("sha256:{:064}", 1)));
     spec
 }
@@ -67,7 +67,7 @@ fn surviving(choice: &str, mut spec: JobSpec) -> JobSpec {
     spec
 }
 
-fn promised(spec: JobSpec) -> JobSpec {
+pub(crate) fn promised(spec: JobSpec) -> JobSpec {
     surviving("node-loss", spec)
 }
 
@@ -101,11 +101,11 @@ fn voters(s: &Scenario, names: &[&str]) -> Inputs {
     Inputs { members: names.iter().map(voter).collect(), ..Inputs::new(state(s), s.cluster.lab.now) }
 }
 
-fn inputs(s: &Scenario) -> Inputs {
+pub(crate) fn inputs(s: &Scenario) -> Inputs {
     voters(s, &["n0", "n1", "n2"])
 }
 
-fn check(s: &Scenario) -> SurvivalReport {
+pub(crate) fn check(s: &Scenario) -> SurvivalReport {
     check_with(s, &inputs(s))
 }
 

@@ -155,6 +155,7 @@ pub(crate) fn move_to(node: &str) -> Action {
         name: DATA.into(),
         node: node.into(),
         limit_rate: 0,
+        conversion: None,
     })
 }
 

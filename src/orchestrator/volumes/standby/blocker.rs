@@ -28,6 +28,8 @@ pub enum Blocker {
         /// What the nodes lack.
         why: String,
     },
+    /// The data cannot be moved onto a synchronous disk, or off one.
+    NotConverted(String),
     /// The data is lost, and its copy does not take over.
     NotPromoted(Obstacle),
 }
@@ -48,6 +50,8 @@ pub enum Obstacle {
     LacksVolume(String),
     /// The copy lacks the writes of this span, which is more than `maxAge`.
     TooOld(Duration),
+    /// The data is synchronous, but the copy is stale.
+    Behind,
     /// All jobs that mount the data are stopped.
     JobsStopped,
     /// The node of the copy cannot run the tasks.
@@ -74,6 +78,8 @@ pub enum Obstacle {
     },
     /// The node's engine may be restarting, or its agent is still sending the last changes.
     AwaitsHandover,
+    /// The standby still gets the node's writes, so only its agent may be away.
+    AwaitsAgent,
     /// An older copy on the same node goes first.
     AwaitsRoom,
 }
@@ -85,6 +91,7 @@ impl Obstacle {
             Self::NoUsableCopy(_)
             | Self::LacksVolume(_)
             | Self::TooOld(_)
+            | Self::Behind
             | Self::JobsStopped
             | Self::NodeUnfit { .. }
             | Self::Unfenced(_) => false,
@@ -93,6 +100,7 @@ impl Obstacle {
             | Self::AwaitsReplaceAfter(_)
             | Self::AwaitsReboot { .. }
             | Self::AwaitsHandover
+            | Self::AwaitsAgent
             | Self::AwaitsRoom => true,
         }
     }
@@ -111,6 +119,7 @@ impl fmt::Display for Blocker {
             Self::Emptied => f.write_str("it is not updated, because a volume was emptied"),
             Self::CopyFailed(failed) => write!(f, "{failed}"),
             Self::NoNode { failed: Some(failed), why } => write!(f, "{failed}; {why}"),
+            Self::NotConverted(why) => write!(f, "the data cannot be converted for standby.sync: {why}"),
             Self::NotPromoted(obstacle) => write!(f, "not promoted automatically: {obstacle}"),
         }
     }
@@ -146,6 +155,10 @@ impl fmt::Display for Obstacle {
                 )
             }
             Self::AwaitsHandover => f.write_str("waiting for its node to send the last changes"),
+            Self::Behind => f.write_str("the copy is stale, so it lacks synced writes"),
+            Self::AwaitsAgent => {
+                f.write_str("its node still writes to the copy, and may only be restarting its agent")
+            }
             Self::AwaitsRoom => f.write_str("another copy on its node needs the room"),
         }
     }

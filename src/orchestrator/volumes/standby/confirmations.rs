@@ -41,8 +41,11 @@ pub fn pending<'a>(
         return None;
     }
     let set = standby::promotable(view, group, first_name(group)).ok()?;
+    // Such a copy loses no write however long they run on, and its node holds their successors back by itself.
+    let is_brief = || group.tasks(view).iter().all(|task| task.control().has_brief_fence());
     match last_confirmed(volume::node(view, set.node())?.id, home.id) {
         LastConfirmed::Unknown => Some(Next::Rest),
+        LastConfirmed::At(_) if set.is_in_sync() && is_brief() => None,
         LastConfirmed::At(at) if at.since(fencing::lost_at(home, &set.copies)) > TOLERANCE => {
             Some(Next::Propose(Box::new(Action::StandbyReport(StandbyReport {
                 namespace: namespace.to_owned(),

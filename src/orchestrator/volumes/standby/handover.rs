@@ -36,7 +36,7 @@ impl<'a> Protected<'a, '_> {
             return None;
         }
         let set = standby::promotable(self.view, self.group, first_name(self.group)).ok()?;
-        if self.can_move_onto(&set, at) {
+        if !set.is_behind(self.group) && self.can_move_onto(&set, at) {
             return Some(self.move_onto(&set, 0));
         }
         // Until the promotion is due, the usual updates go on and bring the newest writes.

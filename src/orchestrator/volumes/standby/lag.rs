@@ -42,6 +42,9 @@ pub(crate) struct Limit {
 
 impl Limit {
     pub(crate) fn of<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> Self {
+        if volume::disks::is_used_by(group) {
+            return Self { age: Duration::ZERO, run_on: Duration::ZERO };
+        }
         let specs = group.jobs.iter().flat_map(|job| view.runnable_specs(job));
         let periods = specs.flat_map(|(_, spec)| spec.containers.values()).map(|one| one.stop.grace);
         let grace = lapse_grace(periods, policies::is_promised(view, group));
@@ -81,14 +84,14 @@ impl Protected<'_, '_> {
     /// Whether an update of a set should begin. A slow one begins early, to end within the limit.
     pub(super) fn is_due(&self, set: &Set<'_>, now: Timestamp) -> bool {
         let latest = max_age(self.interval).saturating_sub(last_update(set).saturating_add(MARGIN));
-        age(set, now).is_none_or(|age| age >= self.interval.min(latest))
+        set.age(now).is_none_or(|age| age >= self.interval.min(latest))
             || one_shot::awaits(self.view, self.group, set)
     }
 
     pub(super) fn lateness(&self, set: &Set<'_>, now: Timestamp) -> Option<Lateness> {
         let (view, group) = (self.view, self.group);
         let is_being_replaced = group.volumes.iter().any(|record| awaited_restore(view, record).is_some());
-        if is_being_replaced || shutdown::is_final(view, group, set) {
+        if is_being_replaced || set.is_synchronous() || shutdown::is_final(view, group, set) {
             return None;
         }
         // What a lost node still writes is part of `Limit::run_on`.
@@ -122,11 +125,6 @@ pub(crate) fn peak_age<'a>(view: &'a State, namespace: &str, group: &Group<'a>, 
     interval(view, namespace, group).saturating_add(PLAN_INTERVAL).saturating_add(update)
 }
 
-/// The age of a complete set.
-pub(crate) fn age(set: &Set<'_>, now: Timestamp) -> Option<Duration> {
-    Some(now.since(Timestamp::from_millis(set.copied_ms()?)))
-}
-
 /// The age that a set must be expected to have, if its volumes are lost around `now`.
 pub(crate) fn worst_age<'a>(
     view: &'a State,
@@ -135,7 +133,7 @@ pub(crate) fn worst_age<'a>(
     set: &Set<'_>,
     now: Timestamp,
 ) -> Duration {
-    peak_age(view, namespace, group, set).max(age(set, now).unwrap_or_default())
+    peak_age(view, namespace, group, set).max(set.age(now).unwrap_or_default())
 }
 
 /// How the updates of a set have gone so far.

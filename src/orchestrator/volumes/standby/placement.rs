@@ -113,8 +113,11 @@ impl<'a> Protected<'a, '_> {
         }
         let zone = group.node().and_then(|home| volume::node(view, home)?.label("zone"));
         let failed = standby::failed_nodes(sets);
+        // A second disk on the node of a synchronous standby would fare no better.
+        let paired = volume::disks::of_group(view, group).and_then(|pair| pair.standby.as_ref());
         let rank = |node: &Node| {
-            let name = node.name.as_str();
+            let name =
+                Some(node.name.as_str()).filter(|name| paired.is_none_or(|disk| disk.node != *name))?;
             // The node keeps trying by itself. Only a copy that has vanished is worth making there again.
             let is_failing =
                 sets.iter().any(|set| set.node() == name && set.fault().is_some() && !set.is_lost());

@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::protection::{is_scheduled, promotion_limit};
+use quorate_model::{
+    disk::SyncState,
+    protection::{is_scheduled, promotion_limit},
+};
 use quorate_state::{
     State,
     notification::with_reason,
     pb::VolumeRecord,
     volume::{
-        self,
+        self, disks,
         groups::Group,
         policies,
         standby::{self, Set, emptied},
@@ -17,8 +20,9 @@ use quorate_state::{
 };
 
 use super::{
-    Next, Protected, is_being_created,
+    Next, Protected, conversion, is_being_created,
     lag::{Lateness, Limit},
+    synchronous,
 };
 use crate::volumes::{Moment, first_name};
 
@@ -33,6 +37,10 @@ pub enum Reason {
     Stale,
     /// The same, while its first update after a boot, a move or an edit is expected.
     CatchingUp,
+    /// A synchronous copy gets the writes that it has missed.
+    Syncing,
+    /// A synchronous copy gets no writes.
+    Behind,
     /// The copy should be promoted now, and cannot be.
     NotPromoted,
     /// The copy leaves data out, or could not be promoted automatically.
@@ -52,7 +60,7 @@ impl Reason {
         match self {
             Self::Copying => "copying",
             Self::Missing => "missing",
-            Self::Stale | Self::CatchingUp => "stale",
+            Self::Stale | Self::CatchingUp | Self::Syncing | Self::Behind => "stale",
             Self::NotPromoted => "not-promoted",
             Self::Limited => "limited",
             Self::Lost => "lost",
@@ -98,9 +106,51 @@ pub(crate) fn of_age<'a>(
     Protected::new(view, namespace, group)?.staleness(set, Moment { now, takeover: Timestamp::EPOCH })
 }
 
+/// Says that a group asks for a synchronous copy, and has none that is in sync.
+#[must_use]
+pub fn of_sync<'a>(
+    view: &'a State,
+    namespace: &str,
+    group: &Group<'a>,
+    now: Timestamp,
+) -> Option<(Reason, String)> {
+    Protected::new(view, namespace, group)?.sync_problem(Moment { now, takeover: Timestamp::EPOCH })
+}
+
 impl Protected<'_, '_> {
+    fn sync_problem(&self, at: Moment) -> Option<(Reason, String)> {
+        let (view, group) = (self.view, self.group);
+        if self.options.sync && conversion::is_due(view, self.namespace, group) {
+            return Some(match self.conversion(at) {
+                Next::Blocked(blocker) => {
+                    (Reason::Missing, format!("its standby copy is not synchronous: {blocker}"))
+                }
+                _ => {
+                    (Reason::Copying, "its data is being converted for a synchronous standby copy".to_owned())
+                }
+            });
+        }
+        let pair = disks::of_group(view, group)?;
+        let message = format!("its standby copy {}", synchronous::shortfall(pair)?);
+        let has_error = pair.disks().any(|disk| !disk.error.is_empty());
+        let are_both_up = pair.disks().all(|disk| volume::is_ready(view, &disk.node));
+        let is_first =
+            standby::sets(view, group).iter().flat_map(|set| &set.copies).all(|copy| copy.copied_ms == 0)
+                && group.volumes.iter().all(|record| record.promotion.is_none());
+        let is_progressing = pair.state() == SyncState::Syncing || pair.origin != 0;
+        let reason = match (are_both_up && !has_error && is_progressing, is_first) {
+            (true, true) => Reason::Copying,
+            (true, false) => Reason::Syncing,
+            (false, _) => Reason::Behind,
+        };
+        Some((reason, message))
+    }
+
     fn problem(&self, at: Moment) -> Option<(Reason, String)> {
         let (view, group) = (self.view, self.group);
+        if let Some(problem) = self.sync_problem(at) {
+            return Some(problem);
+        }
         let usable =
             standby::promotable(view, group, first_name(group)).ok().filter(|set| set.lacks(group).is_none());
         let Some(set) = usable else {
@@ -161,6 +211,10 @@ impl Protected<'_, '_> {
 /// The remedy for [`Reason::Stale`].
 pub(crate) const SPEED_UP: &str =
     "check the disks and the link of both nodes, or allow for more with standby.every";
+
+/// The remedy for [`Reason::Behind`].
+pub(crate) const RECONNECT: &str =
+    "bring the copy's node back, or check the link between the two nodes and run quorate doctor on both";
 
 /// Says that the data of a volume is gone, or can no longer be written.
 #[must_use]

@@ -101,8 +101,11 @@ impl<'a> Protected<'a, '_> {
         if !tasks.iter().any(|task| task.is_live()) {
             return Err(Obstacle::AwaitsTask);
         }
+        self.await_agent(home, at)?;
         for task in tasks {
-            let fence = if is_lossless { Some(Duration::ZERO) } else { view.fencing_delay(task) };
+            // The standby itself ends the writes of a briefly fenced task. Only the successor waits, while the disk is mounted.
+            let needs_no_wait = is_lossless || task.control().has_brief_fence();
+            let fence = if needs_no_wait { Some(Duration::ZERO) } else { view.fencing_delay(task) };
             if down_for < fence.ok_or(Obstacle::Unfenced(task.id))? {
                 return Err(Obstacle::AwaitsFence(task.id));
             }
@@ -110,7 +113,8 @@ impl<'a> Protected<'a, '_> {
                 return Err(Obstacle::AwaitsReplaceAfter(task.id));
             }
         }
-        if shutdown::is_announced(home) && !is_lossless && down_for < SHUTDOWN_PATIENCE {
+        let lacks_last_changes = shutdown::is_announced(home) && !is_lossless && !set.is_in_sync();
+        if lacks_last_changes && down_for < SHUTDOWN_PATIENCE {
             return Err(Obstacle::AwaitsReboot { node: home.name.clone(), patience: SHUTDOWN_PATIENCE });
         }
         Ok(())
@@ -122,8 +126,10 @@ impl<'a> Protected<'a, '_> {
         if let Some(name) = set.lacks(group) {
             return Err(Obstacle::LacksVolume(name.to_owned()));
         }
-        let copied_at = Timestamp::from_millis(set.copied_ms().unwrap_or(0));
-        let age = failed_at.map_or(Duration::ZERO, |failed_at| failed_at.since(copied_at));
+        if set.is_behind(group) {
+            return Err(Obstacle::Behind);
+        }
+        let age = failed_at.map_or(Duration::ZERO, |failed_at| set.age(failed_at).unwrap_or(Duration::MAX));
         if promotion_limit(&self.options).is_none_or(|limit| age > limit) {
             return Err(Obstacle::TooOld(age));
         }

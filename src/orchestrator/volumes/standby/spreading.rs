@@ -75,6 +75,7 @@ impl<'a> Protected<'a, '_> {
             name: first_name(self.group).to_owned(),
             node: set.node().to_owned(),
             limit_rate,
+            conversion: None,
         })))
     }
 

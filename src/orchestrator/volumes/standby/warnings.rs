@@ -8,7 +8,7 @@ use quorate_state::{
     State,
     pb::NodeStorage,
     volume::{
-        VolumePolicy,
+        VolumePolicy, disks,
         groups::{self, Group},
         policies, standby,
     },
@@ -119,6 +119,9 @@ impl Protected<'_, '_> {
         if group.volumes.is_empty() {
             return self.too_few_nodes();
         }
+        if self.options.sync && super::conversion::is_due(view, self.namespace, group) {
+            return self.first_standby_node().err();
+        }
         let sets = standby::sets(view, group);
         let has_copy = sets.iter().any(|set| set.matches(group) && set.is_available(view));
         if has_copy || super::is_being_created(view, group) { None } else { self.choose(&sets).err() }
@@ -126,6 +129,8 @@ impl Protected<'_, '_> {
 
     /// Volumes that have no node yet need two.
     fn too_few_nodes(&self) -> Option<String> {
+        let lacks_support =
+            |node: &Node| self.options.sync.then(|| disks::obstacle(self.view, node)).flatten();
         let unfit = |node: &Node| {
             let has_storage = self.view.get::<NodeStorage>(node.name.as_str()).is_some();
             if !node.takes_tasks() {
@@ -133,7 +138,7 @@ impl Protected<'_, '_> {
             } else if !has_storage || !node.facts.has(Feature::VolumeCopies) {
                 Some("needs Docker and a current agent".to_owned())
             } else {
-                destination::excluded(self.group, node)
+                destination::excluded(self.group, node).or_else(|| lacks_support(node))
             }
         };
         let nodes = || self.view.nodes().map(AsRef::as_ref);
@@ -146,7 +151,10 @@ impl Protected<'_, '_> {
             .take(2)
             .map(|node| node.name.to_string())
             .collect();
+        let unsupported =
+            nodes().find_map(|node: &Node| Some(format!("node {} {}", node.name, lacks_support(node)?)));
         match fit.as_slice() {
+            [] | [_] if unsupported.is_some() => unsupported,
             [] => Some("it needs two nodes that can run its tasks, and there is none".to_owned()),
             [only] => Some(format!("it needs two nodes that can run its tasks, and there is only {only}")),
             _ => None,

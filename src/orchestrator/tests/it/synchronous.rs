@@ -1,0 +1,216 @@
+//! Synchronous standby copies: what the leader does about them, and what it says. The simulator has their faults.
+
+use quorate_model::{JobSpec, Name, NodeId, NodeStatus, disk::DiskClaim};
+use quorate_orchestrator::{promises::admission, volumes::ideal_disks};
+use quorate_state::{
+    pb::{DiskPair, DiskReport, volume_operation::Action},
+    volume::{VolumeTransferPhase as Phase, disks::orders},
+};
+use quorate_wire::{agent::DiskStatus, api::SurvivalVerdict};
+
+use crate::{
+    conditions::{in_shop, summary},
+    image_copies::keep,
+    scenario::{Scenario, apply},
+    survival::{check, inputs, machines, pinned, promised},
+    volume_copies::{self, last, move_to, places, state},
+    volumes::{database, has},
+};
+
+const PROTECTED: &str = "Standby@n1 web.data.0@n0";
+const NO_MODULE: &str = "its kernel has no DRBD module: install one";
+
+fn spec(sync: bool) -> JobSpec {
+    let mut spec = in_shop(pinned(promised(database(1, 0))));
+    if sync {
+        spec.job_options.standby.get_or_insert_default().sync = true;
+    }
+    spec
+}
+
+fn report_obstacle(s: &mut Scenario, node: &str, obstacle: &str) {
+    s.run(
+        Action::ReportDisks(DiskReport {
+            node: node.into(),
+            obstacle: obstacle.into(),
+            ..Default::default()
+        }),
+        0,
+    );
+}
+
+fn lead(s: &mut Scenario, seconds: u64) {
+    for _ in 0..seconds {
+        ideal_disks::reports(state(s)).into_iter().for_each(|report| s.run(report, 0));
+        volume_copies::lead(s, 1);
+    }
+}
+
+fn deployed(sync: bool) -> Scenario {
+    let mut s = machines();
+    ["n0", "n1", "n2"].into_iter().for_each(|node| report_obstacle(&mut s, node, ""));
+    s.job = s.cluster.submit(spec(sync));
+    lead(&mut s, 20);
+    keep(&mut s.cluster, None);
+    assert_eq!(places(&s), PROTECTED);
+    s
+}
+
+fn pairs(s: &Scenario) -> Vec<&DiskPair> {
+    state(s).list::<DiskPair>("").collect()
+}
+
+fn statement(s: &Scenario) -> String {
+    let report = check(s);
+    let gaps = report.gaps.iter().map(|gap| gap.message.as_str());
+    format!("{:?}: {}", report.verdict(), Vec::from_iter(gaps).join("; "))
+}
+
+#[test]
+fn a_new_volume_starts_on_its_disk_and_fails_over_with_no_stated_loss() {
+    let mut s = deployed(true);
+    assert_eq!(state(&s).tasks_of(s.job).count(), 1);
+    assert!(s.ready()[0].control().has_brief_fence());
+    assert_eq!(summary(&s.cluster), "Healthy");
+    let report = check(&s);
+    assert_eq!(report.verdict(), SurvivalVerdict::Survives, "{report:?}");
+    assert_eq!(report.max_lost_writes.unwrap_or_default().seconds, 0, "{report:?}");
+
+    s.cluster.judge(NodeId(0), NodeStatus::Down);
+    lead(&mut s, 4);
+    assert_eq!(places(&s), "Standby@n0 web.data.0@n1");
+    assert_eq!(s.nodes(), [1]);
+}
+
+#[test]
+fn a_node_whose_standby_is_still_connected_gets_time_to_restart_its_agent() {
+    let mut s = deployed(true);
+    s.cluster.judge(NodeId(0), NodeStatus::Down);
+    volume_copies::lead(&mut s, 12);
+    assert_eq!(places(&s), PROTECTED);
+    volume_copies::lead(&mut s, 5);
+    assert_eq!(places(&s), "Standby@n0 web.data.0@n1");
+}
+
+#[test]
+fn turning_it_on_and_off_restarts_the_task_once_each_and_leaves_nothing_behind() {
+    let mut s = deployed(false);
+    for (sync, tasks, disks) in [(true, 2, 1), (false, 3, 0)] {
+        s.run(apply(spec(sync)), 0);
+        lead(&mut s, 60);
+        assert_eq!(last(&s).phase(), Phase::Succeeded, "{:?}", last(&s));
+        assert_eq!(places(&s), PROTECTED);
+        assert_eq!((state(&s).tasks_of(s.job).count(), pairs(&s).len()), (tasks, disks));
+        assert_eq!(summary(&s.cluster), "Healthy");
+    }
+}
+
+#[test]
+fn a_standby_that_stays_away_is_replaced_and_one_that_returns_is_not() {
+    let mut s = deployed(true);
+    let standby_id = |s: &Scenario| pairs(s)[0].standby.clone().unwrap().id;
+    let first = standby_id(&s);
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    lead(&mut s, 50);
+    has(&summary(&s.cluster), "stale");
+    s.cluster.judge(NodeId(1), NodeStatus::Ready);
+    lead(&mut s, 3);
+    assert!(pairs(&s)[0].is_in_sync() && standby_id(&s) == first);
+
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    lead(&mut s, 70);
+    assert_eq!(places(&s), "Standby@n2 web.data.0@n0");
+    assert_eq!(orders::of_node(state(&s), "n1").delete, [first]);
+}
+
+#[test]
+fn a_standby_that_is_up_but_out_of_reach_is_replaced_too() {
+    let mut s = deployed(true);
+    let pair = pairs(&s)[0];
+    let status = DiskStatus {
+        id: pair.primary().id.clone(),
+        namespace: pair.namespace.clone(),
+        session: pair.session,
+        is_mounted: true,
+        claim: DiskClaim::Alone.into(),
+        ..Default::default()
+    };
+    s.run(
+        Action::ReportDisks(DiskReport { node: "n0".into(), disks: vec![status], ..Default::default() }),
+        0,
+    );
+    volume_copies::lead(&mut s, 55);
+    assert_eq!(places(&s), PROTECTED);
+    volume_copies::lead(&mut s, 10);
+    lead(&mut s, 5);
+    assert_eq!(places(&s), "Standby@n2 web.data.0@n0");
+}
+
+#[test]
+fn a_copy_that_catches_up_is_shown_with_its_progress_and_never_promoted() {
+    let mut s = deployed(true);
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    lead(&mut s, 2);
+    s.cluster.judge(NodeId(1), NodeStatus::Ready);
+    let pair = pairs(&s)[0];
+    let status = DiskStatus {
+        id: pair.primary().id.clone(),
+        namespace: pair.namespace.clone(),
+        session: pair.session,
+        is_mounted: true,
+        is_connected: true,
+        percent: Some(35),
+        ..Default::default()
+    };
+    s.run(
+        Action::ReportDisks(DiskReport { node: "n0".into(), disks: vec![status], ..Default::default() }),
+        0,
+    );
+    has(&statement(&s), "Pending: ");
+    has(&statement(&s), "on n1 is catching up: 35%");
+
+    s.cluster.judge(NodeId(0), NodeStatus::Down);
+    lead(&mut s, 100);
+    assert_eq!(places(&s), PROTECTED);
+}
+
+#[test]
+fn a_move_to_the_standby_swaps_the_roles_and_one_elsewhere_fills_a_new_disk() {
+    let mut s = deployed(true);
+    let standby_id = pairs(&s)[0].standby.clone().unwrap().id;
+    s.run(move_to("n1"), 0);
+    lead(&mut s, 40);
+    assert_eq!(places(&s), "Standby@n0 web.data.0@n1");
+    assert_eq!(pairs(&s)[0].primary().id, standby_id);
+
+    s.run(move_to("n2"), 0);
+    lead(&mut s, 40);
+    assert_eq!(places(&s), "Standby@n0 web.data.0@n2");
+    assert!(matches!(pairs(&s)[..], [only] if only.is_in_sync()), "{:?}", pairs(&s));
+}
+
+#[test]
+fn machines_without_the_module_are_named_before_anything_changes() {
+    for (is_new, lacking) in
+        [(true, &["n0", "n1", "n2"][..]), (true, &["n1", "n2"]), (false, &["n0"]), (false, &["n1", "n2"])]
+    {
+        let mut s = if is_new { machines() } else { deployed(false) };
+        for node in ["n0", "n1", "n2"] {
+            report_obstacle(&mut s, node, if lacking.contains(&node) { NO_MODULE } else { "" });
+        }
+        let mut after = s.cluster.lab.clone();
+        let refusal = match after.job(spec(true)) {
+            Err(rejection) => format!("{rejection:?}"),
+            Ok(_) => {
+                let namespace = Name::default_namespace();
+                format!(
+                    "{:?}",
+                    admission::judge(state(&s), &after.state, &inputs(&s), &namespace, "stack shop")
+                        .introduced
+                )
+            }
+        };
+        has(&refusal, NO_MODULE);
+        has(&refusal, lacking[0]);
+    }
+}

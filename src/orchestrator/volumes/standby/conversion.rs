@@ -1,0 +1,119 @@
+//! Moves a group onto a synchronous disk or off one, when its settings ask for the other kind of standby copy.
+//!
+//! The move stays within the group's node. Like any other, it stops the tasks once, and can fail at any step without harm.
+
+use std::time::Duration;
+
+use quorate_model::proto::moment;
+use quorate_state::{
+    State,
+    pb::{Conversion, MoveStart, volume_operation::Action},
+    volume::{
+        self, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase, copies, disks,
+        groups::Group,
+        standby::{self, Set},
+        transfers,
+    },
+};
+
+use super::{Blocker, Next, Protected};
+use crate::volumes::{Moment, destination, first_name};
+
+/// The pause after a conversion has failed without stopping a task.
+const RETRY: Duration = Duration::from_secs(30);
+/// The same if it has stopped them.
+const RETRY_AFTER_STOP: Duration = Duration::from_secs(600);
+
+/// Whether a group has to be converted.
+pub(super) fn is_due<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> bool {
+    if disks::is_wanted(view, namespace, group) {
+        !group.volumes.is_empty() && disks::of_group(view, group).is_none()
+    } else {
+        disks::is_used_by(group)
+    }
+}
+
+/// The step that takes an available group off its disk.
+pub(super) fn off<'a>(view: &'a State, namespace: &str, group: &Group<'a>, at: Moment) -> Next<'a> {
+    start(view, namespace, group, at, || Ok(String::new()))
+}
+
+fn start<'a>(
+    view: &'a State,
+    namespace: &str,
+    group: &Group<'a>,
+    at: Moment,
+    standby_node: impl FnOnce() -> Result<String, String>,
+) -> Next<'a> {
+    let is_busy = group.names().any(|name| transfers::active(view, namespace, name).is_some());
+    // A drain moves the volumes first.
+    let home = group.node().and_then(|home| volume::node(view, home)).filter(|home| home.drain.is_none());
+    let Some(home) = home.filter(|_| !is_busy) else { return Next::Rest };
+    let room = || {
+        copies::room(view, &destination::specs(group), home)
+            .map_err(|why| format!("node {} {why}", home.name))
+    };
+    let obstacle = group.immovable(view).or_else(|| recent_failure(view, namespace, group, at));
+    match obstacle.map_or_else(room, Err).and_then(|_| standby_node()) {
+        Err(why) => Next::Blocked(Blocker::NotConverted(why)),
+        Ok(standby_node) => Next::Propose(Box::new(Action::StartMove(MoveStart {
+            namespace: namespace.to_owned(),
+            name: first_name(group).to_owned(),
+            node: home.name.to_string(),
+            limit_rate: 0,
+            conversion: Some(Conversion { standby_node }),
+        }))),
+    }
+}
+
+fn recent_failure(view: &State, namespace: &str, group: &Group<'_>, at: Moment) -> Option<String> {
+    let is_own = |one: &&VolumeTransfer| {
+        one.kind() == VolumeTransferKind::Move
+            && one.source_node == one.node
+            && one.names().any(|name| name == first_name(group))
+    };
+    let last =
+        transfers::of_namespace(view, namespace).filter(is_own).max_by_key(|one| one.phase_revision)?;
+    let pause = if last.interruptions > 0 { RETRY_AFTER_STOP } else { RETRY };
+    let is_recent = at.now.since(moment(last.phase_time.as_ref()?)) < pause;
+    (last.phase() == VolumeTransferPhase::Failed && is_recent).then(|| format!("{}; retrying", last.message))
+}
+
+impl<'a> Protected<'a, '_> {
+    /// The step for a group that [`is_due`]. The asynchronous copy that it may have is kept up to date until the switch.
+    pub(super) fn convert(&self, at: Moment) -> Next<'a> {
+        let (view, group) = (self.view, self.group);
+        let step = self.conversion(at);
+        let older = self.fallback(&standby::sets(view, group)).filter(|set| !set.is_synchronous());
+        match older.map(|set| self.update(set, at)) {
+            Some(update @ Next::Update(_)) if !matches!(step, Next::Propose(_)) => update,
+            _ => step,
+        }
+    }
+
+    pub(super) fn conversion(&self, at: Moment) -> Next<'a> {
+        if self.options.sync {
+            start(self.view, self.namespace, self.group, at, || self.first_standby_node())
+        } else {
+            off(self.view, self.namespace, self.group, at)
+        }
+    }
+
+    /// The node of the present copy has the images and the room already.
+    pub(super) fn first_standby_node(&self) -> Result<String, String> {
+        let (view, group) = (self.view, self.group);
+        let home = group.node().and_then(|home| volume::node(view, home));
+        if let Some((home, why)) = home.and_then(|home| Some((home, disks::obstacle(view, home)?))) {
+            return Err(format!("node {} {why}", home.name));
+        }
+        let sets = standby::sets(view, group);
+        let can_stay = |name: &&str| {
+            let node = volume::node(view, name).filter(|node| node.takes_tasks() && self.is_candidate(name));
+            node.is_some_and(|node| {
+                disks::obstacle(view, node).or_else(|| destination::obstacle(view, group, node)).is_none()
+            })
+        };
+        let present = sets.iter().filter(|set| set.fault().is_none()).map(Set::node).find(can_stay);
+        present.map_or_else(|| self.choose(&sets).map(|node| node.name.as_str()), Ok).map(str::to_owned)
+    }
+}

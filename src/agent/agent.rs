@@ -362,7 +362,13 @@ fn spawn_volumes(tasks: &TaskGroup, core: &Arc<Core>, storage: Arc<StorageClient
         tasks.spawn(TaskKind::critical("volumes"), async move {
             if let Some(volumes) = &core.volumes {
                 let cluster = || Arc::clone(&core.ledger.read().cluster);
-                let sync = Box::pin(volumes.sync(&storage, &cluster, &core.clock, core.fork("volumes")));
+                let sync = Box::pin(volumes.sync(
+                    &storage,
+                    &cluster,
+                    core.lease.store(),
+                    &core.clock,
+                    core.fork("volumes"),
+                ));
                 tokio::join!(sync, volumes.follow_held_jobs(|jobs| core.network.withhold(jobs)));
             }
             Ok::<_, Infallible>(())

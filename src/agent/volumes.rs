@@ -21,6 +21,7 @@ mod loss;
 pub(crate) mod mirror;
 mod mounts;
 mod offers;
+mod on_disk;
 mod pause;
 mod reclaim;
 pub(crate) mod restore;
@@ -29,6 +30,7 @@ mod shelter;
 mod sole_writer;
 pub(crate) mod staging;
 mod sync;
+mod synchronous;
 mod takeover;
 mod transfers;
 mod witness;
@@ -66,6 +68,8 @@ pub(crate) use self::pause::{Paused, Pauses};
 pub(crate) use self::runs::Run;
 use self::runs::Runs;
 use self::shelter::Shelters;
+use self::synchronous::Disks;
+pub use self::synchronous::sync_obstacle;
 use self::takeover::Takeovers;
 pub(crate) use self::transfers::{Opened, is_filled};
 use crate::config::{AgentConfig, Storage};
@@ -87,6 +91,7 @@ pub(crate) struct Volumes {
     /// The directories of the node's own data, which are never copied as part of a path.
     own_dirs: Vec<PathBuf>,
     classes: Classes,
+    disks: Disks,
     offers: watch::Sender<Offers>,
     engine: DockerRuntime,
     /// That of the engine. See [`Self::ask`].
@@ -157,8 +162,10 @@ impl Volumes {
         let mut own_dirs = vec![root.clone(), data_dir.clone()];
         own_dirs.extend(["manager", "tls"].map(|name| data_dir.with_file_name(name)));
         own_dirs.extend(docker.storage.values().filter_map(|class| class.path.clone()));
+        let classes = Classes::new(root.clone(), data_dir, docker.storage.clone());
         let volumes = Self {
-            classes: Classes::new(root.clone(), data_dir, docker.storage.clone()),
+            disks: classes.disks(clock.clone()),
+            classes,
             offers: watch::Sender::default(),
             engine: DockerRuntime::new(docker.clone(), clock.clone()),
             availability,
@@ -221,6 +228,11 @@ impl Volumes {
     /// Whether the node has no volume.
     pub(crate) fn is_empty(&self) -> bool {
         self.held.borrow().is_empty()
+    }
+
+    /// Unmounts the synchronous disks, after the tasks have stopped for a shutdown of the machine.
+    pub(crate) async fn unmount_disks(&self) {
+        self.disks.unmount_all().await;
     }
 
     pub(crate) async fn turn(&self, name: &str) -> Turn {
@@ -385,7 +397,9 @@ impl Volumes {
         if held.is_disputed {
             return Err(Fault::unavailable(OUTDATED_ROLE));
         }
-        if held.is_location() {
+        if let Some(part) = held.volume.disk.clone() {
+            Box::pin(self.provide_on_disk(turn, held, &part)).await?;
+        } else if held.is_location() {
             Box::pin(self.provide_location(turn, held)).await?;
         } else {
             Box::pin(self.provide_storage(turn, held)).await?;
@@ -421,7 +435,6 @@ impl Volumes {
             *held =
                 Held { created: held.created, ..self.classes.plan(&held.volume).map_err(Fault::permanent)? };
         }
-        let name = held.volume.engine_name();
         if let Some((disk, parent)) = self.classes.dirs_of(held) {
             if !held.created && held.image_bytes > 0 && held.volume.role() == Some(CopyRole::Incoming) {
                 self.make_room(parent.path.clone(), held.image_bytes).await;
@@ -433,6 +446,11 @@ impl Volumes {
             *held = provided;
             result?;
         }
+        self.provide_in_engine(turn, held).await
+    }
+
+    async fn provide_in_engine(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        let name = held.volume.engine_name();
         let found = match self.ask(Box::pin(self.engine.find_volume(&name))).await {
             // The data can be read and copied without the engine.
             Err(fault)
@@ -475,10 +493,11 @@ impl Volumes {
             return Err(Fault::unavailable("waiting for a file transfer to end"));
         }
         let known = self.get(&name);
-        match &known {
+        match (&volume.disk, &known) {
+            (Some(part), _) => Box::pin(self.release_on_disk(&turn, volume, part)).await?,
             _ if volume.location.is_empty() => Box::pin(self.remove_from_engine(&turn, &name)).await?,
-            Some(held) => Box::pin(self.release_location(&turn, held.clone(), volume)).await?,
-            None => {}
+            (None, Some(held)) => Box::pin(self.release_location(&turn, held.clone(), volume)).await?,
+            (None, None) => {}
         }
         self.manifests.forget(&name);
         let journals = self.journals();

@@ -8,7 +8,6 @@ use tonic::Code;
 use tracing::{info, warn};
 
 use super::Agent;
-use crate::volumes::Volumes;
 
 /// The longest wait for copies that are in progress.
 pub(super) const LIMIT: Duration = Duration::from_secs(10 * 60);
@@ -19,9 +18,13 @@ const POLL: Duration = Duration::from_millis(200);
 impl Agent {
     /// Has the leader update the standby copies of the node's volumes, after [`Agent::stop_tasks`]. Gives up without a leader.
     pub async fn send_last_changes(&self) {
-        if self.core.volumes.as_ref().is_none_or(Volumes::is_empty) {
-            return;
+        if let Some(volumes) = self.core.volumes.as_ref().filter(|volumes| !volumes.is_empty()) {
+            self.await_copies().await;
+            volumes.unmount_disks().await;
         }
+    }
+
+    async fn await_copies(&self) {
         let why = match within(&self.core.clock, LIMIT, self.until_settled()).await {
             Some(Some(ReportShutdownResponse { unsent: 0, .. })) => return,
             Some(Some(_)) => "a copy cannot be updated; see quorate volume ls",

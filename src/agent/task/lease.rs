@@ -106,6 +106,11 @@ impl Lease {
         });
     }
 
+    /// Where the leases are published, if they are.
+    pub(crate) fn store(&self) -> Option<Store> {
+        self.store.clone()
+    }
+
     /// Learns the cluster version.
     pub(crate) fn follow_version(&self, version: u32) {
         self.change(|state| state.may_publish |= version >= ClusterVersion::V4.0);
@@ -358,7 +363,11 @@ fn new_instance(entry: &TaskEntry, granted: Duration) -> Instance {
     Instance {
         slot: format!("{}/{}/{}", task.namespace, task.job, task.slot.0),
         address: task.workload.as_ref().and_then(|workload| Sandbox::of(workload).address()),
-        lease: InstanceLease { granted, ..InstanceLease::default() },
+        lease: InstanceLease {
+            granted,
+            is_brief: entry.assigned.control.has_brief_fence(),
+            ..InstanceLease::default()
+        },
         ..Instance::default()
     }
 }

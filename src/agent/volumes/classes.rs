@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_base::Clock;
 use quorate_model::volume::DEFAULT_CLASS;
 use quorate_runtime::config::StorageClass;
 use quorate_wire::agent::NodeVolume;
@@ -11,6 +12,7 @@ use quorate_wire::common::StorageOffer;
 use super::class_dir::ClassDir;
 use super::disk::{self, Disk};
 use super::inventory::Held;
+use super::synchronous::Disks;
 
 /// The share of a disk that the default capacity leaves free, which keeps the node out of disk pressure.
 const HEADROOM_PERCENT: u64 = 15;
@@ -44,6 +46,13 @@ impl Classes {
     pub(super) fn dir(&self, class: &StorageClass) -> Option<ClassDir> {
         let path = class.path.as_ref().unwrap_or(&self.root);
         class.driver.is_none().then(|| ClassDir::new(path, class.shared, &self.mount_records))
+    }
+
+    /// The node's synchronous disks, which lie in the directories of its local classes.
+    pub(super) fn disks(&self, clock: Clock) -> Disks {
+        let local = self.all.iter().filter(|(_, class)| !class.shared);
+        let dirs = local.filter_map(|(name, class)| Some((name.clone(), self.dir(class)?)));
+        Disks::new(ClassDir::new(&self.root, false, &self.mount_records), dirs.collect(), clock)
     }
 
     /// A volume's directory and the one that holds it. Its class may have moved or gone since it was created.
@@ -86,11 +95,16 @@ impl Classes {
         }
         let disk = Disk(class.path.as_ref().unwrap_or(&self.root).join(name));
         let path = disk.data().to_string_lossy().into_owned();
-        // As an engine volume, unlike a bind mount, it starts with the content and the owner of the image's directory.
-        let options = [("type", "none"), ("o", "bind"), ("device", path.as_str())];
-        let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let options = bind_options(&path);
         Ok(Held { dir: disk.0.to_string_lossy().into_owned(), path, image_bytes, options, ..held })
     }
+}
+
+/// Makes a directory a volume of the engine. Unlike a bind mount, that starts with the content and the owner of the image's
+/// directory.
+pub(super) fn bind_options(path: &str) -> BTreeMap<String, String> {
+    let options = [("type", "none"), ("o", "bind"), ("device", path)];
+    options.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
 fn unenforced(class: &StorageClass) -> Option<String> {

@@ -39,7 +39,7 @@ pub(super) fn is_in_image(data: &Path) -> bool {
     disk.is_some_and(|disk| disk.data() == data && disk.image().exists())
 }
 
-fn find(tool: &str) -> Option<PathBuf> {
+pub(super) fn find(tool: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(SYSTEM_PATH.map(PathBuf::from));
     dirs.map(|dir| dir.join(tool)).find(|file| file.is_file())

@@ -27,6 +27,9 @@ impl Volumes {
     /// Brings [`Held::disk_failed`] up to date. A file system that has always been read-only is meant to be.
     pub(super) async fn check_disk(&self, turn: &Turn, name: &str) {
         let Some(held) = self.get(name).filter(|held| !held.dormant) else { return };
+        if let Some(part) = held.volume.disk.clone() {
+            return Box::pin(self.follow_disk(turn, held, &part)).await;
+        }
         let Some(data) = held.watched_data() else { return };
         let looks = if held.was_writable && !held.disk_failed { LOOKS } else { 1 };
         let Ok(Some(is_writable)) = blocking(turn, move || Ok(look(&data, looks))).await else { return };

@@ -7,7 +7,7 @@ use quorate_base::Clock;
 use quorate_runtime::docker::DockerRuntime;
 
 use super::inventory::{self, Held};
-use super::shelter;
+use super::{shelter, synchronous};
 use crate::config::DockerConfig;
 
 /// A volume that a node has a record of.
@@ -26,7 +26,11 @@ pub struct Kept {
 pub fn kept(dir: &Path) -> Vec<Kept> {
     let describe = |held: Held| Kept {
         name: format!("{}/{}", held.volume.namespace, held.volume.name),
-        dir: if held.is_location() { held.data_dir() } else { held.disk().map(|disk| disk.0) },
+        dir: match held.disk() {
+            Some(disk) if held.volume.disk.is_some() => disk.0.parent().map(Path::to_owned),
+            _ if held.is_location() => held.data_dir(),
+            disk => disk.map(|disk| disk.0),
+        },
         is_reported: !held.dormant,
     };
     let mut all: Vec<Kept> = inventory::load(dir).into_iter().map(describe).collect();
@@ -38,7 +42,12 @@ pub fn kept(dir: &Path) -> Vec<Kept> {
 pub async fn release(dir: &Path, docker: DockerConfig) {
     let engine =
         DockerRuntime::new(DockerConfig { volumes_dir: Some(dir.to_owned()), ..docker }, Clock::system());
-    for held in inventory::load(dir) {
+    let records = inventory::load(dir);
+    synchronous::shut_down(
+        records.iter().filter_map(|held| held.volume.disk_id()).map(str::to_owned).collect::<Vec<_>>(),
+    )
+    .await;
+    for held in records {
         let volume = held.volume.engine_name();
         // It becomes an ordinary volume of the engine, which its owner can remove.
         if let Err(error) = shelter::leave(held.path.as_ref()) {

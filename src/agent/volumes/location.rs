@@ -4,6 +4,7 @@
 //! once a copy has replaced it, and if it is still the cluster's own. A copy lies in a directory of the agent, or in an engine
 //! volume of its own, until it becomes the volume.
 
+mod binding;
 mod place;
 mod switch;
 mod tasks;
@@ -107,22 +108,30 @@ impl Volumes {
         if held.at_location {
             return self.adopt(turn, held, site).await;
         }
+        self.require_place_at(turn, held, &site).await?;
+        self.provide_copy(turn, held, site).await
+    }
+
+    /// Fails if a copy that is meant to take the place of its location could not.
+    async fn require_place_at(&self, turn: &Turn, held: &mut Held, site: &Site) -> Result<(), Fault> {
         if !held.awaits_location() {
             held.occupied = false;
-        } else {
-            self.require_copyable(turn, &site).await?;
-            match &site {
-                Site::Path(path) | Site::Engine(path) if self.needs_vacancy(held) => {
-                    self.require_vacant(turn, held, path).await?;
-                }
-                Site::Driver(_) => {
-                    held.occupied = true;
-                    return Err(kept_by_driver(&held.volume.location));
-                }
-                _ => held.occupied = false,
+            return Ok(());
+        }
+        self.require_copyable(turn, site).await?;
+        match site {
+            Site::Path(path) | Site::Engine(path) if self.needs_vacancy(held) => {
+                self.require_vacant(turn, held, path).await
+            }
+            Site::Driver(_) => {
+                held.occupied = true;
+                Err(kept_by_driver(&held.volume.location))
+            }
+            _ => {
+                held.occupied = false;
+                Ok(())
             }
         }
-        self.provide_copy(turn, held, site).await
     }
 
     /// Takes a location as it is. One that has never existed is no error, because a task may create it.

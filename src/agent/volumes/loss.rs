@@ -19,11 +19,12 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
 impl Held {
-    /// The data that can vanish. Tasks on other nodes write shared volumes, and the system cleans its own paths.
+    /// The data that can vanish. Tasks on other nodes write shared volumes, and the system cleans its own paths. A look at a
+    /// synchronous disk would hang while its writes are suspended.
     pub(super) fn watched_data(&self) -> Option<PathBuf> {
         let location = &self.volume.location;
         let is_system = location.starts_with('/') && is_system_path(location);
-        self.data_dir().filter(|_| !self.volume.shared && !is_system)
+        self.data_dir().filter(|_| !self.volume.shared && !is_system && self.volume.disk.is_none())
     }
 
     pub(super) fn is_temporary(&self) -> bool {

@@ -28,7 +28,9 @@ impl Restore {
         let lock = lock_out_restic(&copy.outer_dir).await?;
         if copy.shares_disk {
             // Small files take up more than their size.
-            volumes.make_room(copy.outer_dir.clone(), bytes.saturating_add(bytes / 4)).await;
+            let bytes = bytes.saturating_add(bytes / 4);
+            volumes.make_room(copy.outer_dir.clone(), bytes).await;
+            volumes.reserve_on_disk(name, bytes).await;
         }
         Ok(Self { parent: copy.data.with_file_name("quorate-restore"), copy, free_at_start: 0, lock })
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_base::{Backoff, Clock, Rng};
+use quorate_network::fencing::Store;
 use quorate_runtime::Owner;
 use quorate_wire::agent::{NodeVolume, SyncVolumesRequest, SyncVolumesResponse, VolumeOrders, volume_pages};
 use quorate_wire::common::{CopyRole, StorageOffer};
@@ -27,10 +28,12 @@ impl Volumes {
         &self,
         client: &StorageClient,
         cluster: &(dyn Fn() -> Arc<str> + Sync),
+        store: Option<Store>,
         clock: &Clock,
-        rng: Rng,
+        mut rng: Rng,
     ) {
         tokio::join!(
+            Box::pin(self.disks.run(client, store, rng.fork("disks"))),
             self.follow_mounts(clock),
             Box::pin(self.follow_content()),
             Box::pin(self.follow_takeovers()),
@@ -111,7 +114,10 @@ impl Volumes {
         // It may have been replaced and deleted while this node was away. That order says what becomes of the data.
         let ordered = ordered.chain(&orders.delete);
         let ordered: BTreeSet<String> = ordered.map(NodeVolume::engine_name).collect();
-        for held in self.all().iter().filter(|held| held.at_location && held.volume.copy.is_none()) {
+        // The data on a synchronous disk would not stay.
+        let is_plain =
+            |held: &&Held| held.at_location && held.volume.copy.is_none() && held.volume.disk.is_none();
+        for held in self.all().iter().filter(is_plain) {
             if !ordered.contains(&held.volume.engine_name()) {
                 let _tried_again_later = Box::pin(self.delete(&held.volume)).await;
             }

@@ -34,6 +34,8 @@ pub(crate) struct Opened {
     pub(crate) data: PathBuf,
     /// Whether it has no file system of its own, so that filling it would harm others.
     pub(crate) shares_disk: bool,
+    /// Whether it is on a synchronous disk, which grows for as long as the file system of `outer_dir` has room.
+    pub(super) is_on_disk: bool,
     /// See [`Held::outer_dir`]. That of a location need not exist.
     pub(super) outer_dir: PathBuf,
     /// Why an empty directory stands in for the data.
@@ -58,13 +60,19 @@ impl Opened {
 
     fn new(held: &Held, root: &Path, claim: Claim) -> Result<Self, ApiError> {
         let (data, outer_dir) = held.data_dir().zip(held.outer_dir(root)).ok_or_else(|| {
-            let text = "a driver keeps its data: mount it in a task, and use quorate cp on that task";
+            let text = if held.volume.disk.is_some() {
+                "a synchronous standby copy cannot be read: read the volume, or promote the copy"
+            } else {
+                "a driver keeps its data: mount it in a task, and use quorate cp on that task"
+            };
             refusal(Reason::WrongState, held, text)
         })?;
+        let is_on_disk = held.volume.disk.is_some();
         Ok(Self {
             data,
             outer_dir,
-            shares_disk: held.image_bytes == 0,
+            shares_disk: if is_on_disk { held.volume.size_bytes == 0 } else { held.image_bytes == 0 },
+            is_on_disk,
             warning: None,
             at_location: held.at_location,
             _stand_in: None,

@@ -37,6 +37,16 @@ impl Volumes {
         if self.is_importing(&name) {
             return Err(Fault::unavailable("waiting for the last update of the copy to end"));
         }
+        let path = self.clear_location(turn, held).await?;
+        self.bring_near(turn, held, &path).await?;
+        held.is_moving = true;
+        held.was_at_location = true;
+        self.record(turn, held).await?;
+        self.install(turn, held).await
+    }
+
+    /// Makes the location of a copy vacant, and returns its path.
+    pub(super) async fn clear_location(&self, turn: &Turn, held: &mut Held) -> Result<PathBuf, Fault> {
         let path = self.destination(turn, held).await?;
         // It would go on writing to what is set aside.
         if let Some(writer) = self.location_writers(held, &path).await?.pop() {
@@ -53,11 +63,7 @@ impl Volumes {
             Box::pin(self.displace(&rival)).await?;
         }
         self.require_vacant(turn, held, &path).await?;
-        self.bring_near(turn, held, &path).await?;
-        held.is_moving = true;
-        held.was_at_location = true;
-        self.record(turn, held).await?;
-        self.install(turn, held).await
+        Ok(path)
     }
 
     /// The directory or file that a copy becomes. An engine volume is created first.
@@ -83,7 +89,10 @@ impl Volumes {
         else {
             return Ok(());
         };
-        self.set_aside(&turn, &mut rival).await
+        match rival.volume.disk.clone() {
+            Some(part) => self.unbind(&turn, &mut rival, &part).await,
+            None => self.set_aside(&turn, &mut rival).await,
+        }
     }
 
     /// Whether the data at the location of a copy may be somebody else's.

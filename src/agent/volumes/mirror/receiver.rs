@@ -165,9 +165,13 @@ impl Receiver {
         self.peer.flush()
     }
 
-    /// The directory of a tree, unless its volume has a file system of its own.
+    /// A directory on the file system that a tree fills, unless its volume has one of its own.
     fn shared_disk(&self, index: usize) -> Option<PathBuf> {
-        self.copies[self.owners[index].0].shares_disk.then(|| self.trees.path(index).to_owned())
+        let copy = &self.copies[self.owners[index].0];
+        if copy.is_on_disk {
+            return Some(copy.outer_dir.clone());
+        }
+        copy.shares_disk.then(|| self.trees.path(index).to_owned())
     }
 
     fn send_manifests(&mut self) -> Result<(), ApiError> {

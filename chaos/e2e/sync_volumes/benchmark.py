@@ -21,10 +21,7 @@ IDLE_WINDOWS = 3
 
 def postgres(bed: Bed, name: str) -> Stack:
     stack = Stack(bed, (POSTGRES,), name)
-    service = stack.project["services"][POSTGRES.name]
-    service["ports"] = [f"{PORTS[name]}:{POSTGRES.port}"]
-    # Its readiness probe would dominate the idle CPU.
-    del service["x-quorate"]
+    stack.project["services"][POSTGRES.name]["ports"] = [f"{PORTS[name]}:{POSTGRES.port}"]
     return stack
 
 

@@ -17,7 +17,6 @@ from e2e.sync_volumes.stack import DIRECTORIES, SYNCHRONOUS, Stack
 ASYNCHRONOUS = {"survive": "node-loss"}
 UNPROTECTED: dict[str, Any] = {}
 REPOSITORY = "/var/lib/backups"
-UNSIZED_MEBIBYTES = 1280
 
 
 def expect_on_drbd(stack: Stack, wanted: bool) -> None:
@@ -133,7 +132,8 @@ def export(bed: Bed) -> None:
     bed.quorate("volume", "export", stack.volume, "--file", file)
     with tarfile.open(file) as archive:
         members = {member.name.removeprefix("./"): member for member in archive if member.name.strip("./")}
-        expect_equal("the archive's files", set(members), {"note"})
+        # The first connection creates the database, and that may be a readiness probe.
+        expect_equal("the archive's files", set(members) - {"ledger.db"}, {"note"})
         note = archive.extractfile(members["note"])
         expect_equal("the exported note", note and note.read(), b"exported\n")
 
@@ -161,11 +161,23 @@ def grow(bed: Bed) -> None:
 
 
 def grow_unsized(bed: Bed) -> None:
-    """A volume without a size takes much more than it had when it was created."""
+    """A volume without a size grows as it fills, without a restart."""
     stack = Stack(bed)
     stack.up()
+
+    def capacity() -> int:
+        blocks, block_size = stack.inside("stat -f -c '%b %S' /named").checked().stdout.split()
+        return int(blocks) * int(block_size)
+
+    first = capacity()
+    container = stack.container(stack.primary())
     with stack.under_writes():
-        expect_room(stack, UNSIZED_MEBIBYTES)
+        # Allocating takes the room without sending gigabytes to the standby.
+        stack.inside(f"fallocate -l {first * 3 // 4} /named/first").checked()
+        slowly.until("the volume to grow", lambda: capacity() > first * 9 // 8)
+        stack.inside(f"fallocate -l {first // 4} /named/second").checked()
+        expect_equal("the container", stack.container(stack.primary()), container)
+        expect_room(stack, 32)
 
 
 def move(bed: Bed) -> None:

@@ -18,6 +18,8 @@ INTERVAL = 0.5
 # A database serves again once it has acknowledged so many writes within so many seconds.
 STEADY_WRITES = 6
 STEADY_SECONDS = 3
+# Enough for all machines to boot at once.
+RETURN_SECONDS = 300
 QUERY_SECONDS = 60
 
 
@@ -89,7 +91,7 @@ class Client:
 
     def until_steady(self) -> None:
         now = time.monotonic()
-        is_steady = patiently.comes_true(lambda: self.is_steady(now), patiently.seconds)
+        is_steady = patiently.comes_true(lambda: self.is_steady(now), RETURN_SECONDS)
         expect(is_steady, f"{self.name} takes no writes; the last error: {self.last_error}")
 
     def longest_gap(self, since: float) -> float:

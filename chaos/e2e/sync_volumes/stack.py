@@ -21,14 +21,8 @@ PGDATA = "/var/lib/postgresql/data"
 # Each connection gets a shell of its own.
 SQLITE_SHELL = "exec sqlite3 -bail -cmd '.timeout 60000' /named/ledger.db 2>&1"
 SQLITE_SERVER = ["nc", "-ll", "-p", str(SQLITE.port), "-e", "sh", "-c", SQLITE_SHELL]
-# PostgreSQL listens during its recovery, so without this `check` would not count that time. Each run is costly here.
-POSTGRES_READINESS = {
-    "exec": ["pg_isready", "--host", "127.0.0.1"],
-    "interval": "30s",
-    "timeout": "10s",
-    "startPeriod": "5m",
-    "startInterval": "2s",
-}
+# Before a crash recovery, PostgreSQL otherwise syncs its files one by one, which takes these machines ten seconds.
+POSTGRES_SERVER = ["start-postgres", "-c", "recovery_init_sync_method=syncfs"]
 # Where the SQLite service mounts a named volume, a ./directory and an absolute path.
 DIRECTORIES = ("/named", "/project", "/path")
 
@@ -53,10 +47,9 @@ class Stack:
         self.clients = [Client(bed, database) for database in databases]
         self.file = bed.directory / "projects" / name / "compose.json"
         services = {
-            POSTGRES: service("postgres", POSTGRES.port, volumes=[f"postgres:{PGDATA}"]),
+            POSTGRES: service("postgres", POSTGRES.port, volumes=[f"postgres:{PGDATA}"], command=POSTGRES_SERVER),
             SQLITE: service("sqlite", SQLITE.port, volumes=["sqlite:/named"], command=SQLITE_SERVER, init=True),
         }
-        services[POSTGRES]["x-quorate"] = {"health": {"readiness": POSTGRES_READINESS}}
         self.project: dict[str, Any] = {
             "name": name,
             "services": {database.name: services[database] for database in databases},
@@ -189,10 +182,20 @@ class Stack:
 
 
 def remove_leftovers(bed: Bed) -> None:
-    """Removes the stacks that an earlier run has left in a kept bed."""
+    """Removes the stacks and the data that an earlier scenario has left."""
     for machine in bed.machines:
         bed.quorate("node", "undrain", machine.name)
         bed.quorate("node", "uncordon", machine.name)
-    for file in (bed.directory / "projects").glob("*/compose.json"):
-        bed.quorate("compose", "--file", file, "down", "--volumes", "--directories", "--yes")
-        shutil.rmtree(file.parent)
+    for stack in bed.quorate("compose", "ls", "--quiet").split():
+        name = stack.removeprefix("default/")
+        bed.quorate("compose", "--project-name", name, "down", "--volumes", "--directories", "--yes")
+
+    def remove_volumes() -> bool:
+        """Paths and kept copies outlast their stack. A standby copy goes with its volume."""
+        volumes = bed.document("volume", "ls").get("volumes", [])
+        for volume in volumes:
+            if volume.get("copy", {}).get("role") != "COPY_ROLE_STANDBY":
+                bed.quorate("volume", "rm", volume["name"], "--force", "--yes")
+        return not volumes
+
+    slowly.until("all volumes to be removed", remove_volumes)

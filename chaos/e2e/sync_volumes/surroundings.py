@@ -10,7 +10,7 @@ from e2e.sync_volumes.changes import until_no_resources
 from e2e.sync_volumes.databases import SQLITE
 from e2e.sync_volumes.stack import Stack
 
-REPLICATION_PORTS = "sport >= :7500 and sport <= :7755"
+REPLICATION_PORTS = "sport >= :61500 and sport <= :61755"
 TOOLS = "/usr/sbin/drbd{adm,meta,setup}"
 NEW_CONTAINER = "docker run --rm --pull never quorate-test/sqlite:1"
 

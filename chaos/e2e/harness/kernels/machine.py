@@ -17,7 +17,7 @@ from e2e.harness.wait import Wait
 OUTSIDE = "10.0.0.254"
 BRIDGE = "br0"
 COMMAND_PORT = 23
-DISK_SIZE = "8G"
+DISK_SIZE = "16G"
 MEMORY = "1536M"
 
 patiently = Wait(120, interval=0.5, tolerated=(Failure,))

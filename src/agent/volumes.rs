@@ -69,7 +69,7 @@ pub(crate) use self::runs::Run;
 use self::runs::Runs;
 use self::shelter::Shelters;
 use self::synchronous::Disks;
-pub use self::synchronous::sync_obstacle;
+pub use self::synchronous::{sync_hazard, sync_obstacle};
 use self::takeover::Takeovers;
 pub(crate) use self::transfers::{Opened, is_filled};
 use crate::config::{AgentConfig, Storage};

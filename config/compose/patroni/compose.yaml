@@ -1,5 +1,5 @@
 # PostgreSQL that loses no committed write when a machine dies. It needs three machines.
-# See "Lose no write" in docs/guides/surviving.md.
+# See "Let the database replicate itself" in docs/guides/surviving.md.
 #
 #   POSTGRES_PASSWORD=… REPLICATION_PASSWORD=… quorate compose up
 #   psql -h ANY-NODE -U postgres

@@ -19,6 +19,8 @@ pub struct Kept {
     pub dir: Option<PathBuf>,
     /// Whether the node would report it to a cluster that does not know it.
     pub is_reported: bool,
+    /// Whether it is on a synchronous disk.
+    pub is_synchronous: bool,
 }
 
 /// Lists the volumes that are recorded in `dir`.
@@ -32,6 +34,7 @@ pub fn kept(dir: &Path) -> Vec<Kept> {
             disk => disk.map(|disk| disk.0),
         },
         is_reported: !held.dormant,
+        is_synchronous: held.volume.disk.is_some(),
     };
     let mut all: Vec<Kept> = inventory::load(dir).into_iter().map(describe).collect();
     all.sort_by(|one, other| one.name.cmp(&other.name));

@@ -31,7 +31,7 @@ use tonic::Code;
 pub(super) use self::device::shut_down;
 use self::files::Files;
 pub(super) use self::tools::run;
-pub use self::tools::sync_obstacle;
+pub use self::tools::{sync_hazard, sync_obstacle};
 pub(super) use self::users::is_bound_at;
 use self::worker::Worker;
 use super::class_dir::ClassDir;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_agent::config::DockerConfig;
+use quorate_agent::volumes;
 use quorate_base::Clock;
 use quorate_model::capability::MEMORY_LIMITS_REMEDY;
 use quorate_network::doctor::{self, Check, ControlPort, Outcome};
@@ -70,7 +71,11 @@ pub async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Error> {
         None => Some(DockerConfig::default()),
     };
     if let Some(docker) = docker {
+        let records = docker.in_data_dir(&dir.agent()).volumes_dir;
+        let has_disks =
+            records.is_some_and(|records| volumes::kept(&records).iter().any(|one| one.is_synchronous));
         checks.extend(engine(docker).await);
+        checks.push(Box::pin(synchronous_volumes(has_disks)).await);
     }
     if let Some(desired) = overlay {
         checks.extend(doctor::prerequisites(&desired.settings()).await);
@@ -179,6 +184,17 @@ async fn engine(config: DockerConfig) -> Vec<Check> {
         checks.push(Check::new("memory limits", Err(problem)).optional());
     }
     checks
+}
+
+/// Most machines never get one, so what they lack is no fault.
+async fn synchronous_volumes(has_disks: bool) -> Check {
+    let check = |found| Check::new("synchronous volumes", found);
+    match volumes::sync_obstacle().await {
+        Some(why) if has_disks => check(Err(why)),
+        Some(why) => check(Ok(format!("not possible, because {why}"))),
+        None => check(volumes::sync_hazard().await.map_or_else(|| Ok("DRBD is installed".to_owned()), Err))
+            .optional(),
+    }
 }
 
 async fn is_snap(docker: &DockerRuntime) -> bool {

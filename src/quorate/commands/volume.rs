@@ -124,7 +124,7 @@ pub(crate) struct RemoveArgs {
     /// NAME or NAMESPACE/NAME
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Delete it although a task waits for it, such as after the loss of its node
+    /// Delete it although a task waits for it, such as after the loss of its node, or although it is a synchronous path
     #[arg(long)]
     force: bool,
 }
@@ -253,7 +253,7 @@ async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
         let found = find(context, &namespace, &name).await.ok().flatten();
         let remainder = found.as_ref().and_then(remaining_data);
         remainders.extend(remainder.map(|text| (label(&namespace, &name), text)));
-        titles.push(with_freed_path(text, found.as_ref()));
+        titles.push(with_affected_path(text, found.as_ref()));
         are_all_paths &= found.is_some_and(|volume| !volume.location.is_empty() && volume.copy.is_none());
     }
     let action = if are_all_paths { "Forget the node of" } else { "Delete all data in" };
@@ -287,13 +287,22 @@ fn is_set_aside(copy: &Volume) -> bool {
     copy.path.contains(&copy.name)
 }
 
-/// Adds to a volume's name the path that is deleted with it, where a user may have put other files since.
-fn with_freed_path(name: &str, volume: Option<&Volume>) -> String {
-    match volume.filter(|volume| volume.frees_location && !is_set_aside(volume)) {
-        Some(Volume { location, node, .. }) => {
-            printable(&format!("{name} (everything in {location} on {node})"))
-        }
-        None => name.to_owned(),
+/// Whether it is a path that has its files only as long as it has its record.
+fn is_synchronous_path(volume: &Volume) -> bool {
+    volume.synchronous && volume.copy.is_none() && !volume.location.is_empty()
+}
+
+/// Adds to a volume's name the path that loses its files with it, where a user may have put others since.
+fn with_affected_path(name: &str, volume: Option<&Volume>) -> String {
+    let Some(volume @ Volume { location, node, .. }) = volume else { return name.to_owned() };
+    if is_synchronous_path(volume) {
+        printable(&format!(
+            "{name} (synchronous: the files leave {location} on {node}, and become a kept copy)"
+        ))
+    } else if volume.frees_location && !is_set_aside(volume) {
+        printable(&format!("{name} (everything in {location} on {node})"))
+    } else {
+        name.to_owned()
     }
 }
 
@@ -301,7 +310,10 @@ fn with_freed_path(name: &str, volume: Option<&Volume>) -> String {
 fn remaining_data(volume: &Volume) -> Option<String> {
     let Volume { location, node, .. } = volume;
     let text = match volume.copy.as_ref().map(CopyOf::role) {
-        _ if location.is_empty() || volume.frees_location => return None,
+        _ if is_synchronous_path(volume) => {
+            format!("the files of {location} are now a kept copy on {node}, which quorate volume ls lists")
+        }
+        _ if location.is_empty() || volume.frees_location || volume.synchronous => return None,
         None => format!("the data stays in {location}"),
         Some(CopyRole::Kept | CopyRole::Retired) if !is_set_aside(volume) => {
             format!("the data stays in {location} on {node}")
@@ -367,7 +379,18 @@ mod tests {
                 frees_location,
                 ..Volume::default()
             };
-            assert_eq!(with_freed_path("kept", Some(&copy)), expected);
+            assert_eq!(with_affected_path("kept", Some(&copy)), expected);
         }
+    }
+
+    #[test]
+    fn the_files_of_a_synchronous_path_do_not_stay_there() {
+        let path =
+            Volume { location: "/srv/app".into(), node: "m3".into(), synchronous: true, ..Volume::default() };
+        assert!(with_affected_path("/srv/app", Some(&path)).contains("the files leave /srv/app on m3"));
+        assert!(remaining_data(&path).unwrap().contains("now a kept copy on m3"));
+
+        let copy = Some(CopyOf { role: CopyRole::Kept.into(), ..CopyOf::default() });
+        assert_eq!(remaining_data(&Volume { name: "kept".into(), copy, ..path }), None);
     }
 }

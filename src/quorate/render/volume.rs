@@ -2,8 +2,8 @@
 
 use quorate_base::Timestamp;
 use quorate_model::quantity;
-use quorate_wire::api::{StorageClass, Volume, VolumePromotion, VolumeStandby, VolumeState};
-use quorate_wire::common::{BackupStatus, StorageOffer, moment};
+use quorate_wire::api::{StorageClass, Volume, VolumePromotion, VolumeStandby, VolumeState, VolumeSync};
+use quorate_wire::common::{BackupStatus, CopyRole, StorageOffer, SyncState, moment};
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, column};
@@ -35,7 +35,9 @@ pub(crate) const COLUMNS: &[Column<Volume>] = &[
     column("age", "AGE", Align::Right, Keep::Until(1), |one, now| ago(one.create_time.as_ref(), now)),
     column("stack", "STACK", Align::Left, Keep::Wide, |one, _| or_none(&one.stack).into()),
     column("path", "PATH", Align::Left, Keep::Wide, |one, _| or_none(&one.path).into()),
-    column("message", "MESSAGE", Align::Left, Keep::Shorten(12), |one, _| or_none(&notice(one)).into()),
+    column("message", "MESSAGE", Align::Left, Keep::Shorten(12), |one, now| {
+        or_none(&notice(one, now)).into()
+    }),
 ];
 
 pub(crate) const CLASSES: &[Column<StorageClass>] = &[
@@ -84,6 +86,7 @@ pub(crate) fn details(volume: &Volume, now: Timestamp) -> String {
         ("transfer", transfer(volume)),
         ("backup", volume.backup.as_ref().and_then(|status| volume_backup::details(status, now))),
         ("standby", volume.standby.as_ref().map(|standby| standby_state(standby, now))),
+        ("sync", sync_details(volume, now)),
         ("promoted", volume.promotion.as_ref().map(|one| promotion(one, now))),
     ];
     let rows =
@@ -100,6 +103,7 @@ pub(super) fn backup_age(status: &BackupStatus, now: Timestamp) -> Cell {
 
 fn standby_state(standby: &VolumeStandby, now: Timestamp) -> String {
     let copy = match &standby.copy_time {
+        _ if standby.sync.is_some() => format!("on {}", standby.node),
         Some(time) => {
             let age = since(Some(time), now, moment);
             let update = if standby.is_final {
@@ -113,6 +117,36 @@ fn standby_state(standby: &VolumeStandby, now: Timestamp) -> String {
         None => format!("on {}, incomplete", standby.node),
     };
     Vec::from_iter(std::iter::once(copy.as_str()).chain(standby_problems(standby))).join("; ")
+}
+
+fn sync_details(volume: &Volume, now: Timestamp) -> Option<String> {
+    let standby = volume.standby.as_ref();
+    let state = standby.and_then(|standby| Some(sync_state(standby, standby.sync.as_ref()?, now)));
+    state.or_else(|| volume.synchronous.then(|| "on a synchronous disk".to_owned()))
+}
+
+fn sync_state(standby: &VolumeStandby, sync: &VolumeSync, now: Timestamp) -> String {
+    let state = match (sync.state(), &standby.copy_time) {
+        // Its time says since when that is so, and is no age.
+        (SyncState::InSync, _) => "in sync".to_owned(),
+        (SyncState::Syncing, _) => format!("catching up, {}%", sync.percent),
+        (SyncState::Stale | SyncState::Unspecified, Some(time)) => {
+            format!("stale for {}", since(Some(time), now, moment))
+        }
+        (SyncState::Stale | SyncState::Unspecified, None) => "incomplete".to_owned(),
+    };
+    if sync.encrypted { state } else { format!("{state}, not encrypted") }
+}
+
+/// A synchronous copy that is not in sync comes before any other problem. One that is comes last.
+fn standby_notice(standby: &VolumeStandby, now: Timestamp) -> Option<String> {
+    let problem = standby_problems(standby).next();
+    let text = match (&standby.sync, problem) {
+        (Some(sync), Some(problem)) if sync.state() == SyncState::InSync => problem.to_owned(),
+        (Some(sync), _) => sync_state(standby, sync, now),
+        (None, _) => problem?.to_owned(),
+    };
+    Some(format!("standby: {text}"))
 }
 
 fn standby_problems(standby: &VolumeStandby) -> impl Iterator<Item = &str> {
@@ -135,8 +169,10 @@ fn role(volume: &Volume) -> Option<String> {
 }
 
 fn copy(volume: &Volume, now: Timestamp) -> Option<String> {
-    let age =
-        volume.copy_time.as_ref().map(|time| format!(", as it was {} ago", since(Some(time), now, moment)));
+    // Only its volume knows whether such a copy is in sync, and so whether the time is an age.
+    let is_synchronous_standby = volume.synchronous && volume.copy.as_ref()?.role() == CopyRole::Standby;
+    let time = volume.copy_time.as_ref().filter(|_| !is_synchronous_standby);
+    let age = time.map(|time| format!(", as it was {} ago", since(Some(time), now, moment)));
     Some(role(volume)? + &age.unwrap_or_default())
 }
 
@@ -145,10 +181,10 @@ fn users(volume: &Volume) -> String {
 }
 
 /// The most urgent thing to say about a volume.
-fn notice(volume: &Volume) -> String {
+fn notice(volume: &Volume, now: Timestamp) -> String {
     let own = Some(volume.message.clone()).filter(|message| !message.is_empty());
     let backup = || volume.backup.as_ref().and_then(volume_backup::notice);
-    let standby = || Some(format!("standby: {}", standby_problems(volume.standby.as_ref()?).next()?));
+    let standby = || standby_notice(volume.standby.as_ref()?, now);
     printable(&own.or_else(|| transfer(volume)).or_else(backup).or_else(standby).unwrap_or_default())
 }
 
@@ -180,4 +216,48 @@ fn offer(class: &StorageClass) -> StorageOffer {
 
 fn capacity(class: &StorageClass) -> Option<u64> {
     class.offer.as_ref().filter(|offer| !offer.shared).map(|offer| offer.capacity_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::common::{CopyOf, timestamp};
+
+    use super::*;
+
+    const COPIED: Timestamp = Timestamp::from_millis(1000);
+    const NOW: Timestamp = Timestamp::from_millis(31_000);
+
+    #[test]
+    fn only_a_stale_synchronous_copy_has_an_age() {
+        for (state, copied, encrypted, expected) in [
+            (SyncState::InSync, Some(COPIED), true, "in sync"),
+            (SyncState::InSync, Some(COPIED), false, "in sync, not encrypted"),
+            (SyncState::Syncing, None, true, "catching up, 40%"),
+            (SyncState::Stale, Some(COPIED), true, "stale for 30s"),
+            (SyncState::Stale, None, true, "incomplete"),
+        ] {
+            let standby = VolumeStandby {
+                node: "m2".into(),
+                copy_time: copied.map(timestamp),
+                sync: Some(VolumeSync { state: state.into(), percent: 40, encrypted }),
+                ..VolumeStandby::default()
+            };
+            let volume = Volume { standby: Some(standby), synchronous: true, ..Volume::default() };
+            assert_eq!(notice(&volume, NOW), format!("standby: {expected}"));
+            let shown = details(&volume, NOW);
+            assert!(shown.ends_with(&format!("standby    on m2\n  sync       {expected}")), "{shown}");
+        }
+    }
+
+    #[test]
+    fn the_record_of_a_synchronous_standby_shows_no_age() {
+        let of_role = |role: CopyRole| Volume {
+            copy: Some(CopyOf { volume: "db".into(), role: role.into(), set: 1 }),
+            copy_time: Some(timestamp(COPIED)),
+            synchronous: true,
+            ..Volume::default()
+        };
+        assert_eq!(copy(&of_role(CopyRole::Standby), NOW).unwrap(), "standby copy of db");
+        assert_eq!(copy(&of_role(CopyRole::Kept), NOW).unwrap(), "kept copy of db, as it was 30s ago");
+    }
 }

@@ -55,7 +55,10 @@ fn retention(options: &BackupOptions) -> String {
 }
 
 fn standby(options: &StandbyOptions) -> String {
+    let is_synchronous = options.sync && !options.disabled;
     match standby_interval(options) {
+        _ if is_synchronous && options.auto_promote => "synchronous, promoted automatically".to_owned(),
+        _ if is_synchronous => "synchronous".to_owned(),
         Some(_) if options.auto_promote => {
             format!("every {}, promoted up to {}", options.every, options.max_age)
         }

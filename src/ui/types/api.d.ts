@@ -375,8 +375,13 @@ interface Volume extends Named {
   jobs?: string[];
   copy?: { volume: string; role: string };
   backup?: { backupTime?: string; error?: string; retentionError?: string };
-  standby?: { node?: string; copyTime?: string; message?: string };
+  standby?: { node?: string; copyTime?: string; message?: string; sync?: VolumeSync };
   transfer?: VolumeTransfer;
+}
+interface VolumeSync {
+  state?: string;
+  percent?: number;
+  encrypted?: boolean;
 }
 interface VolumeBackup {
   id: string;

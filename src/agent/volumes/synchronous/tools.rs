@@ -24,6 +24,8 @@ const NEEDED: [(&str, &str); 7] = [
 ];
 /// The first line has the version of the module, once that is loaded.
 pub(super) const STATUS_FILE: &str = "/proc/drbd";
+/// The program that the kernel runs for the events of all devices.
+const HELPER_PARAMETER: &str = "/sys/module/drbd/parameters/usermode_helper";
 /// The limit for a program that does not wait for a disk's writes.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -121,5 +123,23 @@ pub async fn sync_obstacle() -> Option<String> {
             "its kernel has no DRBD module: install a kernel that has it, on Ubuntu with linux-modules-extra"
                 .to_owned(),
         ),
+    }
+}
+
+/// What in the machine's own use of DRBD can break synchronous volumes, with the remedy. Changes nothing.
+pub async fn sync_hazard() -> Option<String> {
+    let helper = fs::read_to_string(HELPER_PARAMETER).ok()?;
+    match helper.trim() {
+        "" | "disabled" => None,
+        own if own.ends_with("/drbdadm") => run("drbdadm dump", &[]).await.err().map(|failure| {
+            format!(
+                "no copy can catch up while drbdadm rejects /etc/drbd.d, so correct that: {}",
+                failure.message
+            )
+        }),
+        other => Some(format!(
+            "the kernel asks {other} whether a primary may write alone, which can lose writes: set {HELPER_PARAMETER} to \
+             /sbin/drbdadm"
+        )),
     }
 }

@@ -164,13 +164,25 @@ pub(super) fn removed_line(RemovedObject { kind, name }: &RemovedObject) -> Stri
     format!("- {kind:<7}  {name}{remark}")
 }
 
+fn kept_path_line(path: &Volume) -> String {
+    let location = volume_location(path);
+    if path.synchronous {
+        format!(
+            "kept {location} with its record, because its files are in a synchronous volume; compose up without \
+             standby.sync puts them back"
+        )
+    } else {
+        format!("kept {location}, which Quorate never deletes")
+    }
+}
+
 fn describe(stack: &Stack, outcome: &str, operation: &StackOperation, copies: &[Volume]) -> String {
     let mut lines = vec![format!("stack {stack}: {outcome}")];
     lines.extend(operation.removed.iter().map(removed_line));
     lines.extend(operation.kept_volumes.iter().filter_map(|kept| {
         let volume = kept.volume.as_ref()?;
         if !volume.location.is_empty() {
-            return Some(format!("kept {}, which Quorate never deletes", volume_location(volume)));
+            return Some(kept_path_line(volume));
         }
         let flags = match kept.directory {
             true if is_known_directory(volume) => "--directories",

@@ -24,7 +24,9 @@ Examples:
   # Back up one stack more often
   quorate volume policy set --stack shop --schedule @hourly --keep-hourly 24
   # Keep a standby copy of one volume
-  quorate volume policy set --volume pgdata --standby-every 30s";
+  quorate volume policy set --volume pgdata --standby-every 30s
+  # Keep one that has every synced write
+  quorate volume policy set --volume pgdata --sync";
 
 const RM_EXAMPLES: &str = "\
 Backups stay in their target. Standby copies that nothing else asks for are deleted.
@@ -132,6 +134,9 @@ struct StandbyFlags {
     /// Keep a standby copy on another node, and update it this often
     #[arg(long, value_name = "TIME")]
     standby_every: Option<String>,
+    /// Keep a standby copy that has every synced write; needs DRBD, and a change restarts the tasks once
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    sync: Option<bool>,
     /// The node for the standby copy [default: one that can run the tasks]
     #[arg(long, value_name = "NAME")]
     standby_node: Option<String>,
@@ -141,7 +146,7 @@ struct StandbyFlags {
     /// Maximum bytes per second between the nodes, such as 10MiB
     #[arg(long, value_name = "SIZE", value_parser = rate_or_none)]
     standby_limit_rate: Option<u64>,
-    /// Promote the copy when the volume's node is down; needs --max-age, and singleInstance in the job
+    /// Promote the copy when the volume's node is down; needs --max-age or --sync, and singleInstance in the job
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_promote: Option<bool>,
     /// The most writes, as a time, that an automatic promotion may lose
@@ -191,6 +196,7 @@ impl KeepFlags {
 impl StandbyFlags {
     fn apply(self, options: &mut StandbyOptions) {
         set(&mut options.every, self.standby_every);
+        set(&mut options.sync, self.sync);
         set(&mut options.node, self.standby_node);
         set(&mut options.max_pause, self.standby_max_pause);
         set(&mut options.limit_rate, self.standby_limit_rate);

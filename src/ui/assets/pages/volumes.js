@@ -33,9 +33,21 @@ function lastBackup({ backup }) {
   return [ago(backup.backupTime), " ", badge({ word: "now failing", tone: "bad" })];
 }
 
+/** The time of a copy that is in sync is no age. @param {VolumeSync} sync @param {string | undefined} copyTime */
+function syncState({ state, percent }, copyTime) {
+  if (state === "SYNC_STATE_IN_SYNC") return badge({ word: "in sync", tone: "good" });
+  if (state === "SYNC_STATE_SYNCING") return badge({ word: `catching up, ${percent ?? 0}%`, tone: "busy" });
+  if (!copyTime) return badge({ word: "incomplete", tone: "busy" });
+  return [badge({ word: "stale", tone: "bad" }), " ", ago(copyTime)];
+}
+
 /** @param {Volume} volume */
 function standbyCopy({ standby }) {
   if (!standby) return undefined;
+  if (standby.sync) {
+    const exposure = standby.sync.encrypted ? [] : [" ", muted("not encrypted")];
+    return [nodeLink(standby.node), " ", syncState(standby.sync, standby.copyTime), exposure];
+  }
   if (!standby.copyTime) return badge({ word: standby.node ? "incomplete" : "none", tone: "busy" });
   return [nodeLink(standby.node), " ", ago(standby.copyTime)];
 }

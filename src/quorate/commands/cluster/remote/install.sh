@@ -34,8 +34,15 @@ apt_install() {
 # apt knows nothing of snaps, and would install a second engine beside this one.
 has_docker_snap() { [ -e /snap/bin/docker ] || [ -e /var/lib/snapd/snap/bin/docker ]; }
 
+# drbd-utils recommends a mail server, which would take port 25. apt leaves an installed package's recommendations alone.
+install_drbd_alone() {
+    [ "$action" = install ] || return 0
+    ! dpkg-query --status drbd-utils 2>/dev/null | grep -q '^Status: .* installed$' || return 0
+    apt_get install --no-remove --no-install-recommends drbd-utils </dev/null && apt-mark auto drbd-utils >"$log" 2>&1
+}
+
 install_with_recommendations() {
-    ! has_docker_snap && apt_install
+    ! has_docker_snap && install_drbd_alone && apt_install
 }
 
 # Installs the package, and then each of its recommendations that the machine can have.
@@ -46,6 +53,7 @@ install_one_by_one() {
         case $wanted in
             '') continue ;;
             docker*) ! has_docker_snap || continue ;;
+            drbd-utils) ! install_drbd_alone || continue ;;
         esac
         apt_get satisfy --no-remove "$wanted" </dev/null ||
             echo "not installing $wanted, which conflicts with an installed package or is unavailable" >&2

@@ -14,6 +14,8 @@ use super::volumes::{Data, Role};
 
 /// The file system of a volume with a size, within its directory.
 const DISK_IMAGE: &str = "disk.img";
+/// That of a synchronous disk, beside the directories of its volumes. It can be mounted without DRBD.
+pub(super) const SYNCHRONOUS_IMAGE: &str = "data.img";
 
 /// Those fields of the agent's file format that say where the data is.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -44,7 +46,13 @@ impl Record {
         };
         let location = Some(volume.location).filter(|location| !location.is_empty());
         let directory = volume.labels.get(SOURCE_LABEL).cloned();
-        let has_size = self.image_bytes > 0;
+        let (path, disk_image) = match (volume.disk, self.dir.rsplit_once('/')) {
+            (Some(part), Some((disk, _))) => {
+                (format!("{disk}/mnt/{}/data", part.directory), format!("{disk}/{SYNCHRONOUS_IMAGE}"))
+            }
+            _ if self.image_bytes > 0 => (self.path, format!("{}/{DISK_IMAGE}", self.dir)),
+            _ => (self.path, String::new()),
+        };
         Data {
             namespace: volume.namespace,
             name: volume.copy.map_or(volume.name, |copy| copy.volume),
@@ -52,8 +60,8 @@ impl Record {
             machine: machine.to_owned(),
             role,
             source: location.or(directory).or(volume.image.map(|image| image.path)).unwrap_or_default(),
-            path: self.path,
-            disk_image: if has_size { format!("{}/{DISK_IMAGE}", self.dir) } else { String::new() },
+            path,
+            disk_image,
             id: volume.id,
             role_changed_ms: volume.role_changed_ms,
         }
@@ -107,6 +115,19 @@ mod tests {
                 .find(|dir| Path::new(&data.path).starts_with(dir));
             assert_eq!(disk.unwrap().join(DISK_IMAGE), Path::new(&data.disk_image));
         }
+    }
+
+    #[test]
+    fn a_synchronous_path_is_listed_where_its_disk_can_be_mounted() {
+        let disk = Some(quorate_wire::agent::DiskPart { disk_id: "d1".into(), directory: "db.1".into() });
+        let volume = NodeVolume { disk, location: "/srv/db".into(), ..NodeVolume::default() };
+        let record =
+            Record { volume, dir: "/v/disks/d1/x".into(), path: "/srv/db".into(), ..Record::default() };
+        let data = record.describe("m1");
+        assert_eq!(
+            [data.path.as_str(), &data.disk_image, data.mount_point()],
+            ["/v/disks/d1/mnt/db.1/data", "/v/disks/d1/data.img", "/v/disks/d1/mnt"]
+        );
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub(super) struct Data {
     /// The project's `./directory`, the absolute path, the external volume or the image's `VOLUME` that it holds, if any.
     pub(super) source: String,
     pub(super) path: String,
-    /// The file system that is mounted at the parent of `path`, if the volume has a size.
+    /// The file system that is mounted above `path`, if the volume has a size or is synchronous.
     pub(super) disk_image: String,
     /// Equal on all machines that reach the same shared data.
     pub(super) id: String,
@@ -71,7 +71,8 @@ pub(super) struct Data {
 impl Data {
     /// Where `disk_image` is mounted.
     pub(super) fn mount_point(&self) -> &str {
-        self.path.rsplit_once('/').map_or("", |(parent, _)| parent)
+        let depth = if self.disk_image.ends_with(super::records::SYNCHRONOUS_IMAGE) { 2 } else { 1 };
+        self.path.rsplitn(depth + 1, '/').nth(depth).unwrap_or_default()
     }
 
     fn volume(&self) -> (String, String) {

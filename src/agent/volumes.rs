@@ -36,6 +36,7 @@ mod transfers;
 mod witness;
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -471,8 +472,14 @@ impl Volumes {
                     "quorate.volume".to_owned(),
                     format!("{}/{}", held.volume.namespace, held.volume.name),
                 );
-                self.ask(Box::pin(self.engine.create_volume(&name, (&held.driver, &held.options), labels)))
-                    .await?
+                let create = self.engine.create_volume(&name, (&held.driver, &held.options), labels);
+                let mount_point = self.ask(Box::pin(create)).await?;
+                if held.driver == "local" && !held.options.is_empty() {
+                    // Docker 20.10 does not sync this file, and refuses to start if a power cut has left it empty.
+                    let options_file = Path::new(&mount_point).with_file_name("opts.json");
+                    let _best_effort = blocking(turn, move || File::open(options_file)?.sync_all()).await;
+                }
+                mount_point
             }
         };
         if held.dir.is_empty() {

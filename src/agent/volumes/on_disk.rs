@@ -60,8 +60,9 @@ impl Volumes {
         let waited = self.disks.wait_for(&part.disk_id, is_ready).await;
         let condition = self.disks.condition(&part.disk_id).unwrap_or_default();
         held.lost = condition.is_lost;
-        // A standby copy with an error is replaced, for which a slow start is no reason.
-        if is_standby && waited.is_err() && condition.error().is_none() {
+        // An error would replace a standby copy, or end a move, for which a slow start is no reason.
+        let can_wait = is_standby || (held.volume.role() == Some(CopyRole::Incoming) && !held.created);
+        if can_wait && waited.is_err() && condition.error().is_none() {
             return Ok(());
         }
         let disk = waited?;

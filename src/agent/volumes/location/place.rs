@@ -14,6 +14,7 @@ use quorate_archive::{RESERVED_NAME, Root};
 use crate::volumes::disk::private_dir;
 use crate::volumes::mounts::{Mounts, resolve};
 use crate::volumes::staging;
+use crate::volumes::synchronous::is_bound_at;
 
 /// The highest directory to which a resolved path could be renamed.
 pub(super) fn top_of(path: &Path) -> PathBuf {
@@ -34,7 +35,9 @@ pub(super) fn is_top(path: &Path) -> bool {
 
 fn home(root: &Path, path: &Path) -> PathBuf {
     let root = resolve(root);
-    let top = top_of(path);
+    // A synchronous disk has left the path by the time that a copy takes its place.
+    let beneath = path.parent().filter(|_| is_bound_at(path, "")).unwrap_or(path);
+    let top = top_of(beneath);
     if top == top_of(&root) { root } else { top.join(RESERVED_NAME) }
 }
 

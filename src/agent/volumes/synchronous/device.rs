@@ -135,6 +135,13 @@ impl Attachment {
         setup(&format!("disconnect {} --force", endpoints.addresses())).await
     }
 
+    /// Frees the port of a disk that has no peer any more. `drbdadm` fails for all disks while two name the same one.
+    pub(super) async fn forget_peer(&mut self) -> Result<(), Failure> {
+        firewall::close(self).await;
+        self.endpoints = None;
+        Ok(self.save()?)
+    }
+
     pub(super) async fn promote(&mut self, promotion: Promotion) -> Result<(), Failure> {
         self.set_guard(if promotion == Promotion::Guarded { Guard::On } else { Guard::Off }).await?;
         let force = if promotion == Promotion::Forced { "--force" } else { "" };

@@ -115,7 +115,7 @@ pub async fn sync_obstacle() -> Option<String> {
         return Some(format!("{tool} is not installed: install the package {package}"));
     }
     match module_version().await {
-        Some(version) if version.starts_with("8.4") => None,
+        Some(version) if version.starts_with("8.4") => foreign_helper(),
         Some(version) => Some(format!(
             "its DRBD module is version {version}, and only the kernel's own 8.4 is supported: use another node"
         )),
@@ -126,20 +126,26 @@ pub async fn sync_obstacle() -> Option<String> {
     }
 }
 
-/// What in the machine's own use of DRBD can break synchronous volumes, with the remedy. Changes nothing.
+/// The program that the kernel runs for every device. `None` if there is none.
+fn helper() -> Option<String> {
+    let helper = fs::read_to_string(HELPER_PARAMETER).ok()?.trim().to_owned();
+    Some(helper).filter(|helper| !matches!(helper.as_str(), "" | "disabled"))
+}
+
+fn foreign_helper() -> Option<String> {
+    let other = helper().filter(|helper| !helper.ends_with("/drbdadm"))?;
+    Some(format!(
+        "its kernel asks {other} whether a primary may write alone, which can lose writes: set {HELPER_PARAMETER} to \
+         /sbin/drbdadm"
+    ))
+}
+
+/// What in the machine's own DRBD configuration can break synchronous volumes, with the remedy. Changes nothing.
 pub async fn sync_hazard() -> Option<String> {
-    let helper = fs::read_to_string(HELPER_PARAMETER).ok()?;
-    match helper.trim() {
-        "" | "disabled" => None,
-        own if own.ends_with("/drbdadm") => run("drbdadm dump", &[]).await.err().map(|failure| {
-            format!(
-                "no copy can catch up while drbdadm rejects /etc/drbd.d, so correct that: {}",
-                failure.message
-            )
-        }),
-        other => Some(format!(
-            "the kernel asks {other} whether a primary may write alone, which can lose writes: set {HELPER_PARAMETER} to \
-             /sbin/drbdadm"
-        )),
-    }
+    helper()?;
+    let failure = run("drbdadm dump", &[]).await.err()?;
+    Some(format!(
+        "no copy can catch up while drbdadm rejects /etc/drbd.d, so correct that: {}",
+        failure.message
+    ))
 }

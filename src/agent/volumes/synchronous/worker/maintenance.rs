@@ -23,6 +23,13 @@ impl Worker<'_> {
             self.last_role = Some(role);
             let _best_effort = self.files.save_role(role).await;
         }
+        let is_unpaired = order.is_some_and(|order| order.link.is_none())
+            && look.device().is_some_and(|device| device.link == Link::None);
+        if let Some(disk) = self.attachment.as_mut().filter(|disk| is_unpaired && disk.endpoints.is_some())
+            && let Err(failure) = disk.forget_peer().await
+        {
+            tracing::warn!(disk = self.id, error = failure.message, "upkeep has failed");
+        }
         let Some((disk, device)) = self.attachment.clone().zip(look.device()) else { return };
         if self.chore.is_some() || device.is_suspended {
             return;

@@ -1,6 +1,6 @@
 //! What a worker says about its disk, to the node's volumes and to the leader.
 
-use quorate_model::disk::{DiskOrder, DiskRole, Found, Link, Step};
+use quorate_model::disk::{DiskOrder, DiskRole, Found, Link, Step, may_pair};
 use quorate_wire::agent::DiskStatus;
 
 use super::{Attempt, FAILED, Look, PATIENCE, REPEAT_PAUSE, Wish, Worker};
@@ -70,10 +70,8 @@ impl Worker<'_> {
         let is_followed = !self.is_disputed(order);
         let claim =
             self.memory.as_mut().filter(|_| is_followed).map(|memory| memory.claim(order, look.found));
-        let is_primary = order.role() == DiskRole::Primary;
         let is_mounted = device.is_some_and(|device| device.is_mounted);
-        let needs_secret = is_primary && order.has_peer && order.link.is_none();
-        if !needs_secret {
+        if claim.is_none() || !may_pair(order, look.found) {
             self.secret.clear();
         } else if self.secret.is_empty() {
             self.secret = random_secret();
@@ -92,6 +90,7 @@ impl Worker<'_> {
             error,
             wanted_bytes: self.wanted_bytes(wish).filter(|_| is_mounted).unwrap_or(0),
             secret: self.secret.clone(),
+            size_bytes: if is_mounted { self.file_system_bytes } else { 0 },
         }
     }
 

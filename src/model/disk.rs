@@ -158,6 +158,9 @@ impl Memory {
             self.claimed = self.claimed.max(order.session);
             return DiskClaim::InSync;
         }
+        if device.data == Data::Outdated && may_pair(order, found) {
+            return DiskClaim::Outdated;
+        }
         // Otherwise the standby has the better data.
         let has_data = device.data == Data::UpToDate || is_last_resort(order, device);
         let will_write = device.is_primary || !order.release;
@@ -217,7 +220,10 @@ impl Memory {
 
     /// While it is connected to a whole standby, it serves from that until the cluster swaps the roles.
     fn as_failed_primary(self, order: &DiskOrder, device: Device) -> Option<Step> {
-        let may_have_missed_writes = order.state() == SyncState::InSync || device.is_replicating();
+        // A standby that was catching up may just have finished, and one that is replaced may have been in sync.
+        let has_former_link = device.link != Link::None && !device.is_link_ordered;
+        let may_have_missed_writes =
+            order.state() == SyncState::InSync || device.peer().is_some() || has_former_link;
         if may_have_missed_writes && !self.has_outdated {
             return Some(Step::Outdate);
         }
@@ -242,6 +248,15 @@ impl Memory {
         }
         device.is_replicating().then_some(Step::Promote(Promotion::Guarded))
     }
+}
+
+/// Whether a primary may propose the secret for a new standby. Until it has let go of the former one, a failure of its own
+/// disk could still leave writes there alone.
+#[must_use]
+pub fn may_pair(order: &DiskOrder, found: Found) -> bool {
+    let is_unpaired = order.role() == DiskRole::Primary && order.has_peer && order.link.is_none();
+    is_unpaired
+        && matches!(found, Found::Device(device) if device.link == Link::None && device.data != Data::Failed)
 }
 
 fn is_last_resort(order: &DiskOrder, device: Device) -> bool {

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from e2e.harness.checks import expect, expect_equal, passed
@@ -70,11 +71,10 @@ def cut_power_during_up(stack: Stack) -> None:
     with ThreadPoolExecutor() as pool:
         stopped = pool.submit(primary.attempt, until_stopped, 300)
         up = pool.submit(stack.attempt, "up")
-        Wait(300, interval=0.02).until("the service to stop", lambda: stopped.done() or up.done())
-        is_interrupted = not up.done()
+        Wait(300, interval=0.02).until("the service to stop", stopped.done)
         primary.cut_power()
         primary.power_on()
-    expect(is_interrupted, f"`up` ended before the power cut:\n{up.result().output}")
+    expect(stopped.result().succeeded, f"the service has not stopped:\n{up.result().output}")
     stack.bed.until_healthy()
 
 
@@ -92,7 +92,7 @@ def interrupted_conversion(bed: Bed) -> None:
             cut_power_during_up(stack)
             stack.expect_nothing_lost()
             stack.up()
-            expect_on_drbd(stack, settings is SYNCHRONOUS)
+            slowly.retry(partial(expect_on_drbd, stack, settings is SYNCHRONOUS))
             stack.expect_notes("existing")
             passed(f"turned {word} through a power cut")
     until_no_resources(bed)

@@ -20,6 +20,8 @@ NO_QUORUM_SECONDS = 30
 HICCUP_SECONDS = 4
 FILLER = "/var/filler"
 FULL_SECONDS = 30
+# Files that are deleted meanwhile free a little.
+NEARLY_NO_MEBIBYTES = 8
 
 
 def unsynced(bed: Bed) -> None:
@@ -109,7 +111,7 @@ def fill_disk(machine: Machine) -> None:
     # The allocation fails, and keeps all the space that it has found.
     machine.attempt(f"fallocate --length 1T {FILLER}")
     free_mebibytes = int(machine.run("df --block-size 1M --output=avail / | tail -1"))
-    expect(free_mebibytes <= 1, f"{machine} still has {free_mebibytes} MiB")
+    expect(free_mebibytes <= NEARLY_NO_MEBIBYTES, f"{machine} still has {free_mebibytes} MiB")
 
 
 def empty_disks(bed: Bed) -> None:

@@ -132,6 +132,7 @@ pub fn when_copied(view: &State, transfer: &VolumeTransfer) -> Next {
         return fail(format!("node {name} {why}"));
     }
     let obstacle = synchronous::awaited_standby(view, transfer)
+        .or_else(|| synchronous::awaited_start(view, transfer, &group))
         .or_else(|| moves::freeze_obstacle(view, transfer, &group));
     obstacle.map_or(Next::Step(Step::Freeze, String::new()), Next::Wait)
 }

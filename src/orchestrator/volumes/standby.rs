@@ -21,7 +21,7 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Feature, options::StandbyOptions, protection::standby_interval};
 use quorate_state::{
     State,
-    pb::{DiskPair, FenceSync, StandbyKeep, StandbyRelease, volume_operation::Action},
+    pb::{FenceSync, StandbyKeep, StandbyRelease, volume_operation::Action},
     promise::fences,
     stack::awaited_restore,
     volume::{
@@ -278,11 +278,14 @@ pub fn last_changes(view: &State, node: &str, at: Moment) -> LastChanges {
         if standby::sets(view, group).iter().any(|set| shutdown::is_final(view, group, set)) {
             continue;
         }
-        let is_pending = match protected.next(at) {
-            // It is final once the node has unmounted its disk.
-            _ if disks::of_group(view, group).is_some_and(DiskPair::is_in_sync) => true,
-            Next::Update(_) | Next::Propose(_) => true,
-            Next::Rest | Next::Blocked(_) => is_available(view, group) && is_being_created(view, group),
+        let in_sync = disks::of_group(view, group).filter(|pair| pair.is_in_sync());
+        let is_pending = match (in_sync, protected.next(at)) {
+            // It is final once the node has unmounted its disk. If that keeps failing, waiting only delays the promotion.
+            (Some(pair), _) => pair.primary().error.is_empty(),
+            (None, Next::Update(_) | Next::Propose(_)) => true,
+            (None, Next::Rest | Next::Blocked(_)) => {
+                is_available(view, group) && is_being_created(view, group)
+            }
         };
         let count = if is_pending { &mut changes.pending } else { &mut changes.unsent };
         *count += group.volumes.len();

@@ -43,6 +43,7 @@ fn store_job(
     check_etag(&spec.namespace, &spec.name, old.as_deref(), expect)?;
     let spec = &crate::secret::pin(tx.state, spec)?;
     let spec = &crate::volume::resolve(tx.state, spec)?;
+    crate::volume::disks::check_paths(tx.state, spec)?;
     let Some(old) = old else {
         tx.state.check_dependencies(spec)?;
         service::check(tx.state, spec)?;

@@ -9,7 +9,7 @@ mod settling;
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Feature, Job, Node, protection::standby_interval};
+use quorate_model::{Feature, Invalid, Job, JobSpec, Node, protection::standby_interval, volume::contains};
 use quorate_proto::{
     agent::{DiskPart, NodeVolume},
     common::SyncState,
@@ -21,7 +21,7 @@ pub(crate) use self::settling::distrust_all;
 pub(super) use self::settling::{adopt, settle, unpair};
 use super::{
     groups::{self, Group},
-    new_id, policies, wrong_state,
+    locations, new_id, policies, wrong_state,
 };
 use crate::{
     Rejection, Resource, State,
@@ -106,6 +106,25 @@ pub(super) fn require_support(state: &State, name: &str) -> Result<(), Rejection
     why.map_or(Ok(()), |why| Err(wrong_state(format!("node {name} {why}"))))
 }
 
+/// Refuses a spec that writes a path around one that is on a disk. That would hide the inner path from its failovers.
+pub(crate) fn check_paths(state: &State, spec: &JobSpec) -> Result<(), Rejection> {
+    for outer in locations::mounts::written(state, spec).into_iter().map(|one| one.location) {
+        let is_inside = |volume: &&NodeVolume| {
+            volume.disk.is_some() && volume.location != outer && contains(&outer, &volume.location)
+        };
+        let overlapping = locations::overlapping(state, spec.namespace.as_str(), &outer);
+        if let Some(inner) = overlapping.map(VolumeRecord::spec).find(is_inside) {
+            let reason = format!(
+                "{outer} contains {}, which has a synchronous copy: keep that path, or turn standby.sync off \
+                 before you widen it",
+                inner.location
+            );
+            return Err(Rejection::JobInvalid(Invalid::new("volumes", reason).into()));
+        }
+    }
+    Ok(())
+}
+
 fn free_port(state: &State, nodes: &[&str]) -> Option<u32> {
     let is_there = |pair: &&DiskPair| pair.disks().any(|disk| nodes.contains(&disk.node.as_str()));
     let taken: BTreeSet<u32> = state.list::<DiskPair>("").filter(is_there).map(|pair| pair.port).collect();
@@ -181,6 +200,7 @@ fn with_standby(state: &State, pair: &DiskPair, node: &str) -> Option<DiskPair> 
         state: SyncState::Stale.into(),
         secret: String::new(),
         synced_ms: 0,
+        link_changed_ms: state.now().as_millis(),
         percent: 0,
         ..pair.clone()
     })
@@ -200,6 +220,27 @@ pub(super) fn replace_standby(tx: &mut Transaction<'_>, pair: &DiskPair, copies:
             put_on(tx, copy, &disk_id, &part.directory);
         }
     }
+}
+
+/// Undoes [`replace_standby`]. Once the two disks are connected again, DRBD finds out which has the later writes.
+fn reinstate(tx: &mut Transaction<'_>, pair: DiskPair, former: &DiskPair) {
+    let Some(paired) = with_standby(tx.state, &pair, &former.primary().node) else { return };
+    let unused = pair.standby.as_ref().map(|disk| disk.id.as_str());
+    let all = tx.state.list::<VolumeRecord>(&format!("{}/", pair.namespace));
+    let on_unused: Vec<VolumeRecord> =
+        all.filter(|record| record.spec().disk_id() == unused).cloned().collect();
+    for copy in &on_unused {
+        super::copies::erase(tx, copy);
+    }
+    let alone = unpair(tx, pair);
+    tx.delete::<DiskPair>(&former.key());
+    tx.put(DiskPair {
+        standby: former.primary.clone(),
+        session: alone.session.max(former.session) + 1,
+        role_changed_ms: alone.role_changed_ms,
+        synced_ms: former.synced_ms,
+        ..paired
+    });
 }
 
 /// Puts volumes that have just got their first node on the disk of their group, which spares them a conversion.

@@ -267,7 +267,10 @@ pub(super) fn undo(
     let state = &*tx.state;
     refused_task(state, &transfer, &transfers::group(state, &transfer)).ok_or_else(stale)?;
     let sources = copies_of(state, &transfer)?;
-    transfers::swap_all(tx, &mut transfer, sources, CopyRole::Incoming);
+    // After a swap of roles, both disks have the same files, so deleting the destination's could reach the source's too.
+    let is_swap = sources.iter().all(|source| source.sync_state() == SyncState::InSync);
+    let role = if is_swap { CopyRole::Standby } else { CopyRole::Incoming };
+    transfers::swap_all(tx, &mut transfer, sources, role);
     // That is the situation before the switch again.
     transfer.set_phase(Phase::Finishing);
     transfers::fail(tx, transfer, reason);

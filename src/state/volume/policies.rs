@@ -106,7 +106,10 @@ pub fn backup<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> Backu
 #[must_use]
 pub fn standby<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> StandbyOptions {
     let mut options = StandbyOptions::default();
-    for level in levels(state, namespace, group) {
+    let levels = levels(state, namespace, group);
+    let [of_volumes, ..] = &levels;
+    let is_singled_out = of_volumes.iter().any(|(_, standby)| standby.is_some_and(|standby| standby.sync));
+    for level in levels {
         let disabled = level.iter().all(|(_, standby)| standby.is_some_and(|standby| standby.disabled));
         for wider in level.into_iter().filter_map(|(_, standby)| standby) {
             inherit_standby(&mut options, &StandbyOptions { disabled, ..wider.clone() });
@@ -114,7 +117,8 @@ pub fn standby<'a>(state: &'a State, namespace: &str, group: &Group<'a>) -> Stan
     }
     if !options.disabled && is_promised(state, group) {
         complete_standby(&mut options);
-    } else if options.sync && (!options.every.is_empty() || !leaves_copy_to_survive(group)) {
+    } else if options.sync && (is_singled_out || !options.every.is_empty() || !leaves_copy_to_survive(group))
+    {
         complete_times(&mut options);
     }
     options

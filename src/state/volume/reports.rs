@@ -6,11 +6,11 @@ use quorate_model::{
 };
 use quorate_proto::{
     agent::{NodeVolume, VolumeOrders, VolumeStatus},
-    common::CopyRole,
+    common::{CopyOf, CopyRole},
 };
 
 use super::{
-    image_volumes,
+    copies, image_volumes,
     locations::{self, claims},
     standby::{emptied, former},
     storage_of,
@@ -144,7 +144,7 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
         && volume.size_bytes <= MAX_SIZE
         && volume.driver.is_empty()
         && volume.driver_options.is_empty()
-        && volume.location.is_empty()
+        && (volume.location.is_empty() || is_recoverable_path(volume))
         && volume.disk.as_ref().is_none_or(|part| {
             let is_named = |name: &&String| check_name("name", name, MAX_ID).is_ok();
             state.has(Feature::SynchronousCopies) && [&part.disk_id, &part.directory].iter().all(is_named)
@@ -163,6 +163,14 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
         frees_location: false,
         ..volume.clone()
     };
+    let is_path = copies::is_path_on_disk(&volume);
+    let is_contested =
+        is_path && locations::overlapping(state, &volume.namespace, &volume.location).next().is_some();
+    if is_contested {
+        let copy = CopyOf { volume: locations::name_of(&volume.location), ..CopyOf::default() };
+        // The node disputes so old a role, and so holds the tasks back until a user has chosen the data.
+        volume = NodeVolume { name: volume.id.clone(), copy: Some(copy), role_changed_ms: 0, ..volume };
+    }
     // Whatever was working on a copy is forgotten, so only a user can tell whether it is needed.
     volume.copy.iter_mut().for_each(|copy| copy.set_role(CopyRole::Kept));
     if !state.has(Feature::DataRecords) {
@@ -175,6 +183,13 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
     Some(VolumeRecord {
         volume: Some(volume),
         created_ms: state.now().as_millis(),
+        written: is_path && !is_contested,
         ..VolumeRecord::default()
     })
+}
+
+/// Any other location keeps its files without a record. These are on a disk that nothing would mount.
+fn is_recoverable_path(volume: &NodeVolume) -> bool {
+    let name = volume.copy.as_ref().map_or(&volume.name, |copy| &copy.volume);
+    volume.disk.is_some() && copies::check_saved(name, &volume.location, volume.image.as_ref()).is_ok()
 }

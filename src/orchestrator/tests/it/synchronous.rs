@@ -97,6 +97,8 @@ fn turning_it_on_and_off_restarts_the_task_once_each_and_leaves_nothing_behind()
     let mut s = deployed(false);
     for (sync, tasks, disks) in [(true, 2, 1), (false, 3, 0)] {
         s.run(apply(spec(sync)), 0);
+        has(&statement(&s), "Pending: ");
+        has(&statement(&s), "being converted");
         lead(&mut s, 60);
         assert_eq!(last(&s).phase(), Phase::Succeeded, "{:?}", last(&s));
         assert_eq!(places(&s), PROTECTED);

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_model::{Task, TaskState};
 use quorate_state::{
     State,
     pb::TransferStepKind as Step,
-    volume::{self, VolumeTransfer, moves},
+    volume::{self, VolumeTransfer, groups::Group, moves},
 };
 
 use super::{Next, borrowed, fail, give_way, phase_began, when_copied};
@@ -50,4 +51,12 @@ pub(super) fn awaited_standby(view: &State, transfer: &VolumeTransfer) -> Option
     let can_catch_up = volume::is_ready(view, &standby.node) && standby.error.is_empty();
     let is_awaited = can_catch_up || borrowed(view, transfer).is_some();
     shortfall(pair).filter(|_| is_awaited).map(|why| format!("waiting, because the standby copy {why}"))
+}
+
+/// A conversion is in no hurry, and a container that is stopped while its engine starts it may keep the volumes for a while.
+pub(super) fn awaited_start(view: &State, transfer: &VolumeTransfer, group: &Group<'_>) -> Option<String> {
+    let is_conversion = transfer.source_node == transfer.node;
+    let is_starting = |task: &&Task| task.is_live() && task.status.state < TaskState::Running;
+    let starting = group.placed_tasks(view).into_iter().find(is_starting).filter(|_| is_conversion)?;
+    Some(format!("waiting for task {} to start", starting.id))
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_model::proto::moment;
+use quorate_model::{Node, proto::moment};
 use quorate_state::{
     State,
     pb::{Conversion, MoveStart, volume_operation::Action},
@@ -38,6 +38,18 @@ pub(super) fn off<'a>(view: &'a State, namespace: &str, group: &Group<'a>, at: M
     start(view, namespace, group, at, || Ok(String::new()))
 }
 
+/// The group's node, unless a transfer or a drain must end before a conversion begins.
+fn idle_home<'a>(view: &'a State, namespace: &str, group: &Group<'_>) -> Option<&'a Node> {
+    let is_busy = group.names().any(|name| transfers::active(view, namespace, name).is_some());
+    volume::node(view, group.node()?).filter(|home| home.drain.is_none() && !is_busy)
+}
+
+/// The node has the data twice until the switch.
+fn lack_of_room(view: &State, group: &Group<'_>, home: &Node) -> Option<String> {
+    let why = copies::room(view, &destination::specs(group), home).err()?;
+    Some(format!("node {} {why}", home.name))
+}
+
 fn start<'a>(
     view: &'a State,
     namespace: &str,
@@ -45,16 +57,9 @@ fn start<'a>(
     at: Moment,
     standby_node: impl FnOnce() -> Result<String, String>,
 ) -> Next<'a> {
-    let is_busy = group.names().any(|name| transfers::active(view, namespace, name).is_some());
-    // A drain moves the volumes first.
-    let home = group.node().and_then(|home| volume::node(view, home)).filter(|home| home.drain.is_none());
-    let Some(home) = home.filter(|_| !is_busy) else { return Next::Rest };
-    let room = || {
-        copies::room(view, &destination::specs(group), home)
-            .map_err(|why| format!("node {} {why}", home.name))
-    };
+    let Some(home) = idle_home(view, namespace, group) else { return Next::Rest };
     let obstacle = group.immovable(view).or_else(|| recent_failure(view, namespace, group, at));
-    match obstacle.map_or_else(room, Err).and_then(|_| standby_node()) {
+    match obstacle.or_else(|| lack_of_room(view, group, home)).map_or_else(standby_node, Err) {
         Err(why) => Next::Blocked(Blocker::NotConverted(why)),
         Ok(standby_node) => Next::Propose(Box::new(Action::StartMove(MoveStart {
             namespace: namespace.to_owned(),
@@ -76,7 +81,10 @@ fn recent_failure(view: &State, namespace: &str, group: &Group<'_>, at: Moment) 
         transfers::of_namespace(view, namespace).filter(is_own).max_by_key(|one| one.phase_revision)?;
     let pause = if last.interruptions > 0 { RETRY_AFTER_STOP } else { RETRY };
     let is_recent = at.now.since(moment(last.phase_time.as_ref()?)) < pause;
-    (last.phase() == VolumeTransferPhase::Failed && is_recent).then(|| format!("{}; retrying", last.message))
+    // The failure may be about another job of that name, or the edit may have removed its cause.
+    let is_edited = group.jobs.iter().any(|job| job.changed.0 > last.phase_revision);
+    let has_failed = last.phase() == VolumeTransferPhase::Failed;
+    (has_failed && is_recent && !is_edited).then(|| format!("{}; retrying", last.message))
 }
 
 impl<'a> Protected<'a, '_> {
@@ -99,8 +107,14 @@ impl<'a> Protected<'a, '_> {
         }
     }
 
+    /// Why the group cannot be put on a disk.
+    pub(super) fn conversion_obstacle(&self) -> Option<String> {
+        let home = idle_home(self.view, self.namespace, self.group).filter(|home| home.takes_tasks());
+        self.first_standby_node().err().or_else(|| lack_of_room(self.view, self.group, home?))
+    }
+
     /// The node of the present copy has the images and the room already.
-    pub(super) fn first_standby_node(&self) -> Result<String, String> {
+    fn first_standby_node(&self) -> Result<String, String> {
         let (view, group) = (self.view, self.group);
         let home = group.node().and_then(|home| volume::node(view, home));
         if let Some((home, why)) = home.and_then(|home| Some((home, disks::obstacle(view, home)?))) {

@@ -120,15 +120,24 @@ pub fn of_sync<'a>(
 impl Protected<'_, '_> {
     fn sync_problem(&self, at: Moment) -> Option<(Reason, String)> {
         let (view, group) = (self.view, self.group);
-        if self.options.sync && conversion::is_due(view, self.namespace, group) {
-            return Some(match self.conversion(at) {
-                Next::Blocked(blocker) => {
-                    (Reason::Missing, format!("its standby copy is not synchronous: {blocker}"))
+        if conversion::is_due(view, self.namespace, group) {
+            let kind = if self.options.sync { "a synchronous" } else { "an asynchronous" };
+            match self.conversion(at) {
+                Next::Blocked(blocker) if self.options.sync => {
+                    return Some((
+                        Reason::Missing,
+                        format!("its standby copy is not synchronous: {blocker}"),
+                    ));
                 }
+                // The synchronous copy protects it meanwhile.
+                Next::Blocked(_) => {}
                 _ => {
-                    (Reason::Copying, "its data is being converted for a synchronous standby copy".to_owned())
+                    return Some((
+                        Reason::Copying,
+                        format!("its data is being converted for {kind} standby copy"),
+                    ));
                 }
-            });
+            }
         }
         let pair = disks::of_group(view, group)?;
         let message = format!("its standby copy {}", synchronous::shortfall(pair)?);

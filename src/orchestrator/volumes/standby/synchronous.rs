@@ -52,7 +52,7 @@ impl<'a> Protected<'a, '_> {
         let sets = standby::sets(view, group);
         let current = sets.iter().find(|set| set.is_standby_of(pair));
         if let Some(current) =
-            current.filter(|set| self.keeps(set, &sets, at) && !self.is_out_of_reach(pair, set, at))
+            current.filter(|set| self.keeps(set, &sets, at) && !self.is_out_of_reach(pair, at))
         {
             return self.tidy_beside(current, &sets, at);
         }
@@ -68,18 +68,13 @@ impl<'a> Protected<'a, '_> {
         }
     }
 
-    /// Whether a standby has been unconnected for long, although both nodes are up. It is not known since when one is that
-    /// has lost its connection while it was catching up.
-    fn is_out_of_reach(&self, pair: &DiskPair, set: &Set<'_>, at: Moment) -> bool {
-        let created_ms = set.copies.first().map(|copy| copy.created_ms).filter(|_| pair.origin != 0);
-        let Some(since_ms) = set.copied_ms().or(created_ms).filter(|_| pair.state() == SyncState::Stale)
-        else {
-            return false;
-        };
+    /// Whether a standby has been unconnected for long, although both nodes are up.
+    fn is_out_of_reach(&self, pair: &DiskPair, at: Moment) -> bool {
         let nodes = pair.disks().filter_map(|disk| volume::node(self.view, &disk.node));
-        let since =
-            nodes.map(|node| node.status_since).fold(Timestamp::from_millis(since_ms), Timestamp::max);
-        !pair.primary().is_connected && at.now.since(since.max(at.takeover)) >= RETURN_PATIENCE
+        let link_changed = Timestamp::from_millis(pair.link_changed_ms.max(pair.synced_ms));
+        let since = nodes.map(|node| node.status_since).fold(link_changed, Timestamp::max);
+        let is_unconnected = pair.state() == SyncState::Stale && !pair.primary().is_connected;
+        is_unconnected && at.now.since(since.max(at.takeover)) >= RETURN_PATIENCE
     }
 
     /// Whether the standby stays where it is.

@@ -102,7 +102,12 @@ pub fn limitations<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> V
 }
 
 fn of_group<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> Vec<String> {
-    let Some(protected) = Protected::new(view, namespace, group) else { return Vec::new() };
+    let Some(protected) = Protected::new(view, namespace, group) else {
+        // With another kind of copy, the status shows the conversion.
+        let is_converted = super::conversion::is_due(view, namespace, group);
+        let text = "its data will leave its synchronous disk, which restarts its tasks once";
+        return Vec::from_iter(is_converted.then(|| format!("{}: {text}", subject(group))));
+    };
     let obstacle = protected.obstacle().filter(|_| group.names().next().is_some());
     let missing = obstacle.map(|why| format!("it cannot get a standby copy: {why}"));
     let subject = subject(group);
@@ -120,7 +125,7 @@ impl Protected<'_, '_> {
             return self.too_few_nodes();
         }
         if self.options.sync && super::conversion::is_due(view, self.namespace, group) {
-            return self.first_standby_node().err();
+            return self.conversion_obstacle();
         }
         let sets = standby::sets(view, group);
         let has_copy = sets.iter().any(|set| set.matches(group) && set.is_available(view));

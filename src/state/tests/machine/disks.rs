@@ -6,7 +6,10 @@ use quorate_model::{
     disk::{DiskClaim, DiskRole, SyncState},
     options::{MountOptions, StandbyOptions},
 };
-use quorate_proto::agent::DiskStatus;
+use quorate_proto::{
+    agent::{DiskPart, DiskStatus, NodeVolume, VolumeStatus},
+    common::CopyOf,
+};
 use quorate_state::{
     Command,
     lab::{self, Lab},
@@ -225,6 +228,87 @@ fn a_move_to_the_standby_swaps_the_roles_and_stays_in_sync() {
 }
 
 #[test]
+fn undoing_a_swap_of_roles_swaps_them_back_and_deletes_nothing() {
+    let mut lab = frozen();
+    let before = pair(&lab);
+    act(&mut lab, report(&before, DiskStatus { is_released: true, ..Default::default() }));
+    take_step(&mut lab, TransferStepKind::Switch);
+    let job = lab.state.jobs().next().unwrap().id;
+    create(&mut lab, job, 1);
+    let task = lab.state.tasks().map(|task| task.id).max().unwrap();
+    let node = volume::node(&lab.state, "n2").unwrap().id;
+    lab.done(Command::AssignTasks { placements: vec![(task, node)] }).unwrap();
+    lab.report(task, TaskState::Rejected).unwrap();
+    take_step(&mut lab, TransferStepKind::Undo);
+
+    assert_eq!(layout(&lab).0, NODES);
+    assert_eq!(copies(&lab), [(CopyRole::Standby, "n2".to_owned(), before.standby.unwrap().id)]);
+    assert_eq!(volume::orders(&lab.state, "n2").delete, []);
+}
+
+#[test]
+fn a_kept_copy_follows_its_disk_through_a_failover() {
+    let mut lab = in_sync();
+    let before = pair(&lab);
+    let kept = NodeVolume {
+        name: "old.1".into(),
+        id: "old.1".into(),
+        copy: Some(CopyOf { volume: "old".into(), ..Default::default() }),
+        disk: Some(DiskPart { disk_id: before.primary().id.clone(), directory: "old.0".into() }),
+        ..lab.state.volume(NAMESPACE, DATA).unwrap().spec().clone()
+    };
+    let volumes = vec![VolumeStatus { volume: Some(kept), created: true, ..Default::default() }];
+    act(&mut lab, Action::Report(pb::StorageReport { node: "n1".into(), volumes, ..Default::default() }));
+    lose_n1(&mut lab);
+    act(&mut lab, promotion(true));
+
+    assert_eq!(disks::orders::of_node(&lab.state, "n1").keep[0].role(), DiskRole::Standby);
+    let is_kept = |record: &&VolumeRecord| record.spec().role() == Some(CopyRole::Kept);
+    let [kept] = Vec::from_iter(lab.state.list::<VolumeRecord>("").filter(is_kept))[..] else {
+        panic!("one copy")
+    };
+    let part = DiskPart { disk_id: before.standby.unwrap().id, directory: "old.0".into() };
+    assert_eq!((kept.home(), &kept.spec().disk), (Some("n2"), &Some(part)));
+    let deleted = volume::orders(&lab.state, "n1").delete;
+    assert_eq!(Vec::from_iter(deleted.iter().map(NodeVolume::role)), [Some(CopyRole::Standby)]);
+}
+
+#[test]
+fn a_primary_that_has_failed_during_a_replacement_gets_its_standby_back() {
+    let mut lab = in_sync();
+    let former = pair(&lab).standby.unwrap().id;
+    let mut facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
+    facts.capabilities = capability::supported();
+    lab.node_with(3, facts).unwrap();
+    let mut storage = pb::StorageReport { node: "n3".into(), ..Default::default() };
+    storage.classes.entry("local".into()).or_default().capacity_bytes = 100 << 30;
+    act(&mut lab, Action::Report(storage));
+    act(&mut lab, Action::ReportDisks(pb::DiskReport { node: "n3".into(), ..Default::default() }));
+    let standby = pb::StandbyCreate { namespace: NAMESPACE.into(), name: DATA.into(), node: "n3".into() };
+    act(&mut lab, Action::CreateStandby(standby));
+    let unused = pair(&lab).standby.unwrap().id;
+
+    let outdated =
+        DiskStatus { claim: DiskClaim::Outdated.into(), secret: "c0ffee".into(), ..Default::default() };
+    for secret in ["", "c0ffee"] {
+        let status = report(&pair(&lab), outdated.clone());
+        act(&mut lab, status);
+        assert_eq!((pairs(&lab).len(), pair(&lab).secret.as_str()), (1, secret));
+        assert_eq!(copies(&lab), [(CopyRole::Standby, "n2".to_owned(), former.clone())]);
+    }
+    assert_eq!(disks::orders::of_node(&lab.state, "n3").delete, [unused]);
+}
+
+#[test]
+fn a_pair_takes_the_size_of_a_primary_that_has_grown_unrecorded() {
+    let mut lab = in_sync();
+    let before = pair(&lab);
+    let size_bytes = 3 * before.size_bytes;
+    act(&mut lab, report(&before, DiskStatus { is_mounted: true, size_bytes, ..Default::default() }));
+    assert_eq!(disks::orders::of_node(&lab.state, "n2").keep[0].size_bytes, size_bytes);
+}
+
+#[test]
 fn a_move_does_not_switch_to_a_standby_that_has_become_stale() {
     let mut lab = frozen();
     let switch = step(&lab, TransferStepKind::Switch);
@@ -252,16 +336,20 @@ fn a_users_promotion_of_a_stale_copy_keeps_the_data_of_both_disks() {
     }
 }
 
-#[test]
-fn a_synchronous_path_is_deleted_only_by_force_and_leaves_its_files_as_a_copy() {
-    let mut lab = cluster();
-    let mut spec = database(Volume::Bind { source: PATH.into() });
-    spec.job_options.placement.get_or_insert_default().with_data.push(PATH.into());
+fn path_job(path: &str) -> JobSpec {
+    let mut spec = database(Volume::Bind { source: path.into() });
+    spec.job_options.placement.get_or_insert_default().with_data.push(path.into());
     for container in spec.containers.values_mut() {
         let options = MountOptions { target: "/data".into(), holds_data: true, ..Default::default() };
         container.options.mount_options.push(options);
     }
-    lab.job(spec).unwrap();
+    spec
+}
+
+/// A path on n1 that is yet to be converted.
+fn plain_path() -> Lab {
+    let mut lab = cluster();
+    lab.job(path_job(PATH)).unwrap();
     let locate = pb::VolumeLocate {
         namespace: NAMESPACE.into(),
         location: PATH.into(),
@@ -271,10 +359,14 @@ fn a_synchronous_path_is_deleted_only_by_force_and_leaves_its_files_as_a_copy() 
     };
     act(&mut lab, Action::Locate(locate));
     create_volumes(&mut lab);
-    let record = locations::name_of(PATH);
+    lab
+}
+
+fn converted_path() -> Lab {
+    let mut lab = plain_path();
     let start = pb::MoveStart {
         namespace: NAMESPACE.into(),
-        name: record.clone(),
+        name: locations::name_of(PATH),
         node: "n1".into(),
         limit_rate: 0,
         conversion: Some(pb::Conversion { standby_node: "n2".into() }),
@@ -284,6 +376,42 @@ fn a_synchronous_path_is_deleted_only_by_force_and_leaves_its_files_as_a_copy() 
     for kind in [TransferStepKind::Freeze, TransferStepKind::Switch, TransferStepKind::Succeed] {
         take_step(&mut lab, kind);
     }
+    lab
+}
+
+#[test]
+fn a_synchronous_path_cannot_be_widened() {
+    let mut lab = converted_path();
+    let refusal = format!("{:?}", lab.job(path_job("/srv")).unwrap_err());
+    assert!(refusal.contains("/srv contains /srv/data") && refusal.contains("standby.sync"), "{refusal}");
+    lab.job(path_job("/srv/data/part")).unwrap();
+}
+
+#[test]
+fn a_synchronous_path_that_only_its_node_knows_is_mounted_again() {
+    let name = locations::name_of(PATH);
+    let known = converted_path().state.volume(NAMESPACE, &name).unwrap().spec().clone();
+    let status = VolumeStatus { volume: Some(known.clone()), created: true, ..Default::default() };
+    // A new cluster, and one that was restored from before the conversion.
+    for (mut lab, expected_name, role) in
+        [(cluster(), &name, None), (plain_path(), &known.id, Some(CopyRole::Kept))]
+    {
+        let report =
+            pb::StorageReport { node: "n1".into(), volumes: vec![status.clone()], ..Default::default() };
+        act(&mut lab, Action::Report(report));
+        let recovered = lab.state.volume(NAMESPACE, expected_name).unwrap().spec();
+        assert_eq!((&recovered.id, recovered.role()), (&known.id, role));
+        let is_disputed = recovered.role_changed_ms < known.role_changed_ms;
+        assert_eq!(is_disputed, role.is_some());
+        let orders = disks::orders::of_node(&lab.state, "n1").keep;
+        assert_eq!((orders[0].id.as_str(), orders[0].role()), (known.disk_id().unwrap(), DiskRole::Primary));
+    }
+}
+
+#[test]
+fn a_synchronous_path_is_deleted_only_by_force_and_leaves_its_files_as_a_copy() {
+    let mut lab = converted_path();
+    let record = locations::name_of(PATH);
     let disk = lab.state.volume(NAMESPACE, &record).unwrap().spec().disk_id().unwrap().to_owned();
 
     let delete =

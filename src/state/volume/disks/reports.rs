@@ -6,15 +6,15 @@
 use quorate_model::volume::MAX_SIZE;
 use quorate_proto::{
     agent::{DiskClaim, DiskStatus},
-    common::SyncState,
+    common::{CopyRole, SyncState},
 };
 
-use super::{of_disk, orders, settling::make_stale};
+use super::{of_disk, of_volume, orders, reinstate, settling::make_stale};
 use crate::{
     State,
     apply::Transaction,
     pb::{DiskPair, DiskReport, NodeStorage},
-    volume::{storage_of, transfers::clip},
+    volume::{copies, storage_of, transfers::clip},
 };
 
 /// DRBD takes no longer one.
@@ -26,7 +26,10 @@ pub fn changes(state: &State, mut report: DiskReport) -> Option<DiskReport> {
     // Placement takes a node with this record for one whose storage is known.
     let storage = state.get::<NodeStorage>(&report.node)?;
     report.obstacle = clip(&report.obstacle);
-    report.disks.retain(|status| updated(state, &report.node, status).is_some());
+    report.disks.retain(|status| {
+        needs_former_standby(state, &report.node, status).is_some()
+            || updated(state, &report.node, status).is_some()
+    });
     report.deleted.retain(|id| storage.deleting_disks.contains(id));
     let has_new_obstacle = storage.disk_obstacle.as_ref() != Some(&report.obstacle);
     (has_new_obstacle || !report.disks.is_empty() || !report.deleted.is_empty()).then_some(report)
@@ -34,7 +37,9 @@ pub fn changes(state: &State, mut report: DiskReport) -> Option<DiskReport> {
 
 pub(in crate::volume) fn apply(tx: &mut Transaction<'_>, report: &DiskReport) {
     for status in &report.disks {
-        if let Some(pair) = updated(tx.state, &report.node, status) {
+        if let Some((pair, former)) = needs_former_standby(tx.state, &report.node, status) {
+            reinstate(tx, pair, &former);
+        } else if let Some(pair) = updated(tx.state, &report.node, status) {
             tx.put(pair);
         }
     }
@@ -44,6 +49,23 @@ pub(in crate::volume) fn apply(tx: &mut Transaction<'_>, report: &DiskReport) {
     if tx.state.get(&report.node) != Some(&storage) {
         tx.put(storage);
     }
+}
+
+/// The pair of a primary that has failed while its standby was being replaced, and the parked disk that was that standby.
+fn needs_former_standby(state: &State, node: &str, status: &DiskStatus) -> Option<(DiskPair, DiskPair)> {
+    let pair = of_disk(state, &status.namespace, &status.id).filter(|pair| pair.session == status.session)?;
+    let is_from_primary = pair.primary().id == status.id && pair.primary().node == node;
+    let has_new_standby = pair.standby.is_some() && pair.secret.is_empty() && pair.synced_ms == 0;
+    if status.claim() != DiskClaim::Outdated || !is_from_primary || !has_new_standby {
+        return None;
+    }
+    let standbys =
+        orders::on_primary(state, pair).flat_map(|one| copies::of(state, one.spec(), CopyRole::Standby));
+    let parked = standbys.filter_map(|copy| of_volume(state, copy.spec()));
+    let former = parked
+        .filter(|other| other.standby.is_none() && other.synced_ms > 0)
+        .max_by_key(|one| one.synced_ms)?;
+    Some((pair.clone(), former.clone()))
 }
 
 /// The pair after a status, if that changes it.
@@ -60,6 +82,9 @@ fn updated(state: &State, node: &str, status: &DiskStatus) -> Option<DiskPair> {
         pair.origin = 0;
     }
     if status.id == pair.primary().id {
+        if status.is_connected != old.primary().is_connected {
+            pair.link_changed_ms = state.now().as_millis();
+        }
         follow_primary(state, &mut pair, status);
     }
     (pair != *old).then_some(pair)
@@ -68,6 +93,8 @@ fn updated(state: &State, node: &str, status: &DiskStatus) -> Option<DiskPair> {
 fn follow_primary(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
     pair.is_new &= !status.is_mounted;
     pair.is_released = status.is_released && orders::must_release(state, pair);
+    // A smaller standby could not connect.
+    pair.size_bytes = pair.size_bytes.max(status.size_bytes.min(MAX_SIZE));
     if status.wanted_bytes > pair.size_bytes {
         let may_grow = orders::on_primary(state, pair).any(|record| record.spec().size_bytes == 0);
         if may_grow {
@@ -86,7 +113,7 @@ fn follow_primary(state: &State, pair: &mut DiskPair, status: &DiskStatus) {
             pair.synced_ms = state.now().as_millis().max(1);
             pair.percent = 100;
         }
-        DiskClaim::InSync | DiskClaim::Unspecified => {}
+        DiskClaim::InSync | DiskClaim::Outdated | DiskClaim::Unspecified => {}
     }
     if !pair.is_in_sync() {
         follow_progress(pair, status.percent);

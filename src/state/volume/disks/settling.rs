@@ -79,10 +79,13 @@ fn follow_roles(tx: &mut Transaction<'_>, pair: DiskPair, contents: &Contents) {
     let is_replaced = |old: &VolumeRecord| {
         !is_volume(old) && on_standby.iter().any(|new| is_volume(new) && has_same_data(old, new))
     };
-    let is_whole_swap = !on_primary.is_empty() && on_primary.iter().all(is_replaced);
+    let (replaced, others): (Vec<_>, Vec<_>) = on_primary.iter().partition(|old| is_replaced(old));
+    let is_kept = |record: &&VolumeRecord| record.spec().role() == Some(CopyRole::Kept);
+    let is_whole_swap = !replaced.is_empty() && others.iter().all(is_kept);
     let is_written = |record: &VolumeRecord| matches!(record.spec().role(), None | Some(CopyRole::Incoming));
     if is_whole_swap && pair.is_in_sync() {
-        swap_roles(tx, &pair, on_primary);
+        swap_roles(tx, &pair, &replaced);
+        take_along(tx, &others, standby);
     } else if !on_standby.iter().all(is_standby) || !on_primary.iter().any(is_written) {
         // Either disk may have data that the other lacks, so neither may overwrite the other.
         unpair(tx, pair);
@@ -90,7 +93,7 @@ fn follow_roles(tx: &mut Transaction<'_>, pair: DiskPair, contents: &Contents) {
 }
 
 /// `replaced` has no synced write that the standby lacks, and so becomes its standby.
-fn swap_roles(tx: &mut Transaction<'_>, pair: &DiskPair, replaced: &[VolumeRecord]) {
+fn swap_roles(tx: &mut Transaction<'_>, pair: &DiskPair, replaced: &[&VolumeRecord]) {
     // Otherwise the new primary would have to ask before it writes without a node that is known to be lost.
     let state = if pair.is_released { SyncState::InSync } else { SyncState::Stale };
     let unreported =
@@ -103,12 +106,28 @@ fn swap_roles(tx: &mut Transaction<'_>, pair: &DiskPair, replaced: &[VolumeRecor
         session: pair.session + 1,
         state: state.into(),
         synced_ms: tx.state.now().as_millis(),
+        link_changed_ms: tx.state.now().as_millis(),
         is_released: false,
         ..pair.clone()
     });
     for old in replaced {
         let volume = copies::as_copy(tx.state, old.spec(), CopyRole::Standby, tx.state.applied().index.0);
-        tx.put(VolumeRecord { volume: Some(volume), ..old.clone() });
+        tx.put(VolumeRecord { volume: Some(volume), ..(*old).clone() });
+    }
+}
+
+/// Records kept copies on the disk that has become the primary. It has their files already.
+fn take_along(tx: &mut Transaction<'_>, kept: &[&VolumeRecord], primary: &PairedDisk) {
+    for (number, old) in kept.iter().enumerate() {
+        let original = old.spec().copy.as_ref().map_or("", |of| of.volume.as_str());
+        // A new ID keeps the old node's deletion from reaching it.
+        let id = format!("{}k{number}", crate::volume::new_id(tx.state, original));
+        let set = set_number(old);
+        let moved = copy_on(tx.state, old.spec(), primary, (CopyRole::Kept, set), id);
+        tx.put(VolumeRecord { created_ms: old.created_ms, copied_ms: old.copied_ms, ..moved });
+        // A node deletes no files for a standby copy.
+        let left = copies::as_copy(tx.state, old.spec(), CopyRole::Standby, set);
+        copies::erase(tx, &VolumeRecord { volume: Some(left), ..(*old).clone() });
     }
 }
 
@@ -197,7 +216,18 @@ fn follow_copies(
 fn new_copy(state: &State, volume: &NodeVolume, disk: &PairedDisk, set: u64) -> VolumeRecord {
     // The volume may be of this very log entry, whose revision alone would give both one ID.
     let id = format!("{}s", crate::volume::new_id(state, &volume.name));
-    let mut record = copies::with_id(state, volume, CopyRole::Standby, id);
+    copy_on(state, volume, disk, (CopyRole::Standby, set), id)
+}
+
+/// A record for the directory of `volume` on the other disk of its pair.
+fn copy_on(
+    state: &State,
+    volume: &NodeVolume,
+    disk: &PairedDisk,
+    (role, set): (CopyRole, u64),
+    id: String,
+) -> VolumeRecord {
+    let mut record = copies::with_id(state, volume, role, id);
     let copy = record.volume.get_or_insert_default();
     copy.disk = volume.disk.clone().map(|part| DiskPart { disk_id: disk.id.clone(), ..part });
     copy.copy.iter_mut().for_each(|of| of.set = set);

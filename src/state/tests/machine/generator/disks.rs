@@ -101,6 +101,7 @@ impl Generator<'_> {
             percent: self.one_of(&[None, Some(50), Some(u32::MAX)]),
             error: self.text(&["", "", "no space left"]),
             wanted_bytes: self.one_of(&[0, 8 << 30, u64::MAX]),
+            size_bytes: self.one_of(&[0, 0, 8 << 30, u64::MAX]),
             secret: self.text(&["", "c0ffee", "not; usable"]),
         });
         let disks = statuses.collect();

@@ -114,12 +114,31 @@ sometimes! {
     KilledByWatchdog: "a lease was enforced without the agent",
     CopyPromoted: "a task started on a standby copy",
     SuccessorHeld: "a successor waited for its node's own confirmation to end",
+    // Only seeds of the synchronous workload reach these.
+    WritesSuspended: "a primary lost its standby, and suspended its writes",
+    ResumedAlone: "suspended writes were completed without the standby",
+    ResumedByReconnection: "suspended writes were completed by the standby's return",
+    SuspendedWritesAborted: "a primary that was replaced aborted its suspended writes",
+    ConnectionRefused: "two disks refused to connect",
+    ResyncBegan: "a disk began to catch up",
+    ResyncEnded: "a disk caught up",
+    FailedDiskOutdated: "a failed disk was marked as outdated",
+    ClaimOutlivedAgent: "a claim reached the log after its agent had died",
+    StandbyTookOver: "a synchronous standby was promoted",
+    PromotionLost: "the promotion of a synchronous standby was refused",
+    StartedBesideFencedTask: "a task started while its predecessor still ran behind a fence",
+    StandbyReplaced: "a third node replaced a standby",
+    RolesSwapped: "a drain swapped the roles of two disks",
+    SyncTurnedOn: "a volume was moved onto a synchronous disk",
+    SyncTurnedOff: "a volume was moved off a synchronous disk",
 }
 
 impl Sometimes {
     /// The workload that must reach it.
     fn workload(self) -> Workload {
-        if self >= Self::RanOnConfirmations {
+        if self >= Self::WritesSuspended {
+            Workload::Synchronous
+        } else if self >= Self::RanOnConfirmations {
             Workload::Fencing
         } else if self >= Self::OperationSuperseded {
             Workload::Stacks

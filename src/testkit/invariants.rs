@@ -42,7 +42,11 @@ mod untouched;
 mod fixture;
 
 use quorate_model::{ClusterVersion, Task, Term};
-use quorate_state::{Applied, Envelope, Position, State, volume};
+use quorate_state::{
+    Applied, Command, Envelope, Position, State,
+    pb::{DiskPair, operation::Area, volume_operation::Action},
+    volume,
+};
 
 pub use self::progress::Wait;
 pub(crate) use self::progress::waits;
@@ -87,6 +91,15 @@ impl Step<'_> {
         let is_frozen = |name: &str| self.after.volume(namespace, name).is_some_and(|record| record.frozen);
         volume::users(self.before, namespace).iter().any(|(name, user)| user.id == task.id && is_frozen(name))
             && self.after.tasks_of(task.job).any(|other| self.after.is_ready(other))
+    }
+
+    /// Whether the entry stops tasks in order to convert, move or promote a synchronous volume, or for a drain that takes the
+    /// volumes along. The simulator's checks of those volumes judge that: no write may be lost, and the tasks must come back.
+    fn hands_over_data(&self) -> bool {
+        let Command::Operation(operation) = &self.envelope.command else { return false };
+        let Area::Volume(operation) = operation.area() else { return false };
+        let is_handover = matches!(operation.action, Some(Action::Step(_) | Action::Promote(_)));
+        is_handover && (self.journal.has_evacuated || self.before.list::<DiskPair>("").next().is_some())
     }
 
     /// The container of a task.

@@ -55,6 +55,7 @@ fn check_job(step: &Step<'_>, job: &Job, spec: &JobSpec) -> Verdict {
         let single = spec.single_instance() || job.specs[&primary.version].single_instance();
         let stops_first = single
             || step.moves_with_data(task)
+            || step.hands_over_data()
             || (!job.is_current(primary.version) && !policy.start_first && promoted);
         let budget = if stops_first { policy.parallelism.of(desired) as usize } else { 0 };
         // Scaling down has no budget, but may share a step with replacements that do.

@@ -88,6 +88,7 @@ impl<'a> Stop<'a> {
             || fenced
             || self.slot_still_serves()
             || self.step.moves_with_data(self.task)
+            || self.step.hands_over_data()
         {
             return Ok(());
         }

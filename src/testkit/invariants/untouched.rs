@@ -49,6 +49,7 @@ fn has_reason(step: &Step<'_>, task: &Task) -> bool {
         || recent(step.journal.last_edit.get(&job.id))
         || is_surplus(step.before, job, task)
         || step.moves_with_data(task)
+        || step.hands_over_data()
         || must_leave(step.before, job, task)
         || step.journal.last_maintenance.is_some_and(|at| at + 100 >= step.now_ms)
 }

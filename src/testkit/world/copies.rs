@@ -19,8 +19,9 @@ use quorate_state::{
 use quorate_wire::agent::CopyResult;
 
 use super::{
-    World,
+    Workload, World,
     queue::{Event, ReplyTo},
+    synchronous::Writes,
 };
 
 /// How often the leader plans copies, in milliseconds.
@@ -75,6 +76,8 @@ pub(super) struct Copying {
     machines: [usize; 2],
     /// What the copies will contain.
     contents: Vec<(Place, u64)>,
+    /// The same in the synchronous workload, which follows single writes. `None` if the sender could not read them.
+    writes: Option<Writes>,
 }
 
 impl World {
@@ -97,16 +100,36 @@ impl World {
                 self.confirm_controls(agent);
             }
         }
-        let now = self.now;
-        for (_, term, key) in self.disks.pauses.extract_if(.., |(until, ..)| *until <= now) {
-            self.disks.runners.entry(term).or_default().release(&key);
-        }
+        self.release_keys();
         let at = self.moment(term, since);
         let mut runner = self.disks.runners.remove(&term).unwrap_or_default();
         let mut orders = runner.plan_moves(&view, at);
         orders
             .extend(runner.plan_copies(&view, at, &|witness, home| self.last_confirmed(term, witness, home)));
         self.disks.runners.insert(term, runner);
+        self.start_orders(term, orders);
+    }
+
+    /// A leader plans these after every change, and not only by the clock.
+    pub(super) fn plan_failovers(&mut self) {
+        let Some((term, since)) = self.leader().map(|leader| (leader.term, leader.since)) else { return };
+        self.release_keys();
+        let at = self.moment(term, since);
+        let mut runner = self.disks.runners.remove(&term).unwrap_or_default();
+        let orders =
+            runner.plan_failovers(&self.state, at, &|witness, home| self.last_confirmed(term, witness, home));
+        self.disks.runners.insert(term, runner);
+        self.start_orders(term, orders);
+    }
+
+    fn release_keys(&mut self) {
+        let now = self.now;
+        for (_, term, key) in self.disks.pauses.extract_if(.., |(until, ..)| *until <= now) {
+            self.disks.runners.entry(term).or_default().release(&key);
+        }
+    }
+
+    fn start_orders(&mut self, term: Term, orders: Vec<Order>) {
         for Order { key, work } in orders {
             match work {
                 Work::Propose(proposal) => self.carry_out(term, key, proposal),
@@ -123,22 +146,25 @@ impl World {
 
     /// A leader does not learn the outcome of these proposals, so a refusal adds no pause.
     fn carry_out(&mut self, term: Term, key: String, proposal: Proposal) {
-        self.disks.pauses.push((self.now + proposal.pause.as_millis() as u64, term, key));
+        let delay = self.draw_plan_delay();
+        self.disks.pauses.push((self.now + delay + proposal.pause.as_millis() as u64, term, key));
         for action in proposal.actions {
             // With equal delays, they reach the log in their order.
-            self.propose(term, COMMIT_MS, action.into(), ReplyTo::Duty);
+            self.propose(term, delay + COMMIT_MS, action.into(), ReplyTo::Duty);
         }
     }
 
     /// Has an agent create and delete volumes as it is ordered.
     fn report_storage(&mut self, term: Term, view: &State, agent: usize) {
-        if self.disks.reported_at.get(&agent) == Some(&self.changes) {
+        // A synchronous disk changes without an entry in the log.
+        let is_reported = self.disks.reported_at.get(&agent) == Some(&self.changes);
+        if is_reported && self.workload != Workload::Synchronous {
             return;
         }
         let node = self.agents[agent].name.to_string();
         let mut orders = volume::orders(view, &node);
         for status in &mut orders.keep {
-            status.created = true;
+            self.describe_volume(status);
         }
         for volume in &orders.delete {
             self.disks.contents.remove(&(agent, volume.engine_name()));
@@ -167,17 +193,20 @@ impl World {
             .collect();
         // The passes of a move send little.
         let takes_ms = if mirror.pass.is_some() { 0 } else { self.disks.update_ms };
-        let copying = Copying { key, mirror, began: self.now, machines: [source, target], contents };
+        let writes = self.read_for_mirror(&mirror.sender);
+        let copying = Copying { key, mirror, began: self.now, machines: [source, target], contents, writes };
         self.at(takes_ms, Event::Copied { term, copying: Box::new(copying) });
     }
 
     /// A mirror is atomic: the copies change at its end, or not at all.
     pub(super) fn finish_mirror(&mut self, term: Term, copying: Copying) {
-        let Copying { key, mirror, began, machines, contents } = copying;
+        let Copying { key, mirror, began, machines, contents, writes } = copying;
         let Some(since) = self.leader_of(term).map(|leader| leader.since) else { return };
         let succeeds = !self.disks.updates_fail
             && machines.iter().all(|agent| self.is_reachable(term, *agent))
-            && mirror.update.as_ref().is_none_or(|update| update.is_wanted(&self.state));
+            && mirror.update.as_ref().is_none_or(|update| update.is_wanted(&self.state))
+            && (self.workload != Workload::Synchronous
+                || self.write_for_mirror(&mirror.receiver, writes.as_ref()));
         for (place, content) in contents.into_iter().filter(|_| succeeds) {
             // The last update of a move may have overtaken this one.
             let stored = self.disks.contents.entry(place).or_default();
@@ -204,7 +233,8 @@ impl World {
 
     /// Gives a new container its volumes, and notes what they lack. A restarted container keeps those that it has.
     pub(super) fn mount_volumes(&mut self, agent: usize, task: TaskId) {
-        if !self.disks.is_simulated || self.disks.mounts.contains_key(&task) {
+        let has_moments = self.disks.is_simulated && self.workload != Workload::Synchronous;
+        if !has_moments || self.disks.mounts.contains_key(&task) {
             return;
         }
         let view = self.state.clone();

@@ -55,6 +55,8 @@ pub struct Journal {
     pub displaced: BTreeSet<TaskId>,
     /// When an operator last changed a node or the cluster version, in milliseconds.
     pub last_maintenance: Option<u64>,
+    /// Whether a user has ever drained a node together with its volumes.
+    pub has_evacuated: bool,
     /// What the users have ordered.
     pub orders: Orders,
     /// The jobs of which a task has run since they were last stopped.
@@ -117,6 +119,7 @@ impl Journal {
             if by_user && matches!(event.object, Object::Node(_) | Object::Settings(_)) {
                 self.last_maintenance = Some(now);
             }
+            self.has_evacuated |= matches!(&event.object, Object::Node(node) if node.drain.as_ref().is_some_and(|drain| drain.move_volumes));
             match &event.object {
                 Object::Node(node) if node.status == NodeStatus::Down => {
                     self.last_down.insert(node.id, u64::MAX);

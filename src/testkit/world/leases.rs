@@ -8,7 +8,7 @@ use std::{
 use quorate_base::time::Timestamp;
 use quorate_model::{
     Feature, JobId, NodeId, NodeStatus, Slot, TaskId, TaskState, TaskStatus, Term,
-    fencing::{InstanceLease, Witness, fencing_delay, instance_lease, lapse_grace, prompt_grace},
+    fencing::{InstanceLease, Witness, instance_lease, lapse_grace, promised_span, prompt_grace},
     recorded::tasks::LEASE_LAPSED,
 };
 use quorate_orchestrator::volumes::standby::confirmations::LastConfirmed;
@@ -71,6 +71,7 @@ pub(super) struct Request {
     slot: (JobId, Slot),
     asked_at: Duration,
     span: Duration,
+    is_brief: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -153,7 +154,7 @@ impl World {
         machine.granted = Duration::ZERO;
         machine.leader_until = Duration::ZERO;
         for instance in machine.tasks.values_mut() {
-            instance.lease = InstanceLease::default();
+            instance.lease = InstanceLease { is_brief: instance.lease.is_brief, ..InstanceLease::default() };
         }
     }
 
@@ -176,8 +177,9 @@ impl World {
             let is_prompt =
                 self.state.node_of(task).is_some_and(|node| node.facts.has(Feature::PromptFences));
             let grace_of = if is_prompt { prompt_grace } else { lapse_grace };
+            let is_brief = task.control().has_brief_fence();
             machine.tasks.entry(task.id).or_insert(Instance {
-                lease: InstanceLease { granted: machine.granted, ..InstanceLease::default() },
+                lease: InstanceLease { granted: machine.granted, is_brief, ..InstanceLease::default() },
                 slot: (task.job, task.slot),
                 grace: grace_of(periods, task.control().is_fenced()),
             });
@@ -262,7 +264,7 @@ impl World {
             if self.runs(asker, task) && lease.is_lapsed(now.saturating_sub(grace + lag)) {
                 self.kill_lapsed(asker, task);
             }
-            let span = fencing_delay(self.node_lease(), grace);
+            let span = promised_span(self.node_lease(), grace, lease.is_brief);
             for node in lease.nodes_to_ask(self.node_lease(), now) {
                 if let Some(witness) = self.agent_of(node).filter(|witness| self.passes(asker, *witness)) {
                     self.send_datagram(LeaseEvent::Request(Request {
@@ -272,15 +274,16 @@ impl World {
                         slot,
                         asked_at: now,
                         span,
+                        is_brief: lease.is_brief,
                     }));
                 }
             }
         }
     }
 
-    /// Under the fencing workload, some arrive a second time, much later.
+    /// Under the fencing and synchronous workloads, some arrive a second time, much later.
     fn send_datagram(&mut self, event: LeaseEvent) {
-        if self.workload == Workload::Fencing && self.rng.chance(0.05) {
+        if matches!(self.workload, Workload::Fencing | Workload::Synchronous) && self.rng.chance(0.05) {
             let delay = self.rng.between(1_000, 40_000);
             self.lease_event_in(delay, event.clone());
         }
@@ -289,15 +292,17 @@ impl World {
     }
 
     fn take_request(&mut self, request: Request) {
-        let Request { asker, witness, slot, span, .. } = request;
+        let Request { asker, witness, slot, span, is_brief, .. } = request;
         let Some(node) = self.node_id(asker).filter(|_| self.passes(asker, witness)) else { return };
         let now = self.uptime();
+        let receives_writes = is_brief && self.receives_writes(witness, asker);
         let machine = &mut self.leases.machines[witness];
         let knowledge = Witness {
             has_successor: machine.tasks.values().any(|own| own.slot == slot),
             has_leader: now < machine.leader_until,
             is_asker_down: machine.down.contains(&node),
             lacks_complete_copy: machine.incomplete_sources.contains(&node.0),
+            receives_writes,
         };
         if knowledge.confirms() {
             machine.promises.insert(slot, Promise { node, made: now, until: now + span });
@@ -315,7 +320,11 @@ impl World {
     }
 
     fn kill_lapsed(&mut self, index: usize, task: TaskId) {
-        self.line(|| format!("the lease of {task} has lapsed"));
+        self.kill(index, task, LEASE_LAPSED);
+    }
+
+    pub(super) fn kill(&mut self, index: usize, task: TaskId, reason: &'static str) {
+        self.line(|| format!("{task} is killed: {reason}"));
         self.record_writes();
         let at = self.wall();
         let agent = &mut self.agents[index];
@@ -332,7 +341,7 @@ impl World {
         container.phase = TaskState::Failed;
         let failed =
             TaskStatus { state: TaskState::Failed, seq: entry.status.seq + 1, at, ..entry.status.clone() };
-        entry.status = failed.with_reason(LEASE_LAPSED);
+        entry.status = failed.with_reason(reason);
     }
 
     /// Whether a container must not start now. A task that has run and lost its lease ends here.

@@ -81,6 +81,7 @@ impl World {
         self.observe(&before, envelope, &applied);
         match self.workload {
             Workload::Basic | Workload::Fencing => {}
+            Workload::Synchronous => self.observe_disks(&before, envelope, &applied),
             Workload::Stacks => self.observe_stacks(&before),
             Workload::Drains => self.observe_drains(&before),
             Workload::Tenants => self.observe_tenants(&before, envelope, &applied),

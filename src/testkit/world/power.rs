@@ -19,6 +19,7 @@ pub(super) struct Power {
     off: BTreeSet<String>,
     /// The machines that run, but reach no other.
     cut_off: BTreeSet<String>,
+    are_voters_split: bool,
     /// The containers that were running on each machine that is off.
     interrupted: BTreeMap<usize, Vec<TaskId>>,
 }
@@ -32,7 +33,8 @@ impl Power {
 impl World {
     /// Whether most voters have power and their cable.
     pub(super) fn has_powered_quorum(&self) -> bool {
-        self.power.voters.is_empty() || self.power.reachable_voters().count() > self.power.voters.len() / 2
+        let has_majority = self.power.reachable_voters().count() > self.power.voters.len() / 2;
+        self.power.voters.is_empty() || (has_majority && !self.power.are_voters_split)
     }
 
     pub(super) fn has_power(&self, agent: usize) -> bool {
@@ -82,6 +84,12 @@ impl World {
         self.lose_voter(machine);
     }
 
+    /// Keeps the voters from reaching each other until the cables are repaired. The nodes still do.
+    pub(super) fn split_voters(&mut self) {
+        self.power.are_voters_split = true;
+        self.end_term();
+    }
+
     /// Connects all machines whose cable was cut.
     pub(crate) fn repair_cables(&mut self) {
         for machine in std::mem::take(&mut self.power.cut_off) {
@@ -91,6 +99,7 @@ impl World {
             }
         }
         self.leases.cut.clear();
+        self.power.are_voters_split = false;
         self.schedule_election();
     }
 
@@ -100,10 +109,14 @@ impl World {
 
     fn lose_voter(&mut self, machine: &str) {
         if self.leader_machine() == Some(machine) || !self.has_powered_quorum() {
-            self.journal.stable_since = None;
-            self.step_down(self.term);
-            self.schedule_election();
+            self.end_term();
         }
+    }
+
+    fn end_term(&mut self) {
+        self.journal.stable_since = None;
+        self.step_down(self.term);
+        self.schedule_election();
     }
 
     /// Boots a machine. Its agent restarts the containers in place.

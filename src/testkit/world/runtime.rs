@@ -177,7 +177,7 @@ impl World {
     }
 
     fn begin_running(&mut self, index: usize, task: TaskId) {
-        if self.is_held_by_lease(index, task) {
+        if self.is_held_by_lease(index, task) || self.awaits_volume(index, task) {
             return self.schedule(index, task, 200, 200);
         }
         self.see(index, task, TaskState::Running);

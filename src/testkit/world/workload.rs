@@ -15,6 +15,8 @@ pub enum Workload {
     Stacks,
     /// Fenced tasks with standby copies meet lost quorums, partitions and frozen agents.
     Fencing,
+    /// A database on a synchronous volume meets faults of machines, links and disks.
+    Synchronous,
 }
 
 impl Workload {
@@ -28,6 +30,7 @@ impl Workload {
             Self::Drains => 3_000_000_000_000_000,
             Self::Stacks => 4_000_000_000_000_000,
             Self::Fencing => 5_000_000_000_000_000,
+            Self::Synchronous => 6_000_000_000_000_000,
         }
     }
 
@@ -39,7 +42,8 @@ impl Workload {
     /// The workload of a seed.
     #[must_use]
     pub fn of(seed: u64) -> Self {
-        let later = [Self::Fencing, Self::Stacks, Self::Drains, Self::Combined, Self::Tenants];
+        let later =
+            [Self::Synchronous, Self::Fencing, Self::Stacks, Self::Drains, Self::Combined, Self::Tenants];
         later.into_iter().find(|workload| seed >= workload.first_seed()).unwrap_or(Self::Basic)
     }
 }

@@ -3,4 +3,5 @@
 #![cfg(test)]
 
 mod survival;
+mod synchronous;
 mod world;

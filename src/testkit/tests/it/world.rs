@@ -74,8 +74,18 @@ fn seeds_with_fenced_tasks_keep_every_invariant() {
 }
 
 #[test]
+fn seeds_with_synchronous_volumes_keep_every_invariant() {
+    shard(0, Workload::Synchronous);
+}
+
+#[test]
 fn rare_histories_keep_every_invariant() {
     let histories = [
+        (6_000_000_000_000_156, "a primary's disk fails just as its standby has caught up"),
+        (6_000_000_000_000_526, "a standby is replaced while the primary's disk has failed"),
+        (6_000_000_000_000_706, "a standby is replaced while the primary catches up from it"),
+        (6_000_000_000_001_055, "a conversion finds a standby copy on its own node"),
+        (6_000_000_000_001_525, "a synchronous volume moves right after its failover"),
         (37_768_346_715_931, "a global job is updated before its first task is known to run"),
         (1_106_507_957_193_260, "a service that preempted in vain is stopped and started again"),
         (2_242_471_725_647_165, "a service is scaled up while only a superseded canary serves"),
@@ -137,8 +147,14 @@ fn rare_histories_keep_every_invariant() {
 
 #[test]
 fn a_seed_gives_the_same_history_each_time() {
-    let workloads =
-        [Workload::Basic, Workload::Tenants, Workload::Combined, Workload::Drains, Workload::Stacks];
+    let workloads = [
+        Workload::Basic,
+        Workload::Tenants,
+        Workload::Combined,
+        Workload::Drains,
+        Workload::Stacks,
+        Workload::Synchronous,
+    ];
     for seed in workloads.into_iter().flat_map(|workload| (workload.first_seed()..).take(4)) {
         let first = world::run(seed).unwrap();
         let second = world::run(seed).unwrap();

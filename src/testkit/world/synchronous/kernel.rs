@@ -1,0 +1,204 @@
+//! A model of DRBD 8.4 with protocol C, after `drivers/block/drbd` in Linux. It knows nothing of orders or sessions.
+
+mod connections;
+mod steps;
+
+use quorate_model::disk::{Data, Device, Link, Peer};
+use quorate_wire::agent::DiskLink;
+
+use super::{NODES, Writes};
+use crate::counters::Sometimes;
+
+/// The kernels and disks of all machines. A disk is named by its index.
+#[derive(Default)]
+pub(super) struct Kernel {
+    pub(super) disks: Vec<Disk>,
+    /// The directions in which no packet passes.
+    pub(super) is_cut: [[bool; NODES]; NODES],
+    /// The machines that do nothing at all.
+    pub(super) is_frozen: [bool; NODES],
+    /// What has happened since the world last asked.
+    pub(super) log: Vec<(Sometimes, String)>,
+    /// The source of unique generations and connections.
+    serial: u64,
+}
+
+/// The files of a disk, which outlive a power cut.
+pub(super) struct Disk {
+    pub(super) machine: usize,
+    /// Empty once it is deleted.
+    pub(super) id: String,
+    pub(super) writes: Writes,
+    /// What its metadata says. A failure does not change that.
+    pub(super) data: Data,
+    /// DRBD's generation IDs, oldest first. A disk begins a new one when its data can diverge from its peer's.
+    generations: Vec<u64>,
+    /// Whether it stopped being the primary without a demotion, and has not been through a resync since.
+    has_crashed: bool,
+    pub(super) volatile: Volatile,
+}
+
+/// What a power cut or a detachment resets.
+#[derive(Default)]
+pub(super) struct Volatile {
+    pub(super) is_attached: bool,
+    pub(super) is_primary: bool,
+    pub(super) is_mounted: bool,
+    pub(super) is_guarded: bool,
+    pub(super) has_failed: bool,
+    is_suspended: bool,
+    link: Option<DiskLink>,
+    /// Whether its link was set up for a standby, which gives up its data in a split brain.
+    discards_data: bool,
+    connection: Option<Connection>,
+    /// The writes that wait for the peer. They are on the local disk already.
+    unconfirmed: Writes,
+    /// Set for the target of a resync.
+    resync_ends_at: Option<u64>,
+}
+
+/// What one end believes. The other may be long gone.
+#[derive(Clone, Copy)]
+struct Connection {
+    serial: u64,
+    peer: usize,
+    is_peer_primary: bool,
+    peer_data: Data,
+    /// When this end gives up, unless packets pass again.
+    times_out_at: Option<u64>,
+}
+
+impl Disk {
+    /// The state of its data as the kernel shows it.
+    fn shown_data(&self) -> Data {
+        if self.volatile.has_failed { Data::Failed } else { self.data }
+    }
+
+    /// The same for all disks that have, or have had, the same data.
+    pub(super) fn lineage(&self) -> Option<u64> {
+        self.generations.first().copied()
+    }
+
+    /// Whether a reattachment would call it whole, although it has failed.
+    pub(super) fn hides_failure(&self) -> bool {
+        self.volatile.has_failed && self.data == Data::UpToDate
+    }
+
+    pub(super) fn is_sync_source(&self) -> bool {
+        self.volatile.connection.is_some_and(|connection| connection.peer_data == Data::Inconsistent)
+    }
+
+    fn reset(&mut self) {
+        self.has_crashed |= self.volatile.is_primary;
+        self.volatile = Volatile::default();
+    }
+}
+
+impl Kernel {
+    pub(super) fn find(&self, id: &str) -> Option<usize> {
+        self.disks.iter().position(|disk| disk.id == id)
+    }
+
+    /// What an agent finds. `None` unless the disk is attached.
+    pub(super) fn device(&self, index: usize, ordered: Option<&DiskLink>) -> Option<Device> {
+        let disk = &self.disks[index];
+        let volatile = &disk.volatile;
+        let link = match volatile.connection {
+            Some(connection) => Link::Connected(Peer {
+                is_primary: connection.is_peer_primary,
+                is_up_to_date: connection.peer_data == Data::UpToDate,
+            }),
+            None if volatile.link.is_some() => Link::Connecting,
+            None => Link::None,
+        };
+        volatile.is_attached.then(|| Device {
+            is_primary: volatile.is_primary,
+            data: disk.shown_data(),
+            link,
+            is_link_ordered: volatile.link.as_ref() == ordered,
+            is_suspended: volatile.is_suspended,
+            is_mounted: volatile.is_mounted,
+        })
+    }
+
+    /// Whether a disk on one machine believes that it is connected to a disk on the other.
+    pub(super) fn has_connection(&self, machine: usize, other: usize) -> bool {
+        let own = self.disks.iter().filter(|disk| disk.machine == machine);
+        own.filter_map(|disk| disk.volatile.connection).any(|one| self.disks[one.peer].machine == other)
+    }
+
+    pub(super) fn is_replicating(&self, index: usize) -> bool {
+        let is_whole = |index: usize| self.disks[index].shown_data() == Data::UpToDate;
+        is_whole(index) && self.live_peer(index).is_some_and(is_whole)
+    }
+
+    /// What a read of a mounted disk finds. One that has failed reads from its peer.
+    pub(super) fn read(&self, index: usize) -> Option<&Writes> {
+        let is_whole = |index: &usize| self.disks[*index].shown_data() == Data::UpToDate;
+        let source = Some(index).filter(is_whole).or_else(|| self.live_peer(index).filter(is_whole))?;
+        self.disks[index].volatile.is_mounted.then(|| &self.disks[source].writes)
+    }
+
+    /// Begins a write to a mounted disk. Even a suspended one gets it locally.
+    pub(super) fn write(&mut self, index: usize, writes: &Writes) {
+        let disk = &mut self.disks[index];
+        if !disk.volatile.has_failed {
+            disk.writes.add(writes);
+        }
+        disk.volatile.unconfirmed.add(writes);
+    }
+
+    /// Whether a write would now end, with or without an error.
+    pub(super) fn can_complete(&self, index: usize) -> bool {
+        let volatile = &self.disks[index].volatile;
+        !volatile.is_suspended && (volatile.connection.is_none() || self.live_peer(index).is_some())
+    }
+
+    /// Sends what waits for the peer, and returns whether all writes have ended. They can arrive without a response.
+    pub(super) fn flush(&mut self, index: usize) -> bool {
+        let is_complete = self.can_complete(index);
+        let unconfirmed = std::mem::take(&mut self.disks[index].volatile.unconfirmed);
+        let receiver = self.listening_peer(index).filter(|peer| !self.disks[*peer].volatile.has_failed);
+        if let Some(receiver) = receiver {
+            self.disks[receiver].writes.add(&unconfirmed);
+        }
+        if !is_complete {
+            self.disks[index].volatile.unconfirmed = unconfirmed;
+        }
+        is_complete
+    }
+
+    /// An I/O error. It suspends nothing: the other disk carries on alone.
+    pub(super) fn fail(&mut self, index: usize) {
+        let disk = &mut self.disks[index];
+        disk.has_crashed |= disk.volatile.is_primary;
+        disk.volatile.has_failed = true;
+        disk.volatile.resync_ends_at = None;
+        if let Some(peer) = self.live_peer(index) {
+            self.disks[peer].volatile.resync_ends_at = None;
+            self.hear_from_peer(peer);
+        }
+    }
+
+    pub(super) fn cut_power(&mut self, machine: usize) {
+        self.disks.iter_mut().filter(|disk| disk.machine == machine).for_each(Disk::reset);
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    fn begin_generation(&mut self, index: usize) {
+        let generation = self.next_serial();
+        let disk = &mut self.disks[index];
+        if disk.shown_data() == Data::UpToDate {
+            disk.generations.push(generation);
+        }
+    }
+
+    fn note(&mut self, index: usize, what: Sometimes) {
+        let Disk { machine, id, .. } = &self.disks[index];
+        self.log.push((what, format!("{id} on n{machine}")));
+    }
+}

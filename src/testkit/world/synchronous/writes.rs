@@ -1,0 +1,53 @@
+//! The content of a volume.
+
+const WORD_BITS: usize = u64::BITS as usize;
+
+/// A set of the client's writes, which are numbered in sequence.
+#[derive(Debug, Clone, Default)]
+pub(in crate::world) struct Writes(Vec<u64>);
+
+impl Writes {
+    pub(super) fn one(number: usize) -> Self {
+        let mut words = vec![0; number / WORD_BITS];
+        words.push(1 << (number % WORD_BITS));
+        Self(words)
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        self.0.resize(self.0.len().max(other.0.len()), 0);
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own |= other);
+    }
+
+    /// Keeps only those that `other` has too.
+    pub(super) fn limit_to(&mut self, other: &Self) {
+        self.0.truncate(other.0.len());
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own &= other);
+    }
+
+    /// The first of `wanted` that this lacks.
+    pub(super) fn first_missing(&self, wanted: &Self) -> Option<usize> {
+        wanted.0.iter().enumerate().find_map(|(index, word)| {
+            let missing = word & !self.0.get(index).copied().unwrap_or(0);
+            (missing != 0).then(|| index * WORD_BITS + missing.trailing_zeros() as usize)
+        })
+    }
+
+    pub(super) fn covers(&self, wanted: &Self) -> bool {
+        self.first_missing(wanted).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_write_is_found_in_any_word() {
+        let mut all = Writes::one(3);
+        all.add(&Writes::one(200));
+        assert_eq!(Writes::one(3).first_missing(&all), Some(200));
+        assert_eq!(Writes::one(200).first_missing(&all), Some(3));
+        all.limit_to(&Writes::one(3));
+        assert!(Writes::one(3).covers(&all) && all.covers(&Writes::one(3)));
+    }
+}

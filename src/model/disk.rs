@@ -158,7 +158,7 @@ impl Memory {
             self.claimed = self.claimed.max(order.session);
             return DiskClaim::InSync;
         }
-        if device.data == Data::Outdated && may_pair(order, found) {
+        if device.data != Data::UpToDate && may_pair(order, found) {
             return DiskClaim::Outdated;
         }
         // Otherwise the standby has the better data.

@@ -123,7 +123,11 @@ class Client:
         number = next(self._numbers)
         began = time.monotonic()
         ask(f"insert into ledger values ({number})")
-        self.writes.append(Write(number, began, time.monotonic()))
+        write = Write(number, began, time.monotonic())
+        gap = write.acknowledged - self.writes[-1].acknowledged if self.writes else 0
+        self.writes.append(write)
+        if gap > STEADY_SECONDS:
+            self.bed.note(f"{self.name} takes writes again after {gap:.1f} s; the last error: {self.last_error}")
 
     def _read(self, ask: Ask, machine: Machine) -> None:
         if not self.writes:

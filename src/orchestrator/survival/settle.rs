@@ -13,7 +13,7 @@ use quorate_state::{
         DeploymentStatus, ImageCopy, ImageOperation, NodeStorage, StorageReport, TransferStepKind,
         VolumeRecord, volume_operation::Action,
     },
-    volume,
+    volume::{self, VolumeTransfer},
 };
 use quorate_wire::agent::{CopyResult, VolumeStatus};
 
@@ -25,6 +25,7 @@ use crate::{
     volumes::{
         ideal_disks,
         mirror::Ending,
+        moves::synchronous::{FIRST_MINUTE, is_conversion},
         orders::{Order, Runner, Work},
         standby::confirmations::LastConfirmed,
     },
@@ -93,7 +94,13 @@ impl Settling<'_> {
             }
             let idle_since = self.changed_at.unwrap_or(self.began);
             let timer = self.timeline.next_timer().filter(|at| at.since(idle_since) <= MAX_IDLE);
-            let last_look = Some(idle_since.saturating_add(COPY_WAIT)).filter(|at| *at > self.timeline.now());
+            let is_converting = self
+                .timeline
+                .state()
+                .list::<VolumeTransfer>("")
+                .any(|one| one.is_active() && is_conversion(one));
+            let wait = if is_converting { FIRST_MINUTE + COPY_WAIT } else { COPY_WAIT };
+            let last_look = Some(idle_since.saturating_add(wait)).filter(|at| *at > self.timeline.now());
             let Some(next) = timer.or(last_look) else { return Ok(()) };
             self.timeline.advance(next);
         }

@@ -1,7 +1,7 @@
 //! The next step of a move.
 
 pub mod passes;
-mod synchronous;
+pub(crate) mod synchronous;
 
 use std::time::Duration;
 
@@ -116,7 +116,8 @@ fn copying(view: &State, transfer: &VolumeTransfer, group: &Group<'_>, at: Momen
         return waiting_for(source);
     }
     let obstacle = moves::outdated(view, transfer, group).map(fail);
-    obstacle.or_else(|| destination_obstacle(view, transfer, at)).unwrap_or(Next::Copy)
+    let calm = || synchronous::awaited_calm(view, transfer, group, at).map(Next::Wait);
+    obstacle.or_else(|| destination_obstacle(view, transfer, at)).or_else(calm).unwrap_or(Next::Copy)
 }
 
 /// The next step of a move whose copy has caught up. The tasks stop only for successors that can run.
@@ -132,7 +133,6 @@ pub fn when_copied(view: &State, transfer: &VolumeTransfer) -> Next {
         return fail(format!("node {name} {why}"));
     }
     let obstacle = synchronous::awaited_standby(view, transfer)
-        .or_else(|| synchronous::awaited_start(view, transfer, &group))
         .or_else(|| moves::freeze_obstacle(view, transfer, &group));
     obstacle.map_or(Next::Step(Step::Freeze, String::new()), Next::Wait)
 }

@@ -57,7 +57,7 @@ pub(super) fn start(tx: &mut Transaction<'_>, start: &MoveStart) -> Result<Recei
     if source_node == *node && conversion.is_none() {
         return Err(wrong_state(format!("volume {name} is already on node {node}")));
     }
-    let reused = super::standby::reusable(tx.state, &group, node).map(|set| set.names());
+    let reused = reused(tx.state, start, &group);
     let new_disk = new_disk(tx.state, start, &group)?;
     let volumes: Vec<NodeVolume> = group.volumes.iter().map(|record| record.spec().clone()).collect();
     let names = match reused {
@@ -87,6 +87,12 @@ pub(super) fn start(tx: &mut Transaction<'_>, start: &MoveStart) -> Result<Recei
     Ok(transfers::begin(tx, transfer))
 }
 
+/// The standby copies that a move switches to. Those that a conversion finds on its node are of the wrong kind.
+fn reused<'a>(state: &'a State, start: &MoveStart, group: &Group<'a>) -> Option<Vec<String>> {
+    let set = super::standby::reusable(state, group, &start.node).filter(|_| start.conversion.is_none())?;
+    Some(set.names())
+}
+
 /// The synchronous disk that a move fills. Its standby is in sync before the switch, so the data is never without one.
 struct NewDisk {
     standby_node: Option<String>,
@@ -113,7 +119,7 @@ fn new_disk<'a>(
         _ => return Ok(None),
     };
     // A standby that exists needs no room for another disk.
-    if super::standby::reusable(state, group, &start.node).is_none() {
+    if reused(state, start, group).is_none() {
         disks::require_support(state, &start.node)?;
     }
     Ok(Some(NewDisk { standby_node }))

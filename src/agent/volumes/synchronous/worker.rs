@@ -212,7 +212,8 @@ impl<'a> Worker<'a> {
         {
             tracing::warn!(disk = self.id, ?step, error, "cannot change a synchronous disk yet");
         }
-        let first_at = earlier.as_ref().map_or(now, |last| last.first_at);
+        // A first attempt that is only slow is no failure.
+        let first_at = earlier.as_ref().map_or(self.now(), |last| last.first_at);
         // A chore fails later.
         let error = error.or(earlier.and_then(|last| last.error).filter(|_| self.chore.is_some()));
         self.attempt = Some(Attempt { step, first_at, last_at: self.now(), error });

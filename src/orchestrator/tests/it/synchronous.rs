@@ -99,7 +99,9 @@ fn turning_it_on_and_off_restarts_the_task_once_each_and_leaves_nothing_behind()
         s.run(apply(spec(sync)), 0);
         has(&statement(&s), "Pending: ");
         has(&statement(&s), "being converted");
-        lead(&mut s, 60);
+        lead(&mut s, 10);
+        has(&last(&s).message, "has run for a minute");
+        lead(&mut s, 80);
         assert_eq!(last(&s).phase(), Phase::Succeeded, "{:?}", last(&s));
         assert_eq!(places(&s), PROTECTED);
         assert_eq!((state(&s).tasks_of(s.job).count(), pairs(&s).len()), (tasks, disks));

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_model::{Task, TaskState};
+use quorate_base::time::Timestamp;
+use quorate_model::{Task, TaskState, fencing::BRIEF_DELAY};
 use quorate_state::{
     State,
     pb::TransferStepKind as Step,
-    volume::{self, VolumeTransfer, groups::Group, moves},
+    volume::{self, VolumeTransfer, VolumeTransferKind, disks, groups::Group, moves},
 };
 
 use super::{Next, borrowed, fail, give_way, phase_began, when_copied};
@@ -14,6 +15,9 @@ use crate::volumes::{Moment, standby::synchronous::shortfall};
 
 /// How long the primary may take to unmount, beyond the grace periods of the tasks.
 const RELEASE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// A conversion leaves a task alone for this long. A database that is stopped while it initializes its data may never start.
+pub(crate) const FIRST_MINUTE: Duration = Duration::from_secs(60);
 
 /// Replaces the passes of a move to the group's own standby, which only swaps the roles of two disks.
 pub(super) fn instead_of(next: Next, view: &State, transfer: &VolumeTransfer, at: Moment) -> Next {
@@ -53,10 +57,33 @@ pub(super) fn awaited_standby(view: &State, transfer: &VolumeTransfer) -> Option
     shortfall(pair).filter(|_| is_awaited).map(|why| format!("waiting, because the standby copy {why}"))
 }
 
-/// A conversion is in no hurry, and a container that is stopped while its engine starts it may keep the volumes for a while.
-pub(super) fn awaited_start(view: &State, transfer: &VolumeTransfer, group: &Group<'_>) -> Option<String> {
-    let is_conversion = transfer.source_node == transfer.node;
-    let is_starting = |task: &&Task| task.is_live() && task.status.state < TaskState::Running;
-    let starting = group.placed_tasks(view).into_iter().find(is_starting).filter(|_| is_conversion)?;
-    Some(format!("waiting for task {} to start", starting.id))
+/// Why a move must not begin to copy yet, which would soon lead to a stop of its tasks.
+pub(super) fn awaited_calm(
+    view: &State,
+    transfer: &VolumeTransfer,
+    group: &Group<'_>,
+    at: Moment,
+) -> Option<String> {
+    // Only the promoted node knows until when the former primary can be reached.
+    let fence = 2 * view.settings().node_lease.saturating_add(BRIEF_DELAY);
+    let mut promotions = group.volumes.iter().filter_map(|record| record.promotion.as_ref());
+    if disks::is_used_by(group)
+        && promotions.any(|one| at.now.since(Timestamp::from_millis(one.time_ms)) < fence)
+    {
+        return Some("waiting for the failover to end".to_owned());
+    }
+    let is_starting = |task: &&Task| {
+        let is_young = at.now.since(task.tracking.running_changed) < FIRST_MINUTE;
+        let has_failed_before = task.attempt > 0 || task.status.restarts > 0;
+        task.is_live() && (task.status.state < TaskState::Running || (is_young && !has_failed_before))
+    };
+    let starting =
+        group.placed_tasks(view).into_iter().find(is_starting).filter(|_| is_conversion(transfer))?;
+    Some(format!("waiting until task {} has run for a minute", starting.id))
+}
+
+/// Whether a move only takes volumes onto a synchronous disk or off one.
+#[must_use]
+pub(crate) fn is_conversion(transfer: &VolumeTransfer) -> bool {
+    transfer.kind() == VolumeTransferKind::Move && transfer.source_node == transfer.node
 }

@@ -9,7 +9,7 @@ use quorate_state::{
     State,
     pb::{Conversion, MoveStart, volume_operation::Action},
     volume::{
-        self, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase, copies, disks,
+        self, VolumeTransfer, VolumeTransferPhase, copies, disks,
         groups::Group,
         standby::{self, Set},
         transfers,
@@ -17,7 +17,7 @@ use quorate_state::{
 };
 
 use super::{Blocker, Next, Protected};
-use crate::volumes::{Moment, destination, first_name};
+use crate::volumes::{Moment, destination, first_name, moves::synchronous::is_conversion};
 
 /// The pause after a conversion has failed without stopping a task.
 const RETRY: Duration = Duration::from_secs(30);
@@ -72,11 +72,8 @@ fn start<'a>(
 }
 
 fn recent_failure(view: &State, namespace: &str, group: &Group<'_>, at: Moment) -> Option<String> {
-    let is_own = |one: &&VolumeTransfer| {
-        one.kind() == VolumeTransferKind::Move
-            && one.source_node == one.node
-            && one.names().any(|name| name == first_name(group))
-    };
+    let is_own =
+        |one: &&VolumeTransfer| is_conversion(one) && one.names().any(|name| name == first_name(group));
     let last =
         transfers::of_namespace(view, namespace).filter(is_own).max_by_key(|one| one.phase_revision)?;
     let pause = if last.interruptions > 0 { RETRY_AFTER_STOP } else { RETRY };

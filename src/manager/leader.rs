@@ -102,7 +102,7 @@ impl Duties {
                     biased;
                     () = terms.cancelled() => {}
                     () = lost => {}
-                    () = self.lead(now.term, &term, &mut unheard) => {}
+                    () = self.lead(now.term, &term, log.predecessor.as_deref(), &mut unheard) => {}
                 }
                 if let Some(ended) = self.leading.send_replace(None) {
                     unheard = Some(ended.liveness.unheard(&self.core.node.view()));
@@ -126,7 +126,13 @@ impl Duties {
     }
 
     /// Runs until the term's group fails; the caller ends it when leadership is lost.
-    async fn lead(&self, term: Term, group: &TaskGroup, unheard: &mut Option<Unheard>) {
+    async fn lead(
+        &self,
+        term: Term,
+        group: &TaskGroup,
+        predecessor: Option<&str>,
+        unheard: &mut Option<Unheard>,
+    ) {
         info!(term = term.0, "elected leader; waiting for earlier entries to be applied");
         while let Err(error) = self.core.node.read_index().await {
             warn!(term = term.0, %error, "read barrier for the new term failed; retrying");
@@ -141,6 +147,9 @@ impl Duties {
         let liveness = Arc::new(Liveness::new(self.core.clock.clone(), self.core.suspect_for));
         if let Some(unheard) = unheard.take() {
             liveness.inherit(unheard);
+        }
+        if let Some(node) = predecessor.and_then(|name| view.node_named(&name.parse().ok()?)) {
+            liveness.succeed(node.id);
         }
         // Before the duty `members` records the new address.
         if self.has_moved(&view) && !self.is_any_manager_in_place(&view).await {
@@ -226,6 +235,8 @@ impl Duties {
 #[derive(Default)]
 struct LeaderLog {
     leader: Option<(Term, String)>,
+    /// The other manager that led before that one.
+    predecessor: Option<String>,
     /// Whether the absence of a leader has been logged.
     leaderless: bool,
 }
@@ -238,6 +249,7 @@ impl LeaderLog {
         if before != self.leader {
             let before = before.map(|(_, name)| name);
             info!(term = now.term.0, leader = leader.name, before, "new leader elected");
+            self.predecessor = before.filter(|name| *name != leader.name);
         }
     }
 

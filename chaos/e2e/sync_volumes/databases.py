@@ -15,12 +15,14 @@ Ask = Callable[[str], list[str]]
 # A statement may be held for any time, but a connection ends this soon after its server has fallen silent.
 SILENCE_MILLISECONDS = 3000
 CONNECT_SECONDS = 2
+# Starting a backend can take these machines seconds, and a client that gives up sooner only has it start more of them.
+LOGIN_SECONDS = 60
 
 
 @contextmanager
 def connect_postgres(address: str, port: int) -> Iterator[Ask]:
     timeouts = {
-        "connect_timeout": CONNECT_SECONDS,
+        "connect_timeout": LOGIN_SECONDS,
         "tcp_user_timeout": SILENCE_MILLISECONDS,
         "keepalives_idle": 1,
         "keepalives_interval": 1,

@@ -5,7 +5,8 @@
 //! - Only time in which the leader ran and had a quorum counts (`clock`), and not while it writes the node's record.
 //! - For five minutes, no time counts while the other managers cannot connect to the leader's agent port and no other machine is heard.
 //! - A new leader, or one that resumes after a long pause, gives every node a full lease. Thousands of agents may take
-//!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving.
+//!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving. It does not
+//!   for the machine of its predecessor, whose loss is the likely cause of the election.
 //! - Nodes that fall silent together are only suspected at first (`hold`), unless a new agent asks for the node's name.
 //! - A leader whose address has changed waits for the nodes that do not know the new one yet.
 //! - Only a limited number of nodes are marked down per lease (`limit`).
@@ -71,6 +72,8 @@ struct Contacts {
     unread: BTreeMap<NodeId, Suspension>,
     /// The most recent first contact from any node in this term.
     arrival: Duration,
+    /// The node on the machine that led before this term.
+    predecessor: Option<NodeId>,
     /// The end of the last interruption that lasted a lease or longer.
     resumed: Duration,
     /// For nodes not heard in this term, their silence in this manager's earlier terms.
@@ -236,6 +239,11 @@ impl Liveness {
         }
     }
 
+    /// Records whose machine has led until this term.
+    pub(crate) fn succeed(&self, predecessor: NodeId) {
+        lock(&self.contacts).predecessor = Some(predecessor);
+    }
+
     /// Gives every ready node [`AFTER_MOVE`] to find this manager at its new address.
     pub(crate) fn await_nodes(&self, view: &State) {
         let mut contacts = lock(&self.contacts);
@@ -353,6 +361,7 @@ impl Contacts {
             last: BTreeMap::new(),
             unread: BTreeMap::new(),
             arrival: Duration::ZERO,
+            predecessor: None,
             resumed: Duration::ZERO,
             earlier: BTreeMap::new(),
             holds: Holds::default(),
@@ -394,10 +403,11 @@ impl Contacts {
     }
 
     /// What is left of the lease that a new or resumed leader gives every node.
-    fn grace_left(&self, lease: Duration, now: Duration) -> Duration {
+    fn grace_left(&self, node: NodeId, lease: Duration, now: Duration) -> Duration {
         // Each first contact renews it, up to a limit. The end of a long interruption renews it without one.
         let last_arrival = self.arrival.min(lease * (MAX_LEASES - 1));
-        let start = last_arrival.max(self.resumed);
+        let start =
+            if self.predecessor == Some(node) { self.resumed } else { last_arrival.max(self.resumed) };
         (start + lease).saturating_sub(now)
     }
 
@@ -430,10 +440,10 @@ impl Contacts {
         held.retain(|node, _| !self.is_superseded(*node));
 
         // A node expires when the longest of its four waits is over.
-        let grace_left = self.grace_left(lease, now);
         let mut expired = Vec::new();
         for &SilentNode { node, quiet, .. } in &silent {
             let lease_left = lease.saturating_sub(quiet);
+            let grace_left = self.grace_left(node, lease, now);
             let hold_left = held.get(&node).copied().unwrap_or_default();
             let move_wait_left = self.move_wait_left(node, now);
             let left = lease_left.max(grace_left).max(hold_left).max(move_wait_left);

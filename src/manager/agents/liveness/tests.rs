@@ -260,6 +260,15 @@ fn no_node_is_judged_while_agents_still_come_to_a_new_leader() {
 }
 
 #[test]
+fn the_machine_of_the_former_leader_gets_one_lease_however_late_the_others_come() {
+    let mut leader = Leader::with(3, Some(Duration::ZERO));
+    leader.liveness.succeed(leader.nodes[2]);
+    leader.run(secs(2), |_| false);
+    leader.run(secs(10), |index| index < 2);
+    leader.assert_down([(2, LEASE.as_secs())]);
+}
+
+#[test]
 fn a_pause_does_not_count_even_before_the_timer_notices_it() {
     let leader = Leader::of(1).settled();
     leader.pass(secs(3), true);

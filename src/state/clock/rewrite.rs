@@ -216,7 +216,10 @@ fn shift_volumes(state: &mut State, shift: &Shift) {
             shift_backup(status);
         }
     });
-    edit_all(state, |pair: &mut pb::DiskPair| pair.synced_ms = shift.past(pair.synced_ms));
+    edit_all(state, |pair: &mut pb::DiskPair| {
+        pair.synced_ms = shift.past(pair.synced_ms);
+        pair.link_changed_ms = shift.past(pair.link_changed_ms);
+    });
     edit_all(state, |policy: &mut VolumePolicy| {
         if let Some(status) = &mut policy.cluster_state_status {
             shift_backup(status);

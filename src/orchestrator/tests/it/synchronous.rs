@@ -1,7 +1,10 @@
 //! Synchronous standby copies: what the leader does about them, and what it says. The simulator has their faults.
 
 use quorate_model::{JobSpec, Name, NodeId, NodeStatus, disk::DiskClaim};
-use quorate_orchestrator::{promises::admission, volumes::ideal_disks};
+use quorate_orchestrator::{
+    promises::admission,
+    volumes::{ideal_disks, moves},
+};
 use quorate_state::{
     pb::{DiskPair, DiskReport, volume_operation::Action},
     volume::{VolumeTransferPhase as Phase, disks::orders},
@@ -13,7 +16,7 @@ use crate::{
     image_copies::keep,
     scenario::{Scenario, apply},
     survival::{check, inputs, machines, pinned, promised},
-    volume_copies::{self, last, move_to, places, state},
+    volume_copies::{self, at, last, move_to, places, state},
     volumes::{database, has},
 };
 
@@ -100,8 +103,9 @@ fn turning_it_on_and_off_restarts_the_task_once_each_and_leaves_nothing_behind()
         has(&statement(&s), "Pending: ");
         has(&statement(&s), "being converted");
         lead(&mut s, 10);
-        has(&last(&s).message, "has run for a minute");
-        lead(&mut s, 80);
+        let next = moves::next(state(&s), &last(&s), at(&s));
+        assert!(matches!(&next, moves::Next::Wait(why) if why.contains("has run for a minute")), "{next:?}");
+        lead(&mut s, 60);
         assert_eq!(last(&s).phase(), Phase::Succeeded, "{:?}", last(&s));
         assert_eq!(places(&s), PROTECTED);
         assert_eq!((state(&s).tasks_of(s.job).count(), pairs(&s).len()), (tasks, disks));

@@ -62,9 +62,15 @@ fn notify(sessions: &Sessions, event: &Event, before: Option<&State>, after: &St
                 handle.superseded.cancel();
             }
         }
+        // An earlier session may have written older facts.
+        Object::Node(node) => {
+            if let Some(handle) = sessions.get(&node.id) {
+                handle.record_outdated.notify_one();
+            }
+        }
         // The cluster version may have risen, which lets sessions store deferred facts.
         Object::Settings(_) => sessions.values().for_each(|handle| handle.record_outdated.notify_one()),
-        Object::Node(_) | Object::Job(_) | Object::Manager(_) | Object::Resource(_) => {}
+        Object::Job(_) | Object::Manager(_) | Object::Resource(_) => {}
     }
 }
 

@@ -29,12 +29,14 @@ pub(super) struct Admitted {
     pub(super) record: RecordUpdates,
 }
 
-/// What has yet to be written to the node's record.
+/// What the node's record should say.
 pub(super) struct RecordUpdates {
     /// Identity of the agent's data directory.
     agent: String,
-    /// The agent's newest facts.
+    /// The agent's newest facts, until they are registered.
     facts: Option<Box<pb::NodeFacts>>,
+    /// The facts that this session registered last.
+    registered: Box<NodeFacts>,
     deferred: Option<Box<DeferredFacts>>,
     /// Whether the node is stalled, once the session has shown it.
     stalled: Option<bool>,
@@ -54,6 +56,14 @@ struct Registration {
     facts: NodeFacts,
     /// Whether that node is ready and has these facts.
     is_current: bool,
+    deferred: Option<Box<DeferredFacts>>,
+}
+
+/// A node whose record has the agent's facts.
+struct Registered {
+    node: NodeId,
+    name: Name,
+    facts: Box<NodeFacts>,
     deferred: Option<Box<DeferredFacts>>,
 }
 
@@ -90,12 +100,13 @@ impl Session {
             // Most often: this manager just lost its leadership.
             self.send(self.dispatcher.redirect()).await?;
         }
-        let (node, name, deferred) = registered?;
+        let Registered { node, name, facts, deferred } = registered?;
         // An abandoned attempt must not supersede the session of a later one.
         if self.outbox.is_closed() {
             return Ok(None);
         }
-        let record = RecordUpdates { agent: hello.agent_id.clone(), facts: None, deferred, stalled: None };
+        let agent = hello.agent_id.clone();
+        let record = RecordUpdates { agent, facts: None, registered: facts, deferred, stalled: None };
         Ok(Some(Admitted { node, name, claim, record }))
     }
 
@@ -114,10 +125,7 @@ impl Session {
     }
 
     /// Validates the agent and writes its facts to the log if they changed.
-    async fn register(
-        &self,
-        hello: &pb::Hello,
-    ) -> Result<(NodeId, Name, Option<Box<DeferredFacts>>), SessionError> {
+    async fn register(&self, hello: &pb::Hello) -> Result<Registered, SessionError> {
         let validated = validate(&self.dispatcher.core.node.view(), hello);
         let Registration { name, known, facts, is_current, deferred } = match validated {
             Ok(registration) => registration,
@@ -127,12 +135,12 @@ impl Session {
         if let Some(node) = known {
             self.leading.liveness.heard(node);
             if is_current {
-                return Ok((node, name, deferred));
+                return Ok(Registered { node, name, facts: Box::new(facts), deferred });
             }
         }
-        match self.write_record(known, &name, &hello.agent_id, facts).await {
+        match self.write_record(known, &name, &hello.agent_id, facts.clone()).await {
             Ok(committed) => match committed.receipt {
-                Receipt::Node { id } => Ok((id, name, deferred)),
+                Receipt::Node { id } => Ok(Registered { node: id, name, facts: Box::new(facts), deferred }),
                 other => self.refuse(Reason::Internal, format!("unexpected receipt {other:?}")).await,
             },
             Err(WriteError::Rejected(rejection @ Rejection::NodeNameTaken { .. })) => {
@@ -185,7 +193,7 @@ impl Session {
         loop {
             open.handle.record_outdated.notified().await;
             Box::pin(self.write_facts(open)).await?;
-            Box::pin(self.write_stalled(open)).await?;
+            Box::pin(self.correct_record(open)).await?;
         }
     }
 
@@ -200,32 +208,41 @@ impl Session {
             let node = open.source.name.to_string();
             pb::Hello { node, agent_id: record.agent.clone(), facts: Some(facts), ..pb::Hello::default() }
         };
-        let (_, _, deferred) = self.register(&hello).await?;
-        lock(&open.record).deferred = deferred;
+        let Registered { facts, deferred, .. } = self.register(&hello).await?;
+        let mut record = lock(&open.record);
+        record.registered = facts;
+        record.deferred = deferred;
         Ok(())
     }
 
-    /// Sets or clears the node's `stalled` condition, if the cluster version can store it.
-    async fn write_stalled(&self, open: &Open) -> Result<(), SessionError> {
-        let Some(stalled) = lock(&open.record).stalled else { return Ok(()) };
-        let outdated = {
-            let view = self.dispatcher.core.node.view();
-            let node = view
-                .node(open.node)
-                .filter(|node| node.status == NodeStatus::Ready && view.has(Feature::StalledNodes));
-            node.filter(|node| node.facts.conditions.contains_key(&NodeCondition::Stalled) != stalled)
-                .cloned()
+    /// Writes the registered facts again if the record differs, with the `stalled` condition if the cluster version can
+    /// store it. A write of an earlier session can commit after this session has found the record current.
+    async fn correct_record(&self, open: &Open) -> Result<(), SessionError> {
+        let (agent, mut facts, shown) = {
+            let record = lock(&open.record);
+            (record.agent.clone(), (*record.registered).clone(), record.stalled)
         };
-        let Some(node) = outdated else { return Ok(()) };
-        let mut facts = node.facts.clone();
-        if stalled {
-            tracing::warn!(node = %node.name, "{}", stalls::DESCRIPTION);
-            facts.conditions.insert(NodeCondition::Stalled, stalls::DESCRIPTION.to_owned());
-        } else {
-            facts.conditions.remove(&NodeCondition::Stalled);
+        let (node, can_store_stall) = {
+            let view = self.dispatcher.core.node.view();
+            (view.node(open.node).cloned(), view.has(Feature::StalledNodes))
+        };
+        let Some(node) = node.filter(|node| node.status == NodeStatus::Ready && node.agent == agent) else {
+            return Ok(());
+        };
+        let was_stalled = node.facts.conditions.get(&NodeCondition::Stalled);
+        let stall = match (shown.filter(|_| can_store_stall), was_stalled) {
+            (Some(true), None) => {
+                tracing::warn!(node = %node.name, "{}", stalls::DESCRIPTION);
+                Some(stalls::DESCRIPTION.to_owned())
+            }
+            (Some(false), _) => None,
+            (_, stored) => stored.cloned(),
+        };
+        facts.conditions.remove(&NodeCondition::Stalled);
+        facts.conditions.extend(stall.map(|text| (NodeCondition::Stalled, text)));
+        if facts != node.facts {
+            self.write_record(Some(open.node), &node.name, &agent, facts).await?;
         }
-        let agent = lock(&open.record).agent.clone();
-        self.write_record(Some(open.node), &node.name, &agent, facts).await?;
         Ok(())
     }
 }

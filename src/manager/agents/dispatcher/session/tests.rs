@@ -347,6 +347,24 @@ async fn capabilities_are_stored_once_the_cluster_version_allows_them() {
 }
 
 #[tokio::test]
+async fn facts_of_an_earlier_hello_that_commit_late_are_corrected() {
+    let bed = Bed::new().await;
+    bed.dispatcher.start_term(bed.leading.fence.term, &bed.group);
+    let (session, mut answers) = bed.session(8);
+    let has_runtime = |view: &State| view.nodes().all(|node| !node.facts.runtimes.is_empty());
+    beside(session.run(hello(), inbound(Vec::new())), async {
+        read(&mut answers, |body| is_set(&body).then_some(())).await;
+        let node = bed.core.node.view().nodes().next().unwrap().clone();
+        let mut facts = node.facts.clone();
+        facts.runtimes.clear();
+        let (name, agent) = (node.name.clone(), node.agent.clone());
+        bed.write(Command::RegisterNode { name, agent, facts: facts.into() }).await;
+        bed.reaches(|view| view.node(node.id).unwrap().changed > node.changed && has_runtime(view)).await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn no_lease_is_granted_while_a_verdict_waits_to_commit() {
     let bed = Bed::new().await;
     let (session, _answers) = bed.session(8);

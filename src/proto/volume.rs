@@ -4,7 +4,9 @@ use std::sync::LazyLock;
 
 use crate::{
     agent::NodeVolume,
-    common::{CopyOf, CopyRole, SyncState, VolumeOptions, VolumeTransfer, VolumeTransferPhase},
+    common::{
+        CopyOf, CopyRole, SyncState, VolumeOptions, VolumeTransfer, VolumeTransferKind, VolumeTransferPhase,
+    },
     state::{DiskPair, PairedDisk, VolumeRecord},
 };
 
@@ -124,6 +126,12 @@ impl VolumeTransfer {
     #[must_use]
     pub fn is_active(&self) -> bool {
         !matches!(self.phase(), VolumeTransferPhase::Succeeded | VolumeTransferPhase::Failed)
+    }
+
+    /// Whether it is a move that only takes volumes onto a synchronous disk or off one.
+    #[must_use]
+    pub fn is_conversion(&self) -> bool {
+        self.kind() == VolumeTransferKind::Move && self.source_node == self.node
     }
 
     /// The names of its volumes.

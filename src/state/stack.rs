@@ -20,7 +20,7 @@ pub(crate) use self::repin::record_pin;
 pub use self::{
     apply::{STALE_BASIS, basis, write_of},
     contents::{decode_spec, is_recorded, route_secrets, snapshot, versions},
-    health::{has_exited, is_held_by_user, was_healthy},
+    health::{has_been_healthy, has_exited, is_held_by_user, was_healthy},
     history::{MAX_REVISIONS, rollback_target},
     transfers::{awaited_restore, transfers_started_at},
 };

@@ -25,7 +25,7 @@ use crate::{
     volumes::{
         ideal_disks,
         mirror::Ending,
-        moves::synchronous::{FIRST_MINUTE, is_conversion},
+        moves::synchronous::FIRST_MINUTE,
         orders::{Order, Runner, Work},
         standby::confirmations::LastConfirmed,
     },
@@ -98,7 +98,7 @@ impl Settling<'_> {
                 .timeline
                 .state()
                 .list::<VolumeTransfer>("")
-                .any(|one| one.is_active() && is_conversion(one));
+                .any(|one| one.is_active() && one.is_conversion());
             let wait = if is_converting { FIRST_MINUTE + COPY_WAIT } else { COPY_WAIT };
             let last_look = Some(idle_since.saturating_add(wait)).filter(|at| *at > self.timeline.now());
             let Some(next) = timer.or(last_look) else { return Ok(()) };

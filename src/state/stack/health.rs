@@ -1,7 +1,7 @@
 //! Whether a revision has worked, and so is worth returning to. This is not the stack's status: a revision that has run
 //! well stays healthy while its services are stopped or their node is down.
 
-use quorate_model::{Job, JobSpec, JobStatus, JobVersion, Task, TaskState};
+use quorate_model::{Job, JobSpec, JobStatus, JobVersion, Name, Task, TaskState};
 
 use super::decode_spec;
 use crate::{
@@ -29,6 +29,12 @@ pub fn was_healthy(state: &State, revision: &StackRevision) -> bool {
         (is_idle && !is_part_of_release)
             || decode_spec(recorded).is_some_and(|spec| has_worked(state, &job, &spec))
     })
+}
+
+/// Whether any revision of a stack [was healthy](was_healthy). Until then, a takeover can be reverted.
+#[must_use]
+pub fn has_been_healthy(state: &State, namespace: &Name, stack: &str) -> bool {
+    state.stack_revisions(namespace, stack).any(|revision| was_healthy(state, revision))
 }
 
 /// The newest revision with its final result, for when the next one replaces it. A service that has exited by itself is

@@ -7,7 +7,7 @@ use quorate_model::{
 };
 
 use super::{
-    CopyRole, Demand, copies,
+    CopyRole, Demand, VolumeTransfer, copies,
     groups::Group,
     locations::{claims, mounts},
     not_found,
@@ -104,7 +104,12 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     let VolumeDelete { namespace, name, force } = delete;
     let state = &*tx.state;
     let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?.clone();
-    transfers::require_idle(state, namespace, name)?;
+    // Nobody has ordered a conversion, so nobody should have to cancel it.
+    let is_own_conversion = |one: &&VolumeTransfer| one.is_conversion() && one.names().any(|own| own == name);
+    let conversion = transfers::active(state, namespace, name).filter(is_own_conversion).cloned();
+    if conversion.is_none() {
+        transfers::require_idle(state, namespace, name)?;
+    }
     if copies::is_path_on_disk(record.spec()) && !force {
         return Err(super::wrong_state(format!(
             "the files of {} are in a synchronous volume: turn standby.sync off to put them back, or pass --force to keep \
@@ -147,6 +152,11 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     }
     crate::fencing::stranded::record(tx, &unfinished);
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &lost, tx.events)?;
+    if let Some(conversion) = conversion {
+        transfers::fail(tx, conversion, &format!("volume {name} is deleted"));
+    }
+    // The end of a conversion can change the record.
+    let record = tx.state.volume(namespace, name).cloned().unwrap_or(record);
     copies::release_standby(tx, record.spec());
     copies::erase(tx, &record);
     if is_awaited_path {

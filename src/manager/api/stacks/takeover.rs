@@ -43,8 +43,8 @@ fn has_jobs(view: &State, stack: &Stack) -> bool {
 
 /// Whether a stack has worked, so that no takeover is left to decide about.
 fn has_worked(view: &State, stack: &Stack) -> bool {
-    let mut revisions = view.stack_revisions(&stack.namespace, stack.name.as_str());
-    has_jobs(view, stack) && revisions.any(|revision| quorate_state::stack::was_healthy(view, revision))
+    has_jobs(view, stack)
+        && quorate_state::stack::has_been_healthy(view, &stack.namespace, stack.name.as_str())
 }
 
 fn node_named<'a>(view: &'a State, text: &str) -> Result<&'a Node, ApiError> {

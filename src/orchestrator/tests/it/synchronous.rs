@@ -3,21 +3,24 @@
 use quorate_model::{JobSpec, Name, NodeId, NodeStatus, disk::DiskClaim};
 use quorate_orchestrator::{
     promises::admission,
-    volumes::{ideal_disks, moves},
+    volumes::{ideal_disks, moves, standby::problems},
 };
 use quorate_state::{
-    pb::{DiskPair, DiskReport, volume_operation::Action},
-    volume::{VolumeTransferPhase as Phase, disks::orders},
+    pb::{DiskPair, DiskReport, StackApply, stack_operation, volume_operation::Action},
+    stack::write_of,
+    volume::{VolumeTransfer, VolumeTransferPhase as Phase, disks::orders, groups::Group},
 };
 use quorate_wire::{agent::DiskStatus, api::SurvivalVerdict};
 
 use crate::{
+    cluster::service,
     conditions::{in_shop, summary},
     image_copies::keep,
+    paths::{named, only_on},
     scenario::{Scenario, apply},
     survival::{check, inputs, machines, pinned, promised},
-    volume_copies::{self, at, last, move_to, places, state},
-    volumes::{database, has},
+    volume_copies::{self, DATA, at, last, move_to, places, state},
+    volumes::{create, database, delete, has},
 };
 
 const PROTECTED: &str = "Standby@n1 web.data.0@n0";
@@ -111,6 +114,56 @@ fn turning_it_on_and_off_restarts_the_task_once_each_and_leaves_nothing_behind()
         assert_eq!((state(&s).tasks_of(s.job).count(), pairs(&s).len()), (tasks, disks));
         assert_eq!(summary(&s.cluster), "Healthy");
     }
+}
+
+#[test]
+fn a_volume_can_be_deleted_while_its_conversion_waits() {
+    let mut s = deployed(false);
+    s.run(apply(spec(true)), 0);
+    lead(&mut s, 10);
+    assert!(last(&s).is_active());
+    has(&s.refused(delete(DATA, false)), "stop the job first");
+    s.cluster.scale(0);
+    s.wait(20);
+    assert!(last(&s).is_active());
+
+    s.run(delete(DATA, false), 0);
+    lead(&mut s, 10);
+    assert_eq!(last(&s).phase(), Phase::Failed);
+    assert_eq!((places(&s).as_str(), pairs(&s).len()), ("", 0));
+}
+
+/// A takeover fills ordinary volumes, and must find them there if it has to give the data back.
+#[test]
+fn a_new_stack_is_converted_only_once_it_has_been_healthy() {
+    let mut s = machines();
+    ["n0", "n1", "n2"].into_iter().for_each(|node| report_obstacle(&mut s, node, ""));
+    s.run(create(DATA, 0, "n0"), 0);
+    let stack = |specs: &[JobSpec]| {
+        let writes = specs.iter().filter_map(|spec| write_of(&apply(spec.clone()), None)).collect();
+        let change =
+            StackApply { namespace: "default".into(), stack: "shop".into(), writes, ..Default::default() };
+        stack_operation::Action::Apply(change)
+    };
+    let working = in_shop(pinned(named("front", service(1))));
+    let homeless = only_on("n9", working.clone());
+
+    s.run(stack(&[spec(true), homeless]), 0);
+    lead(&mut s, 90);
+    assert_eq!(state(&s).count::<VolumeTransfer>(), 0);
+    let problem = |s: &Scenario| {
+        let group = Group::containing(state(s), "default", DATA);
+        problems::of_sync(state(s), "default", &group, at(s).now)
+    };
+    has(&problem(&s).unwrap().1, "once stack shop is healthy");
+
+    s.run(stack(&[spec(true), working]), 0);
+    keep(&mut s.cluster, None);
+    has(&statement(&s), "Pending: ");
+    lead(&mut s, 40);
+    assert_eq!(last(&s).phase(), Phase::Succeeded);
+    assert!(pairs(&s)[0].is_in_sync());
+    assert_eq!(problem(&s), None);
 }
 
 #[test]

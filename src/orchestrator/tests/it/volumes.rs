@@ -45,7 +45,7 @@ pub(crate) fn database(replicas: u32, gib: u64) -> JobSpec {
     mounting(service(replicas), VolumeOptions { per_slot: true, ..sized(gib) })
 }
 
-fn create(name: &str, gib: u64, node: &str) -> Action {
+pub(crate) fn create(name: &str, gib: u64, node: &str) -> Action {
     let namespace = "default".into();
     let options = Some(sized(gib));
     Action::Create(pb::VolumeCreate { namespace, name: name.into(), options, node: node.into(), image: None })

@@ -7,7 +7,7 @@ use quorate_model::{Task, TaskState, fencing::BRIEF_DELAY};
 use quorate_state::{
     State,
     pb::TransferStepKind as Step,
-    volume::{self, VolumeTransfer, VolumeTransferKind, disks, groups::Group, moves},
+    volume::{self, VolumeTransfer, disks, groups::Group, moves},
 };
 
 use super::{Next, borrowed, fail, give_way, phase_began, when_copied};
@@ -78,12 +78,6 @@ pub(super) fn awaited_calm(
         task.is_live() && (task.status.state < TaskState::Running || (is_young && !has_failed_before))
     };
     let starting =
-        group.placed_tasks(view).into_iter().find(is_starting).filter(|_| is_conversion(transfer))?;
+        group.placed_tasks(view).into_iter().find(is_starting).filter(|_| transfer.is_conversion())?;
     Some(format!("waiting until task {} has run for a minute", starting.id))
-}
-
-/// Whether a move only takes volumes onto a synchronous disk or off one.
-#[must_use]
-pub(crate) fn is_conversion(transfer: &VolumeTransfer) -> bool {
-    transfer.kind() == VolumeTransferKind::Move && transfer.source_node == transfer.node
 }

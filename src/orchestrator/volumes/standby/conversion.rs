@@ -2,12 +2,13 @@
 //!
 //! The move stays within the group's node. Like any other, it stops the tasks once, and can fail at any step without harm.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use quorate_model::{Node, proto::moment};
+use quorate_model::{JobSpec, Node, proto::moment};
 use quorate_state::{
     State,
     pb::{Conversion, MoveStart, volume_operation::Action},
+    stack::has_been_healthy,
     volume::{
         self, VolumeTransfer, VolumeTransferPhase, copies, disks,
         groups::Group,
@@ -17,7 +18,7 @@ use quorate_state::{
 };
 
 use super::{Blocker, Next, Protected};
-use crate::volumes::{Moment, destination, first_name, moves::synchronous::is_conversion};
+use crate::volumes::{Moment, destination, first_name};
 
 /// The pause after a conversion has failed without stopping a task.
 const RETRY: Duration = Duration::from_secs(30);
@@ -73,7 +74,7 @@ fn start<'a>(
 
 fn recent_failure(view: &State, namespace: &str, group: &Group<'_>, at: Moment) -> Option<String> {
     let is_own =
-        |one: &&VolumeTransfer| is_conversion(one) && one.names().any(|name| name == first_name(group));
+        |one: &&VolumeTransfer| one.is_conversion() && one.names().any(|name| name == first_name(group));
     let last =
         transfers::of_namespace(view, namespace).filter(is_own).max_by_key(|one| one.phase_revision)?;
     let pause = if last.interruptions > 0 { RETRY_AFTER_STOP } else { RETRY };
@@ -97,11 +98,25 @@ impl<'a> Protected<'a, '_> {
     }
 
     pub(super) fn conversion(&self, at: Moment) -> Next<'a> {
-        if self.options.sync {
-            start(self.view, self.namespace, self.group, at, || self.first_standby_node())
-        } else {
-            off(self.view, self.namespace, self.group, at)
+        if !self.options.sync {
+            return off(self.view, self.namespace, self.group, at);
         }
+        match start(self.view, self.namespace, self.group, at, || self.first_standby_node()) {
+            Next::Propose(_) if self.unproven_stack().is_some() => Next::Rest,
+            step => step,
+        }
+    }
+
+    /// A stack of the group that has never been healthy. If it has taken over a Docker Compose project, it may still have to
+    /// give the data back, which needs that where it is.
+    pub(super) fn unproven_stack(&self) -> Option<&str> {
+        let is_unproven = |spec: &&Arc<JobSpec>| {
+            let stack = &spec.job_options.stack;
+            let has_revision = self.view.stack_revision(&spec.namespace, stack).is_some();
+            has_revision && !has_been_healthy(self.view, &spec.namespace, stack)
+        };
+        let unproven = self.group.jobs.iter().filter_map(|job| job.spec()).find(is_unproven)?;
+        Some(&unproven.job_options.stack)
     }
 
     /// Why the group cannot be put on a disk.

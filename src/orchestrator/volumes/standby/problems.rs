@@ -132,10 +132,13 @@ impl Protected<'_, '_> {
                 // The synchronous copy protects it meanwhile.
                 Next::Blocked(_) => {}
                 _ => {
-                    return Some((
-                        Reason::Copying,
-                        format!("its data is being converted for {kind} standby copy"),
-                    ));
+                    let message = match self.unproven_stack().filter(|_| self.options.sync) {
+                        Some(stack) => format!(
+                            "its data will be converted for {kind} standby copy once stack {stack} is healthy"
+                        ),
+                        None => format!("its data is being converted for {kind} standby copy"),
+                    };
+                    return Some((Reason::Copying, message));
                 }
             }
         }

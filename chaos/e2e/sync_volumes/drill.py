@@ -33,7 +33,13 @@ STALL = "stall after the standby's power cut"
 STALL_WITH_LEADER = f"{STALL}, when it held the leader"
 TARGET_SECONDS = {START: 8, START_WITH_LEADER: 8, STALL: 4, STALL_WITH_LEADER: 4}
 START_FIGURES = {"primary": START, "leading-primary": START_WITH_LEADER}
-GAP_FIGURES = {"primary": OUTAGE, "leading-primary": OUTAGE, "standby": STALL, "leading-standby": STALL_WITH_LEADER}
+GAP_FIGURES = {
+    "primary": OUTAGE,
+    "leading-primary": OUTAGE,
+    "standby": STALL,
+    "catch-up-standby": STALL,
+    "leading-standby": STALL_WITH_LEADER,
+}
 
 wait = Wait(LONGEST_FAULT_SECONDS)
 

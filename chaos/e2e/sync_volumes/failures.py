@@ -1,5 +1,6 @@
 """Scenarios in which machines, nodes or disks fail under a synchronous volume."""
 
+import re
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -10,6 +11,7 @@ from e2e.harness.kernels.machine import Machine
 from e2e.harness.wait import Wait
 from e2e.sync_volumes.databases import POSTGRES, SQLITE
 from e2e.sync_volumes.engine_log import start_requests
+from e2e.sync_volumes.faults import BALLAST_MEBIBYTES
 from e2e.sync_volumes.stack import DIRECTORIES, IN_SYNC, Roles, Stack
 
 # A write that the application has not synced is safe after this time.
@@ -54,6 +56,29 @@ def replace_standby(bed: Bed) -> None:
         stack.until_protected()
         slowly.until("the old copy to be removed", lambda: "quorate-" not in before.standby.run("drbdsetup show all"))
         stack.fail_over()
+
+
+def received_mebibytes(machine: Machine) -> int:
+    """What its only DRBD device has got from the peer since it was attached."""
+    return sum(int(kibibytes) for kibibytes in re.findall(r" nr:(\d+)", machine.run("cat /proc/drbd"))) // 1024
+
+
+def interrupted_catch_up(bed: Bed) -> None:
+    """A standby that loses power while it catches up has every block in the end, also those that it had not flushed."""
+    stack = Stack(bed)
+    stack.up()
+    roles = stack.until_protected()
+    standby = roles.standby
+    standby.cut_power()
+    checksum = stack.write_ballast(BALLAST_MEBIBYTES).checked().stdout
+    standby.power_on()
+    standby.until_booted()
+    Wait(120, interval=0.1).until("the catch-up to begin", lambda: received_mebibytes(standby) > BALLAST_MEBIBYTES // 8)
+    standby.cut_power()
+    expect("/Inconsistent" in roles.primary.run("cat /proc/drbd"), "the ballast is too small, for the catch-up has ended")
+    bed.heal()
+    stack.fail_over()
+    expect_equal("the large file on the standby", stack.inside("md5sum /named/ballast").checked().stdout, checksum)
 
 
 def expect_undisturbed(stack: Stack, roles: Roles, since: float, event: str) -> None:

@@ -19,6 +19,7 @@ SCENARIOS = {
     "drain": changes.drain,
     "unsynced": failures.unsynced,
     "replace-standby": failures.replace_standby,
+    "interrupted-catch-up": failures.interrupted_catch_up,
     "no-quorum": failures.no_quorum,
     "agent-restart": failures.agent_restart,
     "full-primary": failures.full_primary,

@@ -12,12 +12,15 @@ use quorate_base::durable;
 use quorate_wire::agent::DiskLink;
 use serde::{Deserialize, Serialize};
 
+use super::files::{after_catch_up, before_catch_up};
 use crate::volumes::disk::private_dir;
 
 const DIRECTORY: &str = "/run/quorate-disks";
 /// Debian's `/etc/drbd.conf` includes it.
 const INCLUDING_FILE: &str = "/etc/drbd.d/quorate.res";
 const RECORD_EXTENSION: &str = "json";
+/// A link to the disk's directory, whose own path may not be safe in a handler.
+const LINK_EXTENSION: &str = "files";
 
 /// A disk that fails is given up, so that the other one serves. Holes stay holes when a new standby is filled.
 const DISK_OPTIONS: [(&str, &str); 7] = [
@@ -30,23 +33,23 @@ const DISK_OPTIONS: [(&str, &str); 7] = [
     ("c-max-rate", "2G"),
 ];
 /// A silent peer is noticed within 2.5 s, and one whose disk hangs within 9 s. Timeouts are in tenths of a second.
+///
+/// `timeout` must exceed those 2.5 s: each time a blocked send reaches it, the wait for the peer's answer to a ping starts over.
 const NET_OPTIONS: [(&str, &str); 9] = [
     ("protocol", "C"),
     ("ping-int", "1"),
     ("ping-timeout", "15"),
-    ("timeout", "9"),
-    ("ko-count", "10"),
+    ("timeout", "30"),
+    ("ko-count", "3"),
     ("connect-int", "1"),
     ("max-buffers", "8000"),
     ("max-epoch-size", "8000"),
     ("cram-hmac-alg", "sha256"),
 ];
 /// Events that need no reaction, because the agent reads the state.
-const IGNORED_EVENTS: [&str; 11] = [
+const IGNORED_EVENTS: [&str; 9] = [
     "unfence-peer",
     "before-resync-source",
-    "before-resync-target",
-    "after-resync-target",
     "initial-split-brain",
     "split-brain",
     "out-of-sync",
@@ -171,13 +174,18 @@ impl Attachment {
 
     pub(super) fn save(&self) -> io::Result<()> {
         private_dir(DIRECTORY.as_ref())?;
+        let link = file(&self.id, LINK_EXTENSION);
+        if !fs::read_link(&link).is_ok_and(|target| target == self.directory) {
+            let _absent = fs::remove_file(&link);
+            std::os::unix::fs::symlink(&self.directory, link)?;
+        }
         let host = nix::unistd::gethostname()?;
         durable::replace_private(&file(&self.id, "res"), self.resource(&host.to_string_lossy()).as_bytes())?;
         durable::replace_private(&file(&self.id, RECORD_EXTENSION), &serde_json::to_vec(self)?)
     }
 
     pub(super) fn forget(&self) {
-        for extension in ["res", RECORD_EXTENSION] {
+        for extension in ["res", LINK_EXTENSION, RECORD_EXTENSION] {
             let _absent = fs::remove_file(file(&self.id, extension));
         }
     }
@@ -190,6 +198,12 @@ impl Attachment {
     fn resource(&self, host: &str) -> String {
         let name = resource_name(&self.id);
         let ignored = statements(&IGNORED_EVENTS.map(|event| (event, "\"exit 0\"")));
+        let directory = file(&self.id, LINK_EXTENSION);
+        let handler = |script: String| format!("\"cd {} && {script}\"", directory.display());
+        let catch_up = statements(&[
+            ("before-resync-target", &handler(before_catch_up())),
+            ("after-resync-target", &handler(after_catch_up())),
+        ]);
         let disk = statements(&DISK_OPTIONS);
         let fencing = self.guard.fencing();
         let net = statements(&NET_OPTIONS);
@@ -209,7 +223,7 @@ impl Attachment {
         // A handler that fails leaves the writes suspended, until the agent has asked the cluster.
         format!(
             "resource {name} {{
-  handlers {{ fence-peer \"exit 1\"; {ignored} }}
+  handlers {{ fence-peer \"exit 1\"; {catch_up} {ignored} }}
   disk {{ fencing {fencing}; {disk} }}
   net {{ shared-secret \"{secret}\"; {net} }}
   on {host} {{ {devices} address ipv4 {own}; }}

@@ -68,6 +68,10 @@ pub(super) async fn attach(id: &str, files: &Files) -> Result<Attachment, Failur
             metadata_loop.display()
         ))
         .await?;
+        if files.has_unflushed_catch_up() {
+            tracing::warn!(disk = id, "a catch-up was cut short, so the disk needs a full copy");
+            setup(&format!("invalidate {minor}")).await?;
+        }
         let directory = files.directory().to_owned();
         let disk = Attachment {
             id: id.to_owned(),
@@ -143,6 +147,8 @@ impl Attachment {
     }
 
     pub(super) async fn promote(&mut self, promotion: Promotion) -> Result<(), Failure> {
+        // Otherwise the next boot would invalidate the only current copy.
+        self.files().flush_catch_up().await?;
         self.set_guard(if promotion == Promotion::Guarded { Guard::On } else { Guard::Off }).await?;
         let force = if promotion == Promotion::Forced { "--force" } else { "" };
         setup(&format!("primary {} {force}", self.minor)).await

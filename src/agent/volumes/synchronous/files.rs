@@ -22,6 +22,21 @@ const INCONSISTENT: i32 = 5;
 /// In DRBD's metadata, the flags of a disk that is whole and was up to date.
 const UP_TO_DATE_FLAGS: u32 = 0x11;
 
+const DATA: &str = "data.img";
+/// Exists while the data file may have blocks from a catch-up that are not flushed. DRBD ticks those off without a flush, so
+/// after a power cut nothing else shows that the disk lacks them.
+const UNFLUSHED: &str = "unflushed";
+
+/// What the kernel runs in a disk's directory before it catches up.
+pub(super) fn before_catch_up() -> String {
+    format!("touch {UNFLUSHED} && sync {UNFLUSHED} .")
+}
+
+/// The same afterwards. It does what [`Files::flush_catch_up`] does, and needs no agent.
+pub(super) fn after_catch_up() -> String {
+    format!("sync {DATA} && rm -f {UNFLUSHED} && sync .")
+}
+
 /// The directory of one disk.
 #[derive(Debug, Clone)]
 pub(super) struct Files(PathBuf);
@@ -82,7 +97,7 @@ impl Files {
     }
 
     pub(super) fn data(&self) -> PathBuf {
-        self.0.join("data.img")
+        self.0.join(DATA)
     }
 
     pub(super) fn metadata(&self) -> PathBuf {
@@ -111,6 +126,24 @@ impl Files {
         self.data().exists() && self.metadata().exists()
     }
 
+    pub(super) fn has_unflushed_catch_up(&self) -> bool {
+        self.0.join(UNFLUSHED).exists()
+    }
+
+    pub(super) async fn flush_catch_up(&self) -> Result<(), Failure> {
+        if !self.has_unflushed_catch_up() {
+            return Ok(());
+        }
+        let data = self.data();
+        let marker = self.0.join(UNFLUSHED);
+        blocking(move || {
+            File::open(data)?.sync_all()?;
+            fs::remove_file(&marker)?;
+            durable::sync_parent(&marker)
+        })
+        .await
+    }
+
     pub(super) fn size_bytes(&self) -> u64 {
         fs::metadata(self.data()).map_or(0, |found| found.len())
     }
@@ -124,8 +157,8 @@ impl Files {
         let bytes = aligned_size(order);
         blocking(move || {
             private_dir(&files.mount_point())?;
-            for file in [files.metadata(), files.data(), new.clone()].into_iter().filter(|file| file.exists())
-            {
+            let earlier = [files.metadata(), files.data(), new.clone(), files.0.join(UNFLUSHED)];
+            for file in earlier.into_iter().filter(|file| file.exists()) {
                 fs::remove_file(file)?;
             }
             if is_primary {

@@ -126,17 +126,15 @@ pub async fn sync_obstacle() -> Option<String> {
     }
 }
 
-/// The program that the kernel runs for every device. `None` if there is none.
+/// The program that the kernel runs for every device. `None` while the module is not loaded.
 fn helper() -> Option<String> {
-    let helper = fs::read_to_string(HELPER_PARAMETER).ok()?.trim().to_owned();
-    Some(helper).filter(|helper| !matches!(helper.as_str(), "" | "disabled"))
+    Some(fs::read_to_string(HELPER_PARAMETER).ok()?.trim().to_owned())
 }
 
 fn foreign_helper() -> Option<String> {
     let other = helper().filter(|helper| !helper.ends_with("/drbdadm"))?;
     Some(format!(
-        "its kernel asks {other} whether a primary may write alone, which can lose writes: set {HELPER_PARAMETER} to \
-         /sbin/drbdadm"
+        "its DRBD helper is {other:?}, which can lose writes: set {HELPER_PARAMETER} to /sbin/drbdadm"
     ))
 }
 

@@ -114,6 +114,14 @@ impl Attachment {
         Some((device, status))
     }
 
+    pub(super) async fn flush_catch_up(&self) -> Result<(), Failure> {
+        let minor = self.minor;
+        let is_whole = move || {
+            kernel::status(minor).is_some_and(|status| matches!(status.data, Data::UpToDate | Data::Outdated))
+        };
+        self.files().flush_catch_up(is_whole).await
+    }
+
     async fn set_guard(&mut self, guard: Guard) -> Result<(), Failure> {
         setup(&format!("disk-options {} --fencing={}", self.minor, guard.fencing())).await?;
         self.guard = guard;
@@ -148,7 +156,7 @@ impl Attachment {
 
     pub(super) async fn promote(&mut self, promotion: Promotion) -> Result<(), Failure> {
         // Otherwise the next boot would invalidate the only current copy.
-        self.files().flush_catch_up().await?;
+        self.flush_catch_up().await?;
         self.set_guard(if promotion == Promotion::Guarded { Guard::On } else { Guard::Off }).await?;
         let force = if promotion == Promotion::Forced { "--force" } else { "" };
         setup(&format!("primary {} {force}", self.minor)).await

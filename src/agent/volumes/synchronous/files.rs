@@ -26,6 +26,8 @@ const DATA: &str = "data.img";
 /// Exists while the data file may have blocks from a catch-up that are not flushed. DRBD ticks those off without a flush, so
 /// after a power cut nothing else shows that the disk lacks them.
 const UNFLUSHED: &str = "unflushed";
+/// Its name while the agent flushes, so that the agent never removes the marker of a catch-up that begins meanwhile.
+const FLUSHING: &str = "flushing";
 
 /// What the kernel runs in a disk's directory before it catches up.
 pub(super) fn before_catch_up() -> String {
@@ -34,7 +36,7 @@ pub(super) fn before_catch_up() -> String {
 
 /// The same afterwards. It does what [`Files::flush_catch_up`] does, and needs no agent.
 pub(super) fn after_catch_up() -> String {
-    format!("sync {DATA} && rm -f {UNFLUSHED} && sync .")
+    format!("sync {DATA} && rm -f {UNFLUSHED} {FLUSHING} && sync .")
 }
 
 /// The directory of one disk.
@@ -64,6 +66,10 @@ fn extend(data: &Path, metadata: &Path, bytes: u64) -> io::Result<()> {
         file.sync_all()?;
     }
     Ok(())
+}
+
+fn unless_absent(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), Failure> {
@@ -126,20 +132,33 @@ impl Files {
         self.data().exists() && self.metadata().exists()
     }
 
-    pub(super) fn has_unflushed_catch_up(&self) -> bool {
-        self.0.join(UNFLUSHED).exists()
+    fn markers(&self) -> [PathBuf; 2] {
+        [UNFLUSHED, FLUSHING].map(|name| self.0.join(name))
     }
 
-    pub(super) async fn flush_catch_up(&self) -> Result<(), Failure> {
-        if !self.has_unflushed_catch_up() {
+    pub(super) fn has_unflushed_catch_up(&self) -> bool {
+        self.markers().iter().any(|marker| marker.exists())
+    }
+
+    /// Removes the marker that a failed handler has left, or a catch-up that never began. It stays unless the disk `is_whole`.
+    pub(super) async fn flush_catch_up(
+        &self,
+        is_whole: impl Fn() -> bool + Send + 'static,
+    ) -> Result<(), Failure> {
+        if !self.has_unflushed_catch_up() || !is_whole() {
             return Ok(());
         }
         let data = self.data();
-        let marker = self.0.join(UNFLUSHED);
+        let [unflushed, flushing] = self.markers();
         blocking(move || {
+            unless_absent(fs::rename(unflushed, &flushing))?;
+            // A catch-up may have begun before the marker was renamed.
+            if !is_whole() {
+                return Ok(());
+            }
             File::open(data)?.sync_all()?;
-            fs::remove_file(&marker)?;
-            durable::sync_parent(&marker)
+            unless_absent(fs::remove_file(&flushing))?;
+            durable::sync_parent(&flushing)
         })
         .await
     }
@@ -157,8 +176,8 @@ impl Files {
         let bytes = aligned_size(order);
         blocking(move || {
             private_dir(&files.mount_point())?;
-            let earlier = [files.metadata(), files.data(), new.clone(), files.0.join(UNFLUSHED)];
-            for file in earlier.into_iter().filter(|file| file.exists()) {
+            let earlier = [files.metadata(), files.data(), new.clone()];
+            for file in earlier.into_iter().chain(files.markers()).filter(|file| file.exists()) {
                 fs::remove_file(file)?;
             }
             if is_primary {
@@ -235,4 +254,36 @@ impl Files {
 async fn metadata_command(file: &Path, words: &[&OsStr]) -> Result<(), Failure> {
     let arguments = [&[file.as_os_str(), "flex-external".as_ref()], words].concat();
     run_with("drbdmeta --force - v08", &arguments, "").await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    fn run_handler(files: &Files, script: &str) {
+        let status = std::process::Command::new("sh").args(["-c", script]).current_dir(&files.0).status();
+        assert!(status.unwrap().success());
+    }
+
+    #[tokio::test]
+    async fn a_catch_up_counts_as_unflushed_until_the_whole_disk_is_flushed() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = Files::at(directory.path().to_owned());
+        File::create(files.data()).unwrap();
+        run_handler(&files, &before_catch_up());
+        files.flush_catch_up(|| false).await.unwrap();
+        assert!(files.has_unflushed_catch_up());
+
+        let was_whole = AtomicBool::new(true);
+        files.flush_catch_up(move || was_whole.swap(false, Ordering::Relaxed)).await.unwrap();
+        assert!(files.has_unflushed_catch_up());
+        run_handler(&files, &after_catch_up());
+        assert!(!files.has_unflushed_catch_up());
+
+        run_handler(&files, &before_catch_up());
+        files.flush_catch_up(|| true).await.unwrap();
+        assert!(!files.has_unflushed_catch_up());
+    }
 }

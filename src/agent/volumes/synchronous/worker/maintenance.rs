@@ -34,6 +34,11 @@ impl Worker<'_> {
         if self.chore.is_some() || device.is_suspended {
             return;
         }
+        if !device.is_primary
+            && let Err(failure) = disk.flush_catch_up().await
+        {
+            tracing::warn!(disk = self.id, error = failure.message, "upkeep has failed");
+        }
         if let Some(order) = order
             && let Err(failure) = self.grow_or_reopen(order, &disk, device).await
         {

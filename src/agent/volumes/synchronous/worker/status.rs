@@ -1,6 +1,6 @@
 //! What a worker says about its disk, to the node's volumes and to the leader.
 
-use quorate_model::disk::{DiskOrder, DiskRole, Found, Link, Step, may_pair};
+use quorate_model::disk::{Data, DiskOrder, DiskRole, Found, Link, Step, may_pair};
 use quorate_wire::agent::DiskStatus;
 
 use super::{Attempt, FAILED, Look, PATIENCE, REPEAT_PAUSE, Wish, Worker};
@@ -12,6 +12,8 @@ use crate::volumes::synchronous::upkeep::wanted_size;
 const PERCENT_STEP: u64 = 5;
 const DISPUTED: &str = "the disks have swapped their roles after the backup that the cluster was restored from: choose the \
     right copy with quorate volume promote NAME --copy COPY --force";
+const INCOMPLETE: &str = "its copy is incomplete, and only the node that had the volume before has all the data: bring that \
+    back, and do not remove it";
 const REFUSED: &str = "DRBD keeps refusing the connection: see dmesg, and run quorate doctor";
 
 impl Worker<'_> {
@@ -30,7 +32,7 @@ impl Worker<'_> {
         let is_lost = role == DiskRole::Primary && look.found == Found::Nothing && step.is_none();
         let is_receiving = is_connected && !is_mounted && role != DiskRole::Primary;
         let status = order.map(|order| {
-            let error = self.error(order, is_lost, step);
+            let error = self.error(order, look, is_lost, step);
             self.status(order, wish, look, error)
         });
         Condition {
@@ -47,7 +49,9 @@ impl Worker<'_> {
         }
     }
 
-    fn error(&self, order: &DiskOrder, is_lost: bool, step: Option<Step>) -> String {
+    fn error(&self, order: &DiskOrder, look: Look, is_lost: bool, step: Option<Step>) -> String {
+        let is_incomplete = order.role() == DiskRole::Primary
+            && look.device().is_some_and(|device| device.data == Data::Inconsistent);
         let is_lasting = |last: &&Attempt| {
             let is_current = Some(last.step) == step || self.now().since(last.last_at) < 4 * REPEAT_PAUSE;
             is_current && last.last_at.since(last.first_at) >= PATIENCE
@@ -59,6 +63,7 @@ impl Worker<'_> {
                 self.files.directory().display()
             ),
             _ if self.failed_at.is_some() => FAILED.to_owned(),
+            _ if is_incomplete => INCOMPLETE.to_owned(),
             Some(Attempt { error: Some(error), .. }) => error.clone(),
             Some(Attempt { step: Step::Connect, .. }) => REFUSED.to_owned(),
             _ => String::new(),

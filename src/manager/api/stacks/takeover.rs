@@ -7,19 +7,23 @@ mod tests;
 use std::collections::BTreeMap;
 
 use quorate_model::{
-    Feature, Invalid, JobSpec, JobStatus, Name, Node, NodeStatus, explain::abbreviate, stack::DATA_LABEL,
+    Feature, Invalid, Job, JobSpec, JobStatus, Name, Node, NodeStatus, explain::abbreviate, stack::DATA_LABEL,
 };
 use quorate_pki::Checksum;
 use quorate_state::{
     State,
     access::Permission,
     pb::{HostnamesKeep, VolumeBind, VolumeCreate, volume_operation::Action},
-    volume,
+    volume::{
+        self, VolumeTransfer, disks,
+        groups::{self, Group},
+        transfers,
+    },
 };
 use quorate_wire::{
     agent::{LocateOrder, LocatedData, TakeoverOrder},
     api::{self as pb, StackAction},
-    common::{TakeoverCopy, TakeoverPhase, TakeoverStep},
+    common::{TakeoverCopy, TakeoverPhase, TakeoverStatus, TakeoverStep},
     status::{ApiError, Reason},
 };
 
@@ -87,13 +91,22 @@ fn choose(view: &State, stack: &Stack, responses: &Responses) -> Result<Option<p
     Ok(found.pop())
 }
 
-/// Whether a volume has failed over or was moved since the switch, so that the node has only stale data to return.
+/// Whether a volume has failed over or was moved since the switch, so that the node has only stale data to return. The same
+/// goes for data that is on a synchronous disk by now, or on its way there.
 fn has_left(view: &State, stack: &Stack, takeover: &pb::StackTakeover) -> bool {
-    let switched = takeover.status.iter().filter(|status| status.phase() == TakeoverPhase::Switched);
-    switched.flat_map(|status| &status.copies).any(|copy| {
-        let record = view.volume(stack.namespace.as_str(), &copy.volume);
+    let is_switched = |status: &&TakeoverStatus| status.phase() == TakeoverPhase::Switched;
+    let Some(status) = takeover.status.as_ref().filter(is_switched) else { return false };
+    let namespace = stack.namespace.as_str();
+    let is_elsewhere = |copy: &TakeoverCopy| {
+        let record = view.volume(namespace, &copy.volume);
         record.and_then(|record| record.home()).is_some_and(|home| home != takeover.node)
-    })
+    };
+    let is_converted = |group: &Group<'_>| {
+        let mut moves = group.names().filter_map(|name| transfers::active(view, namespace, name));
+        disks::is_used_by(group) || moves.any(VolumeTransfer::is_conversion)
+    };
+    let jobs: Vec<&Job> = view.stack_jobs(&stack.namespace, stack.name.as_str()).map(AsRef::as_ref).collect();
+    status.copies.iter().any(is_elsewhere) || groups::of_jobs(view, namespace, &jobs).iter().any(is_converted)
 }
 
 impl JobApi {

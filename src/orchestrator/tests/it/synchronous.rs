@@ -133,37 +133,41 @@ fn a_volume_can_be_deleted_while_its_conversion_waits() {
     assert_eq!((places(&s).as_str(), pairs(&s).len()), ("", 0));
 }
 
+fn apply_stack(s: &mut Scenario, front: JobSpec) {
+    let writes = [spec(true), front].into_iter().filter_map(|spec| write_of(&apply(spec), None)).collect();
+    let change =
+        StackApply { namespace: "default".into(), stack: "shop".into(), writes, ..Default::default() };
+    s.run(stack_operation::Action::Apply(change), 0);
+}
+
+fn sync_problem(s: &Scenario) -> Option<String> {
+    let group = Group::containing(state(s), "default", DATA);
+    problems::of_sync(state(s), "default", &group, at(s).now).map(|(_, message)| message)
+}
+
 /// A takeover fills ordinary volumes, and must find them there if it has to give the data back.
 #[test]
-fn a_new_stack_is_converted_only_once_it_has_been_healthy() {
-    let mut s = machines();
-    ["n0", "n1", "n2"].into_iter().for_each(|node| report_obstacle(&mut s, node, ""));
-    s.run(create(DATA, 0, "n0"), 0);
-    let stack = |specs: &[JobSpec]| {
-        let writes = specs.iter().filter_map(|spec| write_of(&apply(spec.clone()), None)).collect();
-        let change =
-            StackApply { namespace: "default".into(), stack: "shop".into(), writes, ..Default::default() };
-        stack_operation::Action::Apply(change)
-    };
-    let working = in_shop(pinned(named("front", service(1))));
-    let homeless = only_on("n9", working.clone());
+fn a_new_stack_is_converted_only_once_it_has_been_healthy_or_has_run_for_long() {
+    for is_repaired in [true, false] {
+        let mut s = machines();
+        ["n0", "n1", "n2"].into_iter().for_each(|node| report_obstacle(&mut s, node, ""));
+        s.run(create(DATA, 0, "n0"), 0);
+        let front = in_shop(pinned(named("front", service(1))));
+        apply_stack(&mut s, only_on("n9", front.clone()));
+        lead(&mut s, 90);
+        assert_eq!(state(&s).count::<VolumeTransfer>(), 0);
+        has(&sync_problem(&s).unwrap(), "once stack shop is healthy, or has run for 11m");
 
-    s.run(stack(&[spec(true), homeless]), 0);
-    lead(&mut s, 90);
-    assert_eq!(state(&s).count::<VolumeTransfer>(), 0);
-    let problem = |s: &Scenario| {
-        let group = Group::containing(state(s), "default", DATA);
-        problems::of_sync(state(s), "default", &group, at(s).now)
-    };
-    has(&problem(&s).unwrap().1, "once stack shop is healthy");
-
-    s.run(stack(&[spec(true), working]), 0);
-    keep(&mut s.cluster, None);
-    has(&statement(&s), "Pending: ");
-    lead(&mut s, 40);
-    assert_eq!(last(&s).phase(), Phase::Succeeded);
-    assert!(pairs(&s)[0].is_in_sync());
-    assert_eq!(problem(&s), None);
+        if is_repaired {
+            apply_stack(&mut s, front);
+            keep(&mut s.cluster, None);
+            has(&statement(&s), "Pending: ");
+        }
+        lead(&mut s, if is_repaired { 40 } else { 600 });
+        assert_eq!(last(&s).phase(), Phase::Succeeded);
+        assert!(pairs(&s)[0].is_in_sync());
+        assert_eq!(sync_problem(&s), None);
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_model::{JobSpec, Node, proto::moment};
+use quorate_model::{JobSpec, Node, Task, proto::moment};
 use quorate_state::{
     State,
     pb::{Conversion, MoveStart, volume_operation::Action},
@@ -24,6 +24,8 @@ use crate::volumes::{Moment, destination, first_name};
 const RETRY: Duration = Duration::from_secs(30);
 /// The same if it has stopped them.
 const RETRY_AFTER_STOP: Duration = Duration::from_secs(600);
+/// How long tasks run without their copy for the sake of a takeover. By default, a deployment has failed before.
+pub(super) const TRIAL: Duration = Duration::from_secs(11 * 60);
 
 /// Whether a group has to be converted.
 pub(super) fn is_due<'a>(view: &'a State, namespace: &str, group: &Group<'a>) -> bool {
@@ -102,14 +104,19 @@ impl<'a> Protected<'a, '_> {
             return off(self.view, self.namespace, self.group, at);
         }
         match start(self.view, self.namespace, self.group, at, || self.first_standby_node()) {
-            Next::Propose(_) if self.unproven_stack().is_some() => Next::Rest,
+            Next::Propose(_) if self.stack_on_trial(at).is_some() => Next::Rest,
             step => step,
         }
     }
 
-    /// A stack of the group that has never been healthy. If it has taken over a Docker Compose project, it may still have to
-    /// give the data back, which needs that where it is.
-    pub(super) fn unproven_stack(&self) -> Option<&str> {
+    /// A new stack of the group that has not been healthy yet. If it has taken over a Docker Compose project, it may still have
+    /// to give the data back, which needs that where it is.
+    pub(super) fn stack_on_trial(&self, at: Moment) -> Option<&str> {
+        let has_run_long =
+            |task: &&Task| task.is_up() && at.now.since(task.tracking.running_changed) >= TRIAL;
+        if self.group.placed_tasks(self.view).iter().any(has_run_long) {
+            return None;
+        }
         let is_unproven = |spec: &&Arc<JobSpec>| {
             let stack = &spec.job_options.stack;
             let has_revision = self.view.stack_revision(&spec.namespace, stack).is_some();

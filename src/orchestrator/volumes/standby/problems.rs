@@ -132,9 +132,11 @@ impl Protected<'_, '_> {
                 // The synchronous copy protects it meanwhile.
                 Next::Blocked(_) => {}
                 _ => {
-                    let message = match self.unproven_stack().filter(|_| self.options.sync) {
+                    let message = match self.stack_on_trial(at).filter(|_| self.options.sync) {
                         Some(stack) => format!(
-                            "its data will be converted for {kind} standby copy once stack {stack} is healthy"
+                            "its data will be converted for {kind} standby copy once stack {stack} is healthy, or has \
+                             run for {}",
+                            format_duration(conversion::TRIAL)
                         ),
                         None => format!("its data is being converted for {kind} standby copy"),
                     };

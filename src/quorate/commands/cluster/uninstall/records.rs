@@ -10,12 +10,10 @@ use quorate_model::stack::SOURCE_LABEL;
 use quorate_wire::agent::NodeVolume;
 use quorate_wire::common::CopyRole;
 
-use super::volumes::{Data, Role};
+use super::volumes::{Data, Role, SYNCHRONOUS_IMAGE};
 
 /// The file system of a volume with a size, within its directory.
 const DISK_IMAGE: &str = "disk.img";
-/// That of a synchronous disk, beside the directories of its volumes. It can be mounted without DRBD.
-pub(super) const SYNCHRONOUS_IMAGE: &str = "data.img";
 
 /// Those fields of the agent's file format that say where the data is.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -11,6 +11,8 @@ use crate::render::style::Color;
 use crate::render::table::{self, Align, Column, Keep, Layout, column};
 use crate::render::words::{job_name, or_none};
 
+/// The file system of a synchronous disk, beside the directories of its volumes. It can be mounted without DRBD.
+pub(super) const SYNCHRONOUS_IMAGE: &str = "data.img";
 /// Where each machine keeps the list, within the node's directory.
 pub(super) const JSON_FILE: &str = "volumes/list.json";
 
@@ -71,7 +73,7 @@ pub(super) struct Data {
 impl Data {
     /// Where `disk_image` is mounted.
     pub(super) fn mount_point(&self) -> &str {
-        let depth = if self.disk_image.ends_with(super::records::SYNCHRONOUS_IMAGE) { 2 } else { 1 };
+        let depth = if self.disk_image.ends_with(SYNCHRONOUS_IMAGE) { 2 } else { 1 };
         self.path.rsplitn(depth + 1, '/').nth(depth).unwrap_or_default()
     }
 

@@ -55,7 +55,7 @@ def until_ready(machine: Machine, name: str) -> None:
 
 def pgbench(machine: Machine, name: str, *options: str) -> str:
     server = ["--host", machine.address, "--port", str(PORTS[name]), "--username", "postgres"]
-    output = run_command(["pgbench", *server, *options], 900).checked().stdout
+    output = run_command(["pgbench", *server, *options, "postgres"], 900).checked().stdout
     until_ready(machine, name)
     return output
 

@@ -22,7 +22,11 @@ ENABLED=(
     NFT_COMPAT NETFILTER_XTABLES NETFILTER_XT_{MATCH_ADDRTYPE,MATCH_COMMENT,MATCH_CONNTRACK,NAT,TARGET_MASQUERADE}
     DEBUG_INFO_NONE
 )
-DISABLED=(BTRFS_FS DEBUG_INFO_DWARF_TOOLCHAIN_DEFAULT MODULES REISERFS_FS)
+DISABLED=(
+    BTRFS_FS DEBUG_INFO_DWARF_TOOLCHAIN_DEFAULT MODULES REISERFS_FS
+    # Otherwise a flush of the kernel's mappings can unmap the stack that it runs on, and the machine hangs without a message.
+    VMAP_STACK
+)
 
 # Prints the name of the versioned package, such as linux-source-6.1.
 source_package() { apt-cache depends linux-source 2>/dev/null | awk '$1 == "Depends:" && !seen++ { print $2 }'; }
@@ -36,6 +40,9 @@ configure() {
     # An option whose dependencies are missing is dropped without a word.
     for option in "${ENABLED[@]}"; do
         grep -qx "CONFIG_$option=y" .config || fail "this kernel source does not accept the option $option"
+    done
+    for option in "${DISABLED[@]}"; do
+        ! grep -qx "CONFIG_$option=y" .config || fail "this kernel source insists on the option $option"
     done
 }
 

@@ -52,6 +52,12 @@ class Machine:
         return self.bed / f"{self.name}.pid"
 
     @property
+    def _core(self) -> int:
+        """The kernel and its programs take turns at each system call, which is up to six times slower across cores."""
+        cores = sorted(os.sched_getaffinity(0))
+        return cores[self.number % len(cores)]
+
+    @property
     def is_on(self) -> bool:
         return self._pid_file.exists()
 
@@ -69,6 +75,9 @@ class Machine:
         """Does not wait for the boot."""
         expect(not self.is_on, f"{self} is on already")
         command = [
+            "taskset",
+            "--cpu-list",
+            str(self._core),
             str(self.bed / "linux"),
             f"mem={MEMORY}",
             f"ubd0={self._disk}",

@@ -35,13 +35,16 @@ const DISK_OPTIONS: [(&str, &str); 7] = [
 /// A silent peer is noticed within 2.5 s, and one whose disk hangs within 9 s. Timeouts are in tenths of a second.
 ///
 /// `timeout` must exceed those 2.5 s: each time a blocked send reaches it, the wait for the peer's answer to a ping starts over.
-const NET_OPTIONS: [(&str, &str); 9] = [
+/// Such a send also holds up all writes for several timeouts after the peer is given up. So the send buffer is as large
+/// as DRBD allows, which is more than the `c-fill-target` of a catch-up.
+const NET_OPTIONS: [(&str, &str); 10] = [
     ("protocol", "C"),
     ("ping-int", "1"),
     ("ping-timeout", "15"),
     ("timeout", "30"),
     ("ko-count", "3"),
     ("connect-int", "1"),
+    ("sndbuf-size", "10M"),
     ("max-buffers", "8000"),
     ("max-epoch-size", "8000"),
     ("cram-hmac-alg", "sha256"),

@@ -246,7 +246,7 @@ impl Evaluator<'_> {
                 }
                 LossEffect::Recovers => {
                     impact.gaps.extend(startup::limited_restarts(service.spec, name));
-                    let own = startup::reconnection_time(service.spec, &service.ready);
+                    let own = startup::reconnection_time(self.baseline.view, service.spec, &service.ready);
                     if impact.worsen(
                         theirs.effect,
                         theirs.interruption.saturating_add(own),

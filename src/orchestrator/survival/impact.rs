@@ -187,7 +187,7 @@ impl Aftermath<'_, '_> {
         let Some(node) = self.after.node_of(first) else { return };
         let is_awaited = service.spec.survives_node_loss();
         let is_promoted = impact.data.iter().any(|data| data.promoted.is_some());
-        impact.start_time = startup::start_time(&service.ready);
+        impact.start_time = startup::start_time(self.baseline.view, &service.ready);
         // Simulated tasks start and stop at once, and the simulated leader never sleeps.
         let mut delays = vec![
             first.tracking.ready_changed.since(self.baseline.inputs.now),

@@ -147,9 +147,16 @@ pub(super) fn is_failing(view: &State, task: &Task) -> bool {
     !task.status.is_ready() && (is_unhealthy || task.tracking.is_crash_looping()) && !is_being_deployed()
 }
 
-/// How long a task like these needs to become ready. A start after a crash, beside others, gets twice as long as their last.
-pub(super) fn start_time(ready: &[&Task]) -> Duration {
-    ready.iter().map(|task| last_start(task)).max().unwrap_or_default().saturating_mul(2).max(MIN_START)
+/// How long a task like these needs to become ready. A start after a crash, beside others, gets twice as long as the slowest.
+///
+/// Their predecessors count too: the last start may have been an easy one, with warm caches and no log to replay.
+pub(super) fn start_time(view: &State, ready: &[&Task]) -> Duration {
+    let is_predecessor =
+        |task: &Task| !view.is_ready(task) && ready.iter().any(|current| current.version == task.version);
+    let of_job = ready.first().into_iter().flat_map(|task| view.tasks_of(task.job));
+    let earlier = of_job.filter(|task| is_predecessor(task)).map(|task| last_start(task));
+    let starts = ready.iter().map(|task| last_start(task)).chain(earlier.filter(|span| *span <= MAX_START));
+    starts.max().unwrap_or_default().saturating_mul(2).max(MIN_START)
 }
 
 fn last_start(task: &Task) -> Duration {
@@ -163,8 +170,9 @@ fn last_start(task: &Task) -> Duration {
     let started = last_run.next();
     let healthy = last_run.find(|event| event.kind == TaskEventKind::Healthy);
     let by_events = healthy.zip(started).map(|(healthy, started)| healthy.at.since(started.at));
-    // A lapse or a pause moves the time at which it became ready.
-    let has_stayed_healthy = task.status.health.as_ref().is_some_and(|health| health.lapses == 0);
+    // A lapse, a pause or its end moves the time at which it became ready.
+    let has_stayed_healthy =
+        task.status.is_ready() && task.status.health.as_ref().is_some_and(|health| health.lapses == 0);
     let by_tracking = Some(task.tracking.ready_changed.since(task.tracking.running_changed))
         .filter(|span| has_stayed_healthy && *span <= MAX_START);
     launch.unwrap_or_default().saturating_add(by_events.or(by_tracking).unwrap_or_default())
@@ -191,10 +199,10 @@ pub(super) fn down_after_reboot(spec: &JobSpec, task: &Task) -> Option<Gap> {
 }
 
 /// How long a service may need to serve again once a dependency is back: for its next health check, or for a restart.
-pub(super) fn reconnection_time(spec: &JobSpec, ready: &[&Task]) -> Duration {
+pub(super) fn reconnection_time(view: &State, spec: &JobSpec, ready: &[&Task]) -> Duration {
     let probes = spec.containers.values().flat_map(|container| container.probes());
     let interval = probes.map(|(_, probe)| Timing::from(probe).interval).max();
     let of_image = ready.iter().any(|task| task.status.health.is_some()).then_some(IMAGE_CHECK_INTERVAL);
-    let restart = start_time(ready).saturating_add(MAX_RETRY_DELAY);
+    let restart = start_time(view, ready).saturating_add(MAX_RETRY_DELAY);
     interval.or(of_image).unwrap_or_default().max(restart)
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_model::{
-    HealthState, ImagePull, JobKind, JobSpec, Name, NodeId, NodeStatus, Port, RestartCondition, TaskHealth,
-    TaskState, TaskStatus, Volume, VolumeOptions,
+    HealthState, ImagePull, JobKind, JobSpec, Name, NodeId, NodeStatus, Port, RestartCondition, TaskEvent,
+    TaskEventKind, TaskHealth, TaskState, TaskStatus, Volume, VolumeOptions,
     options::{Dependency, Route, StandbyOptions},
 };
 use quorate_orchestrator::{
@@ -249,6 +249,24 @@ fn a_slow_start_is_pending_and_then_counts_twice() {
     assert_eq!(impact(&check(&s), "n0", "web").start_time.unwrap().seconds, 40);
     s.cluster.tell(task.id, status(HealthState::Unhealthy));
     expect(&check(&s), "Fails Fatal:tasks:web@");
+}
+
+#[test]
+fn a_quick_start_does_not_hide_the_slow_one_before_it() {
+    let mut s = deployed([service(1)]);
+    let task = s.ready().remove(0);
+    let began = s.cluster.lab.now;
+    s.wait(20);
+    let event = |kind, at| TaskEvent { kind, at, code: None, detail: None };
+    let events = [event(TaskEventKind::Started, began), event(TaskEventKind::Healthy, s.cluster.lab.now)];
+    s.cluster.tell(task.id, TaskStatus { events: events.into(), ..task.status.clone() });
+    s.cluster.judge(NodeId(0), NodeStatus::Down);
+    lead(&mut s, 60);
+    s.cluster.judge(NodeId(0), NodeStatus::Ready);
+    lead(&mut s, 8);
+    keep(&mut s.cluster, None);
+    assert_eq!(s.nodes(), [2]);
+    assert_eq!(impact(&check(&s), "n2", "web").start_time.unwrap().seconds, 40);
 }
 
 #[test]

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
-use quorate_base::TaskGroup;
+use quorate_base::{Clock, TaskGroup};
 use tokio::sync::watch;
 
 use crate::daemon::files::HostClaim;
 use crate::dns::Resolver;
 use crate::doctor::{self, forwarding};
+use crate::host::drift::Drift;
 use crate::host::wireguard::Key;
 use crate::host::{self, challenges, command, conntrack, firewall, links, nft, uplink};
 use crate::listeners::Listeners;
@@ -29,6 +30,7 @@ pub(crate) struct Overlay {
     dir: PathBuf,
     tasks: TaskGroup,
     pub(crate) table: nft::Table,
+    drift: Drift,
     planner: RulePlanner,
     claim: Option<HostClaim>,
     key: Option<Key>,
@@ -71,6 +73,7 @@ impl Overlay {
             dir,
             tasks: tasks.clone(),
             table: nft::Table::default(),
+            drift: Drift::default(),
             planner: RulePlanner::default(),
             claim: None,
             key: None,
@@ -89,6 +92,13 @@ impl Overlay {
             loaded,
             losses,
         }
+    }
+
+    /// Whether an audit could find anything that the last one did not.
+    pub(crate) fn needs_audit(&mut self) -> bool {
+        // The kernel does not announce changes of WireGuard's peers.
+        let is_watched = self.linked.as_ref().is_some_and(|topology| !topology.wireguard);
+        self.drift.is_possible(Clock::system().monotonic()) || !is_watched
     }
 
     /// Reads the host's addresses and bridges. After a failure the last ones stay, and `apply` reports the cause.

@@ -21,7 +21,7 @@ use crate::{Desired, Faults, Status};
 
 /// How often the firewall is checked and failures are retried.
 const TICK: Duration = Duration::from_secs(1);
-/// How often devices and routes are checked.
+/// How often devices and routes are checked, if they may have changed.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 /// After a change to the overlay, the next one waits this many times as long as it took, so that a burst shares runs of `nft`.
 const PAUSE_FACTOR: u32 = 3;
@@ -155,8 +155,10 @@ impl DataPlane {
             tunnel_faults: avoidance::unexpected(&desired.map, faults),
             ..Status::default()
         };
+        let audits_host =
+            audit && (self.overlay.as_mut().is_some_and(Overlay::needs_audit) || self.needs_retry);
         if let Some(overlay) = &mut self.overlay {
-            Box::pin(overlay.observe_host(audit)).await;
+            Box::pin(overlay.observe_host(audits_host)).await;
             self.proxy.set_scope(Scope {
                 task_range: desired.map.settings().task_range.parse().ok(),
                 host_addresses: overlay.host_addresses().to_vec(),
@@ -171,7 +173,7 @@ impl DataPlane {
         let unavailable = unavailable.map(|(port, reason)| Withheld { ports: vec![port], reason }).collect();
         next.warnings = remove(unavailable, &mut ports, &mut next);
         if let Some(overlay) = self.overlay.as_mut().filter(|_| desired.settings().is_overlay()) {
-            next.problem = Box::pin(overlay.apply(desired, ports, audit, &mut next)).await.err();
+            next.problem = Box::pin(overlay.apply(desired, ports, audits_host, &mut next)).await.err();
         }
         self.sockets.close_unclaimed();
         let of_gateway = self.routes.gateway().map(quorate_gateway::Gateway::problems).unwrap_or_default();

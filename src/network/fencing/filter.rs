@@ -8,9 +8,9 @@ use quorate_model::fencing::InstanceLease;
 
 use super::{Instance, Leases, POLL, Store, uptime};
 use crate::daemon::files::HostClaim;
-use crate::host::nft;
+use crate::host::nft::{self, TimedAddress};
 
-/// Deadlines are rounded up to a multiple of this many seconds, so that few renewals run `nft`. The fence's margin covers it.
+/// Deadlines are rounded up to a multiple of this many seconds, so that few renewals reach the kernel. The fence's margin covers it.
 const STEP_SECONDS: u64 = 3;
 /// The deadline of a brief fence has no such margin, and is rounded down to a multiple of this instead.
 const BRIEF_STEP_SECONDS: u64 = 2;
@@ -20,6 +20,8 @@ const MAX_LOAD_TIME: Duration = Duration::from_secs(1);
 const DAEMON_PATIENCE: Duration = Duration::from_secs(2);
 /// The file with the deadlines that the kernel has.
 const LOADED: &str = "loaded";
+/// The kernel counts in ticks of up to 10 ms, and a timeout of no ticks never ends.
+const MIN_TIMEOUT: Duration = Duration::from_millis(10);
 const DELETE: &str = "add table ip quorate_fencing\ndelete table ip quorate_fencing\n";
 
 /// The second of uptime from which each address is cut off.
@@ -32,13 +34,22 @@ pub struct Filter {
     patience: Duration,
     outdated_since: Option<Duration>,
     has_failed: bool,
+    table: Option<LoadedTable>,
+}
+
+/// The table as this process has last loaded it.
+#[derive(Debug, PartialEq, Eq)]
+struct LoadedTable {
+    fenced: Vec<Ipv4Addr>,
+    /// It changes when another program changes any table, and so perhaps this one.
+    generation: u32,
 }
 
 impl Filter {
     /// The agent's. Without it, a daemon that is frozen or cannot start would cut off tasks that have a lease.
     #[must_use]
     pub const fn fallback(store: Store) -> Self {
-        Self { store, patience: DAEMON_PATIENCE, outdated_since: None, has_failed: false }
+        Self { store, patience: DAEMON_PATIENCE, outdated_since: None, has_failed: false, table: None }
     }
 
     /// Runs the daemon's.
@@ -70,8 +81,17 @@ impl Filter {
         }
     }
 
-    async fn load(&self, mut wanted: Deadlines, now: Duration) -> Result<(), String> {
-        nft::load_other_table(&script(&wanted, now)).await?;
+    async fn load(&mut self, mut wanted: Deadlines, now: Duration) -> Result<(), String> {
+        let fenced = Vec::from_iter(wanted.keys().copied());
+        let table = nft::generation().map(|generation| LoadedTable { fenced, generation });
+        let leased = leased(&wanted, now);
+        let is_renewal = !leased.is_empty() && table.is_some() && table == self.table.take();
+        let is_renewed =
+            is_renewal && nft::replace_other_set("quorate_fencing", "leased", leased).await.is_ok();
+        if !is_renewed {
+            nft::load_other_table(&script(&wanted, now)).await?;
+        }
+        self.table = table;
         if uptime().is_none_or(|end| end.saturating_sub(now) > MAX_LOAD_TIME) {
             // No lease has this deadline, so the next update loads them again.
             wanted.values_mut().for_each(|deadline| *deadline = u64::MAX);
@@ -118,15 +138,21 @@ add chain ip quorate_fencing postrouting {{ type filter hook postrouting priorit
 add rule ip quorate_fencing postrouting ip daddr @fenced ip daddr != @leased drop
 "
     );
-    for (address, deadline) in deadlines {
+    for address in deadlines.keys() {
         script.push_str(&format!("add element ip quorate_fencing fenced {{ {address} }}\n"));
-        // The kernel counts in ticks of up to 10 ms, and a timeout of no ticks never ends.
-        let left = Duration::from_secs(*deadline).saturating_sub(now).as_millis();
-        if left >= 10 {
-            script.push_str(&format!(
-                "add element ip quorate_fencing leased {{ {address} timeout {left}ms }}\n"
-            ));
-        }
+    }
+    for (address, timeout) in leased(deadlines, now) {
+        let millis = timeout.as_millis();
+        script
+            .push_str(&format!("add element ip quorate_fencing leased {{ {address} timeout {millis}ms }}\n"));
     }
     script
+}
+
+/// The addresses that packets may still reach, and for how long.
+fn leased(deadlines: &Deadlines, now: Duration) -> Vec<TimedAddress> {
+    let left = |(address, deadline): (&Ipv4Addr, &u64)| {
+        (*address, Duration::from_secs(*deadline).saturating_sub(now))
+    };
+    deadlines.iter().map(left).filter(|(_, timeout)| *timeout >= MIN_TIMEOUT).collect()
 }

@@ -1,12 +1,10 @@
 //! Keeps the nftables table equal to the plan.
 
-use std::io::Read as _;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
-use nix::libc;
-use socket2::{Socket, Type};
-
 use super::command::run;
+use super::netlink;
+pub(crate) use super::netlink::TimedAddress;
 use crate::plan::merged::Merged;
 
 /// The oldest `nft` that the rules are known to load with. The package and the manual name it too.
@@ -35,7 +33,7 @@ pub(crate) async fn dry_run(script: &str) -> Result<(), String> {
     run("nft --check -f -", script).await.map(drop)
 }
 
-/// How many transactions [`load_other_table`] has committed.
+/// How many transactions [`load_other_table`] and [`replace_other_set`] have committed.
 static OTHER_LOADS: AtomicU32 = AtomicU32::new(0);
 /// Locked while that count may be behind.
 static OTHER_LOAD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -44,6 +42,20 @@ static OTHER_LOAD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 pub(crate) async fn load_other_table(script: &str) -> Result<(), String> {
     let _loading = OTHER_LOAD.lock().await;
     run("nft -f -", script).await?;
+    OTHER_LOADS.fetch_add(1, SeqCst);
+    Ok(())
+}
+
+/// Replaces the elements of a set in such a table, and starts no program for that.
+pub(crate) async fn replace_other_set(
+    table: &'static str,
+    set: &'static str,
+    elements: Vec<TimedAddress>,
+) -> Result<(), String> {
+    let _loading = OTHER_LOAD.lock().await;
+    let replace = move || netlink::replace_elements(table, set, &elements);
+    let replaced = tokio::task::spawn_blocking(replace).await.map_err(|error| error.to_string())?;
+    replaced.map_err(|error| error.to_string())?;
     OTHER_LOADS.fetch_add(1, SeqCst);
     Ok(())
 }
@@ -91,22 +103,9 @@ impl Table {
     }
 }
 
-/// The number of nftables transactions in this namespace, less [`OTHER_LOADS`]. `nft` has no command that prints it.
-fn generation() -> Option<u32> {
-    const GET_GENERATION: u16 = (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_GETGEN) as u16;
-    const NEW_GENERATION: u16 = (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_NEWGEN) as u16;
-    let mut socket =
-        Socket::new(libc::AF_NETLINK.into(), Type::RAW, Some(libc::NETLINK_NETFILTER.into())).ok()?;
-    socket.set_nonblocking(true).ok()?;
-    // An nlmsghdr and an empty nfgenmsg. The response has both, then the generation as its first attribute.
-    let flags = libc::NLM_F_REQUEST as u16;
-    let request = [&20_u32.to_ne_bytes()[..], &GET_GENERATION.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 12]];
-    socket.send(&request.concat()).ok()?;
-    let mut response = [0; 256];
-    let length = socket.read(&mut response).ok()?;
-    let generation = u32::from_be_bytes(response[24..28].try_into().ok()?);
-    (length >= 28 && response[4..6] == NEW_GENERATION.to_ne_bytes())
-        .then(|| generation.wrapping_sub(OTHER_LOADS.load(SeqCst)))
+/// The number of nftables transactions in this namespace, less [`OTHER_LOADS`].
+pub(crate) fn generation() -> Option<u32> {
+    Some(netlink::generation()?.wrapping_sub(OTHER_LOADS.load(SeqCst)))
 }
 
 #[cfg(test)]

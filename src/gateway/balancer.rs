@@ -17,6 +17,7 @@ struct Penalty {
     has_failed_request: bool,
     is_unreachable: bool,
     standing: Standing,
+    is_slow_to_connect: bool,
     shares_failed_node: bool,
 }
 
@@ -25,6 +26,7 @@ impl Penalty {
         has_failed_request: false,
         is_unreachable: false,
         standing: Standing::Serving,
+        is_slow_to_connect: false,
         shares_failed_node: false,
     };
 
@@ -37,6 +39,7 @@ impl Penalty {
             has_failed_request: failed.contains(&pool.backend),
             is_unreachable: pool.is_unreachable(),
             standing,
+            is_slow_to_connect: pool.connect_time.is_slow(),
             shares_failed_node: failed.iter().any(|other| other.node == pool.backend.node),
         }
     }
@@ -78,7 +81,13 @@ impl Balancer {
             let turns = std::iter::once(first).chain(std::iter::repeat_with(next).take(count));
             turns.chain(&self.pools).find(|pool| penalty(pool) <= least).unwrap_or(first)
         };
-        Some(Lease::new(pool, self.namespace.clone()))
+        let is_alternative = |other: &Arc<Pool>| {
+            other.backend.node != pool.backend.node && Penalty::of(other, failed, true) == Penalty::NONE
+        };
+        let mut lease = Lease::new(pool, self.namespace.clone());
+        // A second attempt has all the time: the delay may be this machine's.
+        lease.has_alternative = failed.is_empty() && self.pools.iter().any(is_alternative);
+        Some(lease)
     }
 
     /// Why TLS fails, if it does with every backend. Otherwise requests go to the others.

@@ -10,6 +10,7 @@ mod certificates;
 mod client;
 mod compress;
 mod config;
+mod connect_time;
 mod drain;
 mod evidence;
 mod exchange;

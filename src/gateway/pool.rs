@@ -25,10 +25,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::{
-    Backend, Namespace, Shared, Transport,
+    Backend, Namespace, Share, Shared, Transport,
     backend_tls::Connector,
     body::Upload,
     client::Client,
+    connect_time::ConnectTime,
     evidence::{Evidence, Outcome},
     socket::{BackendStream, Breaker},
     sticky,
@@ -53,6 +54,9 @@ const PENALTY: u8 = 5;
 /// How long a failed handshake is reported. No later request may come to show that the task has recovered.
 const TLS_FAILURE_TIME: Duration = Duration::from_secs(600);
 
+/// The error of an attempt to connect that was cut short in favour of another backend.
+const GAVE_WAY: io::ErrorKind = io::ErrorKind::Interrupted;
+
 /// The requests on an HTTP/2 connection each hold a reference.
 type Multiplexed = Arc<http2::SendRequest<Upload>>;
 
@@ -70,6 +74,8 @@ struct Exclusive {
 pub(crate) struct Origin<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) worker: WorkerId,
+    /// Whether another backend could serve it.
+    pub(crate) has_alternative: bool,
 }
 
 #[derive(Debug)]
@@ -91,6 +97,7 @@ pub(crate) struct Pool {
     pending: [AtomicUsize; 2],
     is_marked: AtomicBool,
     penalty: AtomicU8,
+    pub(crate) connect_time: ConnectTime,
     pub(crate) evidence: Evidence,
     /// Whether its last connection for a visitor was HTTP/2. A gRPC server may speak nothing else.
     was_http2: AtomicBool,
@@ -118,6 +125,7 @@ impl Pool {
             pending: Default::default(),
             is_marked: false.into(),
             penalty: 0.into(),
+            connect_time: ConnectTime::default(),
             evidence: Evidence::default(),
             was_http2: false.into(),
             idle,
@@ -173,6 +181,7 @@ impl Pool {
     pub(crate) fn sweep(&self, now: Mono, is_scarce: bool) {
         let idle_time = if is_scarce { SAFE_IDLE_TIME } else { MAX_IDLE_TIME };
         self.penalty.store(self.penalty.load(Relaxed).saturating_sub(1), Relaxed);
+        self.connect_time.sweep();
         lock(&self.idle).retain(|(idle, since)| !idle.sender.is_closed() && now.since(*since) < idle_time);
         lock(&self.breakers).retain(|breaker| breaker.strong_count() > 0);
         lock(&self.tls_failure).take_if(|(_, last)| now.since(*last) >= TLS_FAILURE_TIME);
@@ -211,11 +220,9 @@ impl Pool {
     ) -> io::Result<Connection> {
         let shared = origin.shared;
         let share = shared.backend_connections.take(namespace, 1).ok_or(io::ErrorKind::QuotaExceeded)?;
-        let address = self.backend.address;
         let breaker = Breaker::new(&self.down);
         lock(&self.breakers).push(Arc::downgrade(&breaker));
-        let stream = BackendStream::connect(address, &breaker, shared.config.limits.connect, share).await;
-        let stream = stream.inspect_err(|error| self.penalize(error))?;
+        let stream = self.open(origin, &breaker, share).await?;
         let Some(trust) = &self.transport.tls else {
             return self.start(origin, stream, version, breaker).await;
         };
@@ -227,14 +234,39 @@ impl Pool {
         self.start(origin, encrypted.inspect_err(|error| self.penalize(error))?, version, breaker).await
     }
 
+    async fn open(
+        &self,
+        origin: Origin<'_>,
+        breaker: &Breaker,
+        share: Share<Namespace>,
+    ) -> io::Result<BackendStream> {
+        let limit = origin.shared.config.limits.connect;
+        let shortened =
+            Some(self.connect_time.patience()).filter(|patience| origin.has_alternative && *patience < limit);
+        let began = Clock::system().monotonic();
+        match BackendStream::connect(self.backend.address, breaker, shortened.unwrap_or(limit), share).await {
+            Ok(stream) => {
+                self.connect_time.record(Clock::system().monotonic().since(began));
+                Ok(stream)
+            }
+            Err(error) if shortened.is_some() && error.kind() == io::ErrorKind::TimedOut => {
+                self.connect_time.give_up();
+                Err(io::Error::new(GAVE_WAY, "the task is slow to accept a connection"))
+            }
+            Err(error) => {
+                self.penalize(&error);
+                Err(error)
+            }
+        }
+    }
+
     async fn connect_for(
         &self,
-        client: &Client,
+        origin: Origin<'_>,
         namespace: &Namespace,
         version: Version,
     ) -> io::Result<Connection> {
         self.was_http2.store(version == Version::HTTP_2, Relaxed);
-        let origin = Origin { shared: &client.shared, worker: client.worker.id };
         let connection = self.connect(origin, namespace, version).await?;
         if let Connection::Http2(sender) = &connection {
             lock(&self.multiplexed).push(sender.clone());
@@ -340,6 +372,8 @@ pub(crate) struct Lease {
     /// Whether its response has begun without a known length.
     is_stream: bool,
     is_after_mark: bool,
+    /// Whether the request had better go to another backend than wait for a connection to this one.
+    pub(crate) has_alternative: bool,
     /// When the request was sent, until it has an outcome. See [`Evidence::ask`].
     asked_at: Option<u32>,
     connection: Option<Connection>,
@@ -355,6 +389,7 @@ impl Lease {
             namespace,
             is_after_mark,
             is_stream: false,
+            has_alternative: false,
             asked_at: None,
             connection: None,
         }
@@ -391,7 +426,7 @@ impl Lease {
         let outcome = match &result {
             Ok(response) if response.status().is_server_error() => Some(Outcome::Error),
             Ok(_) => Some(Outcome::Served),
-            Err(failure) if failure.error.kind() == io::ErrorKind::QuotaExceeded => None,
+            Err(failure) if matches!(failure.error.kind(), io::ErrorKind::QuotaExceeded | GAVE_WAY) => None,
             Err(_) => is_up_to_backend.then_some(Outcome::Unanswered),
         };
         outcome.into_iter().for_each(|outcome| self.pool.evidence.count(outcome));
@@ -404,9 +439,14 @@ impl Lease {
         request: Request<Upload>,
         repeatable: bool,
     ) -> Result<Response<Incoming>, Failure> {
+        let origin = Origin {
+            shared: &client.shared,
+            worker: client.worker.id,
+            has_alternative: self.has_alternative,
+        };
         let mut connection = match self.pool.reuse(client, request.version(), repeatable) {
             Some(connection) => connection,
-            None => match Box::pin(self.pool.connect_for(client, &self.namespace, request.version())).await {
+            None => match Box::pin(self.pool.connect_for(origin, &self.namespace, request.version())).await {
                 Ok(connection) => connection,
                 Err(error) => return Err(Failure { error, unsent: Some(Box::new(request)) }),
             },

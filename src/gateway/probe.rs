@@ -29,7 +29,7 @@ pub(crate) fn run(shared: Arc<Shared>, pool: Arc<Pool>, route: &Route) -> impl F
     async move {
         let exchange = async {
             let Some(request) = request else { return Probed::Unsent };
-            let origin = Origin { shared: &shared, worker: NO_WORKER };
+            let origin = Origin { shared: &shared, worker: NO_WORKER, has_alternative: false };
             match pool.probe(origin, &namespace, request).await.map_err(|error| error.kind()) {
                 Ok(()) => Probed::Answered,
                 Err(io::ErrorKind::QuotaExceeded) => Probed::Unsent,

@@ -95,6 +95,12 @@ impl Task {
         head
     }
 
+    /// Makes its kernel ignore attempts to connect, for as long as the result fills its backlog.
+    async fn drop_connections(&self) -> TcpStream {
+        socket2::SockRef::from(&self.listener).listen(0).unwrap();
+        TcpStream::connect(self.backend.address).await.unwrap()
+    }
+
     fn has_no_connection(&self) -> bool {
         futures::FutureExt::now_or_never(self.listener.accept()).is_none()
     }

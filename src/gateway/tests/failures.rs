@@ -19,6 +19,16 @@ async fn an_unsent_request_moves_on_with_its_body() {
 }
 
 #[tokio::test]
+async fn a_request_does_not_wait_for_a_machine_that_drops_its_connection() {
+    let (first, second) = (Task::on(1).await, Task::on(2).await);
+    let _backlog = first.drop_connections().await;
+    let limits = Limits { connect: Duration::from_secs(3600), ..Limits::default() };
+    let gateway = start(Config { limits, ..Config::default() }, vec![route(&[&first, &second])]);
+    let _client = send(&gateway, POST).await;
+    assert_eq!(read(&mut second.accept().await.0, "x").await, "x");
+}
+
+#[tokio::test]
 async fn after_a_crash_or_a_dead_node_only_a_read_is_sent_again() {
     for (request, node_dies) in [(GET, false), (GET, true), (POST, false), (POST, true)] {
         let (gateway, first, second) = two_tasks().await;

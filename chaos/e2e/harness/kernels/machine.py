@@ -19,6 +19,9 @@ BRIDGE = "br0"
 COMMAND_PORT = 23
 DISK_SIZE = "16G"
 MEMORY = "1536M"
+# The kernel sets each timer when the last one fires, so one lost signal stops all its timers until it gets another.
+# The first pause lets it install its handler.
+REPEAT_TIMER_SIGNAL = 'sleep 5; while kill -ALRM "$0"; do sleep 1; done'
 
 patiently = Wait(120, interval=0.5, tolerated=(Failure,))
 
@@ -106,6 +109,13 @@ class Machine:
                 start_new_session=True,
             )
         self._pid_file.write_text(str(kernel.pid))
+        subprocess.Popen(
+            ["sh", "-c", REPEAT_TIMER_SIGNAL, str(kernel.pid)],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
 
     def until_booted(self) -> None:
         patiently.until(f"{self} to boot; see {self.log('console')}", lambda: self.attempt("true", 5).succeeded)

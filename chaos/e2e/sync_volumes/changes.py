@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from e2e.harness.checks import expect, expect_equal, passed
+from e2e.harness.checks import Failure, expect, expect_equal, passed
 from e2e.harness.kernels.bed import Bed, slowly
 from e2e.harness.wait import Wait
 from e2e.sync_volumes.databases import POSTGRES, SQLITE
@@ -18,6 +18,9 @@ from e2e.sync_volumes.stack import DIRECTORIES, SYNCHRONOUS, Stack
 ASYNCHRONOUS = {"survive": "node-loss"}
 UNPROTECTED: dict[str, Any] = {}
 REPOSITORY = "/var/lib/backups"
+
+# A conversion fails if its machine returns well before its engine, and is tried again after ten minutes.
+with_one_retry = Wait(900, interval=2, tolerated=(Failure,))
 
 
 def expect_on_drbd(stack: Stack, wanted: bool) -> None:
@@ -92,7 +95,7 @@ def interrupted_conversion(bed: Bed) -> None:
             cut_power_during_up(stack)
             stack.expect_nothing_lost()
             stack.up()
-            slowly.retry(partial(expect_on_drbd, stack, settings is SYNCHRONOUS))
+            with_one_retry.retry(partial(expect_on_drbd, stack, settings is SYNCHRONOUS))
             stack.expect_notes("existing")
             passed(f"turned {word} through a power cut")
     until_no_resources(bed)

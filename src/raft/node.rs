@@ -300,6 +300,12 @@ impl Node {
             .max_encoding_message_size(MESSAGE_BYTES)
     }
 
+    /// What this node advertises. The membership has it only once the leader has recorded it.
+    pub fn advertised(&self) -> Advertised {
+        let Peer { api_addr, agent_addr, version, .. } = self.core.peer.clone();
+        Advertised { api_addr, agent_addr, version, zone: self.core.zone.clone() }
+    }
+
     /// Who this node is.
     pub fn identity(&self) -> Identity {
         let header = self.storage.header.get();

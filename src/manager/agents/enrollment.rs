@@ -139,7 +139,7 @@ impl EnrollmentApi {
         let view = self.core.view(None).await?;
         let certificate = self.issue(&view, node, &key, &[])?;
         Ok(pb::JoinResponse {
-            enrollment: Some(views::enrollment(&view, certificate)),
+            enrollment: Some(views::enrollment(&self.core, &view, certificate)),
             redirect: String::new(),
         })
     }
@@ -195,7 +195,7 @@ impl EnrollmentApi {
             true => self.issue(&view, &who.name, &PublicKey::of(certificate), &request.names)?,
             false => String::new(),
         };
-        Ok(pb::RenewResponse { enrollment: Some(views::enrollment(&view, renewed)), ..response })
+        Ok(pb::RenewResponse { enrollment: Some(views::enrollment(&self.core, &view, renewed)), ..response })
     }
 
     /// Whether the certificate has another role than the state, although nothing has changed that since it was issued.

@@ -8,6 +8,9 @@ use quorate_storage::{LogOptions, MemoryDisk, Storage};
 
 use super::{Core, key_store::KeyStore};
 
+/// What the manager advertises to agents. Nothing listens there.
+pub(crate) const AGENT_ADDRESS: &str = "127.0.0.1:2";
+
 /// A voter with default status.
 pub(crate) fn member(id: u64) -> MemberStatus {
     MemberStatus {
@@ -43,7 +46,7 @@ pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
     let setup = Setup {
         opened,
         addr,
-        advertised: Advertised::default(),
+        advertised: Advertised { agent_addr: AGENT_ADDRESS.to_owned(), ..Advertised::default() },
         managers,
         join: Vec::new(),
         config,

@@ -44,7 +44,9 @@ impl Joining<'_> {
 
     /// A node uses the advertised addresses, whichever one it joined at.
     async fn reach_agent_port(&self) -> Result<(), Error> {
+        // A manager that has yet to rejoin a restored cluster has no address.
         let advertised = self.cluster.managers.iter().map(|manager| &manager.agents);
+        let advertised = advertised.filter(|address| !address.is_empty());
         let known: Vec<&str> =
             advertised.chain(&self.config.agent.config.managers).map(String::as_str).collect();
         // A cluster lists no manager in its first moments.

@@ -47,7 +47,7 @@ impl EnrollmentApi {
         let source = request.extensions().get::<Connection>().map(|from| from.address().ip().to_canonical());
         Ok(pb::CheckJoinResponse {
             manager: self.core.name.to_string(),
-            managers: views::enrollment(&view, String::new()).managers,
+            managers: views::managers(&self.core, &view),
             source: source.map(|ip| ip.to_string()).unwrap_or_default(),
             tunnel_port: tunnel_port.map_or(0, u32::from),
             unreachable: failures.collect(),

@@ -131,13 +131,11 @@ pub(super) async fn create_join_token(
     let (view, Receipt::Resource { key: id, .. }) = write(core, once, Op::CreateToken(record)).await? else {
         return Err(internal("the new join token has no ID"));
     };
-    let mut managers: Vec<_> = view.managers().collect();
-    managers.sort_by_key(|manager| manager.name != core.name);
     Ok(pb::CreateJoinTokenResponse {
         meta: Some(core.meta(&view)),
         info: Some(views::token(view.get(&id).ok_or_else(|| revoked("join token"))?)),
         token: signer.join_token(node_role(manager), &id).map_err(internal)?.to_string(),
-        addresses: managers.iter().map(|manager| manager.agent_addr.clone()).collect(),
+        addresses: views::join_addresses(core, &view),
     })
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_base::Timestamp;
 use quorate_pki::Certificate;
+use quorate_raft::Advertised;
 use quorate_state::{
     State,
     pb::{CaJoinToken, CaNode, CaUser},
@@ -14,6 +15,8 @@ use quorate_wire::{
     common::{duration, timestamp},
     status::ApiError,
 };
+
+use crate::core::Core;
 
 /// The trusted roots, the current one first.
 pub(crate) fn roots(view: &State) -> String {
@@ -35,17 +38,42 @@ pub(crate) fn authority(view: &State) -> Result<CertificateAuthority, ApiError> 
     })
 }
 
-pub(crate) fn enrollment(view: &State, certificate: String) -> Enrollment {
-    let managers = view.managers().map(|manager| ManagerAddresses {
-        name: manager.name.to_string(),
-        api: manager.api_addr.clone(),
-        agents: manager.agent_addr.clone(),
-        raft: manager.raft_addr.clone(),
+/// The managers' addresses. This one's come from itself: for a moment after a restore or a change of address, its record
+/// has earlier ones.
+pub(crate) fn managers(core: &Core, view: &State) -> Vec<ManagerAddresses> {
+    let addresses = view.managers().map(|manager| {
+        let name = manager.name.to_string();
+        if manager.name == core.name {
+            let Advertised { api_addr, agent_addr, .. } = core.node.advertised();
+            return ManagerAddresses {
+                name,
+                api: api_addr,
+                agents: agent_addr,
+                raft: core.node.identity().addr,
+            };
+        }
+        ManagerAddresses {
+            name,
+            api: manager.api_addr.clone(),
+            agents: manager.agent_addr.clone(),
+            raft: manager.raft_addr.clone(),
+        }
     });
+    addresses.collect()
+}
+
+/// Where a machine can join, this manager first. One that has yet to rejoin a restored cluster has no address.
+pub(crate) fn join_addresses(core: &Core, view: &State) -> Vec<String> {
+    let mut managers = managers(core, view);
+    managers.sort_by_key(|manager| manager.name != core.name.as_str());
+    managers.into_iter().map(|manager| manager.agents).filter(|address| !address.is_empty()).collect()
+}
+
+pub(crate) fn enrollment(core: &Core, view: &State, certificate: String) -> Enrollment {
     Enrollment {
         certificate,
         roots: roots(view),
-        managers: managers.collect(),
+        managers: managers(core, view),
         revision: view.applied().index.0,
     }
 }
@@ -84,4 +112,44 @@ pub(crate) fn token(token: &CaJoinToken) -> JoinToken {
 
 fn role(manager: bool) -> CertificateRole {
     if manager { CertificateRole::Manager } else { CertificateRole::Agent }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_base::TaskGroup;
+    use quorate_model::{ClusterVersion, Manager, RaftId, Revision};
+    use quorate_state::{Actor, Command};
+
+    use super::*;
+    use crate::core::fixtures::{AGENT_ADDRESS, alone};
+
+    #[tokio::test]
+    async fn a_restored_manager_names_its_present_address_before_its_record_has_it() {
+        let group = TaskGroup::new("test", |_| {});
+        let core = alone(&group).await;
+        for (id, name, agent_addr) in [(1, "a1", "10.0.0.9:7421"), (2, "m1", "127.0.0.1:7421"), (3, "m2", "")]
+        {
+            let manager = Manager {
+                id: RaftId(id),
+                name: name.parse().unwrap(),
+                api_addr: String::new(),
+                agent_addr: agent_addr.to_owned(),
+                raft_addr: "10.0.0.9:7422".to_owned(),
+                binary_version: String::new(),
+                can_follow: ClusterVersion::NEWEST,
+                voter: false,
+                gave_up: None,
+                changed: Revision(0),
+            };
+            let actor = Actor::Manager(core.name.clone());
+            core.proposer.submit(actor, None, Command::UpsertManager { manager }, 0).await.unwrap();
+        }
+        let view = core.node.view();
+
+        assert_eq!(join_addresses(&core, &view), [AGENT_ADDRESS, "10.0.0.9:7421"]);
+        let listed = enrollment(&core, &view, String::new()).managers;
+        let own = listed.iter().find(|manager| manager.name == "m1").unwrap();
+        assert_eq!(own.agents, AGENT_ADDRESS);
+        assert_eq!(own.raft, core.node.identity().addr);
+    }
 }

@@ -10,11 +10,10 @@ use quorate_base::Clock;
 use tracing::debug;
 
 use crate::{
-    Backend,
-    balancer::Balancer,
+    balancer::{Attempts, Balancer},
     body::{Phase, Progress, Upload},
     client::Client,
-    pool::Lease,
+    pool::{GAVE_WAY, Lease},
     refusal::{
         MALFORMED, NAMESPACE_BUSY, NO_RESPONSE, NO_TASK, NO_TLS, Refusal, SLOW_UPLOAD, TIMED_OUT, TOO_LARGE,
     },
@@ -83,7 +82,7 @@ impl Matched<'_> {
         mut request: Request<Upload>,
     ) -> Result<(Response<Incoming>, Lease), Refusal> {
         let repeatable = request.method().is_idempotent() && request.body().is_end_stream();
-        let mut failed = Vec::<Backend>::new();
+        let mut attempts = Attempts::default();
         loop {
             rewrite::adapt(&mut request, lease.transport()).map_err(|_| MALFORMED)?;
             let (head, body) = request.into_parts();
@@ -96,7 +95,11 @@ impl Matched<'_> {
                 Err(failure) => failure,
             };
             debug!(host = self.host, backend = lease.address(), error = %failure.error, "a gateway request failed");
-            failed.push(lease.backend());
+            if failure.error.kind() == GAVE_WAY && attempts.gave_way.is_none() {
+                attempts.gave_way = Some(lease.backend());
+            } else {
+                attempts.failed.push(lease.backend());
+            }
             let copy = copy.map(|head| Request::from_parts(head, Upload::default()));
             let refusal =
                 if failure.error.kind() == io::ErrorKind::InvalidData { NO_TLS } else { NO_RESPONSE };
@@ -104,9 +107,9 @@ impl Matched<'_> {
                 .unsent
                 .map(|unsent| *unsent)
                 .or(copy)
-                .filter(|_| failed.len() < MAX_ATTEMPTS)
+                .filter(|_| attempts.failed.len() < MAX_ATTEMPTS)
                 .ok_or(refusal)?;
-            lease = self.lease(recipient, |backends| backends.lease(&failed)).ok_or(NO_TASK)?;
+            lease = self.lease(recipient, |backends| backends.lease(&attempts)).ok_or(NO_TASK)?;
         }
     }
 }

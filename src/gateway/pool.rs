@@ -55,7 +55,7 @@ const PENALTY: u8 = 5;
 const TLS_FAILURE_TIME: Duration = Duration::from_secs(600);
 
 /// The error of an attempt to connect that was cut short in favour of another backend.
-const GAVE_WAY: io::ErrorKind = io::ErrorKind::Interrupted;
+pub(crate) const GAVE_WAY: io::ErrorKind = io::ErrorKind::Interrupted;
 
 /// The requests on an HTTP/2 connection each hold a reference.
 type Multiplexed = Arc<http2::SendRequest<Upload>>;

@@ -17,6 +17,7 @@ use regex_lite::Regex;
 
 use super::{Stop, Visit, headers};
 use crate::{
+    balancer::Attempts,
     body::{Source, Upload},
     forward::Recipient,
     matcher::pattern,
@@ -82,7 +83,10 @@ impl ForwardAuth {
     ) -> Result<(), Stop> {
         let question = self.question(visit, request).map_err(|_| MALFORMED)?;
         let recipient = Recipient::Authenticator { url: &self.url };
-        let lease = visit.matched.lease(recipient, |backends| backends.lease(&[])).ok_or(UNAVAILABLE)?;
+        let lease = visit
+            .matched
+            .lease(recipient, |backends| backends.lease(&Attempts::default()))
+            .ok_or(UNAVAILABLE)?;
         let sent = visit.matched.send(recipient, lease, question, Some(self.timeout)).await;
         let (mut verdict, lease) =
             sent.map_err(|refusal| if refusal == TIMED_OUT { TOO_SLOW } else { UNAVAILABLE })?;

@@ -29,6 +29,24 @@ async fn a_request_does_not_wait_for_a_machine_that_drops_its_connection() {
 }
 
 #[tokio::test]
+async fn a_request_returns_to_a_slow_machine_when_the_others_fail() {
+    let slow = Task::on(1).await;
+    let crashing = [Task::on(2).await, Task::on(2).await, Task::on(2).await];
+    let _backlog = slow.drop_connections().await;
+    let limits = Limits { connect: Duration::from_secs(3600), ..Limits::default() };
+    let tasks: Vec<_> = std::iter::once(&slow).chain(&crashing).collect();
+    let gateway = start(Config { limits, ..Config::default() }, vec![route(&tasks)]);
+    let mut client = send(&gateway, GET).await;
+    futures::future::join_all(crashing.iter().map(async |task| drop(task.accept().await))).await;
+    // This empties its backlog.
+    slow.listener.accept().await.unwrap();
+    tokio::select! {
+        _ = slow.accept() => {}
+        status = status(&mut client) => panic!("the gateway gave up with {status}"),
+    }
+}
+
+#[tokio::test]
 async fn after_a_crash_or_a_dead_node_only_a_read_is_sent_again() {
     for (request, node_dies) in [(GET, false), (GET, true), (POST, false), (POST, true)] {
         let (gateway, first, second) = two_tasks().await;

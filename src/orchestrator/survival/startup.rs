@@ -149,33 +149,38 @@ pub(super) fn is_failing(view: &State, task: &Task) -> bool {
 
 /// How long a task like these needs to become ready. A start after a crash, beside others, gets twice as long as the slowest.
 ///
-/// Their predecessors count too: the last start may have been an easy one, with warm caches and no log to replay.
+/// Their earlier runs and predecessors count too: the last start may have been an easy one, with warm caches and no log to
+/// replay.
 pub(super) fn start_time(view: &State, ready: &[&Task]) -> Duration {
     let is_predecessor =
         |task: &Task| !view.is_ready(task) && ready.iter().any(|current| current.version == task.version);
     let of_job = ready.first().into_iter().flat_map(|task| view.tasks_of(task.job));
-    let earlier = of_job.filter(|task| is_predecessor(task)).map(|task| last_start(task));
-    let starts = ready.iter().map(|task| last_start(task)).chain(earlier.filter(|span| *span <= MAX_START));
+    let earlier = of_job.filter(|task| is_predecessor(task)).map(|task| slowest_start(task));
+    let starts =
+        ready.iter().map(|task| slowest_start(task)).chain(earlier.filter(|span| *span <= MAX_START));
     starts.max().unwrap_or_default().saturating_mul(2).max(MIN_START)
 }
 
-fn last_start(task: &Task) -> Duration {
+fn slowest_start(task: &Task) -> Duration {
     let events = &task.status.events;
     let first = |kind| events.iter().find(|event| event.kind == kind).map(|event| event.at);
     let began = first(TaskEventKind::Pulled).or(first(TaskEventKind::Received));
     let launch = first(TaskEventKind::Started).zip(began).map(|(started, began)| started.since(began));
-    let mut last_run = events
-        .iter()
-        .skip(events.iter().rposition(|one| one.kind == TaskEventKind::Started).unwrap_or(events.len()));
-    let started = last_run.next();
-    let healthy = last_run.find(|event| event.kind == TaskEventKind::Healthy);
-    let by_events = healthy.zip(started).map(|(healthy, started)| healthy.at.since(started.at));
+    let runs = events.chunk_by(|_, next| next.kind != TaskEventKind::Started);
+    let mut until_healthy = runs.rev().map(|run| {
+        let started = run.first().filter(|event| event.kind == TaskEventKind::Started)?;
+        let healthy = run.iter().find(|event| event.kind == TaskEventKind::Healthy)?;
+        Some(healthy.at.since(started.at))
+    });
+    let by_events = until_healthy.next().flatten();
+    let of_earlier_runs = until_healthy.flatten().filter(|span| *span <= MAX_START).max();
     // A lapse, a pause or its end moves the time at which it became ready.
     let has_stayed_healthy =
         task.status.is_ready() && task.status.health.as_ref().is_some_and(|health| health.lapses == 0);
     let by_tracking = Some(task.tracking.ready_changed.since(task.tracking.running_changed))
         .filter(|span| has_stayed_healthy && *span <= MAX_START);
-    launch.unwrap_or_default().saturating_add(by_events.or(by_tracking).unwrap_or_default())
+    let slowest = by_events.or(by_tracking).max(of_earlier_runs);
+    launch.unwrap_or_default().saturating_add(slowest.unwrap_or_default())
 }
 
 /// Many programs exit while a dependency is away. The state does not show whether this one does.

@@ -270,6 +270,24 @@ fn a_quick_start_does_not_hide_the_slow_one_before_it() {
 }
 
 #[test]
+fn a_quick_restart_in_place_does_not_hide_the_slow_start() {
+    let mut s = deployed([service(1)]);
+    let task = s.ready().remove(0);
+    let mut events = Vec::new();
+    for (kind, seconds) in [
+        (TaskEventKind::Started, 20),
+        (TaskEventKind::Healthy, 5),
+        (TaskEventKind::Started, 2),
+        (TaskEventKind::Healthy, 1),
+    ] {
+        events.push(TaskEvent { kind, at: s.cluster.lab.now, code: None, detail: None });
+        s.wait(seconds);
+    }
+    s.cluster.tell(task.id, TaskStatus { events: events.into(), ..task.status.clone() });
+    assert_eq!(impact(&check(&s), "n0", "web").start_time.unwrap().seconds, 40);
+}
+
+#[test]
 fn only_a_start_without_failures_is_left_to_the_cluster() {
     let waits = |s: &Scenario| Vec::from_iter(check(s).gaps.iter().map(|gap| gap.remedy.starts_with("wait")));
     for failure in [TaskState::Rejected, TaskState::Failed] {

@@ -101,6 +101,11 @@ impl Overlay {
         self.drift.is_possible(Clock::system().monotonic()) || !is_watched
     }
 
+    /// Makes the next audit inspect the host, even if the kernel announces nothing more.
+    pub(crate) fn repeat_audit(&mut self) {
+        self.drift.distrust();
+    }
+
     /// Reads the host's addresses and bridges. After a failure the last ones stay, and `apply` reports the cause.
     pub(crate) async fn observe_host(&mut self, audit: bool) {
         if (audit || self.host.addresses.is_empty())

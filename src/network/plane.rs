@@ -174,6 +174,9 @@ impl DataPlane {
         next.warnings = remove(unavailable, &mut ports, &mut next);
         if let Some(overlay) = self.overlay.as_mut().filter(|_| desired.settings().is_overlay()) {
             next.problem = Box::pin(overlay.apply(desired, ports, audits_host, &mut next)).await.err();
+            if next.problem.is_some() {
+                overlay.repeat_audit();
+            }
         }
         self.sockets.close_unclaimed();
         let of_gateway = self.routes.gateway().map(quorate_gateway::Gateway::problems).unwrap_or_default();

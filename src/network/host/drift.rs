@@ -16,12 +16,15 @@ use super::nft;
 const MAX_TRUST: Duration = Duration::from_secs(60);
 /// Lists the tables of legacy iptables, whose changes nobody announces.
 const LEGACY_TABLES: &str = "/proc/thread-self/net/ip_tables_names";
-const GROUPS: [u32; 6] = [
+const GROUPS: [u32; 9] = [
     libc::RTNLGRP_LINK,
     libc::RTNLGRP_NEIGH,
     libc::RTNLGRP_IPV4_IFADDR,
     libc::RTNLGRP_IPV6_IFADDR,
     libc::RTNLGRP_IPV4_ROUTE,
+    libc::RTNLGRP_IPV6_ROUTE,
+    libc::RTNLGRP_IPV4_RULE,
+    libc::RTNLGRP_IPV6_RULE,
     libc::RTNLGRP_IPV4_NETCONF,
 ];
 /// Where `struct ndmsg` has the state of a neighbour.
@@ -46,6 +49,11 @@ impl Drift {
             self.inspected = generation.map(|generation| (now, generation));
         }
         is_possible
+    }
+
+    /// For an inspection that has failed: what it was to find may still be there.
+    pub(crate) fn distrust(&mut self) {
+        self.inspected = None;
     }
 
     /// Also true if some may have been missed.
@@ -117,6 +125,7 @@ mod tests {
         for (change, is_drift) in [
             ("ip address add 10.0.0.1/24 dev v", true),
             ("ip route add 10.1.0.0/24 dev v", true),
+            ("ip rule add to 10.2.0.0/24 table 7", true),
             ("ip neighbour add 10.0.0.2 lladdr 02:00:00:00:00:02 dev v nud permanent", true),
             ("ip neighbour add 10.0.0.3 lladdr 02:00:00:00:00:03 dev v nud stale", false),
             ("ip neighbour delete 10.0.0.2 dev v", true),
@@ -129,6 +138,8 @@ mod tests {
             sh(change);
             assert_eq!([drift.is_possible(now), drift.is_possible(now)], [is_drift, false], "{change}");
         }
+        drift.distrust();
+        assert_eq!([drift.is_possible(now), drift.is_possible(now)], [true, false]);
         assert!(drift.is_possible(now.saturating_add(MAX_TRUST)));
     }
 }

@@ -1,6 +1,7 @@
 """The `floating` drill: a floating address on one manager and two agents. Arguments select steps by name."""
 
 import os
+import re
 import signal
 import sys
 import time
@@ -31,6 +32,8 @@ vrrp_instance owner {{
 }}
 """
 ROUTE = plain(FLOATING)
+BUSY_LOOPS_PER_CORE = 8
+OVERLOAD_SECONDS = 60
 
 
 def add(*words: str, fails: bool = False) -> str:
@@ -116,6 +119,26 @@ def drains() -> None:
     add(FLOATING, "--no-api")
     until("the API to close", lambda: not serves_api(FLOATING))
     add(FLOATING)
+
+
+def overload() -> None:
+    holder = until_settled()
+    logs = {host: f"{host}-addresses" for host in HOSTS}
+    with ExitStack() as processes:
+        monitors = [spawn(host, log, "ip", "monitor", "address") for host, log in logs.items()]
+        for monitor in monitors:
+            processes.callback(os.kill, monitor, signal.SIGKILL)
+        for _ in range(BUSY_LOOPS_PER_CORE * len(os.sched_getaffinity(0))):
+            processes.callback(os.kill, spawn(holder, "busy", "sh", "-c", "while :; do :; done"), signal.SIGKILL)
+        load = ["wrk", "--connections=256", f"--duration={OVERLOAD_SECONDS}s", f"--header=Host: {NAME}"]
+        report = run_command([*load, f"http://{FLOATING}/"], 2 * OVERLOAD_SECONDS).checked().stdout
+        expect(not any(map(has_exited, monitors)), "a host's addresses were not watched to the end")
+    changed = [host for host, log in logs.items() if FLOATING in (BED / f"{log}.log").read_text()]
+    expect_equal("the hosts that took or dropped the address", changed, [])
+    [requests] = re.findall(r"(\d+) requests in", report)
+    refused = sum(map(int, re.findall(r"Non-2xx or 3xx responses: (\d+)", report)))
+    expect(refused < int(requests) / 2, f"the load did not reach the replicas:\n{report}")
+    passed(f"the address stays on an overloaded machine, which answers {requests} requests in {OVERLOAD_SECONDS} s")
 
 
 def restarts() -> None:
@@ -320,6 +343,7 @@ def tear_down() -> None:
 
 STEPS = [
     drains,
+    overload,
     restarts,
     shutdown,
     crashes,

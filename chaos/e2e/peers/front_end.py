@@ -29,7 +29,7 @@ listen site
     default-server check inter 500ms fall 2 rise 2
 {servers}
 """
-# The interval and the priorities, which set VRRP's skew time, are those of src/network/floating.
+# Tuned for a LAN too: the default interval is 1 s. The priorities, which set VRRP's skew time, are Quorate's.
 KEEPALIVED = """
 global_defs {{
     vrrp_version 3

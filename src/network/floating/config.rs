@@ -12,9 +12,12 @@ pub(super) const VRRP_GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 pub(super) const VRRP_GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
 /// keepalived 2.3 refuses a program below a symbolic link, and `/bin` is one on most systems.
 const ENV: &str = "/usr/bin/env";
+/// A standby takes over after three missed advertisements. The holder sends them at the highest priority, so only a stall
+/// of its whole machine for that long moves the address needlessly. A standby learns the interval from the holder.
+const ADVERTISEMENT_SECONDS: &str = "0.15";
 
-/// A standby takes over after three missed advertisements, which is about 0.8 s. A failing check leaves the lowest
-/// priority instead of a fault, because the kernel serves published ports without the daemon.
+/// A failing check leaves the lowest priority instead of a fault, because the kernel serves published ports without the
+/// daemon.
 pub(super) fn render(election: &Election, placement: &Placement) -> String {
     let Placement { interface, source, .. } = placement;
     let dir = files::directory(election.address);
@@ -48,7 +51,7 @@ vrrp_instance quorate_{router_id} {{
     interface {interface}
     virtual_router_id {router_id}
     priority 1
-    advert_int 0.25
+    advert_int {ADVERTISEMENT_SECONDS}
     garp_master_delay 1
     garp_master_refresh 5
     higher_prio_send_advert true

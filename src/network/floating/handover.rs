@@ -1,16 +1,19 @@
 //! Keeps a planned move from cutting short requests.
 //!
-//! A connection cannot follow the address. So the holder ignores new ones during the half second or more that its
-//! successor needs, and the open ones can finish. A client repeats its SYN after a second, and reaches the successor.
+//! A connection cannot follow the address. So the holder ignores new ones for half a second or more, until its
+//! successor has it, and the open ones can finish. A client repeats its SYN after a second, and reaches the successor.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::host::command;
 
 /// Not the main table, which is replaced whenever it differs from the plan.
 const TABLE: &str = "inet quorate_handover";
+/// The part of that time that passes before the holder steps down. Its successor then waits for two or three advertisements.
+const HEAD_START: Duration = Duration::from_millis(200);
 
-/// The kernel ends the pause by itself, whether or not the address has moved.
+/// Returns when the holder may step down. The kernel ends the pause by itself, whether or not the address has moved.
 pub(super) async fn defer_new_connections(address: IpAddr) {
     let set = if address.is_ipv4() { "moving" } else { "moving6" };
     let script = format!(
@@ -25,7 +28,9 @@ pub(super) async fn defer_new_connections(address: IpAddr) {
     );
     if let Err(error) = command::run("nft -f -", &script).await {
         tracing::warn!(error, %address, "moving the floating address without a pause for open requests");
+        return;
     }
+    tokio::time::sleep(HEAD_START).await;
 }
 
 pub(super) async fn clean_up() {

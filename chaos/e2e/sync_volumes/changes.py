@@ -66,6 +66,29 @@ def convert(bed: Bed) -> None:
     until_no_resources(bed)
 
 
+def takeover(bed: Bed) -> None:
+    """A project of Docker Compose is taken over with `sync`, and its data then survives the loss of its machine."""
+    stack = Stack(bed)
+    [client] = stack.clients
+    project = f"--label com.docker.compose.project={stack.name}"
+    mount = f"{stack.volume}:/named"
+    container = f"{stack.name}-{SQLITE.name}-1"
+    machine = bed.machines[0]
+    machine.run(f"docker volume create {project} --label com.docker.compose.volume={SQLITE.name} {stack.volume}")
+    machine.run(
+        f"docker run --detach --pull never --init --name {container} --volume {mount} {project}"
+        f" --label com.docker.compose.service={SQLITE.name} --label com.docker.compose.oneoff=False"
+        " quorate-test/sqlite:1 sleep infinity"
+    )
+    machine.run(f"docker exec {container} sqlite3 /named/ledger.db 'create table old as select 42'")
+    stack.compose("up", "--yes")
+    with stack.under_writes():
+        with_one_retry.retry(stack.roles)
+        stack.fail_over()
+        expect_equal("the data from before the takeover", client.query("select * from old"), ["42"])
+    machine.run(f"docker rm --force {container}")
+
+
 def cut_power_during_up(stack: Stack) -> None:
     """The machine of the data loses power once the service has stopped for the conversion."""
     primary = stack.primary()

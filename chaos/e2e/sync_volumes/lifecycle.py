@@ -11,6 +11,7 @@ from e2e.sync_volumes.stack import remove_leftovers
 SCENARIOS = {
     "convert": changes.convert,
     "interrupted-conversion": changes.interrupted_conversion,
+    "takeover": changes.takeover,
     "backup": changes.backup,
     "export": changes.export,
     "grow": changes.grow,

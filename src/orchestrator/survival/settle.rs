@@ -15,7 +15,10 @@ use quorate_state::{
     },
     volume::{self, VolumeTransfer},
 };
-use quorate_wire::agent::{CopyResult, VolumeStatus};
+use quorate_wire::{
+    agent::{CopyResult, VolumeStatus},
+    api::IMPORTING,
+};
 
 use super::{Inputs, data, losses, startup};
 use crate::{
@@ -111,7 +114,8 @@ impl Settling<'_> {
         let view = self.timeline.state().clone();
         let at = self.timeline.moment();
         let mut is_progress = false;
-        let mut commands: Vec<Command> = created_volumes(&view).into_iter().map(Command::from).collect();
+        let mut commands: Vec<Command> =
+            created_volumes(&view, self.purpose).into_iter().map(Command::from).collect();
         commands.extend(ideal_disks::reports(&view).into_iter().map(Command::from));
         commands.extend(copied_images(&view, self.began, at.now));
         if self.purpose == Purpose::Forecast {
@@ -181,10 +185,14 @@ fn outcome(view: &State, task: &Task, purpose: Purpose) -> Option<TaskState> {
     Some(if ends && task.is_up() { TaskState::Complete } else { TaskState::Running })
 }
 
-/// The reports of the nodes that have volumes to create.
-fn created_volumes(view: &State) -> Vec<Action> {
+/// The reports of the nodes that have volumes to create, or to fill.
+fn created_volumes(view: &State, purpose: Purpose) -> Vec<Action> {
     let is_due = |record: &VolumeRecord, node: &str| {
-        record.nodes.get(node).is_some_and(|one| !one.created && one.error.is_empty())
+        record.nodes.get(node).is_some_and(|one| {
+            // The import of a takeover ends only after the stack is applied.
+            let is_filled_later = purpose == Purpose::Forecast && one.error == IMPORTING;
+            is_filled_later || (!one.created && one.error.is_empty())
+        })
     };
     let mut nodes = BTreeSet::new();
     for record in view.list::<VolumeRecord>("") {

@@ -6,11 +6,17 @@ use quorate_orchestrator::{
     volumes::{ideal_disks, moves, standby::problems},
 };
 use quorate_state::{
-    pb::{DiskPair, DiskReport, StackApply, stack_operation, volume_operation::Action},
+    pb::{
+        DiskPair, DiskReport, NodeStorage, StackApply, StorageReport, stack_operation,
+        volume_operation::Action,
+    },
     stack::write_of,
     volume::{VolumeTransfer, VolumeTransferPhase as Phase, disks::orders, groups::Group},
 };
-use quorate_wire::{agent::DiskStatus, api::SurvivalVerdict};
+use quorate_wire::{
+    agent::{DiskStatus, VolumeStatus},
+    api::{IMPORTING, SurvivalVerdict},
+};
 
 use crate::{
     cluster::service,
@@ -252,6 +258,30 @@ fn a_move_to_the_standby_swaps_the_roles_and_one_elsewhere_fills_a_new_disk() {
     lead(&mut s, 40);
     assert_eq!(places(&s), "Standby@n0 web.data.0@n2");
     assert!(matches!(pairs(&s)[..], [only] if only.is_in_sync()), "{:?}", pairs(&s));
+}
+
+/// A takeover applies the stack while its volumes are still being filled.
+#[test]
+fn a_stack_on_a_volume_that_is_being_imported_is_admitted() {
+    for (sync, error, is_admitted) in
+        [(false, IMPORTING, true), (true, IMPORTING, true), (true, "the disk is gone", false)]
+    {
+        let mut s = machines();
+        ["n0", "n1", "n2"].into_iter().for_each(|node| report_obstacle(&mut s, node, ""));
+        s.run(create(DATA, 0, "n0"), 0);
+        let volume = state(&s).volume("default", DATA).unwrap().volume.clone();
+        let volumes = vec![VolumeStatus { volume, error: error.into(), ..Default::default() }];
+        let classes = state(&s).get::<NodeStorage>("n0").unwrap().classes.clone();
+        s.run(Action::Report(StorageReport { node: "n0".into(), classes, volumes, ..Default::default() }), 0);
+        assert_eq!(state(&s).volume("default", DATA).unwrap().nodes["n0"].error, error);
+
+        let mut after = s.cluster.lab.clone();
+        after.job(spec(sync)).unwrap();
+        let namespace = Name::default_namespace();
+        let gaps =
+            admission::judge(state(&s), &after.state, &inputs(&s), &namespace, "stack shop").introduced;
+        assert_eq!(gaps.is_empty(), is_admitted, "{sync}, {error}: {gaps:?}");
+    }
 }
 
 #[test]

@@ -99,10 +99,13 @@ class Client:
         times = sorted(write.acknowledged for write in self.writes if write.acknowledged > since)
         return max(later - earlier for earlier, later in pairwise([since, *times, time.monotonic()]))
 
-    def expect_nothing_lost(self) -> None:
+    def lost_writes(self) -> list[Write]:
         acknowledged = self.writes.copy()
         stored = {int(row) for row in self.query("select number from ledger")}
-        lost = [write.number for write in acknowledged if write.number not in stored]
+        return [write for write in acknowledged if write.number not in stored]
+
+    def expect_nothing_lost(self) -> None:
+        lost = [write.number for write in self.lost_writes()]
         expect(not lost, f"{self.name} has lost {len(lost)} acknowledged writes, such as {lost[:5]}")
         expect(not self.stale_reads, f"{self.name} served {len(self.stale_reads)} stale reads: {self.stale_reads[:5]}")
 

@@ -14,6 +14,7 @@ mod large;
 mod queue;
 
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -42,7 +43,7 @@ use self::{
     admission::{Admission, Class},
     batcher::Batcher,
     entry::Edited,
-    queue::{Proposal, Queue, Responder, Response},
+    queue::{Hold, Proposal, Queue, Responder, Response},
 };
 use crate::{access, request::deadline};
 
@@ -316,7 +317,10 @@ impl Proposer {
             let wait = deadline::at_most(&self.clock, wait + large::EXTRA_WAIT);
             tokio::time::timeout(wait, Box::pin(self.send_large(envelope, bytes))).await
         } else {
-            tokio::time::timeout(wait, result_of(self.enqueue(None, envelope, bytes, None)?)).await
+            let is_call = matches!(envelope.actor, Actor::User(_));
+            let hold = is_call.then(|| self.queue(Lane::Calls).hold());
+            let response = self.enqueue(None, envelope, bytes, None)?;
+            tokio::time::timeout(wait, result_after_others(response, hold)).await
         };
         written.unwrap_or(Err(WriteError::Unknown))
     }
@@ -355,6 +359,20 @@ impl Proposer {
 /// If the proposer stops first, the command may still commit.
 async fn result_of(response: Response) -> Result<Committed, WriteError> {
     response.await.unwrap_or(Err(WriteError::Unknown))
+}
+
+/// Keeps `hold` until the calls that this thread is ready to handle have had their turn, so that they share the entry. On an
+/// idle thread that takes no time.
+async fn result_after_others(response: Response, hold: Option<Hold<'_>>) -> Result<Committed, WriteError> {
+    let mut result = pin!(result_of(response));
+    if let Some(_hold) = hold {
+        tokio::select! {
+            biased;
+            result = &mut result => return result,
+            () = tokio::task::yield_now() => {}
+        }
+    }
+    result.await
 }
 
 /// Checks a command against the cluster version and the caller's permissions.

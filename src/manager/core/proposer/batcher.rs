@@ -21,6 +21,8 @@ pub(super) const IN_FLIGHT_COST: Cost = 2 * cost::ENTRY;
 /// How long commands gather behind an entry in flight before they get their own. A local commit ends sooner, even on
 /// a busy machine, where more entries would only cost CPU time. A slow one is pipelined.
 const GATHER: Duration = Duration::from_millis(10);
+/// How long an entry waits for the calls that the API's threads are still working through.
+pub(super) const MAX_HOLD: Duration = Duration::from_millis(10);
 /// The pause after an entry with the reports of several agents, which suggests that many more are coming.
 const GATHER_REPORTS: Duration = Duration::from_millis(10);
 /// The number of reports in one entry that causes that pause.
@@ -51,7 +53,22 @@ impl Batcher {
         let mut in_flight = FuturesUnordered::new();
         let mut in_flight_cost: Cost = 0;
         let mut shed_at = self.clock.monotonic();
+        let mut has_backlog = false;
         loop {
+            if !has_backlog && self.queue.is_held() {
+                let released = async {
+                    loop {
+                        tokio::select! {
+                            biased;
+                            Some(cost) = in_flight.next(), if !in_flight.is_empty() => in_flight_cost -= cost,
+                            () = self.queue.release() => break,
+                        }
+                    }
+                };
+                if tokio::time::timeout(MAX_HOLD, released).await.is_err() {
+                    self.queue.expire_holds();
+                }
+            }
             let now = self.clock.monotonic();
             if in_flight.len() >= IN_FLIGHT_ENTRIES || in_flight_cost >= IN_FLIGHT_COST {
                 // Only a lane that is full sheds. A command that waited because the process was paused is proposed.
@@ -81,7 +98,8 @@ impl Batcher {
                 committing.await;
                 cost
             });
-            if !entry.is_last {
+            has_backlog = !entry.is_last;
+            if has_backlog {
                 continue;
             }
             let gathered = async {

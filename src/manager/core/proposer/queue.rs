@@ -91,6 +91,33 @@ pub(super) struct Entry {
 pub(super) struct Queue {
     inner: Mutex<Inner>,
     arrived: Notify,
+    holds: Mutex<Holds>,
+    last_hold_ended: Notify,
+}
+
+/// The [`Hold`]s that have not expired.
+#[derive(Default)]
+struct Holds {
+    count: usize,
+    generation: u64,
+}
+
+/// Tells the lane that more commands may be about to arrive.
+pub(super) struct Hold<'a> {
+    queue: &'a Queue,
+    generation: u64,
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        let mut holds = lock(&self.queue.holds);
+        if holds.generation == self.generation {
+            holds.count -= 1;
+            if holds.count == 0 {
+                self.queue.last_hold_ended.notify_one();
+            }
+        }
+    }
 }
 
 #[derive(Default)]
@@ -119,6 +146,29 @@ impl Queue {
     /// Waits until a command has been pushed since the last call.
     pub(super) async fn arrival(&self) {
         self.arrived.notified().await;
+    }
+
+    pub(super) fn hold(&self) -> Hold<'_> {
+        let mut holds = lock(&self.holds);
+        holds.count += 1;
+        Hold { queue: self, generation: holds.generation }
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        lock(&self.holds).count > 0
+    }
+
+    /// Disregards the present holds, so that a thread that stays busy delays only one entry.
+    pub(super) fn expire_holds(&self) {
+        let mut holds = lock(&self.holds);
+        *holds = Holds { count: 0, generation: holds.generation + 1 };
+    }
+
+    /// Waits until it has no [`Hold`].
+    pub(super) async fn release(&self) {
+        while self.is_held() {
+            self.last_hold_ended.notified().await;
+        }
     }
 
     /// Takes the commands of the next entry, if any wait.

@@ -180,6 +180,33 @@ async fn an_entry_holds_one_edit_of_a_job_and_a_caller_keeps_its_order() {
 }
 
 #[tokio::test]
+async fn a_held_lane_gathers_calls_until_the_hold_ends_or_expires() {
+    let group = TaskGroup::new("test", |_| {});
+    for is_released in [true, false] {
+        let stalled = Stalled::start(&group).await;
+        let proposed_by_now = async || {
+            for _ in 0..10 {
+                tokio::task::yield_now().await;
+            }
+            stalled.proposed.borrow().len()
+        };
+        tokio::time::pause();
+        let hold = stalled.core.proposer.queue(Lane::Calls).hold();
+        let _first = stalled.call("a", service("web", 1));
+        assert_eq!(proposed_by_now().await, 0);
+        let _second = stalled.call("b", service("db", 1));
+        if is_released {
+            drop(hold);
+        } else {
+            tokio::time::advance(2 * batcher::MAX_HOLD).await;
+        }
+        assert_eq!(proposed_by_now().await, 2);
+        assert!(!stalled.core.proposer.queue(Lane::Calls).is_held());
+        tokio::time::resume();
+    }
+}
+
+#[tokio::test]
 async fn no_lane_waits_for_the_queue_of_another() {
     let group = TaskGroup::new("test", |_| {});
     let mut stalled = Stalled::start(&group).await;

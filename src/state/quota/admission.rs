@@ -110,7 +110,11 @@ fn within_quota<T>(
     spec: &JobSpec,
     write: impl FnOnce(&mut Transaction<'_>) -> Result<T, Rejection>,
 ) -> Result<T, Rejection> {
-    let Some(quota) = tx.state.quota(spec.namespace.as_str()).cloned() else { return write(tx) };
+    // A record that only sets caps refuses nothing here. Every write to a copy duplicates its paths through the tables.
+    let needs_trial = |quota: &&QuotaRecord| !quota.limits.is_empty() || spec.kind.is_global();
+    let Some(quota) = tx.state.quota(spec.namespace.as_str()).filter(needs_trial).cloned() else {
+        return write(tx);
+    };
     let before = tx.state.clone();
     tx.atomically(|trial| {
         let written = write(trial)?;

@@ -191,11 +191,13 @@ impl Overlay {
             ports,
             host: self.host.clone(),
         };
-        let has_removals = self.table.load(self.planner.update(&inputs)).await?;
-        // Only a removal leaves flows behind, but a sweep must always compare them with the latest rules.
+        let is_replaced = self.table.load(self.planner.update(&inputs)).await?;
+        // Few changes call for a sweep, but a sweep must always compare the flows with the latest rules.
         self.loaded.send_if_modified(|loaded| {
+            let needs_sweep = is_replaced
+                || loaded.as_ref().is_none_or(|before| plan::flows::may_go_stale(before, &inputs));
             *loaded = Some(inputs);
-            has_removals
+            needs_sweep
         });
         let losses = Losses::of(&desired.map);
         self.losses.send_if_modified(|known| std::mem::replace(known, losses) != *known);

@@ -85,6 +85,16 @@ fn table(desired: &Desired) -> Ruleset {
     plan::rules::plan(&topology(desired), desired, &plan::ports::plan(desired), &plan::reach::Host::default())
 }
 
+fn needs_sweep(before: Desired, now: Desired) -> bool {
+    let [before, now] = [before, now].map(|desired| plan::incremental::Inputs {
+        topology: topology(&desired).into(),
+        ports: plan::ports::plan(&desired),
+        host: plan::reach::Host::default(),
+        desired,
+    });
+    plan::flows::may_go_stale(&before, &now)
+}
+
 fn group() -> TaskGroup {
     TaskGroup::new("test", |failure| panic!("{failure}"))
 }

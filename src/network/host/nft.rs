@@ -82,7 +82,7 @@ impl Table {
         true
     }
 
-    /// Commits `wanted` and loads it in one transaction. Returns whether any rule or element may have been removed.
+    /// Commits `wanted` and loads it in one transaction. Returns whether that replaced the whole table.
     pub(crate) async fn load(&mut self, wanted: &mut Merged) -> Result<bool, String> {
         let changes = wanted.commit();
         if self.is_current && changes.is_empty() {
@@ -99,7 +99,7 @@ impl Table {
         }
         self.expected = self.expected.map(|generation| generation.wrapping_add(1));
         self.is_current = true;
-        Ok(!updated || changes.lines().any(|command| !command.starts_with("add ")))
+        Ok(!updated)
     }
 }
 

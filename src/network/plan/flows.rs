@@ -6,9 +6,51 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
+use super::incremental::Inputs;
 use super::ports::{Port, Ports};
-use super::{DNS_PORT, Topology};
+use super::{DNS_PORT, Topology, replicas};
 use crate::Map;
+use crate::map::differences;
+
+/// Whether a change can make a flow [`stale`] or [`proxied`]. Finding out walks the kernel's whole table, which further
+/// replicas of a service need not cause.
+pub(crate) fn may_go_stale(before: &Inputs, now: &Inputs) -> bool {
+    let old_map = &before.desired.map;
+    let new_map = &now.desired.map;
+    let frees_address = || {
+        differences(&old_map.endpoints, &new_map.endpoints).any(|(_, old, new)| match (old, new) {
+            (Some(old), Some(new)) => {
+                old.address != new.address || old.replica_address != new.replica_address
+            }
+            (Some(_), None) => true,
+            (None, _) => false,
+        })
+    };
+    let changes_udp_port = || differences(&before.ports, &now.ports).any(|(port, ..)| port.udp);
+    let only_gains_backends = |service: u32| {
+        let old = super::vips(old_map, service);
+        let new = super::vips(new_map, service);
+        let keeps_all = |(old, new): (&Vec<Ipv4Addr>, &Vec<Ipv4Addr>)| {
+            BTreeSet::from_iter(old).is_subset(&BTreeSet::from_iter(new))
+        };
+        // A flow that began while its address had no backend was not translated.
+        old.keys().eq(new.keys()) && old.values().zip(new.values()).all(keeps_all)
+    };
+    // While others stand in for a replica, the service's own tasks are sent elsewhere than `vips` shows.
+    let keeps_peer_targets = |service: u32| {
+        let targets = |map| {
+            let replicas = replicas::of_service(map, service).into_iter();
+            let replaced = replicas.filter(|replica| !replica.stand_ins.is_empty());
+            Vec::from_iter(replaced.map(|replica| (replica.address, replica.own)))
+        };
+        targets(old_map) == targets(new_map)
+    };
+    let keeps_flows = |service: u32| only_gains_backends(service) && keeps_peer_targets(service);
+    !now.has_same_base(before)
+        || frees_address()
+        || changes_udp_port()
+        || !new_map.changed_services(old_map, false).into_iter().all(keeps_flows)
+}
 
 /// The source and the destination of one direction in a line of `conntrack -L`.
 pub(super) fn tuple(line: &str, is_reply: bool) -> Option<(SocketAddrV4, SocketAddrV4)> {

@@ -59,7 +59,7 @@ pub(crate) struct Inputs {
 }
 
 impl Inputs {
-    fn has_same_base(&self, other: &Self) -> bool {
+    pub(super) fn has_same_base(&self, other: &Self) -> bool {
         self.topology == other.topology
             && self.host == other.host
             && self.desired.node == other.desired.node

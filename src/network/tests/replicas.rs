@@ -61,6 +61,19 @@ fn a_service_resolves_without_a_ready_task_and_without_any() {
 }
 
 #[test]
+fn flows_are_swept_when_the_task_behind_a_stand_in_changes() {
+    let updating = |is_primary| {
+        named(|map| {
+            map.services.get_mut(&1).unwrap().updating = true;
+            task(map, 3).ready = false;
+            task(map, 3).primary = is_primary;
+        })
+    };
+    assert_eq!(backends(&updating(true), SECOND), backends(&updating(false), SECOND));
+    assert!(super::needs_sweep(updating(true), updating(false)));
+}
+
+#[test]
 fn a_replica_has_a_stand_in_during_an_update_but_not_after_a_crash() {
     let crashed = named(|map| drop(map.endpoints.remove(&3)));
     assert!(backends(&crashed, SECOND).is_empty());

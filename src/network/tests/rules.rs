@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
 
 use quorate_base::Rng;
+use quorate_proto::agent::{MapEndpoint, NetworkMap};
 
-use super::{endpoint, sample, table, topology};
+use super::{endpoint, needs_sweep, sample, table, topology};
 use crate::plan::ruleset::Ruleset;
 use crate::plan::{flows, ports};
 
@@ -126,6 +127,38 @@ fn only_flows_that_the_rules_no_longer_make_are_stale() {
         );
         let found = flows::stale(&topology(&desired), &desired.map, &ports::plan(&desired), &line);
         assert_eq!(!found.is_empty(), stale, "{line}");
+    }
+}
+
+#[test]
+fn only_a_change_that_can_leave_a_flow_behind_calls_for_a_sweep() {
+    type Change = fn(&mut NetworkMap);
+    fn add_task(map: &mut NetworkMap, service: u32, ready: bool) {
+        let (id, task) = endpoint(5, service, 2);
+        map.endpoints.insert(id, MapEndpoint { ready, ..task });
+    }
+    let same: Change = |_| {};
+    let starting: Change = |map| add_task(map, 2, false);
+    let serving: Change = |map| add_task(map, 2, true);
+    let without_db: Change = |map| drop(map.endpoints.remove(&4));
+    let moved: Change = |map| {
+        add_task(map, 2, false);
+        map.endpoints.get_mut(&5).unwrap().address = "10.210.2.9".into();
+    };
+    let other_port: Change = |map| map.services.get_mut(&1).unwrap().ingress[0].count = 1;
+    let other_peer: Change = |map| map.peers.get_mut(&2).unwrap().address = "10.0.0.9".into();
+    for (name, before, now, expected) in [
+        ("nothing", same, same, false),
+        ("a task starts", same, starting, false),
+        ("a further task serves", starting, serving, false),
+        ("a task stops serving", serving, starting, true),
+        ("an unready task is gone", starting, same, true),
+        ("an unready task moves", starting, moved, true),
+        ("the first task serves", without_db, same, true),
+        ("a UDP port changes", same, other_port, true),
+        ("a peer changes", same, other_peer, true),
+    ] {
+        assert_eq!(needs_sweep(sample(before), sample(now)), expected, "{name}");
     }
 }
 

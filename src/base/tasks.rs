@@ -7,10 +7,10 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -105,6 +105,8 @@ impl ShutdownReport {
 }
 
 type FailureHook = Arc<dyn Fn(&TaskFailure) + Send + Sync>;
+/// Fails with its error's text.
+type BoxedTask = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// A named set of tasks that are cancelled and awaited together. Clones share the group.
 #[derive(Clone)]
@@ -177,9 +179,15 @@ impl TaskGroup {
         kind: TaskKind,
         future: impl Future<Output = Result<(), E>> + Send + 'static,
     ) {
+        let mut future = Box::pin(future);
+        let task = poll_fn(move |context| future.as_mut().poll(context).map_err(|error| error.to_string()));
+        self.spawn_boxed(kind, Box::pin(task));
+    }
+
+    /// Not generic, so that Tokio's code for a task is compiled once and not for every future.
+    fn spawn_boxed(&self, kind: TaskKind, future: BoxedTask) {
         let running = self.register(kind);
         let group = self.clone();
-        let future = Box::pin(future);
         // The tracker's own spawn: `running` holds the group's and its ancestors' tokens as well.
         self.0.tracker.spawn(async move {
             let cancelled = async {
@@ -390,11 +398,9 @@ fn simulated(future: impl Future<Output = ()> + Send + 'static) {
 /// Runs `future`; a panic in it becomes its message.
 async fn catch_panic<T>(future: impl Future<Output = T>) -> Result<T, String> {
     let mut future = pin!(future);
-    std::future::poll_fn(move |context| {
-        match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
-            Ok(poll) => poll.map(Ok),
-            Err(payload) => std::task::Poll::Ready(Err(panic_message(payload))),
-        }
+    poll_fn(move |context| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context))) {
+        Ok(poll) => poll.map(Ok),
+        Err(payload) => std::task::Poll::Ready(Err(panic_message(payload))),
     })
     .await
 }

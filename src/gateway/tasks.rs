@@ -16,7 +16,7 @@ impl Tasks {
 
     /// Discards the result: a connection's errors reach the requests on it.
     pub(crate) fn spawn(&self, future: impl Future + Send + 'static) {
-        self.0.spawn(TaskKind::best_effort("gateway"), future.map(|_| Ok::<(), Infallible>(())).boxed());
+        self.0.spawn(TaskKind::best_effort("gateway"), future.map(|_| Ok::<(), Infallible>(())));
     }
 }
 

@@ -50,6 +50,21 @@ impl Policy {
         self.lease.saturating_sub(self.stagger())
     }
 
+    /// Of the ascending `silences`, those that began at about the same time as one that has lasted for `own`.
+    #[must_use]
+    pub fn group(self, silences: &[Duration], own: Duration) -> &[Duration] {
+        let start = silences.partition_point(|other| *other + self.stagger() < own);
+        let end = silences.partition_point(|other| *other <= own + self.stagger());
+        &silences[start..end]
+    }
+
+    /// The silence that counts against the wait of a node: the shortest of its group. A lost zone is thus marked down in one step,
+    /// as the survival report assumes. Otherwise the phases of its heartbeats would decide which tasks get the remaining room.
+    #[must_use]
+    pub fn shared_silence(self, silences: &[Duration], own: Duration) -> Duration {
+        self.group(silences, own).first().copied().unwrap_or(own)
+    }
+
     /// How long to wait after a node's lease has expired.
     #[must_use]
     pub fn wait(self, Counts { ready, silent, together }: Counts) -> Duration {

@@ -263,17 +263,31 @@ impl World {
     fn default_hold(&self, term: Term, view: &State) -> Duration {
         let policy = Policy::new(view.settings().node_lease, None);
         let ready = view.nodes().filter(|node| node.status == NodeStatus::Ready).count();
-        let silent = self.silent_nodes(term, view, policy.silent_after()).len();
-        policy.wait(Counts { ready, silent, together: silent })
+        let mut silences = Vec::from_iter(self.silences(term, view).map(|(_, silence)| silence));
+        silences.retain(|silence| *silence > policy.silent_after());
+        silences.sort_unstable();
+        let wait = policy.wait(Counts { ready, silent: silences.len(), together: silences.len() });
+        let longest = silences.last().copied().unwrap_or_default();
+        let is_group_due = policy.shared_silence(&silences, longest) > policy.lease + wait;
+        // Until then, no member of the group may be overdue.
+        if wait.is_zero() || is_group_due { wait } else { wait + policy.stagger() }
     }
 
-    /// Ready nodes that have been silent for longer than `span`. Every lease restarts at the election.
+    /// Ready nodes that have been silent for longer than `span`.
     fn silent_nodes(&self, term: Term, view: &State, span: Duration) -> Vec<NodeId> {
-        let Some(leader) = self.leaders.iter().find(|l| l.term == term) else { return Vec::new() };
-        let lost = |name: &Name| {
+        self.silences(term, view).filter(|(_, silence)| *silence > span).map(|(node, _)| node).collect()
+    }
+
+    /// How long each ready node has been silent. Every lease restarts at the election.
+    fn silences(&self, term: Term, view: &State) -> impl Iterator<Item = (NodeId, Duration)> {
+        let leader = self.leaders.iter().find(|l| l.term == term);
+        let silence_of = move |name: &Name| {
+            let leader = leader?;
             let heard = self.agents.iter().position(|a| a.name == *name).and_then(|a| leader.heard.get(&a));
-            self.now > heard.copied().unwrap_or(0).max(leader.since) + span.as_millis() as u64
+            let since = heard.copied().unwrap_or(0).max(leader.since);
+            Some(Duration::from_millis(self.now.saturating_sub(since)))
         };
-        view.nodes().filter(|n| n.status == NodeStatus::Ready && lost(&n.name)).map(|n| n.id).collect()
+        let ready = view.nodes().filter(|node| node.status == NodeStatus::Ready);
+        ready.filter_map(move |node| Some((node.id, silence_of(&node.name)?)))
     }
 }

@@ -46,6 +46,8 @@ impl Holds {
     ) -> BTreeMap<NodeId, Duration> {
         let mut silences: Vec<Duration> = silent.iter().map(|node| node.quiet).collect();
         silences.sort_unstable();
+        let mut over_all_terms: Vec<Duration> = silent.iter().map(|node| node.quiet + node.earlier).collect();
+        over_all_terms.sort_unstable();
         // Each return shrinks the group until it no longer qualifies, while the rest are about to reconnect.
         let for_stragglers = self
             .last_return
@@ -53,16 +55,15 @@ impl Holds {
         let known = std::mem::take(&mut self.max_waits);
         let mut held = BTreeMap::new();
         for &SilentNode { node, quiet, earlier } in silent {
-            // Its group is the nodes whose silence is within a stagger of its own.
-            let group_start = silences.partition_point(|other| *other + policy.stagger() < quiet);
-            let group_end = silences.partition_point(|other| *other <= quiet + policy.stagger());
-            let wait = policy.wait(Counts { ready, silent: silent.len(), together: group_end - group_start });
+            let together = policy.group(&silences, quiet).len();
+            let wait = policy.wait(Counts { ready, silent: silent.len(), together });
             let max_wait = wait.max(known.get(&node).copied().unwrap_or_default());
             if max_wait.is_zero() {
                 continue;
             }
             self.max_waits.insert(node, max_wait);
-            let left_of = |wait| policy.lease.saturating_add(wait).saturating_sub(quiet + earlier);
+            let waited = policy.shared_silence(&over_all_terms, quiet + earlier);
+            let left_of = |wait| policy.lease.saturating_add(wait).saturating_sub(waited);
             // Returns extend a hold, but never beyond the longest wait for which the node has qualified.
             let as_straggler = for_stragglers.min(left_of(max_wait));
             let left = left_of(wait).max(as_straggler);

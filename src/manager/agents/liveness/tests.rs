@@ -162,6 +162,13 @@ fn nodes_that_fall_silent_together_are_held_for_a_bounded_time() {
 }
 
 #[test]
+fn held_nodes_go_down_in_one_step_whatever_the_phases_of_their_heartbeats() {
+    let mut leader = Leader::of(9).settled();
+    leader.run(secs(40), |index| index >= 3);
+    assert_eq!(leader.down, BTreeMap::from([0, 1, 2].map(|index| (index, secs(35)))));
+}
+
+#[test]
 fn a_node_is_not_held_once_a_new_agent_asks_for_its_name() {
     let mut leader = Leader::of(3).settled();
     leader.run(secs(20), |_| false);
@@ -188,7 +195,7 @@ fn a_hold_is_reported_until_the_nodes_return() {
     let silence = leader.silence();
     assert_eq!(silence.suspected, leader.nodes);
     let message = silence.hold.unwrap().to_string();
-    assert!(message.contains("3 of 3") && message.contains("waiting 34s"), "{message}");
+    assert!(message.contains("3 of 3") && message.contains("waiting 35s"), "{message}");
     leader.run(secs(1), |_| true);
     assert_eq!(leader.liveness.hold(), None, "each return wakes the controller");
     assert!(!leader.liveness.is_suspected(leader.nodes[0]));

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use quorate_model::Slot;
-use quorate_wire::api::{DataImpact, GapSeverity, LossEffect, ServiceImpact, SurvivalVerdict};
+use quorate_wire::api::{DataImpact, GapSeverity, LossEffect, ServiceImpact, SurvivalGap, SurvivalVerdict};
 
 use super::{Service, Trial, clusters::INTERVALS_S};
 
@@ -53,8 +53,7 @@ impl Trial {
         ensure(self.stated.quorum_lost == lost_quorum, "quorum", || format!("really lost: {lost_quorum}"))?;
         let rules: &[Rule] = if self.has_traded_room() {
             &[]
-        } else if self.spares_stated_victim() {
-            // The report counts a preemption that the registry's return would bring, so it may only be too gloomy.
+        } else if self.may_be_too_gloomy() {
             &[Self::compare_harm, Self::compare_writes]
         } else {
             &[Self::compare_tasks, Self::compare_effect, Self::compare_time, Self::compare_writes]
@@ -73,18 +72,32 @@ impl Trial {
         self.compare_verdict()
     }
 
-    /// Whether a service has lost fewer tasks than stated, while the task that would preempt them has no image.
+    /// A report counts a preemption that the registry's return would bring, and no image of which the cluster does not know.
+    fn may_be_too_gloomy(&self) -> bool {
+        let found_missing_image = |gap: &SurvivalGap| {
+            let service = self.observed.services.get(&gap.job);
+            let is_missing = gap.kind == "image" && gap.severity() > GapSeverity::Warning;
+            is_missing
+                && service.is_some_and(|service| service.found_loaded_image && service.back_ms.is_some())
+        };
+        self.spares_stated_victim() || self.gaps.iter().any(found_missing_image)
+    }
+
+    /// Whether a service has fared better than stated, while a task that would preempt it, or take its room, has no image.
     #[must_use]
     pub fn spares_stated_victim(&self) -> bool {
         let is_spared = |impact: &ServiceImpact| {
-            let service = self.observed.services.get(&impact.job);
-            service.is_some_and(|service| service.stopped.len() < impact.replicas_lost as usize)
+            self.observed.services.get(&impact.job).is_some_and(|service| {
+                let has_lost_fewer = service.stopped.len() < impact.replicas_lost as usize;
+                let has_got_more = service.after.len() > impact.replicas_after as usize;
+                has_lost_fewer || has_got_more
+            })
         };
         self.observed.lacks_image && self.stated.impacts.iter().any(is_spared)
     }
 
-    /// Whether one service has got the last room in place of another. The machines of a zone are marked down in the order of their
-    /// last heartbeats, which no report can know.
+    /// Whether one service has got the last room in place of another. A zone that is too small for a hold is marked down in the
+    /// order of its last heartbeats, which no report can know.
     fn has_traded_room(&self) -> bool {
         let surpluses = || {
             self.stated.impacts.iter().filter_map(|impact| {
@@ -185,9 +198,8 @@ impl Trial {
             let was_down = self.observed.with_needs(service).iter().any(|one| one.before.is_empty());
             self.observed.is_down(service) || lacks_data || was_down
         };
-        let has_cause = self.is_disturbed
-            || self.spares_stated_victim()
-            || counted().any(|(_, service)| is_harmed(service));
+        let has_cause =
+            self.is_disturbed || self.may_be_too_gloomy() || counted().any(|(_, service)| is_harmed(service));
         ensure(survives || has_cause, "verdict", || format!("all came back, despite {:?}", self.gaps))
     }
 

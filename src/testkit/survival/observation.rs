@@ -62,6 +62,8 @@ pub struct Service {
     pub back_ms: Option<u64>,
     /// Whether its image had to be copied to a node, for all that the cluster knew.
     pub fetched_image: bool,
+    /// Whether it runs from an image that was loaded without the cluster's knowledge.
+    pub found_loaded_image: bool,
     /// The writes that its new containers did not find.
     pub rollbacks: Vec<Rollback>,
 }
@@ -103,10 +105,12 @@ impl Observation {
         watch(world, &mut services, if machines.len() > 1 { MASS_SILENCE_MS } else { 0 })?;
         let complete = |(id, mut service): (JobId, Service)| {
             let image = world.state().job(id)?.spec()?.containers.values().next()?.pinned_image();
-            service.fetched_image = world.agents().iter().enumerate().any(|(index, agent)| {
-                let runs_it = service.after.iter().any(|task| agent.containers.contains_key(task));
-                runs_it && !images.contains(&(index, image.clone()))
-            });
+            let hosts = world.agents().iter().enumerate();
+            let hosts = hosts
+                .filter(|(_, agent)| service.after.iter().any(|task| agent.containers.contains_key(task)));
+            let used: BTreeSet<_> = hosts.map(|(index, _)| (index, image.clone())).collect();
+            service.fetched_image = !used.is_subset(&images);
+            service.found_loaded_image = !used.is_disjoint(loaded);
             service.slots_after =
                 service.after.iter().filter_map(|task| Some(world.state().task(*task)?.slot)).collect();
             service.rollbacks = world.disks.rollbacks.iter().filter(|one| one.job == id).cloned().collect();

@@ -61,6 +61,7 @@ impl Drill<'_> {
                 if self.world.clock().since(began) > MAX_PENDING {
                     return Err(Mismatch { rule: "pending ends", detail: pending.summary.clone() });
                 }
+                self.load_missing_images()?;
                 continue;
             }
             let mut held = reports.iter().filter(|(stack, _)| promises.contains(*stack));
@@ -116,10 +117,14 @@ fn demand(view: &State, lost: &Node, job: JobId, spec: &JobSpec) -> Resources {
         let is_only_there = view.tasks_of(task.job).all(|one| !one.is_live() || one.node == Some(lost.id));
         spec.volumes.is_empty() || !other.volumes.is_empty() || (other.survives_node_loss() && is_only_there)
     };
+    let tasks = || view.tasks_on(lost.id).filter(|task| task.is_live());
+    // By the time that it is replaced, any task may have filled all but the room that is kept.
+    let has_late_rival = tasks().filter(|task| task.job != job).any(|task| {
+        view.spec_of(task).is_some_and(|other| comes_first(task, other) && !other.replace_after().is_zero())
+    });
     let counts = |task: &Task, other: &JobSpec| {
-        task.job == job || (!other.kind.is_global() && comes_first(task, other))
+        task.job == job || (!other.kind.is_global() && (has_late_rival || comes_first(task, other)))
     };
-    let tasks = view.tasks_on(lost.id).filter(|task| task.is_live());
-    let specs = tasks.filter_map(|task| view.spec_of(task).filter(|other| counts(task, other)));
+    let specs = tasks().filter_map(|task| view.spec_of(task).filter(|other| counts(task, other)));
     specs.fold(Resources::default(), |sum, other| sum.plus(other.reserve()))
 }

@@ -23,6 +23,10 @@ const RARE_SEEDS: &[u64] = &[
     7368,                // A replacement serves just before the other replica is preempted.
     7435,                // Spreading wants the room of a promotion.
     8328,                // The tasks of an older copy fit one by one, but not together.
+    100_133,             // A replacement finds an image that a user has loaded.
+    400_038,             // A replacement with `replaceAfter` takes the room of a promotion.
+    400_096,             // A task without its image keeps taking the room beside a standby copy.
+    400_281,             // A replacement gets room between two attempts of a task without its image.
     900_117,             // A preemption waits for an image.
     900_146,             // Spreading moves a replica after the loss.
     900_267,             // As 1155, with victims.

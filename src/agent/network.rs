@@ -7,8 +7,8 @@ mod manager_hosts;
 mod mode;
 mod port_owner;
 mod route_metrics;
+mod withdrawals;
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt as _;
@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
+use self::withdrawals::Withdrawals;
 use crate::config::{AgentConfig, NetworkConfig, ShimCommand, Storage};
 use crate::leader::SessionState;
 use crate::secrets::Kept;
@@ -41,8 +42,7 @@ const LEADERLESS_WAIT: Duration = Duration::from_secs(3);
 pub(crate) struct Network {
     desired: watch::Sender<Desired>,
     status: watch::Sender<Status>,
-    /// The tasks whose withdrawal is awaited.
-    withdrawing: watch::Sender<BTreeSet<u64>>,
+    withdrawing: watch::Sender<Withdrawals>,
     /// Whether a leader is sending the map.
     following: watch::Sender<bool>,
     /// Whether the node's subnet and tunnel key belong to another machine.
@@ -220,7 +220,7 @@ impl Network {
         if !self.is_endpoint(task) {
             return;
         }
-        self.withdrawing.send_if_modified(|tasks| tasks.insert(task.0));
+        self.withdrawing.send_if_modified(|waits| waits.begin(task.0));
         let mut pending = self.withdrawing.subscribe();
         let mut following = self.following.subscribe();
         let leaderless = async {
@@ -229,12 +229,12 @@ impl Network {
             }
         };
         let confirmed =
-            async { timeout(limit, pending.wait_for(|tasks| !tasks.contains(&task.0))).await.is_ok() };
+            async { timeout(limit, pending.wait_for(|waits| !waits.contains(task.0))).await.is_ok() };
         tokio::select! {
             _ = confirmed => {}
             () = leaderless => {}
         }
-        let is_unconfirmed = self.withdrawing.send_if_modified(|tasks| tasks.remove(&task.0));
+        let is_unconfirmed = self.withdrawing.send_if_modified(|waits| waits.end(task.0));
         if is_unconfirmed && !self.is_last_resort(task) {
             tracing::warn!(%task, "stopping the task before every node has confirmed its withdrawal");
         }

@@ -1,6 +1,5 @@
 //! The network map's stream from the leader.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_base::Backoff;
@@ -18,6 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::Network;
+use super::withdrawals::Withdrawals;
 use crate::leader::SessionState;
 
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(3));
@@ -122,7 +122,7 @@ impl Feed {
                 }
             }
             Response::Tls(tls) => desired.send_modify(|desired| desired.set_tls(tls)),
-            Response::Withdrawn(task) => drop(withdrawing.send_if_modified(|tasks| tasks.remove(&task))),
+            Response::Withdrawn(task) => drop(withdrawing.send_if_modified(|waits| waits.end(task))),
             // Parts do not nest.
             Response::Part(_) => {}
         }
@@ -136,7 +136,7 @@ impl Feed {
         let mut status = self.network.status.subscribe();
         let mut withdrawing = self.network.withdrawing.subscribe();
         let mut sent = [None, None];
-        let mut asked = BTreeSet::new();
+        let mut asked = Withdrawals::default();
         loop {
             let current = status.borrow_and_update().clone();
             for (report, last) in self.reports(current).into_iter().zip(&mut sent) {
@@ -147,7 +147,7 @@ impl Feed {
                 }
             }
             let pending = withdrawing.borrow_and_update().clone();
-            for task in &pending - &asked {
+            for task in pending.begun_since(&asked) {
                 send(Request::AwaitWithdrawal(task)).await.ok()?;
             }
             asked = pending;

@@ -15,8 +15,8 @@ const DEFAULT_PORT: u16 = 7420;
 const DERIVED: [&str; 6] =
     ["node.name", "node.data_dir", "tls.mode", "tls.dir", "cluster.managers", "cluster.join"];
 
-/// The manager's and the agent's configuration files. `seeds` are the addresses to join at, if any.
-pub fn render(options: &NodeOptions, seeds: &[String]) -> Result<[String; 2], Error> {
+/// The manager's and the agent's configuration files. `advertised` are the addresses of `--advertise`, and `seeds` those to join at.
+pub fn render(options: &NodeOptions, advertised: &[IpAddr], seeds: &[String]) -> Result<[String; 2], Error> {
     let name = match &options.name {
         Some(name) => Name::parse("--name", name).map_err(|invalid| Error::invalid(invalid.to_string()))?,
         None => detect::name()?,
@@ -26,10 +26,7 @@ pub fn render(options: &NodeOptions, seeds: &[String]) -> Result<[String; 2], Er
         (None, Some(ip)) => ip.to_string(),
         (None, None) => detect::address(seeds.first().map(String::as_str))?.to_string(),
     };
-    // The preflight reports a name that does not resolve.
-    let resolved = detect::resolve(&addresses::with_port(&host, 0)).unwrap_or_default();
-    let advertised: Vec<IpAddr> = resolved.iter().map(SocketAddr::ip).collect();
-    let listen = listen_address(&host, &advertised, options.listen);
+    let listen = listen_address(&host, advertised, options.listen);
     let admin = options.admin_listen.unwrap_or(Ipv4Addr::LOCALHOST.into());
     let port = options.port.unwrap_or(DEFAULT_PORT);
     let at = |ip, offset: u16| SocketAddr::new(ip, port + offset).to_string();
@@ -130,7 +127,7 @@ mod tests {
         let matches =
             NodeOptions::augment_args(clap::Command::new("init")).try_get_matches_from(words).unwrap();
         let options = NodeOptions::from_arg_matches(&matches).unwrap();
-        super::render(&options, &[]).unwrap().map(|text| text.parse().unwrap())
+        super::render(&options, &[], &[]).unwrap().map(|text| text.parse().unwrap())
     }
 
     #[test]

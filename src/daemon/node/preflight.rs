@@ -4,7 +4,7 @@ mod addresses;
 mod reachability;
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::{fs, io};
 
@@ -12,7 +12,7 @@ use quorate_daemon_shared::NodeOptions;
 use quorate_model::{NodeFacts, Resources};
 use quorate_pki::{Role, Security};
 
-pub use self::addresses::unverified_addresses;
+pub use self::addresses::{advertised_addresses, unverified_addresses};
 pub use self::reachability::Joining;
 use super::dir::{ENTRIES, NodeConfig, VOLUMES};
 use crate::error::Error;
@@ -37,9 +37,10 @@ pub fn require_empty(dir: &Path) -> Result<(), Error> {
 pub fn check(
     NodeConfig { manager, agent }: &NodeConfig,
     options: &NodeOptions,
+    advertised: &[IpAddr],
     role: Role,
 ) -> Result<(), Error> {
-    addresses::check(options, role)?;
+    addresses::check(options, advertised, role)?;
     // On an agent too, which would otherwise notice only when it is promoted.
     for (flag, given) in [("--listen", options.listen), ("--admin-listen", options.admin_listen)] {
         if let Some(ip) = given.filter(|ip| !super::address::is_local(*ip)) {

@@ -11,13 +11,17 @@ use crate::node::detect::{self, OwnAddresses};
 use crate::node::dir::NodeConfig;
 use crate::node::readdress::Endpoint;
 
+/// The addresses of `--advertise`, if it is given. A command asks only once, because a silent name server takes seconds.
+pub fn advertised_addresses(options: &NodeOptions) -> Result<Vec<IpAddr>, Error> {
+    Ok(options.advertise.as_deref().map(resolve).transpose()?.unwrap_or_default())
+}
+
 /// Checks the address flags against each other and against the machine.
-pub(super) fn check(options: &NodeOptions, role: Role) -> Result<(), Error> {
+pub(super) fn check(options: &NodeOptions, advertised: &[IpAddr], role: Role) -> Result<(), Error> {
     let own = OwnAddresses::read();
-    let advertised = options.advertise.as_deref().map(resolve).transpose()?.unwrap_or_default();
-    check_each(options, &advertised, &own)?;
+    check_each(options, advertised, &own)?;
     match &options.advertise {
-        Some(host) if role == Role::Manager => check_pair(host, &advertised, options.listen, &own),
+        Some(host) if role == Role::Manager => check_pair(host, advertised, options.listen, &own),
         _ => Ok(()),
     }
 }

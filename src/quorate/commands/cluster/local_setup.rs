@@ -110,7 +110,8 @@ impl<'a> Setup<'a> {
         {
             return Err(self.conflict(&format!("is named {name} and cannot be renamed")));
         }
-        let texts = if keep_files { Vec::new() } else { render(&options, seeds)?.to_vec() };
+        let advertised = preflight::advertised_addresses(&options)?;
+        let texts = if keep_files { Vec::new() } else { render(&options, &advertised, seeds)?.to_vec() };
 
         let path = self.dir.path().to_owned();
         self.created = path.ancestors().take_while(|dir| !dir.exists()).map(Path::to_owned).collect();
@@ -130,7 +131,7 @@ impl<'a> Setup<'a> {
             self.record.options = self.args.options.clone();
         }
         let config = self.config()?;
-        preflight::check(&config, &options, role)?;
+        preflight::check(&config, &options, &advertised, role)?;
         self.install(&config.manager.config.name)?;
         Ok(config.manager.config.name)
     }

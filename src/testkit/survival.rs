@@ -13,7 +13,10 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorate_base::rand::Rng;
 use quorate_model::{ClusterVersion, Feature, ImagePull, JobSpec, Name, Task};
-use quorate_orchestrator::survival::{self, Inputs, Member, Scope};
+use quorate_orchestrator::{
+    silence::{Counts, Policy},
+    survival::{self, Inputs, Member, Scope},
+};
 use quorate_state::{
     Command,
     pb::{NetworkPeer, network_operation::Action},
@@ -56,6 +59,8 @@ pub struct Trial {
     pub promises: BTreeSet<String>,
     /// Whether copies of data or images had been held up.
     pub is_disturbed: bool,
+    /// Whether several nodes were lost, but too few for the leader to hold them and mark them down together.
+    pub is_staggered: bool,
     /// What happened.
     pub observed: Observation,
 }
@@ -244,10 +249,18 @@ impl Drill<'_> {
         let had_stalled_spares = std::mem::take(&mut self.world.images.are_spares_stalled);
         self.world.line(|| format!("stated: {stated:?} with {:?}", report.gaps));
         self.note_layout();
+        let is_staggered = self.is_staggered(machines);
         let observed = Observation::of_loss(&mut self.world, machines, self.fault, &self.loaded)?;
         self.note_layout();
         let is_disturbed = had_failing_updates || had_stalled_spares;
-        Ok(Trial { stated, gaps: report.gaps, promises, is_disturbed, observed })
+        Ok(Trial { stated, gaps: report.gaps, promises, is_disturbed, is_staggered, observed })
+    }
+
+    fn is_staggered(&self, machines: &[String]) -> bool {
+        let policy = Policy::new(self.world.state().settings().node_lease, None);
+        let lost = machines.len();
+        let counts = Counts { ready: self.cluster.nodes.len(), silent: lost, together: lost };
+        lost > 1 && policy.wait(counts).is_zero()
     }
 
     fn note_layout(&mut self) {

@@ -54,9 +54,15 @@ impl Trial {
         let rules: &[Rule] = if self.has_traded_room() {
             &[]
         } else if self.may_be_too_gloomy() {
-            &[Self::compare_harm, Self::compare_writes]
+            &[Self::compare_harm, Self::compare_deadline, Self::compare_writes]
         } else {
-            &[Self::compare_tasks, Self::compare_effect, Self::compare_time, Self::compare_writes]
+            &[
+                Self::compare_tasks,
+                Self::compare_effect,
+                Self::compare_deadline,
+                Self::compare_margin,
+                Self::compare_writes,
+            ]
         };
         let unaffected = ServiceImpact::default();
         // A wrong statement about one service explains those about its dependents, so each rule goes over all services.
@@ -72,7 +78,7 @@ impl Trial {
         self.compare_verdict()
     }
 
-    /// A report counts a preemption that the registry's return would bring, and no image of which the cluster does not know.
+    /// A report counts a preemption that the registry's return would bring, and cannot know of an image that was loaded by hand.
     fn may_be_too_gloomy(&self) -> bool {
         let found_missing_image = |gap: &SurvivalGap| {
             let service = self.observed.services.get(&gap.job);
@@ -83,7 +89,7 @@ impl Trial {
         self.spares_stated_victim() || self.gaps.iter().any(found_missing_image)
     }
 
-    /// Whether a service has fared better than stated, while a task that would preempt it, or take its room, has no image.
+    /// Whether a service has fared better than stated, while a task has no image. That task would preempt others, or take their room.
     #[must_use]
     pub fn spares_stated_victim(&self) -> bool {
         let is_spared = |impact: &ServiceImpact| {
@@ -105,7 +111,7 @@ impl Trial {
                 Some(service.after.len().cmp(&(impact.replicas_after as usize)))
             })
         };
-        self.stated.machines.len() > 1 && surpluses().any(Ordering::is_gt) && surpluses().any(Ordering::is_lt)
+        self.is_staggered && surpluses().any(Ordering::is_gt) && surpluses().any(Ordering::is_lt)
     }
 
     fn compare_harm(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
@@ -135,17 +141,28 @@ impl Trial {
         ensure(expected == effect, "effect", || format!("{effect:?}, not {:?}", stated.effect()))
     }
 
-    fn compare_time(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
+    /// When a service and all that it needs were back, in milliseconds since the loss.
+    fn back_ms(&self, service: &Service) -> u64 {
+        self.observed.with_served_needs(service).iter().filter_map(|one| one.back_ms).max().unwrap_or(0)
+    }
+
+    fn compare_deadline(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
+        let back_ms = self.back_ms(service);
+        let stated_ms = millis(stated.interruption.map(|span| span.seconds));
+        let is_late = stated.effect() == LossEffect::Recovers && back_ms > stated_ms;
+        ensure(!is_late, "too late", || format!("back after {back_ms} ms, not {stated_ms} ms"))
+    }
+
+    fn compare_margin(&self, stated: &ServiceImpact, service: &Service) -> Result<(), Mismatch> {
         if stated.effect() != LossEffect::Recovers {
             return Ok(());
         }
         let needed = self.observed.with_served_needs(service);
-        let back_ms = needed.iter().filter_map(|one| one.back_ms).max().unwrap_or(0);
+        let back_ms = self.back_ms(service);
         let stated_ms = millis(stated.interruption.map(|span| span.seconds));
         let detail = || format!("back after {back_ms} ms, not {stated_ms} ms");
-        ensure(back_ms <= stated_ms, "too late", detail)?;
         // The order in which a zone's machines are marked down may lead to a node that has the image.
-        let may_differ = self.stated.machines.len() > 1 && self.gaps.iter().any(|gap| gap.kind == "image");
+        let may_differ = self.is_staggered && self.gaps.iter().any(|gap| gap.kind == "image");
         let transfer_ms =
             if may_differ || needed.iter().any(|one| one.fetched_image) { IMAGE_TRANSFER_MS } else { 0 };
         let start_ms = millis(stated.start_time.map(|span| span.seconds));

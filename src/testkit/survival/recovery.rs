@@ -118,10 +118,15 @@ fn demand(view: &State, lost: &Node, job: JobId, spec: &JobSpec) -> Resources {
         spec.volumes.is_empty() || !other.volumes.is_empty() || (other.survives_node_loss() && is_only_there)
     };
     let tasks = || view.tasks_on(lost.id).filter(|task| task.is_live());
-    // By the time that it is replaced, any task may have filled all but the room that is kept.
-    let has_late_rival = tasks().filter(|task| task.job != job).any(|task| {
-        view.spec_of(task).is_some_and(|other| comes_first(task, other) && !other.replace_after().is_zero())
-    });
+    // Before a rival with `replaceAfter` comes, any task may have filled all but the room that is kept.
+    let is_late_rival = |task: &Task, other: &JobSpec| {
+        task.job != job
+            && !other.kind.is_global()
+            && comes_first(task, other)
+            && !other.replace_after().is_zero()
+    };
+    let has_late_rival =
+        tasks().any(|task| view.spec_of(task).is_some_and(|other| is_late_rival(task, other)));
     let counts = |task: &Task, other: &JobSpec| {
         task.job == job || (!other.kind.is_global() && (has_late_rival || comes_first(task, other)))
     };

@@ -19,7 +19,7 @@ const RARE_SEEDS: &[u64] = &[
     5165,                // A deployment runs until its deadline.
     7034,                // A pending gap is left out beside that of a dependency.
     7090,                // A promoted database takes the room of another one.
-    7136,                // The machines of a zone are marked down one by one.
+    7136,                // The machines of a zone compete for the last room.
     7368,                // A replacement serves just before the other replica is preempted.
     7435,                // Spreading wants the room of a promotion.
     8328,                // The tasks of an older copy fit one by one, but not together.

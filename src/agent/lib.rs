@@ -27,7 +27,6 @@ pub use quorate_runtime as runtime;
 pub use task::step;
 
 /// The entry point of the agent's child processes. `args` follow the `agent-shim` subcommand.
-#[must_use]
 pub fn shim_main(args: impl IntoIterator<Item = std::ffi::OsString>) -> std::process::ExitCode {
     let mut args = args.into_iter().peekable();
     if args.next_if(|first| first == network::FLAG).is_some() {

@@ -318,7 +318,7 @@ impl Core {
                 Err(Unconfirmed::Stopped) => return Err(ReadError::Stopped),
                 Err(Unconfirmed::NotLeader(leader)) => leader,
             };
-            let Some((id, peer)) = leader else { return Err(ReadError::NoLeader) };
+            let (id, peer) = *leader.ok_or(ReadError::NoLeader)?;
             tokio::select! {
                 biased;
                 response = self.ask_read_index(id, &peer) => return response,

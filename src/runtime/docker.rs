@@ -386,7 +386,7 @@ impl DockerRuntime {
         }
         self.prepare_run(&engine, work, &container).await?;
         match engine.start_container(&self.names.of(&work.unit), None).await {
-            Ok(()) => self.observe(&work.unit).await,
+            Ok(_) => self.observe(&work.unit).await,
             Err(error) if is_status(&error, 404) => discard.await,
             Err(error) => Err(Operation::Start.fault(&error)),
         }

@@ -38,7 +38,6 @@ pub use unit::{Owner, Unit};
 pub use work::Work;
 
 /// The entry point of the runtimes' child processes. `args` follow those of the [`config::ShimCommand`].
-#[must_use]
 pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
     if args.next_if(|first| first == docker::reference::FLAG).is_some() {

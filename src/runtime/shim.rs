@@ -232,7 +232,6 @@ fn boot() -> io::Result<String> {
 /// The shim's entry point. `args` follow the subcommand: a task directory, or a command for the launcher.
 ///
 /// Prints the initial state as one line of JSON for the agent, or nothing if another shim holds the directory.
-#[must_use]
 pub(crate) fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
     if args.next_if(|first| first == launch::FLAG).is_some() {

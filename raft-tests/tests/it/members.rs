@@ -76,7 +76,7 @@ async fn reaches(cluster: &Cluster, expected: &str) {
 
 /// Writes one after the other, through whoever leads, for as long as it is polled.
 async fn write_on(nodes: &Mutex<Vec<Node>>, acknowledged: &Acknowledged) {
-    for id in 0.. {
+    for id in 0..u64::MAX {
         loop {
             let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
             let leader = nodes.into_iter().find(|node| node.leadership().borrow().me);

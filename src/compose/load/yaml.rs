@@ -49,15 +49,17 @@ impl Reader<'_> {
             let anchor = event.anchor_id();
             let tag = event.tag().map(|tag| tag.suffix().to_owned());
             node.value = match event {
-                Event::Scalar(text, ScalarStyle::Plain, ..) if tag.as_deref() != Some("str") => {
-                    scalar::plain(&text)
+                Event::Scalar { value, style: ScalarStyle::Plain { .. }, .. }
+                    if tag.as_deref() != Some("str") =>
+                {
+                    scalar::plain(&value)
                 }
-                Event::Scalar(text, ..) => Value::Text(text.into_owned()),
-                Event::SequenceStart(..) => self.list(depth + 1)?,
-                Event::MappingStart(..) => self.mapping(depth + 1)?,
-                Event::SequenceEnd | Event::MappingEnd => break,
-                Event::Alias(id) => {
-                    let copy = self.anchors.get(&id).cloned();
+                Event::Scalar { value, .. } => Value::Text(value.into_owned()),
+                Event::SequenceStart { .. } => self.list(depth + 1)?,
+                Event::MappingStart { .. } => self.mapping(depth + 1)?,
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => break,
+                Event::Alias { anchor_id, .. } => {
+                    let copy = self.anchors.get(&anchor_id).cloned();
                     let copy = copy.ok_or_else(|| {
                         self.fail(&node, "an alias cannot refer to a value that contains it")
                     })?;

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use serde_saphyr::options::DuplicateKeyPolicy;
-use serde_saphyr::{Location, Options, Spanned};
+use serde_saphyr::options::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
+use serde_saphyr::{Location, Options, Spanned, Tagged};
 
 use super::{Entry, Node, Report, Span, Value};
 
@@ -14,7 +14,7 @@ const MAX_SCALAR_BYTES: usize = 16 << 20;
 
 /// Parses all documents and drops the empty ones.
 pub(super) fn parse(text: &str, report: &mut Report) -> Result<Vec<Node>, Report> {
-    let raws: Vec<Spanned<Raw>> =
+    let raws: Vec<Written> =
         serde_saphyr::from_multiple_with_options(text, options()).map_err(|error| syntax(text, &error))?;
     let mut nodes: Vec<Node> = raws.into_iter().map(|raw| node(text, raw)).collect();
     for document in &nodes {
@@ -46,6 +46,9 @@ fn options() -> Options {
         // `report_duplicates` finds them all; the library would stop at the first.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
+        lowercase_radix_prefixes_only: true,
+        // A commit ID such as `1234e567` overflows as a number, but numbers are kept as they were typed.
+        non_finite_float_policy: NonFiniteFloatPolicy::PassThrough,
         emit_comments: false,
     }
 }
@@ -85,11 +88,16 @@ enum Raw {
     Null,
     Bool(bool),
     Integer(i128),
+    /// An integer beyond 64 bits. No field takes one, so it is an ID or a key that was not quoted.
+    LongInteger,
     Float(f64),
     Text(String),
-    List(Vec<Spanned<Raw>>),
-    Table(Vec<(Spanned<Key>, Spanned<Raw>)>),
+    List(Vec<Written>),
+    Table(Vec<(Spanned<Key>, Written)>),
 }
+
+/// A value with its position and its tag.
+type Written = Spanned<Tagged<Raw>>;
 
 /// A key, always a string: `8080: x` has the key "8080".
 struct Key(String);
@@ -139,12 +147,12 @@ impl<'de> Visitor<'de> for RawVisitor {
         Ok(Raw::Integer(value.into()))
     }
 
-    fn visit_i128<E>(self, value: i128) -> Result<Raw, E> {
-        Ok(Raw::Integer(value))
+    fn visit_i128<E>(self, _: i128) -> Result<Raw, E> {
+        Ok(Raw::LongInteger)
     }
 
-    fn visit_u128<E: serde::de::Error>(self, value: u128) -> Result<Raw, E> {
-        i128::try_from(value).map(Raw::Integer).map_err(|_| E::custom("the number is too large"))
+    fn visit_u128<E>(self, _: u128) -> Result<Raw, E> {
+        Ok(Raw::LongInteger)
     }
 
     fn visit_f64<E>(self, value: f64) -> Result<Raw, E> {
@@ -183,19 +191,42 @@ impl<'de> Visitor<'de> for RawVisitor {
     }
 }
 
-fn node(text: &str, raw: Spanned<Raw>) -> Node {
+/// Reads `!str`, `!binary` and so on as `!!str` and `!!binary`. The library ignores them, but job files rely on them.
+/// A value that does not fit its tag stays as it is.
+fn with_short_tag(raw: Raw, tag: &str, typed: &str) -> Raw {
+    let content = match &raw {
+        Raw::List(_) | Raw::Table(_) => return raw,
+        Raw::Text(text) => text,
+        _ => typed,
+    };
+    match tag {
+        "!null" => Raw::Null,
+        "!str" | "!int" | "!float" | "!bool" | "!binary" => {
+            let standard = format!("!{tag} {}", serde_json::Value::from(content));
+            serde_saphyr::from_str_with_options(&standard, options()).unwrap_or(raw)
+        }
+        _ => raw,
+    }
+}
+
+fn node(text: &str, raw: Written) -> Node {
     let at = span(text, &raw.defined);
     // What the user typed, e.g. `1.10`, which a number would lose.
     let typed = || text.get(at.start..at.end).unwrap_or_default().trim().to_owned();
-    let value = match raw.value {
+    let raw = match raw.value {
+        Tagged(raw, Some(tag)) => with_short_tag(raw, &tag, &typed()),
+        Tagged(raw, None) => raw,
+    };
+    let value = match raw {
         Raw::Null => Value::Null,
         Raw::Bool(value) => Value::Bool(value, typed()),
         Raw::Integer(value) => Value::Integer(value, typed()),
+        Raw::LongInteger => Value::Text(typed()),
         Raw::Float(value) => Value::Float(if at.end > at.start { typed() } else { value.to_string() }),
         Raw::Text(text) => Value::Text(text),
         Raw::List(items) => Value::List(items.into_iter().map(|item| node(text, item)).collect()),
         Raw::Table(entries) => {
-            let entry = |(key, value): (Spanned<Key>, Spanned<Raw>)| Entry {
+            let entry = |(key, value): (Spanned<Key>, Written)| Entry {
                 key_at: span(text, &key.defined),
                 key: key.value.0,
                 node: node(text, value),
@@ -313,6 +344,30 @@ mod tests {
         assert!(message.starts_with("invalid YAML: "), "{message}");
         assert!(!message.contains("line "), "{message}");
         assert!(at.start >= 5, "{at:?}: {message}");
+    }
+
+    #[test]
+    fn unusual_scalars_keep_their_meaning() {
+        let text = |text: &str| Value::Text(text.into());
+        let long_hex = format!("0x{}", "F".repeat(32));
+        let long_decimal = "2".repeat(39);
+        for (written, expected) in [
+            ("0X1F", text("0X1F")),
+            (&long_hex, text(&long_hex)),
+            (&long_decimal, text(&long_decimal)),
+            ("1234e567", Value::Float("1234e567".into())),
+            ("!str 1234e567", text("1234e567")),
+            ("!str 1.10", text("1.10")),
+            ("!str null", text("null")),
+            ("!str", text("")),
+            ("!binary aGk=", text("hi")),
+            ("!int '7'", Value::Integer(7, "'7'".into())),
+            ("!null x", Value::Null),
+            ("!other x", text("x")),
+        ] {
+            let root = parse(&format!("a: {written}\n"), &mut Report::default()).unwrap().remove(0);
+            assert_eq!(root.get("a").unwrap().node.value, expected, "{written}");
+        }
     }
 
     #[test]

@@ -86,7 +86,8 @@ mod tests {
     async fn a_proxy_gets_the_target_and_its_refusal_hides_the_password() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let proxies = Matcher::builder().https(format!("http://ops:hunter2@{address}")).build();
+        let proxies =
+            Matcher::builder().https(format!("http://ops:hunter2@{address}")).build_strict().unwrap();
         let proxy = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();

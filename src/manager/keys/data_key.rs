@@ -96,7 +96,8 @@ pub(crate) async fn shared_key(core: &Core) -> Result<DataKey, ApiError> {
 async fn reconcile(core: &Core) -> Result<(), ApiError> {
     let mut stored = core.keys.lock_file().await;
     let Some(keyring) = core.node.view().keyring().cloned() else { return Ok(()) };
-    let wanted = Some(obtain(core, &keyring).await?).filter(|_| !keyring.autolock);
+    let key = obtain(core, &keyring).await?;
+    let wanted = (!keyring.autolock).then_some(key);
     // A manager that is catching up sees earlier settings, which must not reach the disk.
     if stored.as_deref() != wanted.as_ref().map(DataKey::id)
         && core.view(None).await?.keyring() == Some(&keyring)

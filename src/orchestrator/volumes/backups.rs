@@ -83,7 +83,7 @@ impl History {
     #[must_use]
     pub fn wanted_at(&self, options: &BackupOptions) -> Option<Timestamp> {
         let first = self.since.saturating_add(self.first_delay);
-        self.saved().map_or(Some(first).filter(|_| is_scheduled(options)), |saved| tick_after(options, saved))
+        self.saved().map_or(is_scheduled(options).then_some(first), |saved| tick_after(options, saved))
     }
 
     /// The worst problem of the scheduled backups, with its description.

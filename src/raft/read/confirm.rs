@@ -41,7 +41,7 @@ pub const ORDERS_WITHIN: Duration = Duration::from_millis(10);
 pub(crate) enum Unconfirmed {
     /// This node is not the leader. Holds the leader, if known.
     #[error("this manager is not the leader")]
-    NotLeader(Option<(u64, Peer)>),
+    NotLeader(Option<Box<(u64, Peer)>>),
     /// Too few members answered.
     #[error("timed out waiting for a quorum")]
     NoQuorum,
@@ -144,7 +144,7 @@ impl Core {
         let metrics = self.raft.server_metrics();
         let peer = metrics.borrow_watched().membership_config.get_node(&leader).cloned();
         Err(Unconfirmed::NotLeader(
-            peer.filter(|_| vote.committed && leader != me).map(|peer| (leader, peer)),
+            peer.filter(|_| vote.committed && leader != me).map(|peer| Box::new((leader, peer))),
         ))
     }
 

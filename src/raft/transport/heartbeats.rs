@@ -77,6 +77,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_millis(30);
 
+    #[expect(clippy::result_large_err, reason = "the error type is openraft's")]
     async fn after(millis: u64, response: AppendResult<TypeConfig>) -> Outcome {
         tokio::time::sleep(Duration::from_millis(millis)).await;
         Ok(response)

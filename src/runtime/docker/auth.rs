@@ -78,18 +78,6 @@ async fn read(path: &Path, image: &Image, server: &str) -> Result<Login, Fault> 
     })
 }
 
-/// Re-encodes the credentials of a request. bollard sends standard base64, but the engine reads base64url and ignores
-/// what it cannot decode.
-pub(super) fn url_safe<B>(mut request: hyper::Request<B>) -> hyper::Request<B> {
-    if let Some(header) = request.headers_mut().get_mut("x-registry-auth")
-        && let Ok(encoded) = header.to_str().unwrap_or_default().replace('+', "-").replace('/', "_").parse()
-    {
-        *header = encoded;
-        header.set_sensitive(true);
-    }
-    request
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -123,9 +123,9 @@ impl DockerRuntime {
         let engine = self.engine().await?.with_timeout(STOP_TIMEOUT);
         match engine.stop_container(&container.id, None).await {
             Err(error) if is_status(&error, 404) => Ok(()),
-            Err(error) if !is_status(&error, 304) => Err(fault(&error)),
-            _ if name == container.name => Ok(()),
-            _ => self.ensure_name(&container.id, name).await,
+            Err(error) => Err(fault(&error)),
+            Ok(_) if name == container.name => Ok(()),
+            Ok(_) => self.ensure_name(&container.id, name).await,
         }
     }
 
@@ -150,10 +150,8 @@ impl DockerRuntime {
         if !container.running {
             return Ok(true);
         }
-        match self.engine().await?.start_container(&container.id, None).await {
-            Err(error) if !is_status(&error, 304) => Err(fault(&error)),
-            _ => Ok(true),
-        }
+        self.engine().await?.start_container(&container.id, None).await.map_err(|error| fault(&error))?;
+        Ok(true)
     }
 
     /// Whether a container has a health check that has not given its first verdict.

@@ -7,11 +7,11 @@ use bollard::models::SystemVersion;
 use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker};
 use futures::future::BoxFuture;
 
-use super::auth;
 use super::fault::Operation;
 use super::host::Host;
 use crate::fault::Fault;
 
+const STANDARD_SOCKET: &str = "/var/run/docker.sock";
 /// Timeout of an engine call, in seconds.
 const CALL_SECONDS: u64 = 60;
 /// The API of Docker Engine 20.10. Older engines ignore settings that they do not know.
@@ -66,7 +66,7 @@ pub fn local_socket(config: &crate::config::DockerConfig) -> Option<PathBuf> {
     match (&config.socket, host_variable()) {
         (Some(path), _) => std::path::absolute(path).ok(),
         (None, Some(host)) => host.strip_prefix("unix://").map(PathBuf::from),
-        (None, None) => Some(PathBuf::from("/var/run/docker.sock")),
+        (None, None) => Some(PathBuf::from(STANDARD_SOCKET)),
     }
 }
 
@@ -76,26 +76,26 @@ pub fn local_socket(config: &crate::config::DockerConfig) -> Option<PathBuf> {
 /// The engine is unreachable or unsupported.
 pub(super) async fn connect(socket: Option<&Path>) -> Result<(Docker, SystemVersion), Fault> {
     let failed = |error| Operation::Connect.fault(&error);
-    let client = match (socket, host_variable()) {
-        // bollard takes the path as a string. Configured paths are always UTF-8.
-        (Some(path), _) => {
-            Docker::connect_with_unix(&path.to_string_lossy(), CALL_SECONDS, API_DEFAULT_VERSION)
-        }
-        (None, Some(host)) if host.starts_with("ssh://") => {
-            return Err(Fault::unavailable(
-                "DOCKER_HOST is an SSH address: unset it, or name a local socket",
-            ));
-        }
-        (None, Some(host)) => Docker::connect_with_host(&host),
-        (None, None) => Docker::connect_with_unix_defaults(),
-    };
-    let client = client.map_err(failed)?.with_timeout(Duration::from_secs(CALL_SECONDS));
+    // The other ways to connect name a version before the engine is known, or follow the user's Docker context.
+    let client = Docker::connect_with_host(&address(socket, host_variable())?).map_err(failed)?;
+    let client = client.with_timeout(Duration::from_secs(CALL_SECONDS));
     // These two requests name no version, so every engine accepts them.
     let version = client.version().await.map_err(failed)?;
     check_supported(&version)?;
     let client = client.negotiate_version().await.map_err(failed)?;
-    let api = client.client_version();
-    Ok((client.with_request_modifier(move |request| with_version(auth::url_safe(request), api)), version))
+    Ok((client, version))
+}
+
+fn address(socket: Option<&Path>, host_variable: Option<String>) -> Result<String, Fault> {
+    match (socket, host_variable) {
+        // Configured paths are always UTF-8.
+        (Some(path), _) => Ok(format!("unix://{}", path.display())),
+        (None, Some(host)) if host.starts_with("ssh://") => {
+            Err(Fault::unavailable("DOCKER_HOST is an SSH address: unset it, or name a local socket"))
+        }
+        (None, Some(host)) => Ok(host),
+        (None, None) => Ok(format!("unix://{STANDARD_SOCKET}")),
+    }
 }
 
 fn parse_version(text: Option<&str>) -> Option<ClientVersion> {
@@ -123,34 +123,16 @@ fn check_supported(engine: &SystemVersion) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Puts the version in front of the path. bollard drops it, and the engine would then use its newest API, whose fields
-/// and defaults change between releases.
-fn with_version<B>(mut request: hyper::Request<B>, api: ClientVersion) -> hyper::Request<B> {
-    let mut parts = request.uri().clone().into_parts();
-    let prefix = format!("/v{api}");
-    parts.path_and_query = parts.path_and_query.map(|path| {
-        let bare = path.as_str().strip_prefix(&prefix).unwrap_or(path.as_str());
-        format!("{prefix}{bare}").parse().unwrap_or(path)
-    });
-    if let Ok(uri) = hyper::Uri::from_parts(parts) {
-        *request.uri_mut() = uri;
-    }
-    request
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn every_request_names_the_version_once() {
-        for (path, expected) in [
-            ("/volumes?all=true", "unix://2f/v1.41/volumes?all=true"),
-            ("/v1.41/info", "unix://2f/v1.41/info"),
-        ] {
-            let request = hyper::Request::get(format!("unix://2f{path}")).body(()).unwrap();
-            assert_eq!(with_version(request, MIN_API).uri().to_string(), expected);
-        }
+    fn the_setting_goes_before_the_variable_and_the_standard_socket() {
+        let variable = || Some("tcp://engine.test:2375".to_owned());
+        assert_eq!(address(Some(Path::new("/run/own.sock")), variable()).unwrap(), "unix:///run/own.sock");
+        assert_eq!(address(None, variable()).unwrap(), "tcp://engine.test:2375");
+        assert_eq!(address(None, None).unwrap(), "unix:///var/run/docker.sock");
     }
 
     #[test]

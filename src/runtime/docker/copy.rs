@@ -9,7 +9,7 @@ use std::sync::Mutex;
 
 use bollard::Docker;
 use bollard::models::ImageInspect;
-use bollard::query_parameters::RemoveImageOptionsBuilder;
+use bollard::query_parameters::{ExportImageOptions, RemoveImageOptionsBuilder};
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::bytes::Bytes;
 use quorate_base::pipe::{self, Piece};
@@ -79,7 +79,8 @@ async fn on_thread<T: Send + 'static>(
 fn archive_of(engine: &Docker, found: &ImageInspect, image: &str) -> Chunks {
     let image = image.to_owned();
     // The classic store writes the whole archive to its disk before it responds.
-    let chunks = engine.clone().with_timeout(LOAD_TIMEOUT).export_image(id_of(found));
+    let chunks =
+        engine.clone().with_timeout(LOAD_TIMEOUT).export_image(id_of(found), None::<ExportImageOptions>);
     chunks.map_err(move |error| Operation::Export(&image).fault(&error)).boxed()
 }
 

@@ -300,7 +300,9 @@ impl Command<'_> {
             ..CreateExecOptions::default()
         };
         let id = self.engine.create_exec(&self.container, options).await?.id;
-        if let StartExecResults::Attached { mut output, .. } = self.engine.start_exec(&id, None).await? {
+        // Without options, bollard would first inspect the exec.
+        let started = self.engine.start_exec(&id, Some(StartExecOptions::default())).await?;
+        if let StartExecResults::Attached { mut output, .. } = started {
             // The stream closes when the script exits.
             within(self.clock, GRACE, async { while output.next().await.is_some() {} }).await;
         }

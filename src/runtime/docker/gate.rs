@@ -329,7 +329,7 @@ impl DockerRuntime {
             self.prepare_run(&engine, work, container).await?;
             self.gates.mark_unopened(work).await;
             match engine.start_container(&self.names.of(unit), None).await {
-                Ok(()) => {}
+                Ok(_) => {}
                 Err(error) if is_unused && request::is_about_gate(&error) => {
                     self.gates.suspend();
                     return self.replace_gate(unit, &error.to_string()).await;

@@ -180,7 +180,8 @@ impl DockerRuntime {
             Err(error) if is_status(&error, 404) => {
                 return self.delete_holder(&main.unit).await.map(|()| None);
             }
-            other => other.map_err(|error| Operation::Start.fault(&error))?,
+            Err(error) => return Err(Operation::Start.fault(&error)),
+            Ok(_) => {}
         }
         let run = self.inspect_holder(&main.unit).await?.as_ref().and_then(run_of);
         run.map(Some).ok_or_else(|| {

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, ImageConfig, ImageInspect};
-use bollard::query_parameters::{CreateContainerOptions, RemoveContainerOptionsBuilder};
+use bollard::query_parameters::{CreateContainerOptions, InspectImageOptions, RemoveContainerOptionsBuilder};
 use quorate_base::sync::lock;
 
 use super::fault::is_status;
@@ -22,7 +22,7 @@ static KNOWN: Mutex<BTreeMap<String, ImageInspect>> = Mutex::new(BTreeMap::new()
 
 /// Like the engine's inspection, for any image that can run. An incomplete one has no `root_fs`.
 pub(super) async fn inspect_image(engine: &Docker, reference: &str) -> Result<ImageInspect, Error> {
-    match engine.inspect_image(reference).await {
+    match engine.inspect_image(reference, None::<InspectImageOptions>).await {
         // Its description lacks a field that the API requires.
         Err(Error::JsonDataError { .. }) => {}
         other => return other,

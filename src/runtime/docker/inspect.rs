@@ -26,7 +26,7 @@ pub(super) fn seen(container: &ContainerInspectResponse, was_oom_killed: bool) -
                 since: started_at(container),
             })
         }
-        Some(Status::EXITED | Status::DEAD) => {
+        Some(Status::EXITED | Status::STOPPED | Status::DEAD) => {
             Ok(Observed::Exited(state.map(|state| exit(state, was_oom_killed)).unwrap_or_default()))
         }
         Some(Status::REMOVING) => Err(Fault::unavailable("the container is being removed")),

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bollard::container::LogOutput;
+use bollard::errors::Error;
 use bollard::query_parameters::LogsOptionsBuilder;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use prost::bytes::Bytes;
@@ -234,7 +235,7 @@ impl DockerRuntime {
             let now = (self.clock.now().as_millis() / 1_000 + 1).saturating_mul(SECOND);
             stream::iter(tty::split(output, started..now)).map(Ok)
         };
-        let output = engine.logs(&self.names.of(unit), Some(options));
+        let output = tty::lines(engine.logs(&self.names.of(unit), Some(options))).map(tolerate_damage);
         Ok(output.map_err(move |error| read_error(unit, &driver, &error)).map_ok(split).try_flatten())
     }
 
@@ -243,7 +244,7 @@ impl DockerRuntime {
         let Ok(engine) = self.engine().await else { return false };
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).tail("1").build();
         let newest = async {
-            let mut entries = engine.logs(&self.names.of(unit), Some(options));
+            let mut entries = tty::lines(engine.logs(&self.names.of(unit), Some(options)));
             let mut newest = None;
             while let Some(Ok(entry)) = entries.next().await {
                 newest = parse_entry(entry).map(|(time, ..)| time).max(newest);
@@ -269,6 +270,17 @@ const fn placement(number: u64, after: Cursor, counted: bool, time: u64) -> Plac
         true if number == after.count && time != after.last => Placement::Other,
         false if time > after.last => Placement::New,
         _ => Placement::Before,
+    }
+}
+
+/// The engine reports a damaged log file, as a power cut can leave it, in a frame that bollard rejects. That counts as
+/// one malformed entry, so that the lines before it are still a successful read.
+fn tolerate_damage(entry: Result<LogOutput, Error>) -> Result<LogOutput, Error> {
+    match entry {
+        Err(Error::IOError { err }) if err.kind() == std::io::ErrorKind::InvalidData => {
+            Ok(LogOutput::StdErr { message: Bytes::new() })
+        }
+        other => other,
     }
 }
 
@@ -302,7 +314,7 @@ fn pieces(time: u64, stderr: bool, data: &Bytes, unfinished: bool, cursor: Curso
     (0..count).map(piece).collect()
 }
 
-fn read_error(unit: &Unit, driver: &str, error: &bollard::errors::Error) -> ApiError {
+fn read_error(unit: &Unit, driver: &str, error: &Error) -> ApiError {
     if is_status(error, 404) {
         return no_log(unit);
     }

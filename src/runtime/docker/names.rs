@@ -8,7 +8,9 @@ use std::sync::Mutex;
 
 use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
-use bollard::query_parameters::{ListContainersOptionsBuilder, RenameContainerOptionsBuilder};
+use bollard::query_parameters::{
+    InspectImageOptions, ListContainersOptionsBuilder, RenameContainerOptionsBuilder,
+};
 use quorate_base::sync::lock;
 
 use super::create;
@@ -59,7 +61,11 @@ impl Names {
         for container in listed {
             let (Some(id), Some(image)) = (container.id, container.image_id) else { continue };
             // `docker commit` copies the labels to an image, whose containers are not the agent's.
-            let inherited = engine.inspect_image(&image).await.ok().and_then(|image| image.config?.labels);
+            let inherited = engine
+                .inspect_image(&image, None::<InspectImageOptions>)
+                .await
+                .ok()
+                .and_then(|image| image.config?.labels);
             if inherited.is_some_and(|labels| create::read_labels(&labels).as_ref() == Some(unit)) {
                 continue;
             }

@@ -131,7 +131,8 @@ fn undo_leaps(leaps: &mut Vec<ClockStep>, from: u64, to: u64) -> Option<Shift> {
 /// A release that recorded no leaps has left the time ahead. Only the times in the future are known to be wrong.
 fn undo_unrecorded_leap(from: u64, to: u64) -> Shift {
     let error = ClockError { since: to.saturating_add(TOLERANCE_MS), span: from - to };
-    Shift { from, to, errors: vec![error], skipped: vec![to..=from] }
+    let skipped = to..=from;
+    Shift { from, to, errors: vec![error], skipped: vec![skipped] }
 }
 
 fn apply_shift(state: &mut State, history: &mut ClockHistory, shift: &Shift) {

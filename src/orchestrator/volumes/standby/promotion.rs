@@ -95,7 +95,7 @@ impl<'a> Protected<'a, '_> {
         let set = standby::promotable(view, group, first_name(group)).map_err(Obstacle::NoUsableCopy)?;
         let is_lossless = shutdown::is_lossless(view, group, &set);
         let lost_at = fencing::lost_at(home, &set.copies);
-        self.judge_set(&set, Some(lost_at).filter(|_| !is_lossless))?;
+        self.judge_set(&set, (!is_lossless).then_some(lost_at))?;
         let down_for = at.now.since(lost_at.max(at.takeover));
         let tasks = group.tasks(view);
         if !tasks.iter().any(|task| task.is_live()) {

@@ -176,7 +176,8 @@ fn still_there(running: &[&str]) -> Failure {
 
 /// Gives a directory and its files the owner of `data_dir`. A restore often runs as root, unlike the manager.
 fn give_to_owner(dir: &Path, data_dir: &Path) -> io::Result<()> {
-    let owner = Some(fs::metadata(data_dir)?.uid()).filter(|_| nix::unistd::geteuid().is_root());
+    let uid = fs::metadata(data_dir)?.uid();
+    let owner = nix::unistd::geteuid().is_root().then_some(uid);
     fs::read_dir(dir)?.try_for_each(|entry| lchown(entry?.path(), owner, None))?;
     lchown(dir, owner, None)
 }

@@ -4,7 +4,7 @@
 //! may need shared libraries, and may be for another architecture than the engine.
 
 use bollard::Docker;
-use bollard::query_parameters::CreateImageOptionsBuilder;
+use bollard::query_parameters::{CreateImageOptionsBuilder, InspectImageOptions};
 use futures::StreamExt as _;
 
 use crate::docker::fault::{Operation, is_status};
@@ -34,7 +34,7 @@ const ARM64: &[&[u8]] = &[
 /// Imports the image unless the engine has it.
 pub(super) async fn provide(engine: &Docker) -> Result<(), Fault> {
     let failed = |error| Operation::Holder.fault(&error);
-    match engine.inspect_image(IMAGE).await {
+    match engine.inspect_image(IMAGE, None::<InspectImageOptions>).await {
         Err(error) if is_status(&error, 404) => {}
         other => return other.map(drop).map_err(failed),
     }

@@ -29,7 +29,6 @@ pub(super) fn fragment(update: NetworkMapUpdate) -> Bytes {
 
 impl MapMessage {
     /// The messages that carry it. Fragments always travel as parts.
-    #[must_use]
     pub fn into_bodies(self, accepts_parts: bool) -> Box<dyn Iterator<Item = Body> + Send> {
         match self {
             Self::Whole(body) if accepts_parts => {

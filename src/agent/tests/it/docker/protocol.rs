@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use quorate_agent::config::DockerConfig;
 use quorate_base::Clock;
 use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::streams::{LogItem, LogRead};
 use quorate_runtime::{Cause, Observed, Runtime as _};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -45,6 +46,29 @@ async fn requests_name_the_api_version_and_a_late_oom_event_is_found() {
         ended = axum::serve(listener, axum::Router::new().fallback(respond)) => panic!("{ended:?}"),
     };
     assert!(matches!(&seen, Ok(Observed::Exited(exit)) if exit.cause == Cause::OutOfMemory), "{seen:?}");
+}
+
+#[tokio::test]
+async fn a_damaged_log_is_read_up_to_the_damage() {
+    let frame = |kind: u8, text: &str| {
+        [&[kind, 0, 0, 0], &u32::try_from(text.len()).unwrap().to_be_bytes(), text.as_bytes()].concat()
+    };
+    let log =
+        [frame(1, "2026-01-01T00:00:01.000000000Z intact\n"), frame(3, "Error grabbing logs\n")].concat();
+    let headers = [("content-type", "application/vnd.docker.multiplexed-stream")];
+    let engine = axum::Router::new()
+        .route("/v1.43/containers/{name}/logs", axum::routing::get((headers, log)))
+        .fallback(respond);
+    let (_dir, listener, runtime) = mock_socket();
+    let container = unit(1);
+    let everything = LogRead::default();
+    let (sink, mut items) = mpsc::channel(4);
+    tokio::select! {
+        read = soon("the log", runtime.logs(&container, &everything, &sink)) => read.unwrap(),
+        ended = axum::serve(listener, engine) => panic!("{ended:?}"),
+    }
+    assert!(matches!(items.try_recv(), Ok(LogItem::Line(line)) if line.data == "intact"));
+    assert!(matches!(items.try_recv(), Ok(LogItem::Notice(text)) if text.contains("malformed")));
 }
 
 #[tokio::test]

@@ -31,10 +31,7 @@ cross_build() {
     if ! have "$compiler" || [[ ! -e /usr/$MACHINE-linux-gnu/include/stdio.h ]]; then
         apt_install "${packages[@]}" || fail "the C compiler for $DEBIAN_ARCH is missing: install Debian's ${packages[*]}"
     fi
-    if [[ ! -d $(rustc --print target-libdir --target "$TRIPLE") ]]; then
-        { have rustup && rustup target add "$TRIPLE"; } ||
-            fail "Rust's standard library for $DEBIAN_ARCH is missing: install rustup, and run: rustup target add $TRIPLE"
-    fi
+    need_rust_target "$TRIPLE"
     env --chdir "$ROOT" "CARGO_TARGET_${key^^}_LINKER=$compiler" \
         cargo build --locked --package quorate --profile "$1" --target "$TRIPLE"
 }

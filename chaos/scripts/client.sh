@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Guards the client-only build: it contains none of a node's crates, and compiles without a warning.
 # With --library the client library is linted alone, with the few features that it asks for.
-# With --macos the client is compiled and linked for Apple silicon, with a Rust from conda-forge and Zig as the C compiler.
+# With --macos the client is compiled and linked for Apple silicon, with Zig as the C compiler.
 set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -41,16 +41,9 @@ lint_library() {
 
 build_for_macos() {
     local platform=aarch64-apple-darwin
-    local version=1.96.0
-    local rust=$TOOLS/rust-macos
-    if [[ ! -d $rust/lib/rustlib/$platform ]]; then
-        have micromamba || fail "micromamba is missing: install it, so that a Rust for macOS can be fetched"
-        say "installing Rust $version with the standard library of macOS (conda-forge) …"
-        micromamba create --quiet --yes --prefix "$rust" --channel conda-forge "rust=$version" "rust-std-$platform=$version" >&2
-    fi
+    need_rust_target "$platform"
     need_venv zig ziglang==0.17.1 cargo-zigbuild==0.24.1
-    PATH=$VENV/bin:$rust/bin:$PATH \
-        cargo-zigbuild build "${client[@]}" --profile quick --target "$platform" --target-dir "$TARGET/macos"
+    PATH=$VENV/bin:$PATH cargo-zigbuild build "${client[@]}" --profile quick --target "$platform" --target-dir "$TARGET/macos"
 }
 
 case ${1:-} in

@@ -25,6 +25,12 @@ need_toolchain() {
     have make || apt_install make || fail "make is missing and could not be installed"
 }
 
+# need_rust_target TRIPLE: the standard library for a cross build.
+need_rust_target() {
+    [[ -d $(rustc --print target-libdir --target "$1") ]] || { have rustup && rustup target add "$1"; } ||
+        fail "Rust's standard library for $1 is missing: install rustup, and run: rustup target add $1"
+}
+
 need_nextest() {
     cargo nextest --version >/dev/null 2>&1 && return 0
     say "installing cargo-nextest, the test runner (once, takes a few minutes) …"

@@ -89,7 +89,7 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
 /// Any I/O error.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     // The parent of a bare file name is the empty path, which cannot be opened.
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = path.parent().filter(|parent| !parent.is_empty());
     sync_directory(parent.unwrap_or(Path::new(".")))
 }
 

@@ -180,6 +180,6 @@ fn redirect(shared: &Shared, host: &str, uri: &Uri) -> Result<Response<Source>, 
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
     let location = format!("https://{host}{port}{}", uri.path_and_query().map_or("/", |all| all.as_str()));
     let mut response = local(StatusCode::PERMANENT_REDIRECT, Bytes::new());
-    response.headers_mut().insert(LOCATION, location.try_into().map_err(|_| MALFORMED)?);
+    response.headers_mut().insert(LOCATION, location.into_bytes().try_into().map_err(|_| MALFORMED)?);
     Ok(response)
 }

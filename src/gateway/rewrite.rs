@@ -165,7 +165,7 @@ impl Hop {
         // A rule may have changed the path.
         if route.strip_prefix && !route.path.is_empty() && request.uri().path().starts_with(&route.path) {
             *request.uri_mut() = target(request.uri(), &route.path).build()?;
-            request.headers_mut().insert(&FORWARDED_PREFIX, route.path.as_str().try_into()?);
+            request.headers_mut().insert(&FORWARDED_PREFIX, route.path.as_bytes().try_into()?);
         }
         if expects_continue {
             let_backend_continue(request);

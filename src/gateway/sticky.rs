@@ -44,5 +44,5 @@ pub(crate) fn header(settings: &StickyCookie, value: &str) -> Option<HeaderValue
         (settings.same_site == "none", "; SameSite=None"),
     ];
     text.extend(attributes.into_iter().filter(|(is_set, _)| *is_set).map(|(_, attribute)| attribute));
-    text.try_into().ok()
+    text.into_bytes().try_into().ok()
 }

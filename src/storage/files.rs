@@ -46,7 +46,7 @@ impl Directory {
         if !dir.is_dir() {
             fs::create_dir_all(dir)?;
             durable::sync_directory(dir)?;
-            if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
+            if let Some(parent) = dir.parent().filter(|p| !p.is_empty()) {
                 durable::sync_directory(parent)?;
             }
         }

@@ -18,7 +18,7 @@ pub(crate) fn tree(dir: &Path) -> io::Result<()> {
     }
     sync_directory(dir)?;
     match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
+        Some(parent) if !parent.is_empty() => sync_directory(parent),
         _ => Ok(()),
     }
 }

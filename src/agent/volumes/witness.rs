@@ -127,7 +127,7 @@ impl SeenFile {
 
     /// Whether it was in a directory below the top that is still there, which a wipe would have removed.
     fn has_same_subdirectory(&self, data: &Path) -> bool {
-        let directory = self.relative_path().parent().filter(|parent| !parent.as_os_str().is_empty());
+        let directory = self.relative_path().parent().filter(|parent| !parent.is_empty());
         let found = directory.and_then(|directory| fs::symlink_metadata(data.join(directory)).ok());
         found.is_some_and(|found| (1..=self.inode.born_ns).contains(&Inode::of(&found).born_ns))
     }

@@ -124,7 +124,7 @@ impl Reader<'_> {
         if depth + height(value) > MAX_DEPTH {
             return Err(self.fail(at, &format!("values are nested more than {MAX_DEPTH} deep")));
         }
-        self.report.afford(at, value.weight()).then_some(()).ok_or(Failed)
+        self.report.afford(at, value.weight()).ok_or(Failed)
     }
 
     fn syntax(&mut self, character: usize, message: &str) -> Failed {

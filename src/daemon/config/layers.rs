@@ -241,7 +241,7 @@ impl Layers {
 pub(super) fn list(node: &Node) -> Result<Vec<String>, String> {
     match &node.value {
         Value::Text(text) => {
-            let text = text.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+            let text = text.trim().strip_circumfix('[', ']').unwrap_or(text);
             Ok(text
                 .split(',')
                 .map(|item| item.trim().trim_matches(['"', '\'']))

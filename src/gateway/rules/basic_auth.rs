@@ -35,7 +35,7 @@ impl BasicAuth {
         let realm = if rule.realm.is_empty() { "restricted" } else { &rule.realm };
         Some(Self {
             file: file_key(namespace, &rule.secret),
-            challenge: format!("Basic realm=\"{realm}\"").try_into().ok()?,
+            challenge: format!("Basic realm=\"{realm}\"").into_bytes().try_into().ok()?,
             user_header: match rule.user_header.as_str() {
                 "" => None,
                 name => Some(headers::settable(name)?),

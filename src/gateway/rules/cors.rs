@@ -28,7 +28,11 @@ impl Cors {
         let credentials = if rule.credentials { "true" } else { "" };
         let max_age = parse_duration(&rule.max_age).map(|age| age.as_secs().to_string()).unwrap_or_default();
         Some(Self {
-            origins: rule.origins.iter().map(|origin| origin.parse().ok()).collect::<Option<_>>()?,
+            origins: rule
+                .origins
+                .iter()
+                .map(|origin| origin.as_bytes().try_into().ok())
+                .collect::<Option<_>>()?,
             preflight: unless_empty([
                 (ACCESS_CONTROL_ALLOW_CREDENTIALS, credentials.to_owned()),
                 (ACCESS_CONTROL_ALLOW_METHODS, rule.methods.join(",")),

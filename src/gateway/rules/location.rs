@@ -77,7 +77,7 @@ impl Redirect {
             (false, false) => StatusCode::TEMPORARY_REDIRECT,
         };
         let mut response = local(status, Bytes::new());
-        response.headers_mut().insert(LOCATION, location.try_into().map_err(|_| MALFORMED)?);
+        response.headers_mut().insert(LOCATION, location.into_bytes().try_into().map_err(|_| MALFORMED)?);
         Err(response.into())
     }
 }

@@ -5,14 +5,14 @@ use serde_json::json;
 use super::*;
 
 /// Made by OpenSSL and libxcrypt. The password is `test`, except in the last two.
-const USERS: &str = "apr:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/
+pub(super) const USERS: &str = "apr:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/
 bcrypt:$2y$04$abcdefghijklmnopqrstuuoD8yw7MmybLKVooaTGGZAt3HXugv2.a
 sha:{SHA}qUqP5cyxm6YcTAhz05Hph5gvu9M=
 empty:$apr1$x$tMwYqBfQwi3FYAr0aJc8M/
 long:$1$abc$lJOyzt37qXuSDIyi.73GT0";
 const URL: &str = "http://auth:9091/verify?a=b";
 
-fn set_users(gateway: &Gateway, namespace: &str, htpasswd: &'static str) {
+pub(super) fn set_users(gateway: &Gateway, namespace: &str, htpasswd: &'static str) {
     let users =
         GatewayUsers { namespace: namespace.into(), secret: "staff".into(), htpasswd: htpasswd.into() };
     gateway.set_tls(&GatewayTls { users: vec![users], ..GatewayTls::default() });

@@ -105,6 +105,19 @@ async fn a_redirect_keeps_the_method_and_does_not_loop() {
 }
 
 #[tokio::test]
+async fn text_beyond_ascii_reaches_the_response_headers() {
+    for (rule, expected) in [
+        (json!({"basicAuth": {"secret": "staff", "realm": "Büro"}}), "realm=\"Büro\""),
+        (json!({"redirect": {"to": "http://a.test/büro"}}), "location: http://a.test/büro"),
+    ] {
+        let gateway = start(Config::default(), vec![judging(json!([rule]))]);
+        super::authentication::set_users(&gateway, "", super::authentication::USERS);
+        let response = head(&mut send(&gateway, &get("/", "")).await).await;
+        assert!(response.contains(expected), "{response}");
+    }
+}
+
+#[tokio::test]
 async fn a_rate_limit_counts_each_client_and_outlasts_a_change_of_tasks() {
     let limited = judging(json!([{"rateLimit": {"requests": 2, "period": "2h"}}]));
     let gateway = start(behind_proxy(), vec![limited.clone()]);

@@ -95,8 +95,7 @@ fn check_parameters(spec: &JobSpec, out: &mut InvalidList) {
 
 /// Checks the use of a variable in the container field `path`. `None` if it is not a batch variable.
 pub(crate) fn check_variable(spec: &JobSpec, path: &str, variable: &str) -> Option<Result<(), String>> {
-    let require =
-        |met: bool, rule: &str| Some(met.then_some(()).ok_or_else(|| format!("${{{variable}}} {rule}")));
+    let require = |met: bool, rule: &str| Some(met.ok_or_else(|| format!("${{{variable}}} {rule}")));
     if variable == "task.index" {
         return require(spec.job_options.indexed, "needs `indexed: true`");
     }

@@ -61,9 +61,31 @@ pub(super) fn parse(line: &str) -> Result<Cron, Mistake> {
     }
     // The parser skips the empty items of a list, which would turn "0, 30 * * * *" into a line with seconds.
     let complete = fields.iter().all(|field| field.split(',').all(|item| !item.is_empty()));
-    compile(&format!("{seconds} {line} {YEARS}"))
+    compile(&format!("{seconds} {} {YEARS}", with_explicit_weekdays(&fields)))
         .filter(|_| complete)
         .ok_or_else(|| locate(line, &fields).unwrap_or_else(|| whole(format!("invalid cron line {line:?}"))))
+}
+
+/// Joins the fields, and spells out the weekdays whose meaning in stored jobs is not the parser's.
+fn with_explicit_weekdays(fields: &[&str]) -> String {
+    let Some((weekdays, others)) = fields.split_last() else { return String::new() };
+    let weekdays: Vec<String> = weekdays.split(',').map(explicit_weekday).collect();
+    format!("{} {}", others.join(" "), weekdays.join(","))
+}
+
+fn explicit_weekday(item: &str) -> String {
+    let is_one_day = |start: &str| !start.contains('-') && start.ends_with(char::is_alphanumeric);
+    // The parser would end `MON/2` on Saturday, without the Sunday that is day 7.
+    if let Some((start, step)) = item.split_once('/')
+        && is_one_day(start)
+    {
+        return format!("{start}-7/{step}");
+    }
+    // A final `L` outweighs a number, as in `5#2L`, which the parser would refuse.
+    match item.split_once('#') {
+        Some((days, which)) if which.ends_with(['L', 'l']) => format!("{days}#L"),
+        _ => item.to_owned(),
+    }
 }
 
 /// The parser would read a step of 90 minutes as once an hour.
@@ -95,5 +117,5 @@ fn locate(line: &str, fields: &[&str]) -> Option<Mistake> {
 
 /// Where `part`, a slice of `line`, starts.
 fn offset(line: &str, part: &str) -> usize {
-    part.as_ptr().addr() - line.as_ptr().addr()
+    line.substr_range(part).map_or(0, |range| range.start)
 }

@@ -39,6 +39,21 @@ fn ticks(lines: &[&str], zone: &str, after: &str) -> String {
 }
 
 #[test]
+fn weekdays_keep_the_meaning_that_they_have_in_stored_jobs() {
+    let days = |weekdays: &str| ticks(&[&format!("0 0 * * {weekdays}")], "UTC", "2025-01-02T12:00:00Z");
+    for (short, explicit) in [
+        ("1/1", "*"),
+        ("MON/2", "1,3,5,0"),
+        ("2,4/3", "2,4,0"),
+        ("*/3", "0,3,6"),
+        ("1-5/2", "1,3,5"),
+        ("5#2L", "5L"),
+    ] {
+        assert_eq!(days(short), days(explicit), "{short}");
+    }
+}
+
+#[test]
 fn daylight_saving_changes_have_the_documented_result() {
     let spring = "2025-03-30T00:00:00Z";
     let autumn = "2025-10-26T00:00:00Z";

@@ -13,7 +13,7 @@ pub(super) fn constraint(text: &str) -> Result<Constraint, String> {
         return Err(format!("longer than {MAX_BYTES} bytes"));
     }
     expression(text.trim()).map_err(|(part, why)| {
-        let offset = part.as_ptr().addr().saturating_sub(text.as_ptr().addr());
+        let offset = text.substr_range(part).map_or(0, |range| range.start);
         let column = text.char_indices().take_while(|(at, _)| *at < offset).count() + 1;
         format!("column {column} of {text:?}: {why}")
     })
@@ -170,5 +170,5 @@ fn end<T>(rest: &str, value: T) -> Parsed<'_, T> {
 }
 
 pub(super) fn unquote(text: &str) -> &str {
-    ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(text)
+    ['"', '\''].into_iter().find_map(|quote| text.strip_circumfix(quote, quote)).unwrap_or(text)
 }

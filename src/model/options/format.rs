@@ -224,7 +224,7 @@ fn route_path(text: &str) -> Option<String> {
 }
 
 fn ip(text: &str) -> Option<String> {
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let bare = text.strip_circumfix('[', ']').unwrap_or(text);
     bare.parse::<IpAddr>().ok().map(|address| address.to_string())
 }
 

@@ -84,6 +84,6 @@ fn is_word(text: &str) -> bool {
 fn is_address(address: &str) -> bool {
     let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok_and(|port| port > 0);
     let host = address.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(address, |(host, _)| host);
-    let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let bracketed = host.strip_circumfix('[', ']');
     bracketed.map_or_else(|| is_word(host), |literal| literal.parse::<Ipv6Addr>().is_ok())
 }

@@ -61,7 +61,7 @@ pub(crate) fn removals(listing: &str) -> Vec<String> {
 /// The bridges of Docker's networks, whatever they are called.
 pub(crate) fn docker_bridges(listing: &str) -> BTreeSet<String> {
     let rules = ["FORWARD", "DOCKER-BRIDGE"].into_iter().flat_map(|chain| rules_of(listing, chain));
-    rules.filter_map(|rule| Some(rule.strip_prefix("-o ")?.strip_suffix(" -j DOCKER")?.to_owned())).collect()
+    rules.filter_map(|rule| Some(rule.strip_circumfix("-o ", " -j DOCKER")?.to_owned())).collect()
 }
 
 /// Whether an engine with this `daemon.json` sets the policy of `FORWARD` to `DROP` when it turns forwarding on.

@@ -139,7 +139,7 @@ fn modules(packages: &[String]) -> Result<String> {
     let mut tree = String::new();
     let mut names = String::new();
     for package in packages {
-        let Some(name) = package.strip_prefix("quorate.").and_then(|rest| rest.strip_suffix(".v1")) else {
+        let Some(name) = package.strip_circumfix("quorate.", ".v1") else {
             continue;
         };
         let include = |file: &str| format!("include!(concat!(env!(\"OUT_DIR\"), \"/{package}{file}\"));");

@@ -116,7 +116,7 @@ pub(super) fn timestamped(prefix: &str, now: Timestamp) -> PathBuf {
 }
 
 fn dir(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|dir| !dir.is_empty()).unwrap_or(Path::new("."))
 }
 
 fn read(path: &Path) -> Result<BackupFile, Failure> {

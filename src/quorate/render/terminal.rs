@@ -86,7 +86,7 @@ fn control_sequence(text: &str) -> Option<&str> {
 }
 
 fn is_color(sequence: &str) -> bool {
-    let parameters = sequence.strip_prefix(CSI).and_then(|rest| rest.strip_suffix('m'));
+    let parameters = sequence.strip_circumfix(CSI, 'm');
     parameters.is_some_and(|parameters| parameters.chars().all(|c| matches!(c, '0'..=';')))
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn base_of(file: &File) -> Option<u64> {
     let mut first = String::new();
     // Limit the read in case the header is missing.
     BufReader::new(io::Read::take(file, 64)).read_line(&mut first).ok()?;
-    first.strip_prefix('@')?.strip_suffix('\n')?.parse().ok()
+    first.strip_circumfix('@', '\n')?.parse().ok()
 }
 
 /// Encodes a record.

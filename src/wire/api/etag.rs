@@ -97,7 +97,7 @@ pub fn parse_task_etag(text: &str) -> Result<Option<SeenTask>, ApiError> {
 
 /// Splits an etag into its revision and suffix.
 fn open(text: &str) -> Option<(Revision, Option<&str>)> {
-    let inner = text.strip_prefix("W/\"")?.strip_suffix('"')?;
+    let inner = text.strip_circumfix("W/\"", '"')?;
     let (digits, rest) = inner.split_once('-').map_or((inner, None), |(digits, rest)| (digits, Some(rest)));
     Some((Revision(digits.parse().ok()?), rest))
 }

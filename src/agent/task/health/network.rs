@@ -55,7 +55,8 @@ fn request(
 ) -> hyper::http::Result<hyper::Request<Empty<Bytes>>> {
     let mut request = hyper::Request::get(path);
     for (name, value) in &probe.headers {
-        request = request.header(name, value);
+        // As text, only ASCII would be accepted.
+        request = request.header(name, value.as_bytes());
     }
     let host = address.to_string();
     for (name, value) in
@@ -163,6 +164,13 @@ mod tests {
         }
         other.set_nonblocking(true).unwrap();
         assert!(other.accept().is_err());
+    }
+
+    #[test]
+    fn a_header_may_have_any_letters() {
+        let probe = serde_json::from_value(json!({"port": "web", "headers": {"X-Site": "Büro"}})).unwrap();
+        let request = request("127.0.0.1:80".parse().unwrap(), "/", &probe).unwrap();
+        assert_eq!(request.headers()["x-site"].as_bytes(), "Büro".as_bytes());
     }
 
     #[tokio::test]

@@ -113,7 +113,9 @@ async fn text_beyond_ascii_reaches_the_response_headers() {
         let gateway = start(Config::default(), vec![judging(json!([rule]))]);
         super::authentication::set_users(&gateway, "", super::authentication::USERS);
         let response = head(&mut send(&gateway, &get("/", "")).await).await;
-        assert!(response.contains(expected), "{response}");
+        // `head` makes a character of each byte.
+        let expected: String = expected.bytes().map(char::from).collect();
+        assert!(response.contains(&expected), "{response}");
     }
 }
 

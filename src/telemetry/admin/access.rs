@@ -114,7 +114,7 @@ mod tests {
 
     fn refused(host: &str, marker: &'static str) -> bool {
         let mut headers = HeaderMap::new();
-        headers.insert(header::HOST, host.parse().unwrap());
+        headers.insert(header::HOST, host.as_bytes().try_into().unwrap());
         headers.insert(marker, "Mozilla/5.0".parse().unwrap());
         foreign_host(&Uri::from_static("/"), &headers).is_some()
     }

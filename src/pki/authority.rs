@@ -64,6 +64,17 @@ impl PrivateKey {
     pub fn csr(&self) -> Result<String, PkiError> {
         Ok(CertificateParams::default().serialize_request(&self.0)?.pem()?)
     }
+
+    /// A request for a public authority's certificate of `host`.
+    ///
+    /// # Errors
+    /// The host is not ASCII, or signing failed.
+    pub fn site_csr(&self, host: &str) -> Result<CertificateSigningRequestDer<'static>, PkiError> {
+        let mut params = CertificateParams::new([host.to_owned()])?;
+        // An authority takes a common name for a further host, and the library's default is none of the order's.
+        params.distinguished_name = DistinguishedName::new();
+        Ok(params.serialize_request(&self.0)?.into())
+    }
 }
 
 /// A public key to certify.
@@ -252,6 +263,21 @@ mod tests {
             new.issue(subject, now, DEFAULT_LIFETIME).unwrap() + &old.cross_sign(&new, ahead).unwrap();
         let roots = crate::verify::Roots::parse(old.root()).unwrap();
         assert_eq!(roots.verify_client(&Certificate::from_pem(&chain).unwrap(), now), Ok(()));
+    }
+
+    #[test]
+    fn the_request_for_a_site_names_only_its_host() {
+        use x509_parser::extensions::{GeneralName, ParsedExtension};
+
+        let der = PrivateKey::generate().unwrap().site_csr("*.example.org").unwrap();
+        let (_, request) = X509CertificationRequest::from_der(&der).unwrap();
+        request.verify_signature().unwrap();
+        assert_eq!(request.certification_request_info.subject.iter().count(), 0);
+        let extensions: Vec<_> = request.requested_extensions().unwrap().collect();
+        let [ParsedExtension::SubjectAlternativeName(names)] = extensions[..] else {
+            panic!("{extensions:?}")
+        };
+        assert_eq!(names.general_names, [GeneralName::DNSName("*.example.org")]);
     }
 
     #[test]

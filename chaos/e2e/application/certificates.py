@@ -14,6 +14,8 @@ GATEWAY = address("n1")
 PEBBLE = address("m1")
 # Seconds. A renewal is due after two thirds of it.
 VALIDITY = 36
+# The curve's identifier, 1.2.840.10045.3.1.7, in DER.
+P256_OID = bytes.fromhex("06082a8648ce3d030107")
 JOB = """
 apiVersion: quorate/v1
 name: web
@@ -96,6 +98,8 @@ def by_acme() -> None:
     passed(f"An untrusted directory: {status('shop.test')['message']}")
     quorate(*configure, "--directory-ca", BED / "pebble.pem")
     until("a certificate by ACME", lambda: served("shop.test", "root"))
+    has_fast_key = P256_OID in (served("shop.test", "root") or b"")
+    expect(has_fast_key, "the certificate's key is not P-256, so handshakes are slow")
     curl("root", "--connect-to", f"::{GATEWAY}:", "https://shop.test/health")
     until("the host without an address to fail", lambda: "late.test" in status("late.test").get("message", ""))
     passed(f"A certificate was issued, and a failed order is explained\n{quorate('gateway', 'certificates')}")

@@ -7,7 +7,7 @@ use instant_acme::{
     Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, HttpClient, Identifier, NewAccount,
     NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use quorate_pki::{Certificate, keyring::DataKey};
+use quorate_pki::{Certificate, PrivateKey, keyring::DataKey};
 use quorate_state::pb::{AcmeAccount, AcmeChallenge, AcmeIssued, AcmeSettings};
 
 use super::https;
@@ -119,15 +119,18 @@ pub(super) async fn order<'a>(
     if order.poll_ready(&POLLING).await? != OrderStatus::Ready {
         return Err(rejection(&mut order).await.unwrap_or_else(|| "the authority rejected the order".into()));
     }
-    let private = order.finalize().await?;
+    // `Order::finalize` would choose P-384, which ring does not accelerate, and every full handshake signs with it.
+    let private = PrivateKey::generate()?;
+    order.finalize_csr(&private.site_csr(host)?).await?;
+    let private_pem = private.to_pem();
     let chain_pem = order.poll_certificate(&POLLING).await?;
     if chain_pem.len() > MAX_CHAIN_BYTES {
         return Err("the issued chain is larger than 64 KiB".into());
     }
-    let leaf = certificate_for(host, format!("{chain_pem}{private}").as_bytes())?.leaf;
+    let leaf = certificate_for(host, [chain_pem.as_str(), private_pem.as_str()].concat().as_bytes())?.leaf;
     Ok(AcmeIssued {
         chain_pem,
-        sealed_key: key.seal(&key_context(host), private.as_bytes())?.into(),
+        sealed_key: key.seal(&key_context(host), private_pem.as_bytes())?.into(),
         key_id: key.id().to_owned(),
         not_before_ms: leaf.not_before.as_millis(),
         not_after_ms: leaf.not_after.as_millis(),

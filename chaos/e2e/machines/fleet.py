@@ -91,6 +91,8 @@ class Fleet(Client):
         """Gives each node a replica again, after earlier steps have moved them."""
         self.await_healthy()
         if not self.is_spread():
+            # A node takes no replica until its tunnels are reported to work, which follows an opened firewall by seconds.
+            until("a replica can move", lambda: self.document("rebalance plan hello-web").get("moves"))
             self.quorate("rebalance start hello-web")
             until("each node has a replica", self.is_spread, seconds=180, interval=1)
             self.await_healthy()

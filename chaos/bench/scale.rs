@@ -61,6 +61,7 @@ fn print_rows(plan: &Plan, rows: &[Vec<String>], ratios: Vec<f64>, term: &Term) 
         "CPU and resident memory: first leader / follower / follower / all agents. Steady is {} s after the last start.",
         plan.window.as_secs()
     ));
+    term.quote("Lost leases: while the agents start / from the submission on.");
     term.quote(&format!("Network map of each agent: {}; in a baseline, none.", plan.fleet_map.name()));
     if ratios.is_empty() {
         term.quote("No baseline was measured; pass --baseline.");
@@ -86,6 +87,8 @@ async fn round(plan: &Plan, rows: &mut Vec<Vec<String>>, term: &Term) -> Result<
     pids.swap(0, bench.leader);
     let usage = || pids.iter().map(|pid| Usage::of(*pid)).collect::<Result<Vec<_>>>();
     let first = api.status().await?;
+    // Thousands of agents that start at once overload a small machine, which says nothing about the submission.
+    let lost_at_start = lost_leases(&bench.cluster)?;
     let before = usage()?;
     let took = bench.place(plan, &run, term).await?;
     let after = usage()?;
@@ -104,7 +107,7 @@ async fn round(plan: &Plan, rows: &mut Vec<Vec<String>>, term: &Term) -> Result<
         each(steady.iter().map(|usage| usage.memory / 1_000_000)),
         last.last_log.saturating_sub(first.last_log).to_string(),
         (last.term - first.term).to_string(),
-        lost_leases(&bench.cluster)?.to_string(),
+        each([lost_at_start, lost_leases(&bench.cluster)? - lost_at_start].into_iter()),
     ]);
     // The fleet stores nothing, and stopping its tasks one by one is slow.
     bench.fleet.signal(Signal::SIGKILL)?;

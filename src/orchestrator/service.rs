@@ -6,7 +6,7 @@
 //! 2. `repair` looks after each slot on its own, with `surge` for its surge task, `node_loss` for a down node and
 //!    `runtime_loss` for a dead engine.
 //! 3. `turns` spends the job's disruption budget, first on `updates` and then on `moves`. A `stuck` slot holds up neither.
-//!    A task that stops first waits for the `preparation` of its successor's node.
+//!    A task that stops first waits for the `preparation` of its successor's node. A `shutdown` of a node moves some tasks.
 //! 4. `removals` paces the tasks that a global job's update takes away.
 //! 5. `assess` judges the deployment, by its `progress` and the rules in `failure`.
 //! 6. `new_slots` opens the missing slots, and `rebalance` gets the budget if nothing else uses it.
@@ -29,6 +29,7 @@ mod repair;
 mod replica;
 mod runtime_loss;
 mod scale;
+mod shutdown;
 mod stuck;
 mod surge;
 mod survey;

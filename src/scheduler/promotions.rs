@@ -56,7 +56,9 @@ impl<'a> Promotions<'a> {
 
     fn of(view: &'a State) -> Self {
         let mut all = Self::default();
-        for lost in view.nodes().filter(|node| node.status == NodeStatus::Down) {
+        // The stateless tasks of a node that is shutting down leave before it is marked down.
+        let is_lost = |node: &Node| node.status == NodeStatus::Down || standby::shutdown::is_announced(node);
+        for lost in view.nodes().filter(|node| is_lost(node)) {
             for task in view.tasks_on(lost.id).filter(|task| awaits_successor(view, task)) {
                 let Some((node, spec)) = destination(view, task, lost).zip(view.placement_spec(task)) else {
                     continue;

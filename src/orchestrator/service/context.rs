@@ -88,6 +88,11 @@ impl<'a> Context<'a> {
     pub(super) fn is_global(&self) -> bool {
         self.spec.kind.is_global()
     }
+
+    /// Whether the task must stop before its replacement starts, by the newest spec or by its own.
+    pub(super) fn is_single_instance(&self, task: &Task) -> bool {
+        self.spec.single_instance() || self.view.fencing_delay(task).is_some()
+    }
 }
 
 /// Until when a user may have kept a task of the newest version from becoming healthy.

@@ -1,4 +1,4 @@
-//! Chooses the slots that move next, off a node that is draining, is cut off or breaks a placement rule.
+//! Chooses the slots that move next, off a node that is draining, is cut off, is shutting down or breaks a placement rule.
 
 use std::collections::BTreeSet;
 
@@ -47,8 +47,10 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
         if replica.misplaced && turns.report_if_stranded(replica, context.spec) {
             continue;
         }
+        // A shutdown stops all its replicas at once, so taking turns would protect none.
+        let has_turn = plan.openings > 0 || replica.escapes_shutdown;
         // A task on a down node is left to `node_loss`.
-        if plan.openings > 0 && replica.must_move(context) && !context.view.is_lost(replica.primary) {
+        if has_turn && replica.must_move(context) && !context.view.is_lost(replica.primary) {
             replica.change = plan.begin(turns, replica).map(Box::new);
         }
     }
@@ -89,7 +91,7 @@ impl Plan<'_> {
     /// The change that begins a slot's move, unless the slot must wait.
     fn begin(&mut self, turns: &mut Turns<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
         let context = turns.context;
-        let stops_first = is_single_instance(context, replica);
+        let stops_first = context.is_single_instance(replica.primary);
         // The budget comes first, so that a slot that must wait for it reserves no room.
         if stops_first && !turns.can_stop(replica) {
             return None;
@@ -100,8 +102,9 @@ impl Plan<'_> {
         }
         let version = context.same_version(replica.primary);
         let surge = replica.start(SlotAction::Surge, version);
-        let is_only_cut_off = replica.is_cut_off && !replica.draining && !replica.misplaced;
-        let may_begin = if is_only_cut_off && !self.finds_reachable_node(context, replica, surge) {
+        // A node that is cut off or shutting down may soon be back, so a copy that has nowhere better to go is not begun.
+        let may_stay = !replica.draining && !replica.misplaced;
+        let may_begin = if may_stay && !self.finds_reachable_node(context, replica, surge) {
             false
         } else if stops_first {
             self.has_room_after_stop(turns, replica, version)
@@ -123,7 +126,7 @@ impl Plan<'_> {
             return None;
         }
         let change = if stops_first { turns.stop_first(replica, version)? } else { surge };
-        self.openings -= 1;
+        self.openings = self.openings.saturating_sub(1);
         self.begun.push(change);
         turns.is_prepared(verdict).then_some(change)
     }
@@ -237,7 +240,7 @@ fn lends_turn(context: &Context<'_>, replica: &Replica<'_>) -> bool {
 /// stays until its deployment has failed, which is judged by it. `updates::yields_to_move` keeps the two from alternating.
 fn successor_gives_way(context: &Context<'_>, replica: &Replica<'_>) -> bool {
     let Some(successor) = replica.incoming(context) else { return false };
-    if !replica.draining || successor.status.is_ready() || is_single_instance(context, replica) {
+    if !replica.draining || successor.status.is_ready() || context.is_single_instance(replica.primary) {
         return false;
     }
     has_no_room(successor) || (context.has_status(DeploymentStatus::Failed) && is_stuck(context, successor))
@@ -247,11 +250,6 @@ fn successor_gives_way(context: &Context<'_>, replica: &Replica<'_>) -> bool {
 fn halts_with_deployment(context: &Context<'_>, replica: &Replica<'_>) -> bool {
     let only_new_rules_object = !replica.draining && context.is_carried_over(replica.primary);
     only_new_rules_object && !context.advances()
-}
-
-/// Whether the slot's task must stop before its replacement starts, by the newest spec or by its own.
-fn is_single_instance(context: &Context<'_>, replica: &Replica<'_>) -> bool {
-    context.spec.single_instance() || context.view.fencing_delay(replica.primary).is_some()
 }
 
 /// Whether the slot counts against `migrate.parallelism`.
@@ -266,6 +264,6 @@ fn is_moving(context: &Context<'_>, replica: &Replica<'_>) -> bool {
         return is_move && is_under_way && !is_held && !has_failed;
     }
     // A single instance leaves no trace of its move but a task that has not settled yet.
-    let may_have_moved = is_single_instance(context, replica) && !replica.must_move(context);
+    let may_have_moved = context.is_single_instance(replica.primary) && !replica.must_move(context);
     may_have_moved && !context.is_ready_for(replica.primary, context.migrate.min_healthy)
 }

@@ -12,6 +12,7 @@ use quorate_state::{
 use super::{
     Context,
     replica::{Replica, change},
+    shutdown,
 };
 use crate::slot::{abandon_at, is_draining};
 
@@ -42,6 +43,9 @@ pub(super) fn replace(context: &Context<'_>, replica: &Replica<'_>) -> Option<Sl
     if awaits_return(context, replica) {
         let needs_stand_in = replica.surge.is_none();
         return needs_stand_in.then(|| start(SlotAction::Surge));
+    }
+    if shutdown::awaits_copy(context, replica) {
+        return None;
     }
     Some(start(action(context, replica)))
 }

@@ -22,6 +22,8 @@ pub(super) struct Replica<'a> {
     pub(super) misplaced: bool,
     /// Whether most nodes cannot reach the primary task's node.
     pub(super) is_cut_off: bool,
+    /// Whether the primary task's node is shutting down, and the task need not wait for it.
+    pub(super) escapes_shutdown: bool,
     /// What this pass does with it. Boxed, because a large job has a million replicas and changes few.
     pub(super) change: Option<Box<SlotChange>>,
 }
@@ -54,7 +56,7 @@ impl<'a> Replica<'a> {
 
     /// Whether the primary task should leave its node, and can.
     pub(super) fn must_move(&self, context: &Context<'_>) -> bool {
-        let should_leave = self.draining || self.misplaced || self.is_cut_off;
+        let should_leave = self.draining || self.misplaced || self.is_cut_off || self.escapes_shutdown;
         should_leave && !is_pinned(context.view, context.spec, self.primary)
     }
 

@@ -6,7 +6,7 @@
 use quorate_model::Task;
 use quorate_scheduler::Relocation;
 
-use super::{Context, node_loss::awaits_return, replica::Replica, survey::breaks_constraint};
+use super::{Context, node_loss::awaits_return, replica::Replica, shutdown, survey::breaks_constraint};
 use crate::{
     slot::{is_draining, is_evicted, is_pinned},
     successors::{RECHECK_INTERVAL, can_run_elsewhere},
@@ -107,7 +107,8 @@ fn judge_copy(context: &Context<'_>, replica: &Replica<'_>, copy: &Task) -> Verd
     let is_settled =
         |task: &Task| context.is_ready_for(task, context.migrate.min_healthy) && context.confirmed();
     let has_crashed = copy.tracking.crashed > copy.created;
-    let move_is_wanted = must_move || (context.rebalances_to(copy) && !has_crashed);
+    let is_rebalancing = context.rebalances_to(copy) && !has_crashed;
+    let move_is_wanted = must_move || is_rebalancing || shutdown::awaits_copy(context, replica);
     if move_is_wanted {
         return if is_settled(copy) { Verdict::Promote } else { Verdict::Keep };
     }

@@ -5,7 +5,7 @@ use std::{cell::LazyCell, collections::BTreeMap};
 use quorate_model::{Node, NodeId, Task};
 use quorate_state::{Neighbors, placement_group::PlacementGroup};
 
-use super::{Context, replica::Replica};
+use super::{Context, replica::Replica, shutdown};
 use crate::slot::SlotTasks;
 
 pub(super) fn survey<'a>(context: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> Vec<Replica<'a>> {
@@ -36,6 +36,7 @@ pub(super) fn survey<'a>(context: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> V
             draining: node.is_some_and(|node| node.drain.is_some()),
             misplaced: node.is_some_and(|node| placement.is_misplaced(context, primary, node)),
             is_cut_off: node.is_some_and(|node| is_cut_off(node.id)) && uses_tunnels(context, primary),
+            escapes_shutdown: node.is_some_and(|node| shutdown::moves(context, primary, node)),
             change: None,
         }
     };

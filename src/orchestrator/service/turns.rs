@@ -43,8 +43,9 @@ pub(super) struct Taken {
 
 /// Sets the change of each slot whose turn it is.
 pub(super) fn take(context: &Context<'_>, replicas: &mut [Replica<'_>]) -> Taken {
-    let needs_turn =
-        |replica: &Replica<'_>| !replica.is_updated(context) || replica.draining || replica.is_cut_off;
+    let needs_turn = |replica: &Replica<'_>| {
+        !replica.is_updated(context) || replica.draining || replica.is_cut_off || replica.escapes_shutdown
+    };
     if !replicas.iter().any(needs_turn) {
         return Taken::default();
     }

@@ -49,6 +49,7 @@ mod rollout;
 mod scale;
 mod scenario;
 mod shortfall;
+mod shutdown;
 mod sources;
 mod stack_operations;
 mod stack_restores;

@@ -26,6 +26,7 @@ use crate::{
     conditions::{in_shop, summary},
     paths::{following, mount, named, only_on, writing},
     scenario::{Scenario, apply, drain, release, reserving},
+    shutdown,
     volume_copies::{lead, places, state},
     volumes::{database, has, scenario, storage},
 };
@@ -231,6 +232,18 @@ fn a_stateless_replacement_leaves_the_room_of_a_promotion() {
     lead(&mut s, 20);
     set_status(&mut s, 0, NodeStatus::Down);
     assert_eq!(["web", "front"].map(|job| tasks(&s, job)[0].node), [1, 2].map(|id| Some(NodeId(id))));
+}
+
+#[test]
+fn a_stateless_task_that_escapes_a_shutdown_leaves_the_room_of_a_promotion() {
+    let mut s = gathered([reserving(database(1, 0), 600), reserving(named("front", service(1)), 300)]);
+    fill(&mut s, "n1", 200);
+    fill(&mut s, "n2", 600);
+    lead(&mut s, 20);
+    assert_eq!(standby_node(&s, "web"), "n1");
+    shutdown::shut_down(&mut s);
+    s.wait(1);
+    assert_eq!(tasks(&s, "front")[0].node, Some(NodeId(2)));
 }
 
 #[test]

@@ -24,7 +24,8 @@ pub(crate) struct Scenario {
     pub(crate) broken_copy: Option<&'static str>,
 }
 
-/// `spec` with another image and update policy. The images `missing`, `crash` (after 8 s) and `unready` are broken.
+/// `spec` with another image and update policy. The images `missing`, `crash` (after 8 s) and `unready` are broken, and
+/// `pulling` never starts.
 pub(crate) fn release(spec: JobSpec, image: &str, edit: impl FnOnce(&mut UpdateOptions)) -> JobSpec {
     let mut spec = lab::with_image(spec, image);
     edit(spec.job_options.update.get_or_insert_default());
@@ -134,6 +135,7 @@ impl Scenario {
             let state = match (image.as_str(), uptime) {
                 _ if !task.is_live() => TaskState::Shutdown,
                 _ if task.status.unknown => continue,
+                ("pulling", _) => continue,
                 ("missing", _) => TaskState::Rejected,
                 ("crash", Some(8..)) => TaskState::Failed,
                 (_, None) => TaskState::Running,

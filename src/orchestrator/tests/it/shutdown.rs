@@ -1,0 +1,119 @@
+//! A machine that is shutting down, and still has its lease.
+
+use quorate_model::{JobSpec, NodeCondition, NodeId, NodeStatus, TaskId, TaskState, TaskStatus};
+
+use crate::{
+    cluster::service,
+    half_dead::report_facts,
+    scenario::{Scenario, with_volume},
+};
+
+/// The agent of n0 announces the shutdown, and reports its tasks as not running.
+pub(crate) fn shut_down(s: &mut Scenario) {
+    let view = s.cluster.lab.state.clone();
+    for task in view.tasks_on(NodeId(0)).filter(|task| task.is_live()) {
+        // `unknown` keeps the scenario's agents from starting it again.
+        s.cluster.tell(task.id, TaskStatus { running_since: None, unknown: true, ..task.status.clone() });
+    }
+    report_facts(s, |facts| {
+        facts.conditions.insert(NodeCondition::ShuttingDown, "test".to_owned());
+    });
+}
+
+fn boot(s: &mut Scenario, id: TaskId) {
+    report_facts(s, |facts| facts.conditions.clear());
+    let status = s.cluster.lab.state.task(id).unwrap().status.clone();
+    s.cluster.tell(id, TaskStatus { unknown: false, ..status });
+    s.wait(30);
+}
+
+fn live_tasks(s: &Scenario) -> Vec<TaskId> {
+    s.cluster.lab.state.tasks_of(s.job).filter(|task| task.is_live()).map(|task| task.id).collect()
+}
+
+fn edited(edit: impl FnOnce(&mut JobSpec)) -> JobSpec {
+    let mut spec = service(1);
+    edit(&mut spec);
+    spec
+}
+
+#[test]
+fn replicas_without_data_serve_elsewhere_before_the_node_is_down() {
+    let mut s = Scenario::new(2, service(6));
+    assert!(s.nodes().contains(&0));
+    shut_down(&mut s);
+    s.wait(1);
+    assert_eq!(s.nodes(), [1; 6]);
+
+    let moved = s.ids();
+    s.cluster.judge(NodeId(0), NodeStatus::Down);
+    s.wait(60);
+    assert_eq!(s.ids(), moved);
+    assert_eq!(live_tasks(&s), moved);
+}
+
+#[test]
+fn a_slow_copy_holds_up_no_other_and_outlasts_the_lease() {
+    let mut s = Scenario::new(2, service(4));
+    assert_eq!(s.nodes()[0], 0);
+    s.broken_copy = Some("pulling");
+    shut_down(&mut s);
+    s.wait(1);
+    assert_eq!(s.nodes(), [1; 3]);
+
+    let with_copy = live_tasks(&s);
+    s.cluster.judge(NodeId(0), NodeStatus::Down);
+    s.wait(60);
+    assert_eq!(live_tasks(&s), with_copy);
+
+    s.broken_copy = None;
+    s.wait(1);
+    assert_eq!(s.nodes(), [1; 4]);
+    assert_eq!(live_tasks(&s), s.ids());
+    assert!(s.ids().iter().all(|id| with_copy.contains(id)));
+}
+
+#[test]
+fn without_another_node_a_replica_gets_no_copy_and_resumes_after_the_boot() {
+    let mut s = Scenario::new(1, service(1));
+    let before = s.ids();
+    shut_down(&mut s);
+    s.wait(60);
+    assert_eq!(live_tasks(&s), before);
+    boot(&mut s, before[0]);
+    assert_eq!(s.ids(), before);
+}
+
+#[test]
+fn a_replica_resumes_after_the_boot_if_its_copy_cannot_start() {
+    let mut s = Scenario::new(2, service(1));
+    s.broken_copy = Some("missing");
+    let before = s.ids();
+    shut_down(&mut s);
+    s.wait(20);
+    assert!(s.cluster.lab.state.tasks_of(s.job).any(|task| task.status.state == TaskState::Rejected));
+    boot(&mut s, before[0]);
+    assert_eq!(s.ids(), before);
+    assert_eq!(live_tasks(&s), before);
+}
+
+#[test]
+fn a_replica_that_has_data_or_asks_for_a_wait_stays() {
+    let specs = [
+        with_volume(service(1)),
+        with_volume(edited(|spec| {
+            spec.job_options.placement.get_or_insert_default().allow_fresh_volume = true;
+        })),
+        edited(|spec| spec.job_options.on_node_loss.get_or_insert_default().single_instance = true),
+        edited(|spec| spec.job_options.on_node_loss.get_or_insert_default().replace_after = "5m".into()),
+        edited(|spec| spec.job_options.on_node_loss.get_or_insert_default().on_return = "stop-newer".into()),
+    ];
+    for (index, spec) in specs.into_iter().enumerate() {
+        let mut s = Scenario::new(2, spec);
+        let before = s.ids();
+        assert_eq!(s.nodes(), [0], "spec {index}");
+        shut_down(&mut s);
+        s.wait(60);
+        assert_eq!(live_tasks(&s), before, "spec {index}");
+    }
+}

@@ -175,7 +175,7 @@ impl Session {
     /// Subscribes to machine changes, firing immediately if the facts changed since the hello.
     fn shape(&self, link: &mut Link) -> watch::Receiver<MachineState> {
         let mut shape = self.machine.shape();
-        // The hello of a standby stream can be hours old.
+        // The facts may have changed since the hello, while the welcome was on its way.
         if link.facts.take() == Some((&self.facts()).into()) {
             shape.mark_unchanged();
         } else {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_base::{Backoff, Mono, Rng};
-use quorate_wire::agent::{Hello, session_response};
+use quorate_wire::agent::{Hello, NodeFacts, session_response};
 
 use super::{End, HANDSHAKE_TIMEOUT, Handover, Opened, Session};
 
@@ -141,7 +141,17 @@ impl Session {
             let ended = match dialled {
                 Ok(Ok(mut link)) => {
                     is_open.store(true, Relaxed);
-                    match link.next().await {
+                    let said = link.facts.clone();
+                    let next = tokio::select! {
+                        biased;
+                        next = link.next() => next,
+                        // A new leader records the hello's facts, and would take back a condition such as a shutdown.
+                        () = self.facts_differ_from(said) => {
+                            is_open.store(false, Relaxed);
+                            continue;
+                        }
+                    };
+                    match next {
                         Ok(first @ session_response::Body::Welcome(_)) => return (link, first),
                         // This manager's version does not support standby streams.
                         Ok(_) => End::Redirected(None),
@@ -154,6 +164,22 @@ impl Session {
             is_open.store(false, Relaxed);
             tracing::debug!(address, reason = ended.reason(), "standby stream closed");
             self.core.clock.sleep(retry.next_delay()).await;
+        }
+    }
+
+    /// Waits until the node's facts are no longer those that it has `said`.
+    async fn facts_differ_from(&self, said: Option<NodeFacts>) {
+        let mut offer = self.core.runtimes.offer();
+        let mut halting = self.worker.halting();
+        let mut shape = self.machine.shape();
+        while said == Some((&self.facts()).into()) {
+            tokio::select! {
+                Ok(()) = offer.changed() => {}
+                Ok(()) = halting.changed() => {}
+                Ok(()) = shape.changed() => {}
+                // These fail only while the agent shuts down.
+                else => std::future::pending().await,
+            }
         }
     }
 }

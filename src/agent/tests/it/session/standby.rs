@@ -42,6 +42,23 @@ async fn a_new_leader_uses_its_standby_stream() {
 }
 
 #[tokio::test]
+async fn a_standby_stream_is_opened_anew_with_changed_facts() {
+    let leader = Manager::start().await;
+    let next = Manager::start().await;
+    let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&leader.address])).await;
+    let mut conn = leader.accept().await;
+    lead(&mut conn, 1, &[&leader, &next]).await;
+    let is_announced =
+        |conn: &Conn| conn.hello.facts.as_ref().unwrap().conditions.contains_key("shutting-down");
+    let mut outdated = next.accept_standby().await;
+    assert!(!is_announced(&outdated));
+
+    agent.withdraw().await;
+    outdated.ended().await;
+    assert!(is_announced(&next.accept_standby().await));
+}
+
+#[tokio::test]
 async fn a_leader_that_does_not_know_of_its_successor_is_left_and_an_older_one_is_not_followed() {
     let first = Manager::start().await;
     let frozen = Manager::start().await;

@@ -29,7 +29,7 @@ const NARROW_RATE: u32 = 96 << 10;
 const LARGE_BYTES: u32 = 300 << 10;
 /// More than a packet.
 const USUAL_BYTES: u32 = 4 << 10;
-/// About what an envelope of [`write`] takes.
+/// About what an envelope of [`write()`] takes.
 const ENVELOPE_BYTES: u32 = 30;
 
 #[derive(Debug, Clone, Copy)]

@@ -165,7 +165,7 @@ pub(super) fn include() -> io::Result<()> {
     durable::replace(INCLUDING_FILE.as_ref(), line.as_bytes())
 }
 
-/// Undoes [`include`].
+/// Undoes [`include()`].
 pub(super) fn exclude() {
     let _absent = fs::remove_file(INCLUDING_FILE);
 }

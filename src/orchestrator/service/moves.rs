@@ -103,7 +103,7 @@ impl Plan<'_> {
         let version = context.same_version(replica.primary);
         let surge = replica.start(SlotAction::Surge, version);
         // A node that is cut off or shutting down may soon be back, so a copy that has nowhere better to go is not begun.
-        let may_stay = !replica.draining && !replica.misplaced;
+        let may_stay = !replica.draining && (replica.escapes_shutdown || !replica.misplaced);
         let may_begin = if may_stay && !self.finds_reachable_node(context, replica, surge) {
             false
         } else if stops_first {
@@ -246,9 +246,11 @@ fn successor_gives_way(context: &Context<'_>, replica: &Replica<'_>) -> bool {
     has_no_room(successor) || (context.has_status(DeploymentStatus::Failed) && is_stuck(context, successor))
 }
 
-/// The moves that only a deployment's own rules ask for halt with it, because those rules may be the mistake. A drain goes on.
+/// The moves that only a deployment's own rules ask for halt with it, because those rules may be the mistake. Those off a node
+/// that is draining or shutting down go on.
 fn halts_with_deployment(context: &Context<'_>, replica: &Replica<'_>) -> bool {
-    let only_new_rules_object = !replica.draining && context.is_carried_over(replica.primary);
+    let loses_node = replica.draining || replica.escapes_shutdown;
+    let only_new_rules_object = !loses_node && context.is_carried_over(replica.primary);
     only_new_rules_object && !context.advances()
 }
 

@@ -3,8 +3,11 @@
 //! Such a node stops all its tasks at once, but keeps its lease until the slowest has ended and its data has been sent. Waiting
 //! for it to be marked down would make a reboot a longer outage than a power loss.
 
-use quorate_model::{Node, NodeStatus, Task};
-use quorate_state::volume::standby::shutdown::is_announced;
+use quorate_model::{JobSpec, Node, NodeStatus, Task};
+use quorate_state::{
+    placement_group::{Member, PlacementGroup},
+    volume::standby::shutdown::is_announced,
+};
 
 use super::{Context, replica::Replica};
 
@@ -14,10 +17,27 @@ pub(super) fn moves(context: &Context<'_>, task: &Task, node: &Node) -> bool {
     if node.status != NodeStatus::Ready || !is_announced(node) {
         return false;
     }
-    let awaits_return = !context.spec.replace_after().is_zero() || context.spec.keeps_returning_task();
-    // Even if it may start on a fresh volume, it should get its data back if the node returns within its lease.
     let has_data = context.view.spec_of(task).is_some_and(|spec| spec.has_local_volume());
-    !awaits_return && !has_data && !context.is_single_instance(task)
+    let stays = has_data || awaits_return(context.spec) || context.is_single_instance(task);
+    !stays && !draws_others_along(context, node)
+}
+
+/// Whether the job's tasks are kept for as long as their node may return, although they could run elsewhere.
+fn awaits_return(spec: &JobSpec) -> bool {
+    // Such a task gets its data back if the node returns within its lease. That data may be in a host path.
+    let may_leave_data = spec.allows_fresh_volume();
+    may_leave_data || !spec.replace_after().is_zero() || spec.keeps_returning_task() || spec.single_instance()
+}
+
+/// Whether a placement rule could make a task that should stay on `node` follow the job's move.
+fn draws_others_along(context: &Context<'_>, node: &Node) -> bool {
+    let view = context.view;
+    let should_stay = |member: &Member<'_>| {
+        let is_drawn = member.nodes.contains(&node.id) && !member.spec.stays_on_node();
+        is_drawn && (awaits_return(member.spec) || view.has_followers(member.job))
+    };
+    view.has_followers(context.job)
+        || PlacementGroup::of(view, context.spec).is_some_and(|group| group.members.iter().any(should_stay))
 }
 
 /// Whether the slot's node has shut down, and a copy that is starting elsewhere is ahead of any new replacement.

@@ -19,12 +19,12 @@ fn label(node: &str, key: &str, value: &str) -> Kind {
     Kind::Label(pb::NodeLabel { node: node.into(), set, remove: vec![] })
 }
 
-fn constrained(mut spec: JobSpec, text: &str) -> JobSpec {
+pub(crate) fn constrained(mut spec: JobSpec, text: &str) -> JobSpec {
     spec.placement.constraints.push(Constraint::parse("constraint", text).unwrap());
     spec
 }
 
-fn related(mut spec: JobSpec, job: &str, attracts: bool) -> JobSpec {
+pub(crate) fn related(mut spec: JobSpec, job: &str, attracts: bool) -> JobSpec {
     let placement = spec.job_options.placement.get_or_insert_default();
     let list = if attracts { &mut placement.job_affinities } else { &mut placement.job_anti_affinities };
     list.push(JobAffinity { job: job.into(), ..JobAffinity::default() });

@@ -14,7 +14,7 @@ use crate::{
 const STICK: &str = "/dev/ttyUSB0";
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-fn member(name: &str) -> JobSpec {
+pub(crate) fn member(name: &str) -> JobSpec {
     let mut spec = lab::spec(name, JobKind::Service { replicas: 1 }).unwrap();
     spec.job_options.stack = "shop".into();
     spec.job_options.placement.get_or_insert_default().group = "machine".into();

@@ -1,11 +1,14 @@
 //! A machine that is shutting down, and still has its lease.
 
-use quorate_model::{JobSpec, NodeCondition, NodeId, NodeStatus, TaskId, TaskState, TaskStatus};
+use quorate_model::{JobKind, JobSpec, NodeCondition, NodeId, NodeStatus, TaskId, TaskState, TaskStatus};
+use quorate_state::lab;
 
 use crate::{
     cluster::service,
     half_dead::report_facts,
-    scenario::{Scenario, with_volume},
+    neighbors::{constrained, related},
+    one_machine::member,
+    scenario::{Scenario, apply, with_volume},
 };
 
 /// The agent of n0 announces the shutdown, and reports its tasks as not running.
@@ -34,6 +37,11 @@ fn live_tasks(s: &Scenario) -> Vec<TaskId> {
 fn edited(edit: impl FnOnce(&mut JobSpec)) -> JobSpec {
     let mut spec = service(1);
     edit(&mut spec);
+    spec
+}
+
+fn fresh(mut spec: JobSpec) -> JobSpec {
+    spec.job_options.placement.get_or_insert_default().allow_fresh_volume = true;
     spec
 }
 
@@ -101,9 +109,8 @@ fn a_replica_resumes_after_the_boot_if_its_copy_cannot_start() {
 fn a_replica_that_has_data_or_asks_for_a_wait_stays() {
     let specs = [
         with_volume(service(1)),
-        with_volume(edited(|spec| {
-            spec.job_options.placement.get_or_insert_default().allow_fresh_volume = true;
-        })),
+        with_volume(fresh(service(1))),
+        fresh(service(1)),
         edited(|spec| spec.job_options.on_node_loss.get_or_insert_default().single_instance = true),
         edited(|spec| spec.job_options.on_node_loss.get_or_insert_default().replace_after = "5m".into()),
         edited(|spec| spec.job_options.on_node_loss.get_or_insert_default().on_return = "stop-newer".into()),
@@ -116,4 +123,64 @@ fn a_replica_that_has_data_or_asks_for_a_wait_stays() {
         s.wait(60);
         assert_eq!(live_tasks(&s), before, "spec {index}");
     }
+}
+
+#[test]
+fn a_replica_stays_if_one_that_should_wait_would_follow_it() {
+    let cache = |target| {
+        let spec = lab::spec("cache", JobKind::Service { replicas: 1 }).unwrap();
+        related(with_volume(fresh(spec)), target, true)
+    };
+    let mut patient = member("worker");
+    patient.job_options.on_node_loss.get_or_insert_default().replace_after = "5m".into();
+    let cases = [
+        (member("web"), vec![with_volume(fresh(member("cache")))]),
+        (member("web"), vec![patient]),
+        (service(1), vec![cache("web")]),
+        (member("web"), vec![member("api"), cache("api")]),
+    ];
+    for (index, (web, others)) in cases.into_iter().enumerate() {
+        let mut s = Scenario::new(2, web);
+        for other in others {
+            s.run(apply(other), 20);
+        }
+        let places = |s: &Scenario| -> Vec<_> {
+            s.cluster.lab.state.tasks().map(|task| (task.id, task.node, task.is_live())).collect()
+        };
+        let before = places(&s);
+        assert!(before.iter().all(|(_, node, _)| *node == Some(NodeId(0))), "case {index}: {before:?}");
+        shut_down(&mut s);
+        s.wait(60);
+        assert_eq!(places(&s), before, "case {index}");
+    }
+}
+
+#[test]
+fn a_replica_leaves_a_member_of_its_group_that_is_bound_by_data() {
+    let mut s = Scenario::new(2, member("web"));
+    s.run(apply(with_volume(member("db"))), 20);
+    assert_eq!(s.nodes(), [0]);
+    shut_down(&mut s);
+    s.wait(1);
+    assert_eq!(s.nodes(), [1]);
+}
+
+#[test]
+fn a_failed_constraint_neither_blocks_the_move_nor_forces_a_copy() {
+    let with_failed_update = |nodes| {
+        let mut s = Scenario::new(nodes, service(1));
+        s.run(apply(constrained(service(1), "node.labels.role == egde")), 1);
+        assert_eq!((s.status(2), s.nodes()), ("failed", vec![0]));
+        s
+    };
+    let mut s = with_failed_update(2);
+    shut_down(&mut s);
+    s.wait(1);
+    assert_eq!(s.nodes(), [1]);
+
+    let mut alone = with_failed_update(1);
+    let before = alone.ids();
+    shut_down(&mut alone);
+    alone.wait(60);
+    assert_eq!(live_tasks(&alone), before);
 }

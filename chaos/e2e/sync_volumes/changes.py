@@ -86,7 +86,14 @@ def takeover(bed: Bed) -> None:
         with_one_retry.retry(stack.roles)
         stack.fail_over()
         expect_equal("the data from before the takeover", client.query("select * from old"), ["42"])
-    machine.run(f"docker rm --force {container}")
+
+
+def remove_docker_project(bed: Bed) -> None:
+    """A takeover keeps Docker's container and volume, and `up` refuses to start an empty volume of that name."""
+    made_by_compose = "--quiet --filter label=com.docker.compose.project"
+    machine = bed.machines[0]
+    machine.run(f"docker ps --all {made_by_compose} | xargs --no-run-if-empty docker rm --force")
+    machine.run(f"docker volume ls {made_by_compose} | xargs --no-run-if-empty docker volume rm")
 
 
 def cut_power_during_up(stack: Stack) -> None:

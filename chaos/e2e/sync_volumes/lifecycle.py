@@ -38,6 +38,7 @@ def reset(bed: Bed) -> None:
     failures.empty_disks(bed)
     surroundings.restore_tools(bed)
     remove_leftovers(bed)
+    changes.remove_docker_project(bed)
     by_hand.remove(bed)
     changes.until_no_resources(bed)
 

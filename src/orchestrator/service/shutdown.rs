@@ -3,7 +3,7 @@
 //! Such a node stops all its tasks at once, but keeps its lease until the slowest has ended and its data has been sent. Waiting
 //! for it to be marked down would make a reboot a longer outage than a power loss.
 
-use quorate_model::{JobSpec, Node, NodeStatus, Task};
+use quorate_model::{JobSpec, Node, NodeStatus, Task, Volume, volume::is_system_path};
 use quorate_state::{
     placement_group::{Member, PlacementGroup},
     volume::standby::shutdown::is_announced,
@@ -17,7 +17,8 @@ pub(super) fn moves(context: &Context<'_>, task: &Task, node: &Node) -> bool {
     if node.status != NodeStatus::Ready || !is_announced(node) {
         return false;
     }
-    let has_data = context.view.spec_of(task).is_some_and(|spec| spec.has_local_volume());
+    let own_spec = context.view.spec_of(task);
+    let has_data = own_spec.is_some_and(|spec| spec.has_local_volume() || writes_to_storage(spec));
     let stays = has_data || awaits_return(context.spec) || context.is_single_instance(task);
     !stays && !draws_others_along(context, node)
 }
@@ -26,7 +27,24 @@ pub(super) fn moves(context: &Context<'_>, task: &Task, node: &Node) -> bool {
 fn awaits_return(spec: &JobSpec) -> bool {
     // Such a task gets its data back if the node returns within its lease. That data may be in a host path.
     let may_leave_data = spec.allows_fresh_volume();
-    may_leave_data || !spec.replace_after().is_zero() || spec.keeps_returning_task() || spec.single_instance()
+    let asks_for_wait = !spec.replace_after().is_zero() || spec.keeps_returning_task();
+    let must_not_overlap = spec.single_instance() || writes_to_storage(spec);
+    may_leave_data || asks_for_wait || must_not_overlap
+}
+
+/// Whether the job may write to a volume or path. If that is shared, an early successor would be a second writer.
+fn writes_to_storage(spec: &JobSpec) -> bool {
+    let is_storage = |volume: &Volume| match volume {
+        Volume::Named { .. } => true,
+        // Many files mount /etc/localtime or a socket without `:ro`.
+        Volume::Bind { source } => !is_system_path(source),
+        Volume::Tmpfs { .. } => false,
+    };
+    let mounts = spec.containers.values().flat_map(|container| &container.mounts);
+    mounts
+        .filter(|mount| !mount.read_only)
+        .filter_map(|mount| spec.volumes.get(&mount.volume))
+        .any(is_storage)
 }
 
 /// Whether a placement rule could make a task that should stay on `node` follow the job's move.

@@ -96,6 +96,9 @@ fn judge_copy(context: &Context<'_>, replica: &Replica<'_>, copy: &Task) -> Verd
     let copy_is_ahead = if replica.is_lost(context) {
         // The original may still be serving, so only a ready copy or a drain ends the wait for it.
         replica.draining || context.is_ready(copy)
+    } else if replica.escapes_shutdown {
+        // The original starts again after the boot, so a copy that runs but does not work must not take its slot.
+        !context.is_ready(original) && context.is_ready(copy)
     } else {
         !context.is_ready(original) && context.is_running(copy)
     };

@@ -1,6 +1,8 @@
 //! A machine that is shutting down, and still has its lease.
 
-use quorate_model::{JobKind, JobSpec, NodeCondition, NodeId, NodeStatus, TaskId, TaskState, TaskStatus};
+use quorate_model::{
+    JobKind, JobSpec, NodeCondition, NodeId, NodeStatus, TaskId, TaskState, TaskStatus, Volume, VolumeOptions,
+};
 use quorate_state::lab;
 
 use crate::{
@@ -8,6 +10,7 @@ use crate::{
     half_dead::report_facts,
     neighbors::{constrained, related},
     one_machine::member,
+    paths::mount,
     scenario::{Scenario, apply, with_volume},
 };
 
@@ -43,6 +46,18 @@ fn edited(edit: impl FnOnce(&mut JobSpec)) -> JobSpec {
 fn fresh(mut spec: JobSpec) -> JobSpec {
     spec.job_options.placement.get_or_insert_default().allow_fresh_volume = true;
     spec
+}
+
+fn nfs() -> Volume {
+    let driver_options = [("type".into(), "nfs".into())].into();
+    Volume::Named {
+        source: "share".into(),
+        options: VolumeOptions { driver_options, ..VolumeOptions::default() },
+    }
+}
+
+fn host_path(source: &str) -> Volume {
+    Volume::Bind { source: source.into() }
 }
 
 #[test]
@@ -106,6 +121,52 @@ fn a_replica_resumes_after_the_boot_if_its_copy_cannot_start() {
 }
 
 #[test]
+fn a_copy_that_runs_but_is_not_ready_does_not_take_the_slot() {
+    let mut s = Scenario::new(2, service(1));
+    s.broken_copy = Some("unready");
+    let before = s.ids();
+    shut_down(&mut s);
+    s.wait(20);
+    let live = live_tasks(&s);
+    assert_eq!(live.len(), 2);
+    assert!(live.contains(&before[0]));
+}
+
+#[test]
+fn a_replica_that_writes_to_shared_storage_moves_only_once_its_node_is_down() {
+    let mut in_shared_path = mount(service(1), host_path("/mnt/nfs/db"), false);
+    in_shared_path.job_options.shared_paths.push("/mnt/nfs".into());
+    for (index, spec) in [mount(service(1), nfs(), false), in_shared_path].into_iter().enumerate() {
+        let mut s = Scenario::new(2, spec);
+        let before = s.ids();
+        assert_eq!(s.nodes(), [0], "spec {index}");
+        shut_down(&mut s);
+        s.wait(60);
+        assert_eq!(live_tasks(&s), before, "spec {index}");
+        s.cluster.judge(NodeId(0), NodeStatus::Down);
+        s.wait(1);
+        assert_eq!(s.nodes(), [1], "spec {index}");
+    }
+}
+
+#[test]
+fn a_replica_that_writes_to_no_storage_moves_at_once() {
+    let mounts = [
+        (nfs(), true),
+        (host_path("/srv/site"), true),
+        (host_path("/etc/localtime"), false),
+        (Volume::Tmpfs { size_bytes: 0 }, false),
+    ];
+    for (index, (volume, read_only)) in mounts.into_iter().enumerate() {
+        let mut s = Scenario::new(2, mount(service(1), volume, read_only));
+        assert_eq!(s.nodes(), [0], "mount {index}");
+        shut_down(&mut s);
+        s.wait(1);
+        assert_eq!(s.nodes(), [1], "mount {index}");
+    }
+}
+
+#[test]
 fn a_replica_that_has_data_or_asks_for_a_wait_stays() {
     let specs = [
         with_volume(service(1)),
@@ -136,6 +197,7 @@ fn a_replica_stays_if_one_that_should_wait_would_follow_it() {
     let cases = [
         (member("web"), vec![with_volume(fresh(member("cache")))]),
         (member("web"), vec![patient]),
+        (member("web"), vec![mount(member("db"), nfs(), false)]),
         (service(1), vec![cache("web")]),
         (member("web"), vec![member("api"), cache("api")]),
     ];

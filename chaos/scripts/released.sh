@@ -67,6 +67,10 @@ for binary in "${prebuilt[@]}"; do
         exit
     fi
 done
-[[ -x $cache/quorate ]] || build
+# A build removes its sources, so a second drill must wait for the first. With `locked`, a failed step would not end the build.
+mkdir -p "$cache"
+exec {lock}>"$cache/lock"
+flock "$lock"
+[[ -x $cache/quorate ]] || build {lock}>&-
 is_requested_version "$cache/quorate" || fail "$cache/quorate is not quorate $version; delete it and try again"
 printf '%s\n' "$cache/quorate"

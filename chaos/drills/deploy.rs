@@ -75,10 +75,11 @@ fn changes() -> [Change; 7] {
             ROLLED_BACK,
             job("missing", "127.0.0.1:5000/missing:1", SERVE, impatient),
         ),
-        stop_first("A late crash", 6, ROLLED_BACK, job("crash", IMAGE, crash, "minHealthy: 10s")),
+        stop_first("A late crash", 5, ROLLED_BACK, job("crash", IMAGE, crash, "minHealthy: 10s")),
+        // Its probes fail it long before the deadline.
         stop_first(
             "A version that is never ready",
-            9,
+            3,
             ROLLED_BACK,
             job("unready", IMAGE, unready, impatient),
         ),

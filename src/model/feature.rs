@@ -143,5 +143,7 @@ features! {
         PromptFences,
         /// Standby copies that have every synced write, and the brief fences of their tasks.
         SynchronousCopies,
+        /// A displaced task that is kept if its node returns while a plan to give it up is in flight.
+        LateReturns,
     }
 }

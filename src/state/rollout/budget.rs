@@ -3,7 +3,7 @@
 //! The leader plans within the budget, but tasks can fail before its plan is committed. So each change is checked again
 //! against the slots that are ready now (ADR 0015).
 
-use quorate_model::{Job, JobSpec, NodeId, Task, update::UpdatePolicy};
+use quorate_model::{Feature, Job, JobSpec, NodeId, Task, update::UpdatePolicy};
 
 use super::SlotHeads;
 use crate::{State, pb::SlotAction};
@@ -68,6 +68,7 @@ impl<'a> Budget<'a> {
         let primary_is_ready = is_ready(heads.primary);
         let surge_is_ready = heads.surge.is_some_and(is_ready);
         let displaced_is_ready = heads.displaced.is_some_and(is_ready);
+        let has_returned = heads.displaced.is_some_and(|displaced| !state.is_lost(displaced));
         let is_global = self.spec.kind.is_global();
         let missed_drain_deadline =
             !is_global && state.node_of(heads.primary).is_some_and(|node| node.drain_expired());
@@ -83,11 +84,10 @@ impl<'a> Budget<'a> {
             SlotAction::Release => Ruling::free_if(primary_is_ready || !displaced_is_ready),
 
             // These need their cause to hold still.
+            // `Displace` stops an earlier displaced task, which may be all that serves once its node is back.
+            SlotAction::Displace if has_returned && state.has(Feature::LateReturns) => Ruling::Refused,
             SlotAction::Displace => Ruling::free_if(heads.primary.is_live() && state.is_lost(heads.primary)),
-            SlotAction::Adopt => {
-                let has_returned = heads.displaced.is_some_and(|displaced| !state.is_lost(displaced));
-                Ruling::free_if(has_returned && !primary_is_ready)
-            }
+            SlotAction::Adopt => Ruling::free_if(has_returned && !primary_is_ready),
             SlotAction::ConfirmStable => Ruling::free_if(primary_is_ready),
 
             // These stop the whole slot, except that `Replace` keeps a displaced task.

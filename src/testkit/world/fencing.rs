@@ -192,7 +192,10 @@ impl World {
                 let machine = &self.leases.machines[witness];
                 let lacks_copy =
                     self.node_id(agent).is_some_and(|home| machine.incomplete_sources.contains(&home.0));
-                let is_failing_over = is_given_up && now < machine.leader_until && !lacks_copy;
+                // A witness that has lost its leader has not heard of the node's return.
+                let is_thought_down = self.node_id(agent).is_some_and(|home| machine.down.contains(&home));
+                let is_failing_over =
+                    (is_given_up || is_thought_down) && now < machine.leader_until && !lacks_copy;
                 self.passes(agent, witness) && self.passes(witness, agent) && !is_failing_over
             })
         };

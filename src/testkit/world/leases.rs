@@ -44,7 +44,7 @@ pub(super) struct Machine {
     pub(super) incomplete_sources: BTreeSet<u32>,
     granted: Duration,
     /// The nodes that its map shows as down.
-    down: BTreeSet<NodeId>,
+    pub(super) down: BTreeSet<NodeId>,
     /// They are on its disk.
     promises: BTreeMap<(JobId, Slot), Promise>,
 }

@@ -139,6 +139,8 @@ fn rare_histories_keep_every_invariant() {
         (237_257_995_106_069, "a global job's task ends on a node that its running update excludes"),
         (2_237_257_995_105_831, "a successor needs the room of a replacement that is refused in flight"),
         (3_000_000_000_000_044, "a failed update continues through the replicas of draining nodes"),
+        (1_231_188_342_320_355, "a displaced task's node returns just after its replacement's is lost"),
+        (5_231_188_342_320_592, "the quorum is lost before a witness hears of the asker's return"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -43,8 +43,10 @@ const MAX_TRIALS: usize = 8;
 #[derive(Debug, Clone)]
 pub(super) struct Data {
     pub(super) name: String,
-    /// The node of the copy that takes over, and the span of writes that it lacks.
-    pub(super) promoted: Option<(String, Duration)>,
+    /// The node of the copy that takes over.
+    pub(super) promoted: Option<String>,
+    /// The span of writes that the copy lacks, also if it takes over only when its node can run the tasks.
+    pub(super) lost_writes: Option<Duration>,
     /// The stated loss, which only a stale copy exceeds.
     pub(super) limit: Duration,
     pub(super) fallback_age: Option<Duration>,
@@ -111,6 +113,11 @@ fn inspect(group: &Group<'_>) -> String {
     format!("see quorate volume inspect {}", first_name(group))
 }
 
+/// The set that a promotion on `node` uses.
+fn best_on<'s, 'a>(sets: &'s [Set<'a>], node: &str) -> Option<&'s Set<'a>> {
+    sets.iter().filter(|set| set.node() == node).max_by_key(|set| (set.is_in_sync(), set.copied_ms()))
+}
+
 impl<'a> Aftermath<'_, 'a> {
     /// The groups of a service that are on a lost machine.
     pub(super) fn lost_groups(&self, service: &Service<'_>) -> Vec<&Group<'a>> {
@@ -136,16 +143,16 @@ impl<'a> Aftermath<'_, 'a> {
             let mut surviving = sets(before, group);
             surviving.retain(|set| set.copied_ms().is_some() && set.is_available(self.after));
             let home = self.after.volume(namespace, first_name(group)).and_then(VolumeRecord::home);
-            let on_new_home = surviving.iter().filter(|set| Some(set.node()) == home);
-            let successor = on_new_home.max_by_key(|set| (set.is_in_sync(), set.copied_ms()));
+            let successor = home.and_then(|home| best_on(&surviving, home));
             let limit = lag::Limit::of(before, namespace, group);
-            let promoted = successor.map(|set| {
-                let lost = if shutdown::is_lossless(before, group, set) {
+            let promoted = successor.map(|set| set.node().to_owned());
+            let waiting = || self.waiting_set(namespace, group, &surviving);
+            let lost_writes = successor.or_else(waiting).map(|set| {
+                if shutdown::is_lossless(before, group, set) {
                     Duration::ZERO
                 } else {
                     limit.loss().max(set.age(now).unwrap_or_default().saturating_add(limit.run_on))
-                };
-                (set.node().to_owned(), lost)
+                }
             });
             gaps.extend(successor.and_then(|set| self.staleness(namespace, group, set)));
             gaps.extend(successor.and_then(super::pause::of_set));
@@ -157,12 +164,31 @@ impl<'a> Aftermath<'_, 'a> {
                 all.push(Data {
                     name: name_of(record),
                     promoted: promoted.clone(),
+                    lost_writes,
                     limit: limit.loss(),
                     fallback_age,
                 });
             }
         }
         all
+    }
+
+    /// The set that the leader promotes as soon as the tasks can run on its node. Any task that ends may make the room.
+    fn waiting_set<'s>(
+        &self,
+        namespace: &str,
+        group: &Group<'a>,
+        surviving: &'s [Set<'a>],
+    ) -> Option<&'s Set<'a>> {
+        if surviving.is_empty() || self.loss.quorum_gap.is_some() {
+            return None;
+        }
+        let stranded = Group::containing(self.after, namespace, first_name(group));
+        let next = standby::next(self.after, namespace, &stranded, self.ended);
+        let Next::Blocked(Blocker::NotPromoted(Obstacle::NodeUnfit { node, .. })) = next else { return None };
+        // The planner looks at the fences only once the node is fit.
+        let is_fenced = stranded.unfenced_tasks(self.after).is_empty();
+        best_on(surviving, node.as_str()).filter(|_| is_fenced)
     }
 
     fn not_in_sync(&self, namespace: &str, group: &Group<'a>) -> Option<Gap> {

@@ -303,19 +303,19 @@ fn checked_service(service: &Listed<'_>) -> CheckedService {
 fn data_impact(data: &Data) -> DataImpact {
     DataImpact {
         name: cut(&data.name, MAX_NAME_BYTES).to_owned(),
-        standby_node: data.promoted.as_ref().map(|(node, _)| node.clone()).unwrap_or_default(),
-        lost_writes: data.promoted.as_ref().map(|(_, span)| duration(round_up(*span))),
+        standby_node: data.promoted.clone().unwrap_or_default(),
+        lost_writes: data.lost_writes.map(|span| duration(round_up(span))),
         fallback_age: data.fallback_age.map(|age| duration(round_up(age))),
     }
 }
 
 fn lost_writes(impact: &Impact) -> Option<Duration> {
-    impact.data.iter().filter_map(|data| Some(data.promoted.as_ref()?.1)).max()
+    impact.data.iter().filter_map(|data| data.lost_writes).max()
 }
 
 /// The same, as far as the settings allow it. A copy that lacks more has a gap.
 fn stated_loss(impact: &Impact) -> Option<Duration> {
-    impact.data.iter().filter_map(|data| Some(data.promoted.as_ref()?.1.min(data.limit))).max()
+    impact.data.iter().filter_map(|data| Some(data.lost_writes?.min(data.limit))).max()
 }
 
 fn loss_message(impact: &Impact) -> String {
@@ -325,7 +325,7 @@ fn loss_message(impact: &Impact) -> String {
     if impact.has_replication_lag {
         return "those not yet replicated".to_owned();
     }
-    let stranded = || impact.data.iter().filter(|data| data.promoted.is_none());
+    let stranded = || impact.data.iter().filter(|data| data.lost_writes.is_none());
     if impact.task_effect == LossEffect::StaysDown && stranded().next().is_some() {
         let ages: Option<Vec<Duration>> = stranded().map(|data| data.fallback_age).collect();
         return match ages.and_then(|ages| ages.into_iter().max()) {

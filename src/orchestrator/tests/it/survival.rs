@@ -468,6 +468,28 @@ fn a_quicker_replacement_of_another_stack_takes_the_room_first() {
 }
 
 #[test]
+fn a_copy_that_waits_only_for_room_has_its_loss_stated() {
+    let crowded = |max_age| {
+        let mut s = deployed([standby(max_age, reserving(database(1, 1), 400))]);
+        deploy(&mut s, only_on("n1", foreign("large-1", 900)));
+        deploy(&mut s, only_on("n2", foreign("large-2", 900)));
+        check(&s)
+    };
+    let automatic = crowded("5m");
+    let stated = impact(&automatic, "n0", "web");
+    assert_eq!((stated.effect(), stated.loss_message.as_str()), (LossEffect::StaysDown, "up to 55s"));
+    assert_eq!((stated.data[0].standby_node.as_str(), stated.data[0].lost_writes.unwrap().seconds), ("", 55));
+    assert_eq!(automatic.max_lost_writes.unwrap().seconds, 55);
+
+    // No room promotes a copy that is left to a user, or one that is too old.
+    for max_age in ["", "15s"] {
+        let report = crowded(max_age);
+        has(&impact(&report, "n0", "web").loss_message, "unless the machine returns");
+        assert_eq!(report.max_lost_writes, None);
+    }
+}
+
+#[test]
 fn a_service_can_fall_to_the_loss_of_a_machine_that_it_is_not_on() {
     let mut s = deployed([JobSpec { priority: 10, ..reserving(service(1), 900) }]);
     s.run(quorate_state::preemption::configure(true), 0);

@@ -31,6 +31,7 @@ const RARE_SEEDS: &[u64] = &[
     900_146,             // Spreading moves a replica after the loss.
     900_267,             // As 1155, with victims.
     21_368_184_025_332,  // A replacement stays in the room of a standby copy.
+    231_188_342_320_301, // A copy that was stated to lack room takes over, because a task without its image leaves.
     265_323_489_371_966, // The data of a replica that was not running is promoted.
 ];
 /// Further seeds with `QUORATE_FRESH_SEEDS=1`. `QUORATE_SEEDS` overrides their count, and `QUORATE_SEED` the first.

@@ -4,6 +4,7 @@ use quorate_model::{Explanation, NodeId, Task};
 use quorate_state::State;
 
 use crate::{
+    claims::Claims,
     explain::explain,
     group::{Affinity, Group, Need, Scope},
     ledger::Ledger,
@@ -28,6 +29,15 @@ impl<'a> Relocation<'a> {
     #[must_use]
     pub fn avoiding(view: &'a State, suspected: &'a [NodeId]) -> Self {
         Self { view, suspected, ledger: None }
+    }
+
+    /// Like [`Self::new`], without the room that preemption has freed for other tasks than those of `own`.
+    #[must_use]
+    pub fn beside_nominees(view: &'a State, own: &[&Task]) -> Self {
+        let mut ledger = Ledger::new(view);
+        let others = view.nominees().map(|task| task.id).filter(|id| own.iter().all(|task| task.id != *id));
+        Claims::new(view).hold_nominated(&mut ledger, others);
+        Self { view, suspected: &[], ledger: Some(ledger) }
     }
 
     /// Reserves room for a copy of `task` on another node.

@@ -57,8 +57,8 @@ pub(crate) fn misfit(view: &State, group: &Group<'_>, node: &Node) -> Option<(Ta
     if let Some(job) = group.jobs.first() {
         trial.end_holds(job.namespace.as_str(), group.names());
     }
-    let mut relocation = Relocation::new(&trial.0);
     let tasks = group.tasks(view);
+    let mut relocation = Relocation::beside_nominees(&trial.0, &tasks);
     let mut leaving = tasks.iter().filter(|task| task.is_live() && task.node != Some(node.id));
     leaving.find_map(|task| {
         let why = relocation.reserve_on(task, node.id).err()?;

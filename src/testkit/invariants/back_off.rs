@@ -34,7 +34,9 @@ fn check(step: &Step<'_>) -> Verdict {
         });
         let job = step.after.job(task.job);
         let edited = step.journal.last_edit.get(&task.job).is_some_and(|edit| edit >= at);
-        let continues = same && !edited && job.is_some_and(|job| job.is_current(*version));
+        // After a failed deployment, a move starts the earlier release, which has not failed.
+        let is_same_release = job.is_some_and(|job| job.is_current(*version) && job.is_current(task.version));
+        let continues = same && !edited && is_same_release;
         ensure(!continues || task.attempt > 0, || {
             format!("the slot failed at {at} ms and starts afresh: {task:?}")
         })?;

@@ -145,5 +145,7 @@ features! {
         SynchronousCopies,
         /// A displaced task that is kept if its node returns while a plan to give it up is in flight.
         LateReturns,
+        /// A slot that remembers a vain preemption when its move is cancelled.
+        CancelledPreemptions,
     }
 }

@@ -151,12 +151,13 @@ fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change
     let at = tx.edit.at;
     let edit = tx.edit.of_tasks(tx.state);
     let action = change.action();
-    if action == SlotAction::ConfirmStable {
-        let task = Task {
-            tracking: tracking::proven(&heads.primary.tracking),
-            changed: at,
-            ..heads.primary.clone()
-        };
+    let revised = match action {
+        SlotAction::ConfirmStable => Some(tracking::proven(&heads.primary.tracking)),
+        SlotAction::Cancel => tracking::after_cancelled_move(tx.state, heads),
+        _ => None,
+    };
+    if let Some(tracking) = revised {
+        let task = Task { tracking, changed: at, ..heads.primary.clone() };
         tx.events.push(event(at, Change::Updated, Object::Task(tx.state.put_task(task))));
     }
     for old in tasks {

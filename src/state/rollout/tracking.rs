@@ -73,6 +73,17 @@ pub(super) fn adopted(tracking: Tracking, replacement: &Tracking) -> Tracking {
     tracking.with_hints(|hints| hints.has_preempted |= took_victims)
 }
 
+/// The tracking of the primary task, if the cancelled copy of it has had victims stopped for nothing.
+pub(super) fn after_cancelled_move(state: &State, heads: SlotHeads<'_>) -> Option<Tracking> {
+    let primary = heads.primary;
+    let copy = heads.surge.filter(|_| state.has(Feature::CancelledPreemptions))?;
+    let job = state.job(primary.job)?;
+    let is_same_release =
+        copy.version == primary.version || (job.is_current(copy.version) && job.is_current(primary.version));
+    let was_in_vain = copy.tracking.has_preempted() && !copy.status.is_ready();
+    (is_same_release && was_in_vain).then(|| adopted(primary.tracking.clone(), &copy.tracking))
+}
+
 /// The tracking of a new task in a slot that has had tasks before.
 pub(crate) fn inherit(
     state: &State,

@@ -141,6 +141,8 @@ fn rare_histories_keep_every_invariant() {
         (3_000_000_000_000_044, "a failed update continues through the replicas of draining nodes"),
         (1_231_188_342_320_355, "a displaced task's node returns just after its replacement's is lost"),
         (5_231_188_342_320_592, "the quorum is lost before a witness hears of the asker's return"),
+        (2_011_655_835_246_315, "a move that has preempted in vain is cancelled"),
+        (11_655_835_247_560, "a move starts the earlier release after its deployment has failed"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

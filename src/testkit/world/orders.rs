@@ -2,7 +2,10 @@
 //!
 //! A release is identified by its image. Scaling and rotations make job versions, but order no release.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_model::{Job, JobId, JobSpec, Revision, update::OnFailure};
 use quorate_state::{
@@ -54,11 +57,8 @@ impl Orders {
     pub(crate) fn record(&mut self, before: &State, after: &State, command: &Command) {
         let deployed = after.changed_since::<Deployment>(before).into_iter().map(|one| JobId(one.job_id));
         // A new update policy can release a deployment without changing its record.
-        let edited = match command {
-            Command::ApplyJob { spec, .. } => after.job_named(&spec.namespace, &spec.name),
-            _ => None,
-        };
-        let edited = edited.filter(|job| before.job(job.id).is_some_and(|old| old.version != job.version));
+        let edited = job_given_spec(after, command)
+            .filter(|job| before.job(job.id).is_some_and(|old| old.version != job.version));
         for job in deployed.filter_map(|id| after.job(id)).chain(edited) {
             let old = self.at(after, job.id);
             if let Some(new) = next(old, before, after, job, command).filter(|new| Some(new) != old) {
@@ -66,6 +66,17 @@ impl Orders {
             }
         }
     }
+}
+
+/// The job for which a user names a spec with this command: a new one, or that of an earlier version.
+fn job_given_spec<'a>(state: &'a State, command: &Command) -> Option<&'a Arc<Job>> {
+    if let Command::ApplyJob { spec, .. } = command {
+        return state.job_named(&spec.namespace, &spec.name);
+    }
+    let Command::Operation(operation) = command else { return None };
+    let Area::Rollout(rollout) = operation.area() else { return None };
+    let Some(Kind::Revert(revert)) = &rollout.kind else { return None };
+    state.job_named(&revert.namespace.parse().ok()?, &revert.job.parse().ok()?)
 }
 
 fn next(old: Option<&Order>, before: &State, after: &State, job: &Job, command: &Command) -> Option<Order> {

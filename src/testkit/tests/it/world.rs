@@ -143,6 +143,7 @@ fn rare_histories_keep_every_invariant() {
         (5_231_188_342_320_592, "the quorum is lost before a witness hears of the asker's return"),
         (2_011_655_835_246_315, "a move that has preempted in vain is cancelled"),
         (11_655_835_247_560, "a move starts the earlier release after its deployment has failed"),
+        (263_644_293_406_619, "a revert gives a failed deployment the policy to continue"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorate_model::{Explanation, Node, TaskId, explain::abbreviate};
+use quorate_model::{Explanation, Node, Task, TaskId, explain::abbreviate};
 use quorate_scheduler::Relocation;
 use quorate_state::{
     State,
@@ -35,7 +35,22 @@ pub fn obstacle(view: &State, group: &Group<'_>, node: &Node) -> Option<String> 
     if !group.tasks(view).iter().any(|task| task.is_live()) {
         return unsuitable_hardware(view, group, node);
     }
-    misfit(view, group, node).map(|(task, why)| format!("cannot run task {task}: {why}"))
+    misfit(view, group, node).map(describe_misfit)
+}
+
+/// Like [`obstacle`], and without the room that is kept for preemptors. While their victims stop, the room of both counts as
+/// used, so this suits only a decision that can be put off.
+pub(crate) fn obstacle_for_now(view: &State, group: &Group<'_>, node: &Node) -> Option<String> {
+    obstacle(view, group, node).or_else(|| {
+        view.nominees().find(|task| task.tracking.nominated() == Some(node.id))?;
+        let moved = with_volumes_on(view, group, node);
+        let tasks = group.tasks(view);
+        first_misfit(Relocation::beside_nominees(&moved, &tasks), &tasks, node).map(describe_misfit)
+    })
+}
+
+fn describe_misfit((task, why): (TaskId, Explanation)) -> String {
+    format!("cannot run task {task}: {why}")
 }
 
 /// Why the node's processor or devices do not suit one of the group's jobs.
@@ -52,13 +67,24 @@ fn unsuitable_hardware(view: &State, group: &Group<'_>, node: &Node) -> Option<S
 
 /// The first of the group's tasks that the scheduler would not place on a node with its volumes, and why.
 pub(crate) fn misfit(view: &State, group: &Group<'_>, node: &Node) -> Option<(TaskId, Explanation)> {
+    let moved = with_volumes_on(view, group, node);
+    first_misfit(Relocation::new(&moved), &group.tasks(view), node)
+}
+
+fn with_volumes_on(view: &State, group: &Group<'_>, node: &Node) -> State {
     let mut trial = Trial(view.clone());
     trial.relocate(&group.volumes, node);
     if let Some(job) = group.jobs.first() {
         trial.end_holds(job.namespace.as_str(), group.names());
     }
-    let tasks = group.tasks(view);
-    let mut relocation = Relocation::beside_nominees(&trial.0, &tasks);
+    trial.0
+}
+
+fn first_misfit(
+    mut relocation: Relocation<'_>,
+    tasks: &[&Task],
+    node: &Node,
+) -> Option<(TaskId, Explanation)> {
     let mut leaving = tasks.iter().filter(|task| task.is_live() && task.node != Some(node.id));
     leaving.find_map(|task| {
         let why = relocation.reserve_on(task, node.id).err()?;

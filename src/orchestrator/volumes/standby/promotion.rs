@@ -139,7 +139,7 @@ impl<'a> Protected<'a, '_> {
         }
         let Some(node) = volume::node(view, set.node()) else { return Ok(()) };
         let stopping = shutdown::is_announced(node).then(|| "is shutting down".to_owned());
-        let obstacle = stopping.or_else(|| destination::obstacle(view, group, node));
+        let obstacle = stopping.or_else(|| destination::obstacle_for_now(view, group, node));
         obstacle.map_or(Ok(()), |why| Err(Obstacle::NodeUnfit { node: node.name.clone(), why }))
     }
 }

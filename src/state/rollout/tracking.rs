@@ -69,8 +69,11 @@ pub(super) fn proven(tracking: &Tracking) -> Tracking {
 
 /// The tracking of a task that takes its slot back from a `replacement`, for which victims may have been stopped.
 pub(super) fn adopted(tracking: Tracking, replacement: &Tracking) -> Tracking {
-    let took_victims = replacement.has_preempted() || replacement.nominated().is_some();
-    tracking.with_hints(|hints| hints.has_preempted |= took_victims)
+    tracking.with_hints(|hints| hints.has_preempted |= took_victims(replacement))
+}
+
+fn took_victims(tracking: &Tracking) -> bool {
+    tracking.has_preempted() || tracking.nominated().is_some()
 }
 
 /// The tracking of the primary task, if the cancelled copy of it has had victims stopped for nothing.
@@ -80,7 +83,8 @@ pub(super) fn after_cancelled_move(state: &State, heads: SlotHeads<'_>) -> Optio
     let job = state.job(primary.job)?;
     let is_same_release =
         copy.version == primary.version || (job.is_current(copy.version) && job.is_current(primary.version));
-    let was_in_vain = copy.tracking.has_preempted() && !copy.status.is_ready();
+    let has_started = copy.status.is_ready() || primary.status.is_ready();
+    let was_in_vain = took_victims(&copy.tracking) && !has_started;
     (is_same_release && was_in_vain).then(|| adopted(primary.tracking.clone(), &copy.tracking))
 }
 

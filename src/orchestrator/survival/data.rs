@@ -146,15 +146,15 @@ impl<'a> Aftermath<'_, 'a> {
             let successor = home.and_then(|home| best_on(&surviving, home));
             let limit = lag::Limit::of(before, namespace, group);
             let promoted = successor.map(|set| set.node().to_owned());
-            let waiting = || self.waiting_set(namespace, group, &surviving);
-            let lost_writes = successor.or_else(waiting).map(|set| {
+            let heir = successor.or_else(|| self.waiting_set(namespace, group, &surviving));
+            let lost_writes = heir.map(|set| {
                 if shutdown::is_lossless(before, group, set) {
                     Duration::ZERO
                 } else {
                     limit.loss().max(set.age(now).unwrap_or_default().saturating_add(limit.run_on))
                 }
             });
-            gaps.extend(successor.and_then(|set| self.staleness(namespace, group, set)));
+            gaps.extend(heir.and_then(|set| self.staleness(namespace, group, set)));
             gaps.extend(successor.and_then(super::pause::of_set));
             for record in &group.volumes {
                 let backup = record.backup.as_ref().and_then(|status| status.backup_time.as_ref());

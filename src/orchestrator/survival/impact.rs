@@ -72,10 +72,14 @@ impl Impact {
 
     /// Lists a service that keeps all its running replicas, but loses writes of another one.
     pub(super) fn note_idle_promotion(&mut self) {
-        if self.data.iter().any(|data| data.promoted.is_some()) {
-            let message = "a replica that is not running starts from its standby copy";
-            self.worsen(LossEffect::Continues, Duration::ZERO, message);
-        }
+        let message = if self.data.iter().any(|data| data.promoted.is_some()) {
+            "a replica that is not running starts from its standby copy"
+        } else if self.data.iter().any(|data| data.lost_writes.is_some()) {
+            "a replica that is not running starts from its standby copy once it can run there"
+        } else {
+            return;
+        };
+        self.worsen(LossEffect::Continues, Duration::ZERO, message);
     }
 
     pub(super) fn stay_down(&mut self, gap: Gap) {

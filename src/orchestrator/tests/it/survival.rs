@@ -473,17 +473,31 @@ fn a_copy_that_waits_only_for_room_has_its_loss_stated() {
         let mut s = deployed([standby(max_age, reserving(database(1, 1), 400))]);
         deploy(&mut s, only_on("n1", foreign("large-1", 900)));
         deploy(&mut s, only_on("n2", foreign("large-2", 900)));
-        check(&s)
+        s
     };
-    let automatic = crowded("5m");
+    let mut s = crowded("5m");
+    let automatic = check(&s);
+    expect(&automatic, "Fails Fatal:capacity:web@n0");
     let stated = impact(&automatic, "n0", "web");
     assert_eq!((stated.effect(), stated.loss_message.as_str()), (LossEffect::StaysDown, "up to 55s"));
     assert_eq!((stated.data[0].standby_node.as_str(), stated.data[0].lost_writes.unwrap().seconds), ("", 55));
     assert_eq!(automatic.max_lost_writes.unwrap().seconds, 55);
 
+    let copies = sets(state(&s), &Group::containing(state(&s), "default", DATA))[0].names();
+    let failure = pb::StandbyReport {
+        namespace: "default".into(),
+        copies,
+        error: "cannot read".into(),
+        ..Default::default()
+    };
+    s.run(Action::StandbyReport(failure), 120);
+    let stale = check(&s);
+    has(&impact(&stale, "n0", "web").loss_message, "over the limit");
+    assert!(stale.gaps.iter().any(|gap| gap.message.contains("cannot read")), "{:?}", stale.gaps);
+
     // No room promotes a copy that is left to a user, or one that is too old.
     for max_age in ["", "15s"] {
-        let report = crowded(max_age);
+        let report = check(&crowded(max_age));
         has(&impact(&report, "n0", "web").loss_message, "unless the machine returns");
         assert_eq!(report.max_lost_writes, None);
     }

@@ -1,6 +1,6 @@
 //! No task is assigned beside a task that it avoids, or that avoids it. The simulated rules are required and per node.
 
-use quorate_model::{JobSpec, Task};
+use quorate_model::{JobSpec, JobVersion, Task};
 use quorate_state::State;
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -10,7 +10,8 @@ pub(super) const INVARIANT: Invariant = Invariant {
     ..Invariant::new("anti-affinity holds", "jobs that avoid each other are not placed on one node")
 };
 
-/// Whether the task's version and all later ones, whose rules may apply to it, avoid the job of `other`.
+/// Whether all versions whose rules may apply to the task avoid the job of `other`: its own, the later ones, and the last
+/// stable one while a deployment is halted.
 fn avoids(state: &State, task: &Task, other: &Task) -> bool {
     let (Some(job), Some(other)) = (state.job(task.job), state.job(other.job)) else { return false };
     let names = |spec: &JobSpec| {
@@ -18,7 +19,9 @@ fn avoids(state: &State, task: &Task, other: &Task) -> bool {
             spec.job_options.placement.iter().flat_map(|placement| &placement.job_anti_affinities);
         rules.any(|rule| rule.job == other.name.as_str())
     };
-    job.specs.range(task.version..).all(|(_, spec)| names(spec))
+    let stable =
+        state.halted_deployment(job).and_then(|halted| job.specs.get(&JobVersion(halted.from_version)));
+    job.specs.range(task.version..).map(|(_, spec)| spec).chain(stable).all(|spec| names(spec))
 }
 
 fn check(step: &Step<'_>) -> Verdict {

@@ -144,6 +144,7 @@ fn rare_histories_keep_every_invariant() {
         (2_011_655_835_246_315, "a move that has preempted in vain is cancelled"),
         (11_655_835_247_560, "a move starts the earlier release after its deployment has failed"),
         (263_644_293_406_619, "a revert gives a failed deployment the policy to continue"),
+        (1_202_688_580_326_225, "a task follows the stable version's rules after two failed deployments"),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

@@ -227,6 +227,7 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
             Some(Seen {
                 applied,
                 applied_term: view.applied().term.0,
+                stored: status.last_log.map_or(0, |last| last.0),
                 leads,
                 is_impaired,
                 settled,

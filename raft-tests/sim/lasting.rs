@@ -96,12 +96,18 @@ pub(crate) fn run(sim: &mut Sim<'_>, world: &World) {
             world.disks.iter().for_each(|disk| disk.release_flushes());
         }
         Fault::CloneBesideOriginal | Fault::CloneInPlace => {
+            let is_in_place = matches!(fault, Fault::CloneInPlace);
             let original = if rng.chance(0.5) { leader } else { follower };
             let copy = world.disks[original].copy();
+            let last_shared = world.members()[original].map_or(0, |seen| seen.stored);
             // The real history goes on too.
             phase.commit(fault, USUAL_BYTES, COMMIT);
-            clone::start(phase.sim, world, original, copy, matches!(fault, Fault::CloneInPlace));
+            clone::start(phase.sim, world, original, copy, is_in_place);
             phase.until(CLONE_RUNS, || false);
+            if is_in_place && !can_quorum_see_fork(world, last_shared) {
+                // The members cannot tell that they were not restored, so they must wait for an operator.
+                return world.count("clones that no quorum can recognise");
+            }
         }
     }
     // The first may have been under way before the fault took effect.
@@ -117,6 +123,14 @@ pub(crate) fn run(sim: &mut Sim<'_>, world: &World) {
     if has_best_leader && world.newest_led() > term {
         world.judge(Err(format!("L11: {fault:?} ended term {term}, although no better leader exists")));
     }
+}
+
+/// Whether a quorum stores an entry after `last_shared`, where a clone's history forks, and a member has applied it.
+fn can_quorum_see_fork(world: &World, last_shared: u64) -> bool {
+    let members = world.members();
+    let storing = members.iter().flatten().filter(|seen| seen.stored > last_shared).count();
+    let is_applied = members.iter().flatten().any(|seen| seen.applied > last_shared);
+    is_applied && storing * 2 > members.len()
 }
 
 struct Phase<'a, 'sim> {

@@ -32,6 +32,8 @@ pub(crate) struct Seen {
     pub(crate) applied: u64,
     /// The term of that entry.
     pub(crate) applied_term: u64,
+    /// The index of the last entry in its log.
+    pub(crate) stored: u64,
     pub(crate) leads: bool,
     /// It is not ready, although it runs.
     pub(crate) is_impaired: bool,

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_base::Rng;
 use quorate_model::RaftId;
 use quorate_raft::{FatalError, Impairment, Node, ProposeError, Topic};
-use quorate_storage::DiskCopy;
+use quorate_storage::{DiskCopy, LogOptions, Storage};
 use quorate_wire::agent::StatePosition;
 
 use crate::cluster::{Cluster, config, eventually, put, written};
@@ -43,20 +44,46 @@ impl Cluster {
     }
 
     /// Copies the three managers, and runs the copies through several elections while the originals are stopped.
-    /// Returns the copies, with the originals running again.
-    async fn rehearse_restore(&mut self) -> Vec<DiskCopy> {
+    /// Returns the copies and their last leader, which has promises of both others. The originals stay stopped.
+    async fn rehearse(&mut self) -> (Vec<DiskCopy>, usize) {
         self.converged(self.write(1).await).await;
         let originals = self.stop_and_copy().await;
         let mut copies = Vec::new();
+        let mut leader = 0;
         for id in 100..104 {
             self.start_three().await;
             self.converged(self.write(id).await).await;
+            leader = self.leader().await;
             copies = self.stop_and_copy().await;
         }
         originals.iter().enumerate().for_each(|(n, original)| self.memory(n).restore(original));
+        (copies, leader)
+    }
+
+    /// Returns the copies of a rehearsal, with the originals running again.
+    async fn rehearse_restore(&mut self) -> Vec<DiskCopy> {
+        let (copies, _) = self.rehearse().await;
         self.start_three().await;
         self.converged(self.write(2).await).await;
         copies
+    }
+
+    /// Gives the stopped manager `to` the vote and the further entries of `from`, without the news of their commit.
+    async fn hand_over_entries(&self, from: usize, to: usize) {
+        let open = |n: usize| {
+            let name = &self.members[n].name;
+            let opened =
+                Storage::open_memory(&self.memory(n), name, LogOptions::default(), &mut Rng::seeded(1));
+            opened.unwrap().storage
+        };
+        let source = open(from);
+        let target = open(to);
+        let first = target.log.bounds().end;
+        let (_, entries) = source.log.read(first..source.log.bounds().end, usize::MAX).await.unwrap();
+        let _durable = target.log.save_vote(source.log.vote().unwrap()).await.unwrap();
+        target.log.append(first, entries, Box::new(drop)).await.unwrap();
+        source.close().await;
+        target.close().await;
     }
 
     async fn start_three(&mut self) {
@@ -322,6 +349,46 @@ async fn a_copy_with_a_later_history_in_its_originals_place_stops_no_election() 
     }
     assert_eq!(written(&cluster.converged(revision).await), [1, 2, 3].into());
     assert!([1, 2].iter().all(|n| cluster.node(*n).may_serve()));
+}
+
+#[tokio::test]
+async fn a_manager_learns_of_a_copys_fork_from_the_third_only_if_it_stores_the_entry() {
+    let mut cluster = Cluster::three(11).await;
+    let (copies, replaced) = cluster.rehearse().await;
+    let current = (replaced + 1) % 3;
+    let lagging = (replaced + 2) % 3;
+    for n in [replaced, current] {
+        cluster.start(n).await;
+    }
+    cluster.converged(cluster.write(2).await).await;
+    for n in [current, replaced] {
+        cluster.stop(n).await;
+    }
+    cluster.roll_back(replaced, &copies[replaced]).await;
+    let is_suspended = |cluster: &Cluster| warns(cluster.node(lagging), "keeps its data");
+
+    // Without the entry it could as well have been restored, with the copy and the current one in each other's roles.
+    cluster.start(lagging).await;
+    eventually("it is suspended", || is_suspended(&cluster).then_some(())).await;
+    let questions = |cluster: &Cluster| cluster.members[current].calls.of("DescribeLog");
+    let before = questions(&cluster);
+    cluster.start(current).await;
+    eventually("it keeps asking the current one", || {
+        assert!(is_suspended(&cluster));
+        (questions(&cluster) >= before + 8).then_some(())
+    })
+    .await;
+
+    for n in [current, lagging] {
+        cluster.stop(n).await;
+    }
+    cluster.hand_over_entries(current, lagging).await;
+    cluster.start(lagging).await;
+    eventually("it is suspended again", || is_suspended(&cluster).then_some(())).await;
+    cluster.start(current).await;
+    let revision = cluster.write(3).await;
+    cluster.kill(replaced);
+    assert_eq!(written(&cluster.converged(revision).await), [1, 2, 3].into());
 }
 
 #[tokio::test]

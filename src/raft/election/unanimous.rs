@@ -53,12 +53,8 @@ async fn has_every_log(core: &Core) -> Option<()> {
     if !is_voter || !witness.has_longest_log(others.iter().copied()) {
         return None;
     }
-    let ask = async |id: &u64| {
-        let addr = core.peers.locate(*id, &membership.get_node(id)?.addr);
-        core.ask_for_log(*id, &addr, 0).await
-    };
     let mut unsuspended = BTreeSet::from([core.id]);
-    for log in join_all(others.iter().map(ask)).await {
+    for log in join_all(others.iter().map(|id| core.ask_member_for_log(*id, 0))).await {
         let log = log?;
         let last = log.last?;
         let accuses_this_manager = log.evidence?.callee.is_some_and(|promise| !witness.keeps(&promise));

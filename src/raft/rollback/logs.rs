@@ -48,17 +48,30 @@ pub(crate) async fn digest(log: &LogStore, index: u64) -> Option<EntryDigest> {
     (id.index == index).then(|| EntryDigest { id: Some(put_log_id(&id)), crc })
 }
 
+/// `None` if the log is empty.
+async fn last_digest(log: &LogStore) -> Option<EntryDigest> {
+    digest(log, log.bounds().end.saturating_sub(1)).await
+}
+
 impl Core {
     pub(crate) async fn describe_log(&self, request: DescribeLogRequest) -> DescribeLogResponse {
         let witness = &self.peers.witness;
         let log = &witness.log;
         let has_leader = self.leadership.borrow().leader.is_some();
+        // The log may change between these reads. In this order, a replaced entry is never paired with what came after it.
+        let applied = match self.known_applied() {
+            Some(applied) => digest(log, applied.index).await,
+            None => None,
+        };
+        let last = last_digest(log).await;
+        let entry = digest(log, request.index).await;
         DescribeLogResponse {
             raft_id: self.id,
             evidence: Some(witness.evidence(Some(request.caller))),
-            entry: digest(log, request.index).await,
-            last: digest(log, log.bounds().end.saturating_sub(1)).await,
+            entry,
+            last,
             suspended: witness.is_suspended() && !has_leader,
+            applied,
         }
     }
 
@@ -67,11 +80,20 @@ impl Core {
         self.published.last_applied().max(self.peers.witness.saved_applied())
     }
 
+    /// The last entry of this log that `member` has applied, and that is therefore committed.
+    pub(super) async fn applied_by(&self, member: u64) -> Option<EntryDigest> {
+        let log = &self.peers.witness.log;
+        let last_index = last_digest(log).await?.id?.index;
+        let theirs = self.ask_member_for_log(member, last_index).await?;
+        let applied = theirs.applied?;
+        let committed = if applied.id?.index > last_index { theirs.entry? } else { applied };
+        (digest(log, committed.id?.index).await? == committed).then_some(committed)
+    }
+
     /// How the log of a `member` relates to the last applied entry; `None` if it does not respond.
     pub(super) async fn relation_of(&self, member: u64) -> Option<Relation> {
-        let addr = self.peers.locate(member, &self.membership().get_node(&member)?.addr);
         let index = self.known_applied()?.index;
-        let theirs = self.ask_for_log(member, &addr, index).await?;
+        let theirs = self.ask_member_for_log(member, index).await?;
         Some(Relation::of(&theirs, digest(&self.peers.witness.log, index).await?))
     }
 
@@ -94,8 +116,14 @@ impl Core {
         Err(Status::unavailable("the candidate lacks committed entries"))
     }
 
+    /// Like `ask_for_log`, at the address that this manager has for `member`.
+    pub(crate) async fn ask_member_for_log(&self, member: u64, index: u64) -> Option<DescribeLogResponse> {
+        let addr = self.peers.locate(member, &self.membership().get_node(&member)?.addr);
+        self.ask_for_log(member, &addr, index).await
+    }
+
     /// Asks the `member` at `addr` about its log and the entry at `index`.
-    pub(crate) async fn ask_for_log(
+    pub(super) async fn ask_for_log(
         &self,
         member: u64,
         addr: &str,

@@ -1,8 +1,11 @@
 //! Ends the effect of a word that turns out to be wrong, or no longer matters.
 
+use std::future::ready;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 
 use super::findings::{Effect, Findings, Word};
 use super::is_sole_voter;
@@ -60,16 +63,35 @@ async fn review(core: &Core, word: &Word) -> Option<()> {
     // A sole voter commits alone, so its entries say nothing about whose history is the cluster's.
     let applied = applied.filter(|_| !is_sole_voter(&core.membership(), core.id))?;
     let is_replaced = |promise: &_| (term_of(&applied), applied.index + 1) >= rank(promise);
-    match Relation::of(&theirs, digest(&witness.log, index).await?) {
-        Relation::Contains => {
-            witness.make_good(&evidence.callee.filter(is_replaced)?);
-            witness.update(|findings| findings.dismiss(word.member));
-        }
-        Relation::Forked => {
-            let run = evidence.caller_at_start?.run;
-            witness.update(|findings| findings.discredit(word.member, run, core.clock.monotonic()));
-        }
-        Relation::Unknown => {}
+    let relation = Relation::of(&theirs, digest(&witness.log, index).await?);
+    if let Some(promise) = evidence.callee.filter(is_replaced).filter(|_| relation == Relation::Contains) {
+        witness.make_good(&promise);
+        witness.update(|findings| findings.dismiss(word.member));
+        return Some(());
+    }
+    let run = evidence.caller_at_start?.run;
+    let has_forked = relation == Relation::Forked
+        || (witness.is_suspended() && has_forked_after(core, word, run, index).await);
+    if has_forked {
+        witness.update(|findings| findings.discredit(word.member, run, core.clock.monotonic()));
     }
     Some(())
+}
+
+/// Whether the accuser's process `run` went on without an entry that this manager stores after `own_applied`, and that
+/// another voter has applied. No leader tells a suspended manager of that commit, and the others may need its vote.
+///
+/// An entry that this log lacks shows nothing: its voter may be the copy, and the accuser right.
+async fn has_forked_after(core: &Core, word: &Word, run: u64, own_applied: u64) -> bool {
+    let relation_to_commit_of = async |voter: u64| {
+        let committed = core.applied_by(voter).await?;
+        let index = committed.id.map(|id| id.index).filter(|&index| index > own_applied)?;
+        let accuser = core.ask_for_log(word.member, &word.addr, index).await?;
+        let is_same_process = accuser.evidence?.caller_at_start?.run == run;
+        is_same_process.then(|| Relation::of(&accuser, committed))
+    };
+    let membership = core.membership();
+    let others = membership.voter_ids().filter(|voter| ![core.id, word.member].contains(voter));
+    let relations: FuturesUnordered<_> = others.map(relation_to_commit_of).collect();
+    relations.any(|relation| ready(relation == Some(Relation::Forked))).await
 }

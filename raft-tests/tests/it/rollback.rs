@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_base::Rng;
 use quorate_model::RaftId;
 use quorate_raft::{FatalError, Impairment, Node, ProposeError, Topic};
-use quorate_storage::{DiskCopy, LogOptions, Storage};
+use quorate_storage::{DiskCopy, LogOptions, MemoryDisk, Storage};
 use quorate_wire::agent::StatePosition;
 
 use crate::cluster::{Cluster, config, eventually, put, written};
@@ -68,16 +68,22 @@ impl Cluster {
         copies
     }
 
+    fn open(&self, n: usize, disk: &MemoryDisk) -> Storage {
+        let name = &self.members[n].name;
+        Storage::open_memory(disk, name, LogOptions::default(), &mut Rng::seeded(1)).unwrap().storage
+    }
+
+    /// Only a manager that has saved promises also saves how far it has applied its log.
+    fn has_saved_promises(&self, n: usize) -> bool {
+        let scratch = MemoryDisk::new();
+        scratch.restore(&self.memory(n).copy());
+        self.open(n, &scratch).rollback.promises().is_some()
+    }
+
     /// Gives the stopped manager `to` the vote and the further entries of `from`, without the news of their commit.
     async fn hand_over_entries(&self, from: usize, to: usize) {
-        let open = |n: usize| {
-            let name = &self.members[n].name;
-            let opened =
-                Storage::open_memory(&self.memory(n), name, LogOptions::default(), &mut Rng::seeded(1));
-            opened.unwrap().storage
-        };
-        let source = open(from);
-        let target = open(to);
+        let source = self.open(from, &self.memory(from));
+        let target = self.open(to, &self.memory(to));
         let first = target.log.bounds().end;
         let (_, entries) = source.log.read(first..source.log.bounds().end, usize::MAX).await.unwrap();
         let _durable = target.log.save_vote(source.log.vote().unwrap()).await.unwrap();
@@ -354,6 +360,8 @@ async fn a_copy_with_a_later_history_in_its_originals_place_stops_no_election() 
 #[tokio::test]
 async fn a_manager_learns_of_a_copys_fork_from_the_third_only_if_it_stores_the_entry() {
     let mut cluster = Cluster::three(11).await;
+    eventually("all have saved promises", || (0..3).all(|n| cluster.has_saved_promises(n)).then_some(()))
+        .await;
     let (copies, replaced) = cluster.rehearse().await;
     let current = (replaced + 1) % 3;
     let lagging = (replaced + 2) % 3;

@@ -10,6 +10,8 @@ use super::{Service, Trial, clusters::INTERVALS_S};
 /// How much a stated interruption may exceed the real one beyond the stated start time, in milliseconds. A report allows for an
 /// election, a full lease, the propagation, a promotion, and the grace period of a preempted task.
 const SPARE_TIME_MS: u64 = 21_000;
+/// A report follows a slot that lacks its image up to this attempt. The cluster tries on, with ever longer pauses.
+const REPORTED_ATTEMPTS: u32 = 3;
 /// What a report allows for copying an image, which takes no time here, in milliseconds.
 const IMAGE_TRANSFER_MS: u64 = 60_000;
 /// How long a task may write on a machine that is cut off, in milliseconds: three leases, its grace period, and a margin.
@@ -86,7 +88,12 @@ impl Trial {
             is_missing
                 && service.is_some_and(|service| service.found_loaded_image && service.back_ms.is_some())
         };
-        self.spares_stated_victim() || self.gaps.iter().any(found_missing_image)
+        let outlasted_report = |gap: &SurvivalGap| {
+            let service = self.observed.services.get(&gap.job);
+            gap.kind == "image" && service.is_some_and(|service| service.most_attempts > REPORTED_ATTEMPTS)
+        };
+        self.spares_stated_victim()
+            || self.gaps.iter().any(|gap| found_missing_image(gap) || outlasted_report(gap))
     }
 
     /// Whether a service has fared better than stated, while a task has no image. That task would preempt others, or take their room.

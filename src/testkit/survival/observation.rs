@@ -64,6 +64,8 @@ pub struct Service {
     pub fetched_image: bool,
     /// Whether it runs from an image that was loaded without the cluster's knowledge.
     pub found_loaded_image: bool,
+    /// The most attempts that one of its serving tasks has needed, including those before the loss.
+    pub most_attempts: u32,
     /// The writes that its new containers did not find.
     pub rollbacks: Vec<Rollback>,
 }
@@ -111,6 +113,8 @@ impl Observation {
             let used: BTreeSet<_> = hosts.map(|(index, _)| (index, image.clone())).collect();
             service.fetched_image = !used.is_subset(&images);
             service.found_loaded_image = !used.is_disjoint(loaded);
+            let attempts = service.after.iter().filter_map(|task| Some(world.state().task(*task)?.attempt));
+            service.most_attempts = attempts.max().unwrap_or(0);
             service.slots_after =
                 service.after.iter().filter_map(|task| Some(world.state().task(*task)?.slot)).collect();
             service.rollbacks = world.disks.rollbacks.iter().filter(|one| one.job == id).cloned().collect();

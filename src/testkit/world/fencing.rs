@@ -196,7 +196,11 @@ impl World {
                 let is_thought_down = self.node_id(agent).is_some_and(|home| machine.down.contains(&home));
                 let is_failing_over =
                     (is_given_up || is_thought_down) && now < machine.leader_until && !lacks_copy;
-                self.passes(agent, witness) && self.passes(witness, agent) && !is_failing_over
+                // Only a user's promotion starts a successor while the task runs. The witness keeps it without a leader.
+                let has_successor =
+                    is_given_up && machine.tasks.values().any(|own| own.slot == instance.slot);
+                let refuses = is_failing_over || has_successor;
+                self.passes(agent, witness) && self.passes(witness, agent) && !refuses
             })
         };
         if !instance.lease.successors.as_ref().is_some_and(|nodes| nodes.iter().all(can_confirm)) {

@@ -32,6 +32,7 @@ const RARE_SEEDS: &[u64] = &[
     900_267,             // As 1155, with victims.
     11_655_835_246_242,  // A preemption frees the room beside a standby copy for a moment.
     21_368_184_025_332,  // A replacement stays in the room of a standby copy.
+    183_460_764_782_705, // A replacement without its image inherits the attempts of an earlier loss.
     231_188_342_320_301, // A copy that was stated to lack room takes over, because a task without its image leaves.
     265_323_489_371_966, // The data of a replica that was not running is promoted.
 ];

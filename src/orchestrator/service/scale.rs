@@ -85,9 +85,10 @@ fn is_excluded_by_update(context: &Context<'_>, slot: &SlotTasks<'_>, node: &Nod
         return false;
     }
     let suits = |spec: &JobSpec| spec.placement.violated_by(node).is_none();
-    let earlier_versions = [JobVersion(deployment.from_version), slot.heads().primary.version];
-    let suited_before =
-        earlier_versions.iter().filter_map(|version| context.job.specs.get(version)).any(|spec| suits(spec));
+    let stable = context.job.specs.get(&JobVersion(deployment.from_version));
+    // A task can be placed by the rules of a later version than its own.
+    let since_task = context.job.specs.range(slot.heads().primary.version..).map(|(_, spec)| spec);
+    let suited_before = since_task.chain(stable).any(|spec| suits(spec));
     let node_keeps_tasks = node.status == NodeStatus::Ready && !node.evicts_global_tasks();
     node_keeps_tasks && suited_before && !suits(context.spec)
 }

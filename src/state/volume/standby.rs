@@ -263,6 +263,15 @@ fn copyable_group<'a>(state: &'a State, namespace: &str, name: &str) -> Result<G
     obstacle.map_or(Ok(group), |why| Err(wrong_state(why)))
 }
 
+/// The names of the copies on the last disk that the primary of `pair` can have been connected to.
+fn last_linked_standby(sets: &[Set<'_>], pair: &DiskPair) -> Option<Vec<String>> {
+    let current = sets.iter().find(|set| set.is_standby_of(pair));
+    let parked = sets.iter().rfind(|set| !set.is_standby_of(pair));
+    let has_paired = !pair.secret.is_empty();
+    let linked = if has_paired { current } else { parked.or(current) };
+    linked.map(Set::names)
+}
+
 pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result<(), Rejection> {
     let before = tx.state.clone();
     let group = copyable_group(&before, &create.namespace, &create.name)?;
@@ -277,8 +286,11 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result
     }
     let existing = sets(&before, &group);
     let failed: Vec<String> = failed_nodes(&existing).into_iter().map(str::to_owned).collect();
+    let last_linked = pair.and_then(|pair| last_linked_standby(&existing, pair));
     // A complete set stays until the new one is. Without this, failed attempts would pile up.
     let unfinished = existing.into_iter().filter(|set| set.copied_ms().is_none());
+    // So does a disk that may have caught up unrecorded, and then taken writes that a failed primary lacks.
+    let unfinished = unfinished.filter(|set| Some(set.names()) != last_linked);
     // So does former data, which shows an earlier moment in full.
     let is_last_resort = |set: &Set<'_>| set.node() != create.node && set.has_sole_former_data(&before);
     let unfinished = unfinished.filter(|set| !is_last_resort(set));

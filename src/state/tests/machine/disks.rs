@@ -275,7 +275,22 @@ fn a_kept_copy_follows_its_disk_through_a_failover() {
 
 #[test]
 fn a_primary_that_has_failed_during_a_replacement_gets_its_standby_back() {
+    assert_gets_standby_back(in_sync());
+}
+
+#[test]
+fn a_failed_primary_also_gets_back_a_standby_that_was_last_reported_as_catching_up() {
     let mut lab = in_sync();
+    let alone = claim(&pair(&lab), DiskClaim::Alone);
+    act(&mut lab, alone);
+    let catching_up =
+        report(&pair(&lab), DiskStatus { is_mounted: true, percent: Some(50), ..Default::default() });
+    act(&mut lab, catching_up);
+    assert_eq!(pair(&lab).synced_ms, 0);
+    assert_gets_standby_back(lab);
+}
+
+fn assert_gets_standby_back(mut lab: Lab) {
     let former = pair(&lab).standby.unwrap().id;
     let mut facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
     facts.capabilities = capability::supported();

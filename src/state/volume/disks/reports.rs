@@ -62,10 +62,11 @@ fn needs_former_standby(state: &State, node: &str, status: &DiskStatus) -> Optio
     let standbys =
         orders::on_primary(state, pair).flat_map(|one| copies::of(state, one.spec(), CopyRole::Standby));
     let parked = standbys.filter_map(|copy| of_volume(state, copy.spec()));
-    let former = parked
-        .filter(|other| other.standby.is_none() && other.synced_ms > 0)
-        .max_by_key(|one| one.synced_ms)?;
-    Some((pair.clone(), former.clone()))
+    let parked: Vec<&DiskPair> = parked.filter(|other| other.standby.is_none()).collect();
+    let former = *parked.iter().max_by_key(|one| one.synced_ms)?;
+    // It may have caught up just before the failure, unrecorded. Of several such disks, each would displace the other.
+    let is_only_one = parked.iter().all(|other| other.primary().id == former.primary().id);
+    (former.synced_ms > 0 || is_only_one).then(|| (pair.clone(), former.clone()))
 }
 
 /// The pair after a status, if that changes it.

@@ -145,6 +145,12 @@ fn rare_histories_keep_every_invariant() {
         (11_655_835_247_560, "a move starts the earlier release after its deployment has failed"),
         (263_644_293_406_619, "a revert gives a failed deployment the policy to continue"),
         (1_202_688_580_326_225, "a task follows the stable version's rules after two failed deployments"),
+        (5_183_460_764_783_060, "a witness has the successor of a user's promotion, and loses its leader"),
+        (2_183_460_764_782_981, "an update excludes the node of a task that a later version's rules placed"),
+        (
+            6_107_923_275_567_039,
+            "a standby that has caught up unrecorded is replaced after the primary's failure",
+        ),
     ];
     for (seed, history) in histories {
         world::run(seed).unwrap_or_else(|failure| panic!("{history}: {failure}"));

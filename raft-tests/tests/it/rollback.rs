@@ -45,7 +45,7 @@ impl Cluster {
 
     /// Copies the three managers, and runs the copies through several elections while the originals are stopped.
     /// Returns the copies and their last leader, which has promises of both others. The originals stay stopped.
-    async fn rehearse(&mut self) -> (Vec<DiskCopy>, usize) {
+    async fn run_test_restore(&mut self) -> (Vec<DiskCopy>, usize) {
         self.converged(self.write(1).await).await;
         let originals = self.stop_and_copy().await;
         let mut copies = Vec::new();
@@ -62,7 +62,7 @@ impl Cluster {
 
     /// Returns the copies of a rehearsal, with the originals running again.
     async fn rehearse_restore(&mut self) -> Vec<DiskCopy> {
-        let (copies, _) = self.rehearse().await;
+        let (copies, _) = self.run_test_restore().await;
         self.start_three().await;
         self.converged(self.write(2).await).await;
         copies
@@ -362,7 +362,7 @@ async fn a_manager_learns_of_a_copys_fork_from_the_third_only_if_it_stores_the_e
     let mut cluster = Cluster::three(11).await;
     eventually("all have saved promises", || (0..3).all(|n| cluster.has_saved_promises(n)).then_some(()))
         .await;
-    let (copies, replaced) = cluster.rehearse().await;
+    let (copies, replaced) = cluster.run_test_restore().await;
     let current = (replaced + 1) % 3;
     let lagging = (replaced + 2) % 3;
     for n in [replaced, current] {

@@ -90,7 +90,7 @@ impl Trial {
         };
         let outlasted_report = |gap: &SurvivalGap| {
             let service = self.observed.services.get(&gap.job);
-            gap.kind == "image" && service.is_some_and(|service| service.most_attempts > REPORTED_ATTEMPTS)
+            gap.kind == "image" && service.is_some_and(|service| service.max_attempt > REPORTED_ATTEMPTS)
         };
         self.spares_stated_victim()
             || self.gaps.iter().any(|gap| found_missing_image(gap) || outlasted_report(gap))

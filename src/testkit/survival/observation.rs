@@ -64,8 +64,8 @@ pub struct Service {
     pub fetched_image: bool,
     /// Whether it runs from an image that was loaded without the cluster's knowledge.
     pub found_loaded_image: bool,
-    /// The most attempts that one of its serving tasks has needed, including those before the loss.
-    pub most_attempts: u32,
+    /// The highest attempt among its serving tasks. It includes those before the loss.
+    pub max_attempt: u32,
     /// The writes that its new containers did not find.
     pub rollbacks: Vec<Rollback>,
 }
@@ -114,7 +114,7 @@ impl Observation {
             service.fetched_image = !used.is_subset(&images);
             service.found_loaded_image = !used.is_disjoint(loaded);
             let attempts = service.after.iter().filter_map(|task| Some(world.state().task(*task)?.attempt));
-            service.most_attempts = attempts.max().unwrap_or(0);
+            service.max_attempt = attempts.max().unwrap_or(0);
             service.slots_after =
                 service.after.iter().filter_map(|task| Some(world.state().task(*task)?.slot)).collect();
             service.rollbacks = world.disks.rollbacks.iter().filter(|one| one.job == id).cloned().collect();

@@ -1,6 +1,6 @@
 //! Decides which of a job's slots stay.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, sync::Arc};
 
 use quorate_model::{Feature, JobSpec, JobVersion, Node, NodeId, NodeStatus, TaskState};
 use quorate_state::pb::{DeploymentStatus, SlotAction, SlotChange};
@@ -86,9 +86,12 @@ fn is_excluded_by_update(context: &Context<'_>, slot: &SlotTasks<'_>, node: &Nod
     }
     let suits = |spec: &JobSpec| spec.placement.violated_by(node).is_none();
     let stable = context.job.specs.get(&JobVersion(deployment.from_version));
-    // A task can be placed by the rules of a later version than its own.
-    let since_task = context.job.specs.range(slot.heads().primary.version..).map(|(_, spec)| spec);
-    let suited_before = since_task.chain(stable).any(|spec| suits(spec));
+    // A task can be placed by the rules of a later version that runs like its own.
+    let version = slot.heads().primary.version;
+    let runs_like_task =
+        |spec: &&Arc<JobSpec>| context.job.specs.get(&version).is_some_and(|own| spec.runs_like(own));
+    let since_task = context.job.specs.range(version..).map(|(_, spec)| spec);
+    let suited_before = since_task.filter(runs_like_task).chain(stable).any(|spec| suits(spec));
     let node_keeps_tasks = node.status == NodeStatus::Ready && !node.evicts_global_tasks();
     node_keeps_tasks && suited_before && !suits(context.spec)
 }

@@ -108,6 +108,19 @@ fn a_global_canary_moves_when_its_update_comes_to_exclude_the_node() {
 }
 
 #[test]
+fn a_failed_global_release_without_constraints_keeps_no_task_on_a_node_that_is_relabelled() {
+    let inner = |image| constrained(with_image(global(), image), "node.labels.role != edge");
+    let canary = |spec| release(spec, "crash", |update| update.canary = "1".into());
+    let mut s = Scenario::new(3, inner("app:1"));
+    s.run(apply(canary(global())), 60);
+    s.run(apply(canary(inner("crash"))), 60);
+    assert_eq!((s.status(3), s.serving("app:1")), ("failed", 3));
+    let set = [("role".to_owned(), "edge".to_owned())].into();
+    s.run(Kind::Label(NodeLabel { node: "n2".into(), set, ..Default::default() }), 20);
+    assert_eq!(s.serving("app:1"), 2);
+}
+
+#[test]
 fn a_global_update_that_continues_after_failing_closes_only_the_slots_whose_tasks_end() {
     let mut s = Scenario::new(2, global());
     let before = s.ids();

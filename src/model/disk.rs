@@ -132,13 +132,15 @@ pub struct Memory {
     claimed: u64,
     /// Whether [`Step::Outdate`] was done since the disk was attached.
     pub has_outdated: bool,
+    /// Whether the disk was last seen working without a connection. If it has failed since, no other disk has taken its writes.
+    was_alone: bool,
 }
 
 impl Memory {
     /// That of an agent which has got its first order for a disk. An earlier agent may have made a claim in that session.
     #[must_use]
     pub const fn new(first: &DiskOrder) -> Self {
-        Self { claimed: first.session, has_outdated: false }
+        Self { claimed: first.session, has_outdated: false, was_alone: false }
     }
 
     /// Whether the cluster will promote no other disk by itself until this node claims that it may.
@@ -173,7 +175,10 @@ impl Memory {
 
     /// The next step towards the order. `None` if there is nothing to do, or the cluster must respond first.
     #[must_use]
-    pub fn next(self, order: &DiskOrder, found: Found) -> Option<Step> {
+    pub fn next(&mut self, order: &DiskOrder, found: Found) -> Option<Step> {
+        if let Found::Device(device) = found {
+            self.was_alone = device.peer().is_none() && (self.was_alone || device.data != Data::Failed);
+        }
         match (order.role(), found) {
             (DiskRole::Unspecified, _) | (DiskRole::Parked, Found::Nothing | Found::Files) => None,
             (DiskRole::Parked, Found::Device(device)) => Some(take_down(device)),
@@ -222,8 +227,7 @@ impl Memory {
     fn as_failed_primary(self, order: &DiskOrder, device: Device) -> Option<Step> {
         // A standby that was catching up may just have finished, and one that is replaced may have been in sync.
         let has_former_link = device.link != Link::None && !device.is_link_ordered;
-        let may_have_missed_writes =
-            order.state() == SyncState::InSync || device.peer().is_some() || has_former_link;
+        let may_have_missed_writes = order.state() == SyncState::InSync || !self.was_alone || has_former_link;
         if may_have_missed_writes && !self.has_outdated {
             return Some(Step::Outdate);
         }
@@ -278,5 +282,54 @@ pub fn take_down(device: Device) -> Step {
         (true, _) if can_complete_writes => Step::Abort,
         (_, true) => Step::Evict,
         (_, false) => Step::Detach,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONNECTED: Link = Link::Connected(Peer { is_primary: false, is_up_to_date: true });
+
+    /// Whether a primary whose standby is recorded as stale outdates its disk, which is found failed with `link`.
+    fn outdates(earlier_links: &[Link], link: Link) -> bool {
+        let order = DiskOrder {
+            role: DiskRole::Primary.into(),
+            state: SyncState::Stale.into(),
+            has_peer: true,
+            ..DiskOrder::default()
+        };
+        let found = |data, link| {
+            Found::Device(Device {
+                is_primary: true,
+                data,
+                link,
+                is_link_ordered: true,
+                is_suspended: false,
+                is_mounted: true,
+            })
+        };
+        let mut memory = Memory::new(&order);
+        for link in earlier_links {
+            let _step = memory.next(&order, found(Data::UpToDate, *link));
+        }
+        memory.next(&order, found(Data::Failed, link)) == Some(Step::Outdate)
+    }
+
+    #[test]
+    fn a_failed_primary_is_outdated_even_if_its_connection_has_ended_since() {
+        assert!(outdates(&[Link::Connecting], CONNECTED));
+        assert!(outdates(&[Link::Connecting, CONNECTED], Link::Connecting));
+        assert!(outdates(&[CONNECTED], Link::None));
+    }
+
+    #[test]
+    fn a_primary_that_has_failed_while_no_agent_ran_is_outdated() {
+        assert!(outdates(&[], Link::Connecting));
+    }
+
+    #[test]
+    fn a_primary_that_has_failed_alone_need_not_wait_for_its_standby() {
+        assert!(!outdates(&[CONNECTED, Link::Connecting], Link::Connecting));
     }
 }

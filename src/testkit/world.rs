@@ -401,9 +401,6 @@ impl World {
 
     fn fail(&mut self, broken: Option<(&'static str, String)>) {
         if let (Some((invariant, detail)), None) = (broken, &self.failure) {
-            if std::env::var("IGNORE").is_ok_and(|all| all.contains(invariant)) {
-                return;
-            } // TEMPORARY
             self.failure = Some(Failure { seed: self.seed, at_ms: self.now, invariant, detail });
         }
     }

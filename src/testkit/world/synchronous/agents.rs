@@ -68,14 +68,6 @@ impl World {
         self.decide(machine);
     }
 
-    /// Whether the agent of a disk's machine runs, and has an order for it.
-    pub(super) fn is_watched(&self, index: usize) -> bool {
-        let disk = &self.synchronous.kernel.disks[index];
-        let agent = &self.agents[disk.machine];
-        let process = &self.synchronous.hosts[disk.machine].process;
-        agent.up && process.life == agent.life && process.disks.contains_key(&disk.id)
-    }
-
     /// A manager reads orders with the consent of a quorum, so they are current when they leave it.
     fn receive_orders(&mut self, machine: usize) {
         let process = &self.synchronous.hosts[machine].process;
@@ -189,14 +181,15 @@ impl World {
     }
 
     fn decide(&mut self, machine: usize) {
-        let process = &self.synchronous.hosts[machine].process;
-        let step_for = |(order, memory): &(DiskOrder, Memory)| {
+        let mut disks = std::mem::take(&mut self.synchronous.hosts[machine].process.disks);
+        let step_for = |(order, memory): &mut (DiskOrder, Memory)| {
             let found = self.found(order);
             let step = mutants::step(self.synchronous.mutant, order, found, memory.next(order, found));
-            let step = temporary_fix(order, memory, found, step); // TEMPORARY
             Some((order.clone(), step?))
         };
-        let mut decided: Vec<_> = process.disks.values().filter_map(step_for).collect();
+        let mut decided: Vec<_> = disks.values_mut().filter_map(step_for).collect();
+        let process = &mut self.synchronous.hosts[machine].process;
+        process.disks = disks;
         for id in process.delete.clone() {
             let order = DiskOrder { id, ..DiskOrder::default() };
             match (self.found(&order), self.synchronous.kernel.find(&order.id)) {
@@ -253,27 +246,4 @@ impl World {
         status.created |= volatile.is_some_and(|one| is_standby || one.is_mounted);
         status.disk_failed = !is_standby && volatile.is_some_and(|one| one.is_mounted && one.has_failed);
     }
-}
-
-// TEMPORARY
-fn temporary_fix(order: &DiskOrder, memory: &Memory, found: Found, step: Option<Step>) -> Option<Step> {
-    static FIX: std::sync::LazyLock<String> =
-        std::sync::LazyLock::new(|| std::env::var("FIX").unwrap_or_default());
-    let Found::Device(device) = found else { return step };
-    let unmarked = device.data == Data::Failed && !memory.has_outdated;
-    if FIX.contains('a') && unmarked && !device.is_primary && order.role() != DiskRole::Unspecified {
-        return Some(Step::Outdate);
-    }
-    if FIX.contains('b')
-        && step == Some(Step::Connect)
-        && order.role() == DiskRole::Standby
-        && order.state() == SyncState::InSync
-        && device.data != Data::UpToDate
-    {
-        return None;
-    }
-    if FIX.contains('c') && step == Some(Step::Promote(quorate_model::disk::Promotion::Forced)) {
-        return None;
-    }
-    step
 }

@@ -1,15 +1,13 @@
 //! The faults of the synchronous workload. They overlap, and some begin right at an agent's step or claim.
 //!
-//! One combination is left out, because no agent could handle it: DRBD does not record the failure of a disk, so that must be seen
-//! before the evidence is gone. See [`World::is_failure_unseen`] and [`World::is_possible`].
+//! One combination is left out, because no agent could handle it: DRBD does not record the failure of a disk, so the agent must
+//! do that before the machine loses power. See [`World::is_possible`].
 
 use quorate_state::pb::{NodeDrain, NodeUndrain, rollout_operation::Kind as Rollout};
 
-use super::{Failure, NODES, SETUP_MS, TICK_MS, World, pair};
+use super::{Failure, NODES, SETUP_MS, World, pair};
 use crate::generate::pick;
 
-/// The time that an agent needs to see that a disk has failed, and to act on that, in milliseconds.
-const NOTICE_MS: u64 = 3 * TICK_MS;
 /// Requests that were sent during the faults have had their response after this long, in milliseconds.
 const REQUESTS_MS: u64 = 15_000;
 /// The longest durations of faults, in milliseconds: around the timeouts of the kernel, of a node, of a lease and of a standby.
@@ -81,8 +79,6 @@ pub(super) struct Faults {
     active: Vec<Fault>,
     /// Those that begin at the end of this tick.
     due: Vec<Fault>,
-    /// When the disk of a primary last failed.
-    primary_failed_at: Option<u64>,
 }
 
 /// Probabilities and delays. The default has no faults.
@@ -206,12 +202,6 @@ impl World {
         self.fail_bad_disks();
     }
 
-    /// Whether the disk of a primary has only just failed. Its agent can tell only from the connection that the standby has
-    /// taken writes alone, so nothing else happens until it has looked.
-    fn is_failure_unseen(&self) -> bool {
-        self.synchronous.faults.primary_failed_at.is_some_and(|at| self.now < at + NOTICE_MS)
-    }
-
     /// A machine keeps its power while a disk has failed and its metadata does not say so.
     fn is_possible(&self, Fault { kind, machine, .. }: Fault) -> bool {
         let faults = &self.synchronous.faults;
@@ -222,27 +212,21 @@ impl World {
             Kind::QuorumLost | Kind::Drain | Kind::Conversion => !faults.has_anywhere(kind),
             _ => true,
         };
-        is_allowed && !faults.has(kind, machine) && !self.is_failure_unseen()
+        is_allowed && !faults.has(kind, machine)
     }
 
     fn fail_bad_disks(&mut self) {
         for index in 0..self.synchronous.kernel.disks.len() {
             let kernel = &self.synchronous.kernel;
             let disk = &kernel.disks[index];
-            let is_primary = disk.volatile.is_primary;
             let can_fail = self.synchronous.faults.has(Kind::BadDisk, disk.machine)
                 && disk.volatile.is_attached
                 && !disk.volatile.has_failed
-                && !kernel.is_frozen[disk.machine]
-                && (!is_primary || self.is_watched(index))
-                && !self.is_failure_unseen();
+                && !kernel.is_frozen[disk.machine];
             if can_fail && self.rng.chance(0.1) {
                 let text = format!("{} on n{} fails", disk.id, disk.machine);
                 self.line(|| text);
                 self.synchronous.kernel.fail(index);
-                if is_primary {
-                    self.synchronous.faults.primary_failed_at = Some(self.now);
-                }
             }
         }
     }

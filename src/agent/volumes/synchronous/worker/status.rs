@@ -14,6 +14,8 @@ const DISPUTED: &str = "the disks have swapped their roles after the backup that
     right copy with quorate volume promote NAME --copy COPY --force";
 const INCOMPLETE: &str = "its copy is incomplete, and only the node that had the volume before has all the data: bring that \
     back, and do not remove it";
+const OUTDATED: &str = "its disk has failed, and the standby copy may have later writes: bring the node of that back, or remove \
+    it with quorate node rm to go on without them";
 const REFUSED: &str = "DRBD keeps refusing the connection: see dmesg, and run quorate doctor";
 
 impl Worker<'_> {
@@ -50,8 +52,10 @@ impl Worker<'_> {
     }
 
     fn error(&self, order: &DiskOrder, look: Look, is_lost: bool, step: Option<Step>) -> String {
-        let is_incomplete = order.role() == DiskRole::Primary
-            && look.device().is_some_and(|device| device.data == Data::Inconsistent);
+        let primary_data =
+            look.device().map(|device| device.data).filter(|_| order.role() == DiskRole::Primary);
+        let is_incomplete = primary_data == Some(Data::Inconsistent);
+        let awaits_standby = primary_data == Some(Data::Outdated) && order.has_peer;
         let is_lasting = |last: &&Attempt| {
             let is_current = Some(last.step) == step || self.now().since(last.last_at) < 4 * REPEAT_PAUSE;
             is_current && last.last_at.since(last.first_at) >= PATIENCE
@@ -66,6 +70,7 @@ impl Worker<'_> {
             _ if is_incomplete => INCOMPLETE.to_owned(),
             Some(Attempt { error: Some(error), .. }) => error.clone(),
             Some(Attempt { step: Step::Connect, .. }) => REFUSED.to_owned(),
+            _ if awaits_standby => OUTDATED.to_owned(),
             _ => String::new(),
         }
     }

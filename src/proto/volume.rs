@@ -119,6 +119,14 @@ impl DiskPair {
     pub fn is_in_sync(&self) -> bool {
         self.state() == SyncState::InSync
     }
+
+    /// The ID of the last standby that the primary can have been connected to. No other can have writes that it lacks.
+    #[must_use]
+    pub fn last_linked_standby(&self) -> Option<&str> {
+        let current = self.standby.as_ref().filter(|_| !self.secret.is_empty());
+        let id = current.map_or(&self.former_standby, |disk| &disk.id);
+        (!id.is_empty()).then_some(id)
+    }
 }
 
 impl VolumeTransfer {

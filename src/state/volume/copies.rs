@@ -283,7 +283,10 @@ pub(super) fn as_kept(state: &State, copy: VolumeRecord) -> VolumeRecord {
 pub(super) fn release(tx: &mut Transaction<'_>, copy: VolumeRecord) -> bool {
     let state = &*tx.state;
     let original = copy.spec().copy.as_ref().and_then(|of| state.volume(&copy.spec().namespace, &of.volume));
-    let is_redundant = original.is_some_and(|original| unavailable(state, original).is_none());
+    // A failed disk may still be readable, but its copy can have writes that it lacks.
+    let is_intact =
+        |original| unavailable(state, original).is_none() && !super::standby::has_failed_disk(original);
+    let is_redundant = original.is_some_and(is_intact);
     let has_data = copy.nodes.values().any(|one| one.created);
     // After a restore of the state, this is how a node says that the copy has become the volume.
     let is_disputed = copy.nodes.values().any(|one| !one.error.is_empty() && !one.occupied);

@@ -83,8 +83,22 @@ impl<'a> Set<'a> {
     /// Whether they are on the standby of this pair.
     #[must_use]
     pub fn is_standby_of(&self, pair: &DiskPair) -> bool {
-        let disk_id = self.copies.first().and_then(|copy| copy.spec().disk_id());
-        pair.standby.as_ref().is_some_and(|disk| Some(disk.id.as_str()) == disk_id)
+        pair.standby.as_ref().is_some_and(|disk| self.disk_id() == Some(&disk.id))
+    }
+
+    fn disk_id(&self) -> Option<&'a str> {
+        self.copies.first().and_then(|copy| copy.spec().disk_id())
+    }
+
+    /// Whether they are unfinished, and serve no purpose once others have replaced them. `pair` has their volumes.
+    #[must_use]
+    pub fn is_expendable(&self, pair: Option<&DiskPair>) -> bool {
+        // That disk may have caught up unrecorded, and then taken writes that a failed primary lacks.
+        let is_last_linked =
+            pair.and_then(DiskPair::last_linked_standby).is_some_and(|id| self.disk_id() == Some(id));
+        // One that has found other data in its place marks its node as unfit.
+        let is_occupied = self.copies.iter().any(|copy| copies::is_occupied(copy));
+        self.copied_ms().is_none() && !is_last_linked && !is_occupied
     }
 
     /// Their names.
@@ -263,15 +277,6 @@ fn copyable_group<'a>(state: &'a State, namespace: &str, name: &str) -> Result<G
     obstacle.map_or(Ok(group), |why| Err(wrong_state(why)))
 }
 
-/// The names of the copies on the last disk that the primary of `pair` can have been connected to.
-fn last_linked_standby(sets: &[Set<'_>], pair: &DiskPair) -> Option<Vec<String>> {
-    let current = sets.iter().find(|set| set.is_standby_of(pair));
-    let parked = sets.iter().rfind(|set| !set.is_standby_of(pair));
-    let has_paired = !pair.secret.is_empty();
-    let linked = if has_paired { current } else { parked.or(current) };
-    linked.map(Set::names)
-}
-
 pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result<(), Rejection> {
     let before = tx.state.clone();
     let group = copyable_group(&before, &create.namespace, &create.name)?;
@@ -286,16 +291,11 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &StandbyCreate) -> Result
     }
     let existing = sets(&before, &group);
     let failed: Vec<String> = failed_nodes(&existing).into_iter().map(str::to_owned).collect();
-    let last_linked = pair.and_then(|pair| last_linked_standby(&existing, pair));
     // A complete set stays until the new one is. Without this, failed attempts would pile up.
-    let unfinished = existing.into_iter().filter(|set| set.copied_ms().is_none());
-    // So does a disk that may have caught up unrecorded, and then taken writes that a failed primary lacks.
-    let unfinished = unfinished.filter(|set| Some(set.names()) != last_linked);
+    let unfinished = existing.into_iter().filter(|set| set.is_expendable(pair));
     // So does former data, which shows an earlier moment in full.
     let is_last_resort = |set: &Set<'_>| set.node() != create.node && set.has_sole_former_data(&before);
     let unfinished = unfinished.filter(|set| !is_last_resort(set));
-    // One that has found other data in its place marks its node as unfit.
-    let unfinished = unfinished.filter(|set| !set.copies.iter().any(|copy| copies::is_occupied(copy)));
     let unfinished: Vec<VolumeRecord> = unfinished.flat_map(|set| set.copies).cloned().collect();
     let names = former::create_copies(tx, &before, &group, &create.node)?;
     if let Some(pair) = pair {

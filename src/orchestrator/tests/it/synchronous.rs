@@ -197,23 +197,42 @@ fn a_standby_that_stays_away_is_replaced_and_one_that_returns_is_not() {
 #[test]
 fn a_standby_that_is_up_but_out_of_reach_is_replaced_too() {
     let mut s = deployed(true);
-    let pair = pairs(&s)[0];
+    report_primary(&mut s, DiskStatus { claim: DiskClaim::Alone.into(), ..Default::default() });
+    volume_copies::lead(&mut s, 55);
+    assert_eq!(places(&s), PROTECTED);
+    volume_copies::lead(&mut s, 10);
+    lead(&mut s, 5);
+    assert_eq!(places(&s), "Standby@n2 web.data.0@n0");
+}
+
+/// Reports this about the mounted primary on n0.
+fn report_primary(s: &mut Scenario, status: DiskStatus) {
+    let pair = pairs(s).into_iter().find(|pair| pair.primary().node == "n0").unwrap();
     let status = DiskStatus {
         id: pair.primary().id.clone(),
         namespace: pair.namespace.clone(),
         session: pair.session,
         is_mounted: true,
-        claim: DiskClaim::Alone.into(),
-        ..Default::default()
+        ..status
     };
     s.run(
         Action::ReportDisks(DiskReport { node: "n0".into(), disks: vec![status], ..Default::default() }),
         0,
     );
-    volume_copies::lead(&mut s, 55);
-    assert_eq!(places(&s), PROTECTED);
-    volume_copies::lead(&mut s, 10);
-    lead(&mut s, 5);
+}
+
+#[test]
+fn an_incomplete_standby_stays_only_until_its_replacement_is_linked() {
+    let mut s = deployed(true);
+    let proposal = DiskStatus { secret: "c0ffee".into(), ..Default::default() };
+    report_primary(&mut s, DiskStatus { claim: DiskClaim::Alone.into(), ..proposal.clone() });
+    report_primary(&mut s, DiskStatus { percent: Some(35), ..Default::default() });
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    volume_copies::lead(&mut s, 70);
+    assert_eq!(places(&s), "Standby@n1 Standby@n2 web.data.0@n0");
+
+    report_primary(&mut s, proposal);
+    volume_copies::lead(&mut s, 2);
     assert_eq!(places(&s), "Standby@n2 web.data.0@n0");
 }
 
@@ -223,20 +242,7 @@ fn a_copy_that_catches_up_is_shown_with_its_progress_and_never_promoted() {
     s.cluster.judge(NodeId(1), NodeStatus::Down);
     lead(&mut s, 2);
     s.cluster.judge(NodeId(1), NodeStatus::Ready);
-    let pair = pairs(&s)[0];
-    let status = DiskStatus {
-        id: pair.primary().id.clone(),
-        namespace: pair.namespace.clone(),
-        session: pair.session,
-        is_mounted: true,
-        is_connected: true,
-        percent: Some(35),
-        ..Default::default()
-    };
-    s.run(
-        Action::ReportDisks(DiskReport { node: "n0".into(), disks: vec![status], ..Default::default() }),
-        0,
-    );
+    report_primary(&mut s, DiskStatus { is_connected: true, percent: Some(35), ..Default::default() });
     has(&statement(&s), "Pending: ");
     has(&statement(&s), "on n1 is catching up: 35%");
 

@@ -2,7 +2,7 @@
 //!
 //! A disk has one standby at a time. Replacing one therefore costs a full copy, and leaves the data without any until that ends.
 
-use std::time::Duration;
+use std::{slice, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Node, NodeStatus, disk::SyncState};
@@ -50,6 +50,13 @@ impl<'a> Protected<'a, '_> {
     pub(super) fn maintain_pair(&self, pair: &DiskPair, at: Moment) -> Next<'a> {
         let (view, group) = (self.view, self.group);
         let sets = standby::sets(view, group);
+        // Such a disk takes room, and its fault bars its node from the next standby.
+        let is_left_over = |set: &&Set<'_>| {
+            set.is_synchronous() && !set.is_standby_of(pair) && set.is_expendable(Some(pair))
+        };
+        if let Some(left_over) = sets.iter().find(is_left_over) {
+            return release(self.namespace, slice::from_ref(left_over));
+        }
         let current = sets.iter().find(|set| set.is_standby_of(pair));
         if let Some(current) =
             current.filter(|set| self.keeps(set, &sets, at) && !self.is_out_of_reach(pair, at))

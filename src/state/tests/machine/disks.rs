@@ -13,7 +13,10 @@ use quorate_proto::{
 use quorate_state::{
     Command,
     lab::{self, Lab},
-    pb::{self, DiskPair, TransferStepKind, VolumeRecord, network_operation, volume_operation::Action},
+    pb::{
+        self, DiskPair, PairedDisk, TransferStepKind, VolumeRecord, network_operation,
+        volume_operation::Action,
+    },
     volume::{self, CopyRole, VolumeTransfer, disks, locations},
 };
 
@@ -22,6 +25,7 @@ use crate::{create, name, refusal, service};
 const NAMESPACE: &str = "default";
 const DATA: &str = "data";
 const PATH: &str = "/srv/data";
+const SECRET: &str = "c0ffee";
 const NODES: [&str; 2] = ["n1", "n2"];
 
 fn act(lab: &mut Lab, action: Action) {
@@ -84,6 +88,7 @@ fn in_sync() -> Lab {
     let standby = pb::StandbyCreate { namespace: NAMESPACE.into(), name: DATA.into(), node: "n2".into() };
     act(&mut lab, Action::CreateStandby(standby));
     create_volumes(&mut lab);
+    link(&mut lab);
     let claim = claim(&pair(&lab), DiskClaim::InSync);
     act(&mut lab, claim);
     assert_eq!(layout(&lab), (vec!["n1".to_owned(), "n2".to_owned()], SyncState::InSync));
@@ -275,43 +280,132 @@ fn a_kept_copy_follows_its_disk_through_a_failover() {
 
 #[test]
 fn a_primary_that_has_failed_during_a_replacement_gets_its_standby_back() {
-    assert_gets_standby_back(in_sync());
+    let mut lab = in_sync();
+    let former = standby(&lab);
+    replace_standby(&mut lab, 3);
+    assert_gets_back(&mut lab, &former);
+    assert_eq!(copies(&lab), [(CopyRole::Standby, former.node, former.id)]);
 }
 
 #[test]
 fn a_failed_primary_also_gets_back_a_standby_that_was_last_reported_as_catching_up() {
     let mut lab = in_sync();
-    let alone = claim(&pair(&lab), DiskClaim::Alone);
-    act(&mut lab, alone);
-    let catching_up =
-        report(&pair(&lab), DiskStatus { is_mounted: true, percent: Some(50), ..Default::default() });
-    act(&mut lab, catching_up);
-    assert_eq!(pair(&lab).synced_ms, 0);
-    assert_gets_standby_back(lab);
+    report_catch_up_after_a_loss(&mut lab);
+    let former = standby(&lab);
+    replace_standby(&mut lab, 3);
+    assert_gets_back(&mut lab, &former);
 }
 
-fn assert_gets_standby_back(mut lab: Lab) {
-    let former = pair(&lab).standby.unwrap().id;
+#[test]
+fn a_failed_primary_gets_back_its_last_standby_and_not_an_older_complete_one() {
+    let mut lab = in_sync();
+    let complete = standby(&lab);
+    replace_standby(&mut lab, 3);
+    link(&mut lab);
+    report_catch_up(&mut lab);
+    let former = standby(&lab);
+    replace_standby(&mut lab, 4);
+    assert_gets_back(&mut lab, &former);
+    assert!(copies(&lab).contains(&(CopyRole::Standby, complete.node, complete.id)));
+}
+
+#[test]
+fn standbys_that_were_never_linked_do_not_displace_the_last_one_that_was() {
+    let mut lab = in_sync();
+    report_catch_up_after_a_loss(&mut lab);
+    let former = standby(&lab);
+    replace_standby(&mut lab, 3);
+    replace_standby(&mut lab, 4);
+    assert_gets_back(&mut lab, &former);
+    assert_eq!(copies(&lab), [(CopyRole::Standby, former.node, former.id)]);
+}
+
+#[test]
+fn a_standby_that_has_returned_does_so_again_if_it_is_replaced_before_it_is_linked() {
+    let mut lab = in_sync();
+    replace_standby(&mut lab, 3);
+    link(&mut lab);
+    let former = standby(&lab);
+    replace_standby(&mut lab, 4);
+    report_outdated(&mut lab);
+    replace_standby(&mut lab, 5);
+    assert_gets_back(&mut lab, &former);
+}
+
+#[test]
+fn promoting_an_older_copy_of_a_failed_disk_keeps_the_last_standby() {
+    let mut lab = in_sync();
+    replace_standby(&mut lab, 3);
+    link(&mut lab);
+    report_catch_up(&mut lab);
+    let last = standby(&lab);
+    for node in ["n1", "n3"] {
+        let mut volumes = volume::orders(&lab.state, node).keep;
+        for status in &mut volumes {
+            status.created = true;
+            status.disk_failed = node == "n1";
+        }
+        act(&mut lab, Action::Report(pb::StorageReport { node: node.into(), volumes, ..Default::default() }));
+    }
+    act(&mut lab, promotion(false));
+    assert_eq!(pair(&lab).primary().node, "n2");
+    assert!(copies(&lab).contains(&(CopyRole::Kept, last.node, last.id)), "{:?}", copies(&lab));
+}
+
+fn standby(lab: &Lab) -> PairedDisk {
+    pair(lab).standby.unwrap()
+}
+
+/// Adds the node with this number, and gives it the standby.
+fn replace_standby(lab: &mut Lab, number: u32) {
+    let node = format!("n{number}");
     let mut facts = lab::facts(Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 });
     facts.capabilities = capability::supported();
-    lab.node_with(3, facts).unwrap();
-    let mut storage = pb::StorageReport { node: "n3".into(), ..Default::default() };
+    lab.node_with(number, facts).unwrap();
+    let mut storage = pb::StorageReport { node: node.clone(), ..Default::default() };
     storage.classes.entry("local".into()).or_default().capacity_bytes = 100 << 30;
-    act(&mut lab, Action::Report(storage));
-    act(&mut lab, Action::ReportDisks(pb::DiskReport { node: "n3".into(), ..Default::default() }));
-    let standby = pb::StandbyCreate { namespace: NAMESPACE.into(), name: DATA.into(), node: "n3".into() };
-    act(&mut lab, Action::CreateStandby(standby));
-    let unused = pair(&lab).standby.unwrap().id;
+    act(lab, Action::Report(storage));
+    act(lab, Action::ReportDisks(pb::DiskReport { node: node.clone(), ..Default::default() }));
+    let standby = pb::StandbyCreate { namespace: NAMESPACE.into(), name: DATA.into(), node };
+    act(lab, Action::CreateStandby(standby));
+}
 
-    let outdated =
-        DiskStatus { claim: DiskClaim::Outdated.into(), secret: "c0ffee".into(), ..Default::default() };
-    for secret in ["", "c0ffee"] {
-        let status = report(&pair(&lab), outdated.clone());
-        act(&mut lab, status);
-        assert_eq!((pairs(&lab).len(), pair(&lab).secret.as_str()), (1, secret));
-        assert_eq!(copies(&lab), [(CopyRole::Standby, "n2".to_owned(), former.clone())]);
+/// Has the primary propose the secret with which the two disks connect.
+fn link(lab: &mut Lab) {
+    let status = DiskStatus { is_mounted: true, secret: SECRET.into(), ..Default::default() };
+    let proposal = report(&pair(lab), status);
+    act(lab, proposal);
+}
+
+fn report_catch_up(lab: &mut Lab) {
+    let status = DiskStatus { is_mounted: true, percent: Some(50), ..Default::default() };
+    let progress = report(&pair(lab), status);
+    act(lab, progress);
+    assert_eq!(pair(lab).synced_ms, 0);
+}
+
+fn report_catch_up_after_a_loss(lab: &mut Lab) {
+    let alone = claim(&pair(lab), DiskClaim::Alone);
+    act(lab, alone);
+    report_catch_up(lab);
+}
+
+fn report_outdated(lab: &mut Lab) {
+    let status =
+        DiskStatus { claim: DiskClaim::Outdated.into(), secret: SECRET.into(), ..Default::default() };
+    let outdated = report(&pair(lab), status);
+    act(lab, outdated);
+}
+
+/// The first report of an outdated primary swaps its unused standby for `former`, and the second links the two.
+fn assert_gets_back(lab: &mut Lab, former: &PairedDisk) {
+    let unused = standby(lab);
+    for secret in ["", SECRET] {
+        report_outdated(lab);
+        assert_eq!((&standby(lab).id, pair(lab).secret.as_str()), (&former.id, secret));
+        assert_eq!(pairs(lab).len(), copies(lab).len(), "each other copy is on a parked disk");
     }
-    assert_eq!(disks::orders::of_node(&lab.state, "n3").delete, [unused]);
+    assert_eq!(disks::orders::of_node(&lab.state, &unused.node).delete, [unused.id]);
 }
 
 #[test]

@@ -33,6 +33,11 @@ pub(super) fn on_primary<'a>(state: &'a State, pair: &'a DiskPair) -> impl Itera
     all.filter(|record| record.spec().disk_id() == Some(pair.primary().id.as_str()))
 }
 
+/// Whether a pair's only disk is a former standby, which is not mounted.
+pub(super) fn is_parked(state: &State, pair: &DiskPair) -> bool {
+    on_primary(state, pair).all(|record| record.spec().role() == Some(CopyRole::Standby))
+}
+
 /// Whether the primary must be unmounted, so that even writes which nobody has synced reach the standby.
 #[must_use]
 pub fn must_release(state: &State, pair: &DiskPair) -> bool {
@@ -52,7 +57,7 @@ pub fn must_release(state: &State, pair: &DiskPair) -> bool {
 fn order(state: &State, pair: &DiskPair, disk: &PairedDisk) -> DiskOrder {
     let role = if disk.id != pair.primary().id {
         DiskRole::Standby
-    } else if on_primary(state, pair).all(|record| record.spec().role() == Some(CopyRole::Standby)) {
+    } else if is_parked(state, pair) {
         DiskRole::Parked
     } else {
         DiskRole::Primary

@@ -6,15 +6,15 @@
 use quorate_model::volume::MAX_SIZE;
 use quorate_proto::{
     agent::{DiskClaim, DiskStatus},
-    common::{CopyRole, SyncState},
+    common::SyncState,
 };
 
-use super::{of_disk, of_volume, orders, reinstate, settling::make_stale};
+use super::{of_disk, orders, reinstate, settling::make_stale};
 use crate::{
     State,
     apply::Transaction,
     pb::{DiskPair, DiskReport, NodeStorage},
-    volume::{copies, storage_of, transfers::clip},
+    volume::{storage_of, transfers::clip},
 };
 
 /// DRBD takes no longer one.
@@ -55,18 +55,14 @@ pub(in crate::volume) fn apply(tx: &mut Transaction<'_>, report: &DiskReport) {
 fn needs_former_standby(state: &State, node: &str, status: &DiskStatus) -> Option<(DiskPair, DiskPair)> {
     let pair = of_disk(state, &status.namespace, &status.id).filter(|pair| pair.session == status.session)?;
     let is_from_primary = pair.primary().id == status.id && pair.primary().node == node;
-    let has_new_standby = pair.standby.is_some() && pair.secret.is_empty() && pair.synced_ms == 0;
-    if status.claim() != DiskClaim::Outdated || !is_from_primary || !has_new_standby {
+    if status.claim() != DiskClaim::Outdated || !is_from_primary {
         return None;
     }
-    let standbys =
-        orders::on_primary(state, pair).flat_map(|one| copies::of(state, one.spec(), CopyRole::Standby));
-    let parked = standbys.filter_map(|copy| of_volume(state, copy.spec()));
-    let parked: Vec<&DiskPair> = parked.filter(|other| other.standby.is_none()).collect();
-    let former = *parked.iter().max_by_key(|one| one.synced_ms)?;
-    // It may have caught up just before the failure, unrecorded. Of several such disks, each would displace the other.
-    let is_only_one = parked.iter().all(|other| other.primary().id == former.primary().id);
-    (former.synced_ms > 0 || is_only_one).then(|| (pair.clone(), former.clone()))
+    // Even one that is recorded as incomplete: it may have caught up just before the failure, unrecorded.
+    let former = pair.last_linked_standby()?;
+    let is_replaced = pair.standby.as_ref().is_some_and(|standby| standby.id != former);
+    let parked = of_disk(state, &pair.namespace, former).filter(|parked| orders::is_parked(state, parked))?;
+    is_replaced.then(|| (pair.clone(), parked.clone()))
 }
 
 /// The pair after a status, if that changes it.

@@ -147,7 +147,9 @@ pub(super) fn make_stale(state: &State, pair: &mut DiskPair) {
 
 /// Makes the standby of a pair a disk of its own. Returns what is left of the pair.
 pub(in crate::volume) fn unpair(tx: &mut Transaction<'_>, mut pair: DiskPair) -> DiskPair {
+    let last_linked = pair.last_linked_standby().map(str::to_owned);
     let Some(standby) = pair.standby.take() else { return pair };
+    pair.former_standby = last_linked.unwrap_or_default();
     make_stale(tx.state, &mut pair);
     pair.role_changed_ms = role_stamp(tx.state, &pair);
     pair.port = 0;
@@ -157,6 +159,7 @@ pub(in crate::volume) fn unpair(tx: &mut Transaction<'_>, mut pair: DiskPair) ->
         is_new: false,
         origin: 0,
         is_released: false,
+        former_standby: String::new(),
         ..pair.clone()
     });
     tx.put(pair.clone());

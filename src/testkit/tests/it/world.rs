@@ -85,6 +85,7 @@ fn rare_histories_keep_every_invariant() {
         (6_000_000_000_000_526, "a standby is replaced while the primary's disk has failed"),
         (6_000_000_000_000_706, "a standby is replaced while the primary catches up from it"),
         (6_000_000_000_001_055, "a conversion finds a standby copy on its own node"),
+        (6_000_000_000_202_333, "a standby's disk fails while the primary cannot reach it"),
         (6_000_000_000_001_525, "a synchronous volume moves right after its failover"),
         (37_768_346_715_931, "a global job is updated before its first task is known to run"),
         (1_106_507_957_193_260, "a service that preempted in vain is stopped and started again"),

@@ -157,6 +157,10 @@ impl Kernel {
     /// Sends what waits for the peer, and returns whether all writes have ended. They can arrive without a response.
     pub(super) fn flush(&mut self, index: usize) -> bool {
         let is_complete = self.can_complete(index);
+        // The response of a peer whose disk has failed says so.
+        if self.live_peer(index).is_some_and(|peer| self.disks[peer].volatile.has_failed) {
+            self.hear_from_peer(index);
+        }
         let unconfirmed = std::mem::take(&mut self.disks[index].volatile.unconfirmed);
         let receiver = self.listening_peer(index).filter(|peer| !self.disks[*peer].volatile.has_failed);
         if let Some(receiver) = receiver {

@@ -82,6 +82,37 @@ def interrupted_catch_up(bed: Bed) -> None:
     expect_equal("the large file on the standby", stack.inside("md5sum /named/ballast").checked().stdout, checksum)
 
 
+def until_drbd_shows(machine: Machine, state: str) -> None:
+    slowly.until(f"DRBD on {machine} to show {state}", lambda: state in machine.run("cat /proc/drbd"))
+
+
+def unseen_failure(bed: Bed) -> None:
+    """A stale standby catches up and takes writes for a failed disk while no agent sees it, and those writes survive."""
+    stack = Stack(bed)
+    stack.mount_every_kind()
+    stack.up()
+    roles = stack.until_protected()
+    primary = roles.primary
+    both_ways = [(primary, roles.standby), (roles.standby, primary)]
+    bed.make_leader(roles.third)
+    bed.cut_links(both_ways)
+    slowly.until("the status to show the stale copy", lambda: stack.sync_state() != IN_SYNC)
+    stack.write_notes("early")
+    primary.stop_node(signal.SIGKILL)
+    bed.heal()
+    until_drbd_shows(primary, "ds:UpToDate/UpToDate")
+    [minor] = re.findall(r"(\d+): cs:", primary.run("cat /proc/drbd"))
+    primary.run(f"drbdsetup detach {minor} --force")
+    stack.write_notes("late")
+    bed.cut_links(both_ways)
+    until_drbd_shows(primary, "cs:WFConnection")
+    primary.start_node()
+    slowly.until("the status to say what it waits for", lambda: "later writes" in stack.attempt("status").output)
+    bed.heal()
+    stack.until_protected()
+    stack.expect_notes("late")
+
+
 def expect_undisturbed(stack: Stack, roles: Roles, since: float, event: str) -> None:
     expect_equal(f"the roles after {event}", stack.until_protected(), roles)
     starts = [request for machine in stack.bed.machines for request in start_requests(machine, since)]

@@ -21,6 +21,7 @@ SCENARIOS = {
     "unsynced": failures.unsynced,
     "replace-standby": failures.replace_standby,
     "interrupted-catch-up": failures.interrupted_catch_up,
+    "unseen-failure": failures.unseen_failure,
     "no-quorum": failures.no_quorum,
     "agent-restart": failures.agent_restart,
     "full-primary": failures.full_primary,

@@ -124,8 +124,11 @@ def interrupted_conversion(bed: Bed) -> None:
             stack.protect(settings)
             cut_power_during_up(stack)
             stack.expect_nothing_lost()
-            stack.up()
+            # It ends with a warning, and without a copy, while a failed conversion waits for its retry.
+            stack.compose("up")
             with_one_retry.retry(partial(expect_on_drbd, stack, settings is SYNCHRONOUS))
+            if settings is SYNCHRONOUS:
+                stack.until_protected()
             stack.expect_notes("existing")
             passed(f"turned {word} through a power cut")
     until_no_resources(bed)

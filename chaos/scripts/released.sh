@@ -11,8 +11,9 @@ declare -A COMMITS=(
     [0.2.0]=b5938aa1dd000affc8f1738b9b3542fcf22a0cf6
     [0.3.0]=4968099a7d0a80a78f15c5792a6747d0fad10b98
     [0.4.0]=2ec9aa035f6a3a97384ae6d4a6a42de4aaedb6b5
+    [0.5.0]=5faa2feb95e74f3f32ec95b5db1f8435a8f0cdcf
 )
-version=0.4.0
+version=0.5.0
 profile=dev
 output=debug
 suffix=""

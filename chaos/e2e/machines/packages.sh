@@ -5,8 +5,8 @@ set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
-RELEASE=0.4.0
-COMMIT=2ec9aa035f6a3a97384ae6d4a6a42de4aaedb6b5
+RELEASE=0.5.0
+COMMIT=5faa2feb95e74f3f32ec95b5db1f8435a8f0cdcf
 out=$1
 
 case $2 in

@@ -79,6 +79,9 @@ fn released_golden_files_are_unchanged() {
         ("0.4.0/data.tar.zst", 4670, 0x2839_2fe9),
         ("0.4.0/image.hex", 14_364, 0x07c6_767d),
         ("0.4.0/log.hex", 13_574, 0x9fe1_6739),
+        ("0.5.0/data.tar.zst", 4950, 0xe5c4_c052),
+        ("0.5.0/image.hex", 14_364, 0x11e2_d5d4),
+        ("0.5.0/log.hex", 13_574, 0xc811_fbb5),
     ] {
         let bytes = fs::read(directory().join(file)).unwrap();
         assert_eq!((bytes.len(), crc32fast::hash(&bytes)), (len, crc), "{file} must never be regenerated");

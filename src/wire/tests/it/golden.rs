@@ -56,6 +56,7 @@ mod tests {
             "0.2.0" => ClusterVersion(2),
             "0.3.0" => ClusterVersion(3),
             "0.4.0" => ClusterVersion(4),
+            "0.5.0" => ClusterVersion(5),
             RELEASE => ClusterVersion::NEWEST,
             _ => panic!("add the cluster version of release {release} here"),
         }

@@ -40,8 +40,12 @@ impl ClusterVersion {
     pub const V4: Self = Self(4);
     /// Adds the records of outcomes: open ports, failing traffic, failed disks and incidents.
     pub const V5: Self = Self(5);
+    /// The version of release 0.6.0.
+    pub const V6: Self = Self(6);
+    /// The oldest version whose managers, agents and clients this binary works with. Stored data may be older.
+    pub const FLOOR: Self = Self::V5;
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 }
 
 const _: () = assert!(

@@ -70,7 +70,7 @@ pub struct Plan {
     pub fleet_map: fleet::FleetMap,
     /// Tasks that run on it.
     pub tasks: u32,
-    /// An earlier release, for the benchmarks that compare with it.
+    /// The last release, for the benchmarks that compare with it.
     pub baseline: Option<PathBuf>,
     /// The size of the large scale round, as a multiple of `tasks`.
     pub growth: u32,

@@ -68,7 +68,6 @@ async fn run(cli: Cli) -> Result<Verdict> {
         Command::Watch(args) => Box::pin(drills::run_watch(&quorate, args, &term)).await,
         Command::Overload(args) => Box::pin(drills::run_overload(&quorate, args, &term)).await,
         Command::Recover(args) => Box::pin(drills::run_recover(&quorate, root, args, &term)).await,
-        Command::Upgrade(args) => Box::pin(drills::run_upgrade(&quorate, args, &term)).await,
         Command::Deploy(args) => Box::pin(drills::run_deploy(&quorate, args, &term)).await,
         Command::Engine(args) => {
             Box::pin(drills::run_in_bed(&quorate, (1, 2), args, &term, engine::drill)).await

@@ -16,5 +16,4 @@ pub mod mixed;
 pub mod overload;
 pub mod recover;
 pub mod secure;
-pub mod upgrade;
 pub mod watch;

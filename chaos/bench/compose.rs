@@ -34,7 +34,7 @@ struct Times {
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     let scratch = Scratch::create()?;
     let port = ports::any()?;
-    let cli = Cli::local(&plan.quorate, scratch.path()).await?;
+    let cli = Cli::local(&plan.quorate, scratch.path());
     let docker = Cli { path: compose_executable()?, ..cli.clone() };
     let (mut process, quorate) = Box::pin(dev::start(&cli, scratch.path(), port)).await?;
     let api = Api::new("dev", &format!("127.0.0.1:{port}"))?;

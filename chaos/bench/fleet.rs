@@ -119,7 +119,7 @@ impl Bench {
             .await?;
         let mut program = fleet::program(plan.fleet, &cluster);
         if plan.fleet_map != FleetMap::None {
-            cluster.cli(&plan.quorate).await?.run(&OVERLAY).await?;
+            cluster.cli().run(&OVERLAY).await?;
             program.args.extend(["--network-map", plan.fleet_map.name()].map(Into::into));
         }
         let fleet = Process::new(program);

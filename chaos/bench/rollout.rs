@@ -52,7 +52,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     let mut cluster = Cluster::configure(ClusterPlan { lease, ..plan.cluster(3, 1, &["process", "fake"]) })?;
     cluster.start()?;
     cluster.ready(LIMIT, &Note::default()).await?;
-    let mut bench = Bench { cli: cluster.cli(&plan.quorate).await?, cluster, version: 0 };
+    let mut bench = Bench { cli: cluster.cli(), cluster, version: 0 };
     term.heading(&format!("Rollouts of {STEPS} fake tasks on one agent, one at a time, with 3 managers"));
     term.step("Passing probes", async |note| Ok(((), Box::pin(bench.probes(plan.window, &note)).await?)))
         .await?;

@@ -62,7 +62,7 @@ fn print_rows(plan: &Plan, rows: &[Vec<String>], ratios: Vec<f64>, term: &Term) 
         plan.window.as_secs()
     ));
     term.quote("Lost leases: while the agents start / from the submission on.");
-    term.quote(&format!("Network map of each agent: {}; in a baseline, none.", plan.fleet_map.name()));
+    term.quote(&format!("Network map of each agent: {}.", plan.fleet_map.name()));
     if ratios.is_empty() {
         term.quote("No baseline was measured; pass --baseline.");
     } else {

@@ -38,8 +38,6 @@ pub(crate) enum Command {
     Overload(OverloadArgs),
     /// Destroy managers and their disks, then execute the recovery runbooks.
     Recover(RecoverArgs),
-    /// Upgrade a cluster of release 0.1.0, one process at a time, under writes (needs Docker).
-    Upgrade(UpgradeArgs),
     /// Update, roll back and drain an HTTP service across leader kills, counting the replicas that respond.
     Deploy(DeployArgs),
     /// Kill, freeze and restart a host's Docker engine, with and without live-restore.
@@ -226,19 +224,6 @@ pub(crate) struct RecoverArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct UpgradeArgs {
-    /// The released executable to upgrade from (`chaos/drill.sh upgrade` builds it).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) from: PathBuf,
-    /// Seed of the workload (default: random; always printed).
-    #[arg(long)]
-    pub(crate) seed: Option<u64>,
-    /// Keep logs, configuration and data afterwards.
-    #[arg(long)]
-    pub(crate) keep: bool,
-}
-
-#[derive(Debug, Args)]
 pub(crate) struct BedArgs {
     /// Keep logs, configuration and data afterwards.
     #[arg(long)]
@@ -338,7 +323,7 @@ pub(crate) struct BenchArgs {
     /// Number of tasks (keys, for etcd) in the restart benchmark, and of replicas in the repair benchmark.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) objects: u32,
-    /// An optimized executable of an earlier release, which the scale, recovery, idle and authorized benchmarks measure in alternating rounds.
+    /// An optimized executable of the last release, which the scale, recovery, idle and authorized benchmarks measure in alternating rounds.
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// Tasks in the scale benchmark's last round, as a multiple of --tasks; 1 omits that round.

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use quorate_base::Rng;
 use quorate_chaos::check::Violation;
 use quorate_chaos::drills::faults::{self, Kind};
 use quorate_chaos::drills::{
-    balance, compose, deploy, foreign, kill_agents, kill_leader, mixed, overload, recover, secure, upgrade,
-    watch,
+    balance, compose, deploy, foreign, kill_agents, kill_leader, mixed, overload, recover, secure, watch,
 };
 use quorate_chaos::harness::cluster::{Cluster, Plan as ClusterPlan};
 use quorate_chaos::harness::runtime::{Choice, TaskRuntime, choose};
@@ -19,7 +18,7 @@ use quorate_chaos::harness::workload::writers::Plan as WritePlan;
 
 use crate::command::args::{
     BalanceArgs, BedArgs, DeployArgs, FaultArgs, ForeignArgs, KillAgentsArgs, KillLeaderArgs, OverloadArgs,
-    RecoverArgs, SecureArgs, UpgradeArgs, WatchArgs,
+    RecoverArgs, SecureArgs, WatchArgs,
 };
 use crate::command::outcome::{Verdict, finish, guarded, supervise, verdict};
 
@@ -109,20 +108,6 @@ pub(super) async fn run_recover(
     let cluster = Cluster::configure(ClusterPlan { lease, ..three_by_three(quorate, chosen.on) })?;
     term.say(&format!("Logs, history and data: {}", cluster.directory().display()));
     supervise(cluster, args.keep, term, async |cluster| Box::pin(recover::drill(cluster, &plan, term)).await)
-        .await
-}
-
-pub(super) async fn run_upgrade(quorate: &Path, args: UpgradeArgs, term: &Term) -> Result<Verdict> {
-    let chosen = choose(Choice::Docker).await?;
-    let old = args.from.canonicalize().with_context(|| format!("--from {}", args.from.display()))?;
-    let seed = seed(args.seed);
-    let writes = WritePlan { writers: 3, rest: Duration::from_millis(50), seed, task_every: 32, again: 0.3 };
-    let plan = upgrade::Plan { new: quorate.to_owned(), writes };
-    // Long enough for an agent to restart on a busy machine.
-    let lease = Duration::from_secs(15);
-    let cluster = Cluster::configure(ClusterPlan { lease, ..three_by_three(&old, chosen.on) })?;
-    term.say(&format!("seed {seed} · Logs, history and data: {}", cluster.directory().display()));
-    supervise(cluster, args.keep, term, async |cluster| Box::pin(upgrade::drill(cluster, &plan, term)).await)
         .await
 }
 

@@ -34,8 +34,7 @@ pub async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Result<Ve
     namespaces::run(&["docker", "save", "--output", &archive, "quorate-test/web:1"])?;
     host.run(&["docker", "load", "--input", &archive])?;
     host.run(&["cp", "-r", &root.join(EXAMPLE).to_string_lossy(), "notes"])?;
-    let cli =
-        host.cli().await?.with("COMPOSE_FILE", "notes/compose.yaml").with("DB_PASSWORD", "drill-password");
+    let cli = host.cli().with("COMPOSE_FILE", "notes/compose.yaml").with("DB_PASSWORD", "drill-password");
 
     term.heading("Docker Compose");
     let docker = Cli { path: compose_executable()?, ..cli.clone() };

@@ -108,7 +108,7 @@ pub async fn drill(cluster: &mut Cluster, seed: u64, term: &Term) -> Result<Vec<
             }
             cluster.start()?;
             cluster.ready(LIMIT, &note).await?;
-            let cli = cluster.cli(&cluster.plan.quorate).await?;
+            let cli = cluster.cli();
             cli.job_file(JOB, &job("v1", IMAGE, SERVE, "minHealthy: 0s"))?;
             cli.run(RUN).await?;
             Ok((cli, String::new()))

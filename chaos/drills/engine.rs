@@ -78,7 +78,7 @@ async fn start(cluster: &mut Cluster, note: &Note) -> Result<Cli> {
     }
     cluster.start()?;
     cluster.ready(LIMIT, note).await?;
-    let cli = cluster.cli(&cluster.plan.quorate).await?;
+    let cli = cluster.cli();
     let job = replicas::job("v1", IMAGE, SERVE) + "reschedule: {delay: 1s, maxDelay: 1s}\n";
     cli.run(&["run", &cli.job_file(JOB, &job)?]).await?;
     Ok(cli)

@@ -113,7 +113,7 @@ async fn form(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Cli> {
         formed == (cluster.plan.managers, cluster.plan.agents),
         "{MANUAL} starts {formed:?} managers and agents"
     );
-    let admin = cluster.bed()?.host(&init.host)?.cli().await?;
+    let admin = cluster.bed()?.host(&init.host)?.cli();
     term.step("Waiting for all voters and nodes", async |note| {
         Ok((Box::pin(secure::authorize(cluster, &admin, &note)).await?, String::new()))
     })

@@ -276,10 +276,11 @@ impl Cluster {
         self.managers.get(index).map_or_else(String::new, |manager| manager.files.name.clone())
     }
 
-    /// The CLI `executable`, set up for this plaintext cluster.
-    pub(crate) async fn cli(&self, executable: &Path) -> Result<Cli> {
-        let cli = Cli::local(executable, self.directory()).await?.with("QUORATE_MANAGERS", &self.addresses());
-        Ok(if self.bed.is_some() { cli.with("QUORATE_SECURITY", "plaintext-anywhere") } else { cli })
+    /// The CLI, set up for this plaintext cluster.
+    pub(crate) fn cli(&self) -> Cli {
+        let cli =
+            Cli::local(&self.plan.quorate, self.directory()).with("QUORATE_MANAGERS", &self.addresses());
+        if self.bed.is_some() { cli.with("QUORATE_SECURITY", "plaintext-anywhere") } else { cli }
     }
 
     /// The addresses of all managers' APIs.

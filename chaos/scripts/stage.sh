@@ -146,10 +146,10 @@ volumes_drill() { run_chaos bed "${BED_OPTIONS[@]}" "$@" -- "$ROOT/chaos/drills/
 
 install_drill() { in_bed --empty "$@" -- e2e.install.install; }
 
-# The bed starts with the last release, or with FROM_RELEASE.
+# The bed starts with the last release.
 upgrade_stack_drill() {
     local current=$QUORATE
-    QUORATE=$("$ROOT/chaos/scripts/released.sh" ${FROM_RELEASE:+"$FROM_RELEASE"})
+    QUORATE=$("$ROOT/chaos/scripts/released.sh")
     in_bed --agents 1 -- e2e.application.upgrade "$LEASE" "$current" "$@"
 }
 

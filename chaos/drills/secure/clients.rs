@@ -30,7 +30,6 @@ pub(super) async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Re
     let follower = cluster.managers[(leader + 1) % cluster.managers.len()].api.clone();
     let credentials = follower.credentials.clone();
     let cli = Cli::local(&cluster.plan.quorate, cluster.directory())
-        .await?
         .with("QUORATE", &cluster.plan.quorate.to_string_lossy())
         .with("QUORATE_TLS_CA", &secure::ca_file(cluster)?.to_string_lossy())
         .with("QUORATE_TOKEN", credentials.token.as_deref().context("the harness has no token")?)

@@ -27,7 +27,7 @@ impl Console {
     pub(super) async fn execute(&mut self, cluster: &mut Cluster, step: &Step, term: &Term) -> Result<()> {
         term.command(&format!("{}$ {}", step.host, step.command));
         let command = step.command.replace(BACKUPS, &format!("{}/", cluster.directory().display()));
-        let cli = cluster.bed()?.host(&step.host)?.cli().await?;
+        let cli = cluster.bed()?.host(&step.host)?.cli();
         let printed = match command.as_str() {
             "systemctl stop quorate" => return cluster.process(&step.host)?.stop(LIMIT).await,
             "systemctl start quorate" => return cluster.process(&step.host)?.start().map(drop),
@@ -55,7 +55,7 @@ impl Console {
             let token = if host.starts_with('m') { self.tokens.last() } else { self.tokens.first() };
             placeholder.clone_from(token.context("no earlier command printed a join token")?);
         }
-        let site = Site::on(cluster.bed()?.host(host)?).await?;
+        let site = Site::on(cluster.bed()?.host(host)?);
         site.start(cluster, &args).await
     }
 }

@@ -53,7 +53,7 @@ fn steps(plan: &Plan, runbook: &str) -> Result<Vec<Step>> {
 
 /// The runbook's first command must report the loss.
 async fn confirm_loss(cluster: &mut Cluster, step: &Step) -> Result<()> {
-    let cli = cluster.bed()?.host(&step.host)?.cli().await?;
+    let cli = cluster.bed()?.host(&step.host)?.cli();
     until(&format!("`{}` to report no quorum", step.command), LIMIT, async || {
         let (code, printed) = cli.shell(&step.command).await?;
         Ok(if code == 9 && printed.contains("no quorum") { Poll::Done(()) } else { Poll::NotYet(printed) })

@@ -9,25 +9,27 @@ import shutil
 import signal
 import threading
 import time
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
-from e2e.application import upgrade_data, upgrade_fenced
+from e2e.application import upgrade_data, upgrade_fenced, upgrade_processes
 from e2e.harness.bed import BED, HOSTS, MANAGERS, kill, run, start, until
-from e2e.harness.checks import Failure, exit_on_failure, expect, passed
-from e2e.harness.cli import quorate, until_healthy
+from e2e.harness.checks import Failure, exit_on_failure, expect, expect_equal, passed
+from e2e.harness.cli import attempt, leader, quorate, until_healthy
 from e2e.harness.engines import containers, expect_untouched
 from e2e.harness.load import GATEWAY_PORT, Load, Result, expect_no_failures, expect_rows_kept, request
 from e2e.harness.paths import ROOT
 from e2e.harness.tasks import job
+from e2e.harness.wait import Wait
 
 AGENT = "n1"
 PROJECT = BED / "notes"
 INGRESS_PORT = 8080
-# The cluster version from which a stack has revisions. One from before is adopted.
-REVISIONS_SINCE = 4
 # Merged into the example stack, so that the gateway carries traffic as well as the ingress port.
 OVERRIDE = {"services": {"web": {"expose": [8080], "x-quorate": {"routes": ["shop.test"]}}}}
+# `upgrade-plan` fails while a manager catches up.
+until_caught_up = Wait(90, interval=1, tolerated=(Failure,)).until
 
 
 class Cli:
@@ -90,7 +92,6 @@ def deploy(cli: Cli) -> None:
 
 
 def remove_stack_with_new_cli(old: Cli, new: Cli) -> None:
-    """Managers of 0.2.0 cannot plan a removal, so the new CLI must then do it."""
     service = {
         "image": "quorate-test/busybox:1",
         "pull_policy": "never",
@@ -114,33 +115,20 @@ def remove_stack_with_new_cli(old: Cli, new: Cli) -> None:
     passed(f"The {new.version} CLI removes a stack from managers of release {old.version}")
 
 
+def expect_no_change(cli: Cli, versions: dict[str, int]) -> None:
+    """Applies the Compose files and the job file again."""
+    cli.compose_up()
+    upgrade_data.up(cli.run)
+    upgrade_processes.expect_unchanged(cli.run)
+    now = cli.job_versions()
+    found = {name: now.get(name) for name in versions}
+    expect_equal(f"the jobs' versions after the {cli.version} CLI", found, versions)
+
+
 def network_daemon(host: str) -> Path:
     """The executable of a host's network daemon."""
     pid = (BED / "hosts" / host / "var/lib/quorate/node/agent/network/lock").read_text().strip()
     return Path(f"/proc/{pid}/exe").resolve()
-
-
-def next_host(new: Cli) -> str:
-    until_healthy()
-    member = new.document("cluster", "upgrade-plan")["member"] or {}
-    return str(member.get("name", ""))
-
-
-def upgrade(host: str, new: Cli) -> None:
-    installed = BED / "hosts" / host / "bin/quorate"
-    installed.unlink()
-    installed.symlink_to(new.executable)
-    kill(host, signal.SIGTERM)
-    start(host)
-
-    def registered() -> bool:
-        versions = {node["name"]: node["agentVersion"] for node in new.document("node", "ls")["nodes"]}
-        return bool(versions[host] == new.version)
-
-    until(f"{host} to report version {new.version}", registered)
-    until(f"the network daemon of {host} to be replaced", lambda: network_daemon(host) == new.executable)
-    until_healthy()
-    passed(f"{host} is upgraded; {compare_digests(new)}")
 
 
 def compare_digests(cli: Cli) -> str:
@@ -153,62 +141,118 @@ def cluster_version(cli: Cli) -> int:
     return max(int(manager["status"]["clusterVersion"]) for manager in cli.document("raft", "status"))
 
 
-def upgrade_managers(new: Cli) -> None:
-    initial = cluster_version(new)
-    for _ in MANAGERS:
-        expect(cluster_version(new) == initial, "the cluster version rose while a manager was still old")
-        host = next_host(new)
-        expect(host in MANAGERS, f"upgrade-plan names {host!r} instead of a manager")
-        upgrade(host, new)
-    supported = min(int(manager["status"]["followsVersion"]) for manager in new.document("raft", "status"))
-    until(f"cluster version {supported}", lambda: cluster_version(new) == supported)
-    passed(f"The cluster version went from {initial} to {supported}")
+class Upgrade:
+    """Changes the hosts' executables, one host at a time."""
+
+    def __init__(self, old: Cli, new: Cli) -> None:
+        self.old = old
+        self.new = new
+        # How often each host's executable has changed.
+        self.changes: Counter[str] = Counter()
+
+    def next_host(self, candidates: set[str]) -> str:
+        """The host that `upgrade-plan` names, which must be among the candidates."""
+
+        def named() -> str:
+            member = self.new.document("cluster", "upgrade-plan")["member"] or {}
+            expect(member.get("name") in candidates, f"it names {member}")
+            return str(member["name"])
+
+        return until_caught_up(f"upgrade-plan to name one of {sorted(candidates)}", named)
+
+    def reported_versions(self, host: str) -> set[str]:
+        """The versions of a host's agent and manager, as the cluster knows them."""
+        nodes = self.new.document("node", "ls")["nodes"]
+        members = self.new.document("raft", "peers")["members"]
+        of_agent = {node["agentVersion"] for node in nodes if node["name"] == host}
+        return of_agent | {member["binaryVersion"] for member in members if member["name"] == host}
+
+    def install(self, host: str, cli: Cli) -> None:
+        installed = BED / "hosts" / host / "bin/quorate"
+        installed.unlink()
+        installed.symlink_to(cli.executable)
+        kill(host, signal.SIGTERM)
+        start(host)
+        self.changes[host] += 1
+        until(f"{host} to report version {cli.version}", lambda: self.reported_versions(host) == {cli.version})
+        until(f"the network daemon of {host} to be replaced", lambda: network_daemon(host) == cli.executable)
+        until_healthy()
+        passed(f"{host} runs {cli.version}; {compare_digests(self.new)}")
+
+    def check_under(self, manager: str) -> None:
+        """Old and new agents obey this leader, and old and new managers apply its entries alike."""
+        transfer = ("cluster", "transfer-leader", manager)
+        until(f"{manager} to lead", lambda: leader() == manager or attempt(*transfer) is not None)
+        until_healthy()
+        upgrade_processes.run_everywhere(self.new.run)
+        passed(f"Every agent runs a task for the leader {manager}; {compare_digests(self.new)}")
+
+    def replace_managers(self) -> None:
+        initial = cluster_version(self.new)
+        outdated = set(MANAGERS)
+        while outdated:
+            host = self.next_host(outdated)
+            expect_equal("the cluster version while a manager is old", cluster_version(self.new), initial)
+            self.install(host, self.new)
+            outdated.remove(host)
+            if outdated:
+                self.check_under(host)
+                # An old manager leads afterwards, so that the last one is upgraded while it leads.
+                self.check_under(max(outdated))
+            is_last_chance_to_go_back = len(outdated) == 1
+            if is_last_chance_to_go_back:
+                self.install(host, self.old)
+                self.install(host, self.new)
+        supported = min(int(manager["status"]["followsVersion"]) for manager in self.new.document("raft", "status"))
+        until(f"cluster version {supported}", lambda: cluster_version(self.new) == supported)
+        passed(f"The cluster version went from {initial} to {supported}")
 
 
-def expect_one_revision(new: Cli, initial_version: int) -> None:
+def expect_one_revision(new: Cli) -> None:
     """The running stack has exactly one revision, which records its jobs as they are."""
-    is_adopted = initial_version < REVISIONS_SINCE
-    cause = "STACK_REVISION_CAUSE_ADOPTION" if is_adopted else "STACK_REVISION_CAUSE_APPLY"
     history = ("compose", "-p", "notes", "history")
     revisions = new.document(*history)["revisions"]
     causes = [revision["cause"] for revision in revisions]
-    expect(causes == [cause] and revisions[0]["healthy"], f"the history is {revisions}")
+    expect(causes == ["STACK_REVISION_CAUSE_APPLY"] and revisions[0]["healthy"], f"the history is {revisions}")
     recorded = {one["name"]: one["version"] for one in new.document(*history, "1")["revision"]["jobs"]}
     running = {name: version for name, version in new.job_versions().items() if name.startswith("notes-")}
     expect(recorded == running, f"the revision has {recorded}, but the stack has {running}")
-    verb = "is adopted as" if is_adopted else "keeps"
-    passed(f"The stack {verb} a healthy revision 1, with its {len(recorded)} jobs")
+    passed(f"The stack keeps a healthy revision 1, with its {len(recorded)} jobs")
 
 
 def use_old_cli_and_agent(old: Cli) -> None:
     """Runs, updates and removes a job on the old agent. It reaches the stack over the overlay."""
     for version in ("first", "second"):
         script = f"until wget -qO- 10.0.0.1:{INGRESS_PORT}/motd; do sleep 1; done; echo {version}; exec sleep 1000"
-        old.run("run", job("legacy", AGENT, ["/bin/sh", "-c", script], volumes=[]))
-    until("the job's output", lambda: "second" in old.run("logs", "legacy"))
-    old.run("scale", "legacy=2")
-    expect(old.run("exec", "legacy[1]", "--", "echo", "hello").strip() == "hello", "exec printed something else")
+        old.run("run", job("visitor", AGENT, ["/bin/sh", "-c", script], volumes=[]))
+    until("the job's output", lambda: "second" in old.run("logs", "visitor"))
+    old.run("scale", "visitor=2")
+    expect(old.run("exec", "visitor[1]", "--", "echo", "hello").strip() == "hello", "exec printed something else")
     for command in ("cluster status", "node ls", "ps", "deployment ls", "service ls", "volume ls", "secret ls"):
         old.run(*command.split())
     expect("web" in old.run("compose", "-p", "notes", "ps"), "compose ps does not list the stack")
-    old.run("stop", "legacy", "--purge", "--yes")
-    until("the job's containers to stop", lambda: not any("legacy" in container for container in containers()))
+    old.run("stop", "visitor", "--purge", "--yes")
+    until("the job's containers to stop", lambda: not any("visitor" in container for container in containers()))
     passed(f"The {old.version} CLI and agent work with the upgraded managers")
 
 
-def without_idle_closes(results: list[Result]) -> list[Result]:
-    """Drops the one request with which each client finds that the old gateway has closed its idle connection.
+def without_idle_closes(results: list[Result], replacements: Counter[str]) -> list[Result]:
+    """Drops the one request with which each client finds that a replaced gateway has closed its idle connection.
 
     HTTP allows that at any time, and these clients do not look before they send. Such a request must have had no effect.
     """
     stored = set(request(AGENT, "/rows").content["rows"])
-    closes: dict[tuple[str, bool], Result] = {}
+    closes: Counter[tuple[str, bool]] = Counter()
+    kept = []
     for one in results:
+        client = (one.gateway, one.row is None)
         was_closed = one.error.startswith(("RemoteDisconnected", "BrokenPipeError", "ConnectionResetError"))
-        if one.reused and was_closed and one.row not in stored:
-            closes.setdefault((one.gateway, one.row is None), one)
-    passed(f"The old gateways closed {len(closes)} idle connections")
-    return [one for one in results if one not in closes.values()]
+        if one.reused and was_closed and one.row not in stored and closes[client] < replacements[one.gateway]:
+            closes[client] += 1
+        else:
+            kept.append(one)
+    passed(f"The replaced gateways closed {closes.total()} idle connections")
+    return kept
 
 
 def main() -> None:
@@ -223,41 +267,44 @@ def main() -> None:
     deploy(old)
     upgrade_data.deploy(old.run)
     upgrade_fenced.deploy(old.run)
+    upgrade_processes.deploy(old.run)
     remove_stack_with_new_cli(old, new)
     before = containers()
+    processes = upgrade_processes.pids()
     versions = old.job_versions()
-    initial_version = cluster_version(old)
+    expect_no_change(new, versions)
+    passed(f"The {new.version} CLI changes no job on managers of release {old.version}")
     gateway_load = Load(["m1", "m2"])
     ingress_load = Load(["m3", AGENT], port=INGRESS_PORT)
     writer = Writer(old)
 
-    upgrade_managers(new)
-    expect_one_revision(new, initial_version)
+    upgrade = Upgrade(old, new)
+    upgrade.replace_managers()
+    expect_one_revision(new)
     use_old_cli_and_agent(old)
-    expect(next_host(new) == AGENT, f"upgrade-plan does not name {AGENT}")
-    upgrade(AGENT, new)
+    upgrade.install(upgrade.next_host({AGENT}), new)
     expect_untouched("The upgrade", before)
-    # As the next package does. This time, the kernel and the watchdogs enforce the leases meanwhile.
+    # The new agent must also resume from the records that it has written about the old one's tasks.
     kill(AGENT, signal.SIGTERM)
     start(AGENT)
     until_healthy()
 
     for cli in (new, old):
-        cli.compose_up()
-        upgrade_data.up(cli.run)
-        expect(cli.job_versions() == versions, f"compose up with the {cli.version} CLI changed a job")
-    expect_one_revision(new, initial_version)
+        expect_no_change(cli, versions)
+    expect_one_revision(new)
     # A node that is wrongly declared down, or a lease that is no longer renewed, shows only after this time.
     time.sleep(upgrade_fenced.time_to_kill(options.lease))
     expect_untouched("Restarting an agent and applying the unchanged stack", before)
     upgrade_fenced.expect_enforced_and_reachable(new.run)
-    passed(f"None of {len(before)} containers was restarted by the upgrade, or by compose up with either CLI")
+    expect_equal("the process tasks", upgrade_processes.pids(), processes)
+    passed(f"None of {len(before)} containers and {len(processes)} processes was restarted")
 
     writer.stop_and_check()
-    results = without_idle_closes(gateway_load.stop()) + ingress_load.stop()
+    results = without_idle_closes(gateway_load.stop(), upgrade.changes) + ingress_load.stop()
     passed(expect_no_failures("The upgrade", results))
     passed(expect_rows_kept(AGENT, results))
     upgrade_data.update_and_check(new.run)
+    upgrade_processes.stop(new.run)
     passed(f"Afterwards, {compare_digests(new)}")
 
 

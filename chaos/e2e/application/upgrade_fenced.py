@@ -45,4 +45,4 @@ def expect_enforced_and_reachable(new: Command) -> None:
         watchdogs = run("on", host, "sh", "-c", "cat /run/quorate-fencing/*/*.watchdog").split()
         expect_equal(f"the number of watchdogs on {host}", len(watchdogs), len(KINDS))
         new("exec", f"fenced-stateful-{host}[0]", "--", "wget", "-qO-", f"stateless-{host}:8000/hosts")
-    passed("The single instances from before the upgrade have watchdogs, and still receive packets")
+    passed("The single instances from before the upgrade keep their watchdogs, and still receive packets")

@@ -5,8 +5,6 @@ set -euo pipefail
 # shellcheck source=chaos/scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../../scripts/lib.sh"
 
-RELEASE=0.5.0
-COMMIT=5faa2feb95e74f3f32ec95b5db1f8435a8f0cdcf
 out=$1
 
 case $2 in
@@ -16,10 +14,11 @@ case $2 in
         sources=$ROOT
         ;;
     released)
-        QUORATE=$("$ROOT/chaos/scripts/released.sh" $RELEASE)
+        QUORATE=$("$ROOT/chaos/scripts/released.sh")
+        commit=$("$ROOT/chaos/scripts/released.sh" --commit)
         sources=$(mktemp -d)
         trap 'rm -rf "$sources"' EXIT
-        git -C "$ROOT" archive $COMMIT | tar -x -C "$sources"
+        git -C "$ROOT" archive "$commit" | tar -x -C "$sources"
         ;;
     *) fail "name current or released" ;;
 esac

@@ -313,20 +313,6 @@ def a_reader_changes_nothing_and_sees_no_file(scene: Scene, tab: Tab) -> None:
     other.page.close()
 
 
-def an_older_cluster_has_stacks_without_sources(_: Scene, tab: Tab) -> None:
-    """A cluster's version cannot go back. The response is therefore replaced."""
-    with tab.page.expect_response("**/GetRaftStatus") as response:
-        tab.go("sources")
-    older = response.value.json() | {"clusterVersion": 3}
-    tab.page.route("**/GetRaftStatus", lambda route: route.fulfill(json=older))
-    tab.sees("Sources need cluster version 4")
-    expect(tab.button("Add source")).to_have_count(0)
-    tab.go(STACK)
-    tab.sees("web", within="Services")
-    expect(tab.named("Source")).to_have_count(0)
-    tab.page.unroute("**/GetRaftStatus")
-
-
 def removing_the_source_keeps_the_stack(scene: Scene, tab: Tab) -> None:
     tab.open_tab("Source")
     tab.act("Pause source", "source pause shop -n default")
@@ -353,7 +339,6 @@ STEPS = (
     a_second_source_shares_the_repository,
     a_secret_gets_a_new_value_from_a_file,
     a_reader_changes_nothing_and_sees_no_file,
-    an_older_cluster_has_stacks_without_sources,
     removing_the_source_keeps_the_stack,
 )
 

@@ -115,8 +115,8 @@ impl Host {
     }
 
     /// The CLI in a root shell of this host.
-    pub(crate) async fn cli(&self) -> Result<Cli> {
-        Cli::create("quorate".into(), self.path("/root"), self.enter()).await
+    pub(crate) fn cli(&self) -> Cli {
+        Cli { path: "quorate".into(), dir: self.path("/root"), prefix: self.enter() }
     }
 
     /// A daemon on this host, which logs to `LOG.log` in the host's directory.

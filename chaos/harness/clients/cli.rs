@@ -11,11 +11,10 @@ use tokio::process::Command;
 /// Timeout of one command.
 const LIMIT: Duration = Duration::from_secs(180);
 
-/// One version of the CLI, and the place where it runs.
+/// The CLI, and the place where it runs.
 #[derive(Clone, Debug)]
 pub(crate) struct Cli {
     pub(crate) path: PathBuf,
-    pub(crate) version: String,
     /// The working directory of the commands.
     pub(crate) dir: PathBuf,
     /// A command prefix that ends with the arguments of `env`.
@@ -24,17 +23,9 @@ pub(crate) struct Cli {
 
 impl Cli {
     /// A CLI that keeps its contexts in `dir`.
-    pub(crate) async fn local(path: &Path, dir: &Path) -> Result<Self> {
+    pub(crate) fn local(path: &Path, dir: &Path) -> Self {
         let prefix = vec!["env".to_owned(), format!("XDG_CONFIG_HOME={}", dir.display())];
-        Self::create(path.to_owned(), dir.to_owned(), prefix).await
-    }
-
-    /// A CLI whose commands run in `dir`, after `prefix`.
-    pub(crate) async fn create(path: PathBuf, dir: PathBuf, prefix: Vec<String>) -> Result<Self> {
-        let cli = Self { path, version: String::new(), dir, prefix };
-        let printed = cli.run(&["--version"]).await?;
-        let version = printed.split_whitespace().nth(1).context("--version printed no version")?;
-        Ok(Self { version: version.to_owned(), ..cli })
+        Self { path: path.to_owned(), dir: dir.to_owned(), prefix }
     }
 
     /// Sets an environment variable.
@@ -64,13 +55,6 @@ impl Cli {
         let printed = self.run(&[args, &["-o", "json"]].concat()).await?;
         serde_json::from_str(&printed)
             .with_context(|| format!("{} printed {printed}", describe(&self.path, args)))
-    }
-
-    /// Runs a command that must fail and returns its standard error.
-    pub(crate) async fn error(&self, args: &[&str]) -> Result<String> {
-        let output = self.output(&self.path, args).await?;
-        ensure!(!output.status.success(), "{} should have failed", describe(&self.path, args));
-        Ok(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
     /// Runs a command and returns its exit code and all that it printed.

@@ -12,14 +12,6 @@ use crate::harness::system::process::find_on_path;
 /// Timeout of a Docker command.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The host name that the engine gave a container.
-///
-/// # Errors
-/// The engine does not respond.
-pub async fn hostname(container: &str) -> Result<String> {
-    Ok(run(&["inspect", "--format", "{{.Config.Hostname}}", container]).await?.trim().to_owned())
-}
-
 /// The engine's version.
 ///
 /// # Errors

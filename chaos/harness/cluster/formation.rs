@@ -38,12 +38,12 @@ impl Formation {
         }
         term.step("Forming the cluster", async |note| {
             let first = cluster.bed()?.host("m1")?;
-            let admin = first.cli().await?;
+            let admin = first.cli();
             let first = first.address;
             let mut tokens: Vec<String> = Vec::new();
             for index in 0..cluster.bed()?.hosts.len() {
                 let host = cluster.bed()?.hosts.get(index).context("a host is gone")?;
-                let site = Site::on(host).await?;
+                let site = Site::on(host);
                 let manager = host.name.starts_with('m');
                 let (verb, extra) = match tokens.get(usize::from(manager)) {
                     Some(token) => (format!("join --token {token} {first}"), [].as_slice()),

@@ -39,11 +39,10 @@ pub(crate) struct Site {
 
 impl Site {
     /// A test-bed host, on which a node uses the default paths.
-    pub(crate) async fn on(host: &Host) -> Result<Self> {
+    pub(crate) fn on(host: &Host) -> Self {
         let name = host.name.clone();
-        let cli = host.cli().await?;
         let restart = vec!["node".to_owned(), "run".to_owned()];
-        Ok(Self { name, address: host.address, data: host.path(DATA), cli, restart })
+        Self { name, address: host.address, data: host.path(DATA), cli: host.cli(), restart }
     }
 
     fn program(&self, cluster: &Cluster, args: &[String]) -> Program {
@@ -155,7 +154,7 @@ pub(crate) async fn form_on_loopback_with(
     let first = hosts.addresses.first().context("the cluster has no manager")?.to_string();
     let managers = (1_u8..).zip(hosts.addresses).map(|(number, address)| (format!("m{number}"), address));
     let agents = (1_u8..).zip(agents).map(|(number, address)| (format!("n{number}"), address));
-    let cli = Cli::local(&cluster.plan.quorate, cluster.directory()).await?.with("QUORATE_NETWORK", "off");
+    let cli = Cli::local(&cluster.plan.quorate, cluster.directory()).with("QUORATE_NETWORK", "off");
     let mut tokens: Vec<String> = Vec::new();
     for (name, address) in managers.chain(agents) {
         let manager = name.starts_with('m');

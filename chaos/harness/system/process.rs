@@ -53,11 +53,6 @@ impl Process {
         &self.program.name
     }
 
-    /// Sets the executable of the next start.
-    pub fn set_executable(&mut self, path: &Path) {
-        path.clone_into(&mut self.program.path);
-    }
-
     /// Sets the program of the next start.
     pub fn set_program(&mut self, program: Program) {
         self.program = program;

@@ -305,6 +305,7 @@ impl Map {
                 closed.ingress.clear();
                 closed.routes.clear();
                 closed.routes_with_rules.clear();
+                closed.latest_routes.clear();
                 self.services.insert(id, Arc::new(closed));
             }
         }

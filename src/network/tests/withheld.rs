@@ -1,4 +1,4 @@
-use quorate_proto::common::IngressPort;
+use quorate_proto::common::{HttpRoute, IngressPort};
 
 use super::sample;
 use crate::Desired;
@@ -30,4 +30,18 @@ fn the_largest_namespace_gives_way() {
         let surplus = withheld::surplus(&ports::plan(&publishing([(8000, 500), (9000, second)])), 100);
         assert_eq!(Vec::from_iter(surplus.iter().map(|one| one.ports.len())), expected);
     }
+}
+
+#[test]
+fn a_withheld_job_has_no_routes_in_any_of_the_maps_fields() {
+    let mut desired = sample(|map| {
+        for service in map.services.values_mut() {
+            for routes in [&mut service.routes, &mut service.routes_with_rules, &mut service.latest_routes] {
+                routes.push(HttpRoute::default());
+            }
+        }
+    });
+    desired.map.withhold(&[(String::new(), "web".to_owned())]);
+    let served = desired.map.services.values().map(|service| service.served_routes().len());
+    assert_eq!(Vec::from_iter(served), [0, 1]);
 }

@@ -59,7 +59,6 @@ async fn run(dir: &Path, input: Desired) -> io::Result<()> {
     let control = tasks.child("control");
     let status = watch::Sender::new(Status {
         build: initial.node.build.clone(),
-        accepts_changes: true,
         floating: floating::inherited_reports(&initial),
         ..Status::default()
     });

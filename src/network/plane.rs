@@ -192,7 +192,6 @@ impl DataPlane {
         self.status.send_if_modified(|status| {
             next.routes = metrics.unwrap_or_else(|| status.routes.clone());
             next.build.clone_from(&status.build);
-            next.accepts_changes = status.accepts_changes;
             next.draining.clone_from(&status.draining);
             next.floating.clone_from(&status.floating);
             next.floating_checks.clone_from(&status.floating_checks);

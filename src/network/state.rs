@@ -183,8 +183,6 @@ pub struct FloatingCheck {
 pub struct Status {
     /// [`Node::build`] at the daemon's start.
     pub build: String,
-    /// Whether the daemon takes changes to its input. One of an earlier release needs it whole.
-    pub accepts_changes: bool,
     /// The epoch and revision of the last processed map.
     pub applied: Option<(u64, u64)>,
     /// Withdrawn tasks with gateway requests in flight.
@@ -215,7 +213,7 @@ pub struct Status {
     pub traffic: Traffic,
     /// The node's part in each floating address.
     pub floating: Vec<FloatingReport>,
-    /// By floating address. They are kept apart, because an agent that was rolled back refuses a report with new fields.
+    /// By floating address. An agent and a daemon of 0.5.0 exchange them apart from the reports.
     pub floating_checks: BTreeMap<IpAddr, FloatingCheck>,
 }
 

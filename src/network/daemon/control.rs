@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -140,14 +139,11 @@ async fn relay(
     status: &watch::Sender<Status>,
 ) -> io::Result<()> {
     let (mut reader, mut writer) = stream.into_split();
-    let accepts_changes = AtomicBool::new(false);
-    let send =
-        protocol::send_changes(&mut writer, desired.clone(), || accepts_changes.load(Ordering::Relaxed));
+    let send = protocol::send_changes(&mut writer, desired.clone());
     let receive = async {
         loop {
             let next: Status =
                 serde_json::from_slice(&timeout(SILENCE, protocol::read(&mut reader)).await??)?;
-            accepts_changes.store(next.accepts_changes, Ordering::Relaxed);
             let outdated = is_replaceable(&desired.borrow(), &next);
             if next.applied.is_some() {
                 publish(status, next);
@@ -184,8 +180,8 @@ pub async fn status(dir: &Path) -> io::Result<Status> {
     Ok(serde_json::from_slice(&timeout(super::HEARTBEAT, protocol::read(&mut reader)).await??)?)
 }
 
-/// Stops the daemon of `dir` if it publishes one of the node's `control` addresses without knowing them, as that of an
-/// earlier release does. It would keep the manager from starting, and with it the agent that replaces the daemon.
+/// Stops the daemon of `dir` if it publishes one of the node's `control` addresses without knowing them, as after a
+/// change of the configuration. It would keep the manager from starting, and with it the agent that replaces the daemon.
 pub async fn free_control_ports(dir: &Path, control: &[SocketAddr]) {
     let Some(saved) = super::load(dir).filter(|saved| saved.node.config.control != control) else { return };
     let ports = plan::ports::plan(&saved);

@@ -5,7 +5,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use prost::Message as _;
 use quorate_proto::agent::{GatewayTls, NetworkMap, NetworkMapUpdate};
@@ -13,10 +12,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use crate::Desired;
-
-/// Decoding and planning a complete input take time in proportion to its size, and so does the pause that follows it.
-const PAUSE_PER_BYTE: Duration = Duration::from_nanos(250);
-const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(prost::Message)]
 #[prost(skip_debug)]
@@ -66,27 +61,18 @@ pub(super) fn decode(bytes: &[u8], previous: Option<&Desired>) -> io::Result<Des
     Ok(next)
 }
 
-/// Sends the current input and every later one, as changes if the daemon accepts them. Changes during the pause after a
-/// complete input share the next frame.
+/// Sends the current input, and then the changes to it.
 pub(super) async fn send_changes(
     stream: &mut (impl AsyncWrite + Unpin),
     mut desired: watch::Receiver<Desired>,
-    accepts_changes: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut sent = None;
     loop {
         let current = desired.borrow_and_update().clone();
-        let frame = match sent.as_ref().filter(|_| accepts_changes()) {
-            Some(before) => encode_changes(before, &current),
-            None => encode(&current),
-        };
+        let frame = sent.as_ref().map_or_else(|| encode(&current), |before| encode_changes(before, &current));
         sent = Some(current);
         write(stream, &frame).await?;
-        let pause = PAUSE_PER_BYTE.saturating_mul(u32::try_from(frame.len()).unwrap_or(u32::MAX));
         drop(frame);
-        if !accepts_changes() {
-            tokio::time::sleep(pause.min(MAX_PAUSE)).await;
-        }
         desired.changed().await.map_err(io::Error::other)?;
     }
 }
@@ -106,10 +92,12 @@ pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Ve
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     /// The revision and size of each frame for a map of `size` bytes that changes every 10 ms, 20 times.
-    async fn received(size: usize, accepts_changes: bool) -> (Vec<u64>, Vec<usize>) {
+    async fn received(size: usize) -> (Vec<u64>, Vec<usize>) {
         let map = NetworkMap { cluster_id: "x".repeat(size), ..NetworkMap::default() }.into();
         let desired = watch::Sender::new(Desired { map, ..Desired::default() });
         let (mut agent, mut daemon) = tokio::io::duplex(2 << 20);
@@ -124,7 +112,7 @@ mod tests {
             let mut last = None;
             while frames.last().is_none_or(|(revision, _)| *revision != 20) {
                 let frame = read(&mut daemon).await.unwrap();
-                let next = decode(&frame, last.as_ref().filter(|_| accepts_changes)).unwrap();
+                let next = decode(&frame, last.as_ref()).unwrap();
                 assert_eq!(next.map.head.cluster_id.len(), size);
                 frames.push((next.map.revision, frame.len()));
                 last = Some(next);
@@ -132,20 +120,14 @@ mod tests {
             frames.into_iter().unzip()
         };
         tokio::select! {
-            result = send_changes(&mut agent, desired.subscribe(), || accepts_changes) => panic!("{result:?}"),
+            result = send_changes(&mut agent, desired.subscribe()) => panic!("{result:?}"),
             ((), frames) = futures::future::join(change, receive) => frames,
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_earlier_daemon_gets_complete_maps_and_large_ones_are_coalesced() {
-        assert_eq!(received(10_000, false).await.0, Vec::from_iter(0..=20));
-        assert_eq!(received(1_000_000, false).await.0, [0, 20]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_current_daemon_gets_only_the_changes() {
-        let (revisions, sizes) = received(1_000_000, true).await;
+    async fn only_the_changes_follow_the_first_input() {
+        let (revisions, sizes) = received(1_000_000).await;
         assert_eq!(revisions, Vec::from_iter(0..=20));
         assert!(sizes[1..].iter().all(|size| *size < 10), "{sizes:?}");
     }

@@ -1,4 +1,4 @@
-//! The daemon's input on disk: a snapshot, which every release reads, and a journal of the changes since.
+//! The daemon's input on disk: a snapshot, and a journal of the changes since.
 //!
 //! A record of the journal is its length, its checksum and a frame of changes. The checksum is seeded with that of the snapshot,
 //! so the records of another snapshot are ignored like a torn one.
@@ -7,10 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use quorate_base::Clock;
-use quorate_base::time::Mono;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{files, protocol};
@@ -20,8 +18,6 @@ const SNAPSHOT: &str = "map";
 const JOURNAL: &str = "map-changes";
 /// The journal grows to the snapshot's size, or to this. Snapshots then cost no more than the changes between them.
 const MIN_JOURNAL_BYTES: usize = 64 << 10;
-/// An earlier release reads only the snapshot, so no change stays out of it for longer.
-const MAX_JOURNAL_AGE: Duration = Duration::from_secs(300);
 
 /// The input that the daemon in `dir` saved last, unless it is missing or damaged.
 #[must_use]
@@ -64,15 +60,8 @@ struct Journal {
     saved: Desired,
     seed: u64,
     free_bytes: usize,
-    first_record: Option<Mono>,
     /// Of the snapshot and the journal. A daemon that is being replaced may still write either.
     identities: [(u64, SystemTime); 2],
-}
-
-impl Journal {
-    fn is_old(&self) -> bool {
-        self.first_record.is_some_and(|at| Clock::system().monotonic().since(at) >= MAX_JOURNAL_AGE)
-    }
 }
 
 /// Saves the daemon's input.
@@ -97,7 +86,7 @@ impl Saver {
 
     /// Whether [`Self::save`] should be called even without a change.
     pub(crate) fn is_due(&self) -> bool {
-        self.journal.as_ref().is_none_or(Journal::is_old)
+        self.journal.is_none()
     }
 
     fn identities(&self) -> io::Result<[(u64, SystemTime); 2]> {
@@ -106,16 +95,12 @@ impl Saver {
 
     /// Returns `None` if a snapshot is needed instead. That also reports a failing disk.
     fn append(&self, mut journal: Journal, desired: &Desired) -> Option<Journal> {
-        // The tunnel and what tasks may reach must be current for an earlier release too. They rarely change.
-        let saved = &journal.saved.map;
-        let has_same_overlay = saved.head == desired.map.head && saved.peers == desired.map.peers;
-        if !has_same_overlay || journal.is_old() || self.identities().ok()? != journal.identities {
+        if self.identities().ok()? != journal.identities {
             return None;
         }
         let record = record(&protocol::encode_changes(&journal.saved, desired), journal.seed);
         journal.free_bytes = journal.free_bytes.checked_sub(record.len())?;
         journal.file.write_all(&record).and_then(|()| journal.file.sync_data()).ok()?;
-        journal.first_record.get_or_insert(Clock::system().monotonic());
         Some(Journal { saved: desired.clone(), identities: self.identities().ok()?, ..journal })
     }
 
@@ -130,7 +115,6 @@ impl Saver {
             saved: desired,
             seed: xxh3_64(&snapshot),
             free_bytes: snapshot.len().max(MIN_JOURNAL_BYTES),
-            first_record: None,
             identities: self.identities().map_err(failed)?,
         })
     }

@@ -1,7 +1,7 @@
 //! Asks other daemons to confirm this node's tasks, and confirms theirs.
 //!
 //! The datagrams go through the tunnel to the port of the path probes, which admits only nodes. No task can send from a
-//! node's address or publish that port. A refusal is silence, as from a daemon of an earlier release.
+//! node's address or publish that port. A refusal is silence.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -20,7 +20,7 @@ use crate::Desired;
 use crate::host::uplink::source_towards;
 use crate::plan::floating::Election;
 
-/// The length of a probe. It spans two advertisements of the slowest holder, which is one of release 0.4.
+/// The length of a probe. It spans several advertisements of a holder.
 const PROBE_TICKS: u32 = 7;
 /// The pause between the probes of a holder without a rival.
 const REST_TICKS: u32 = 20;

@@ -68,18 +68,21 @@ fn a_full_journal_gives_way_to_a_snapshot() {
 }
 
 #[test]
-fn new_settings_reach_the_snapshot_at_once() {
+fn new_settings_and_peers_are_saved() {
     let dir = tempfile::tempdir().unwrap();
     let mut saver = Saver::new(dir.path().to_owned());
     saver.save(sample(|_| {})).unwrap();
     assert!(!saver.is_due());
-    saver.save(sample(|map| map.settings.as_mut().unwrap().tunnel = "wireguard".into())).unwrap();
-    fs::remove_file(dir.path().join("map-changes")).unwrap();
-    assert!(load(dir.path()).unwrap().settings().is_wireguard());
+    let changed = sample(|map| {
+        map.settings.as_mut().unwrap().tunnel = "wireguard".into();
+        map.peers.get_mut(&2).unwrap().down = true;
+    });
+    saver.save(changed.clone()).unwrap();
+    assert_eq!(load(dir.path()).unwrap().map, changed.map);
 }
 
 #[test]
-fn the_snapshot_of_an_earlier_release_outdates_the_journal() {
+fn the_snapshot_of_another_daemon_outdates_the_journal() {
     let [dir, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let mut saver = Saver::new(dir.path().to_owned());
     [1, 2].into_iter().for_each(|revision| saver.save(at(revision)).unwrap());

@@ -4,6 +4,7 @@ mod applier;
 mod contact;
 mod duplicate;
 mod exchange;
+mod floor;
 mod history;
 mod link;
 mod redial;
@@ -23,7 +24,7 @@ use quorate_base::sync::lock;
 use quorate_base::{Backoff, Mono};
 use quorate_model::node::MAX_CONDITION;
 use quorate_model::task::cut;
-use quorate_model::{NodeCondition, NodeFacts};
+use quorate_model::{BelowFloor, NodeCondition, NodeFacts};
 use quorate_pki::{LeaderPath, Profile, Security};
 use quorate_runtime::innermost;
 use quorate_telemetry::metrics;
@@ -75,6 +76,10 @@ enum End {
     Redirected(Option<String>),
     /// The manager refused this agent or belongs to another cluster.
     Refused(String),
+    /// The cluster's version is below the floor, but its leader may be about to raise it.
+    Starting,
+    /// The cluster's version stays below the floor.
+    BelowFloor,
     /// The connection failed.
     Broken(String),
     /// An increment did not apply, so the complete set is needed.
@@ -85,8 +90,8 @@ impl End {
     /// The metric label.
     const fn label(&self) -> &'static str {
         match self {
-            Self::Redirected(_) => "redirected",
-            Self::Refused(_) => "refused",
+            Self::Redirected(_) | Self::Starting => "redirected",
+            Self::Refused(_) | Self::BelowFloor => "refused",
             Self::Broken(_) => "broken",
             Self::Gap(_) => "gap",
         }
@@ -96,6 +101,8 @@ impl End {
         match self {
             Self::Redirected(Some(leader)) => format!("redirected to {leader}"),
             Self::Redirected(None) => "no leader is known".to_owned(),
+            Self::Starting => "waiting for the leader to raise the cluster version".to_owned(),
+            Self::BelowFloor => BelowFloor::Cluster.to_string(),
             Self::Refused(reason) | Self::Broken(reason) | Self::Gap(reason) => reason.clone(),
         }
     }
@@ -119,6 +126,8 @@ pub(crate) struct Session {
     applier: Applier,
     /// The time over which the agents of a large cluster spread their dials when the session ends.
     spread: Mutex<Duration>,
+    /// Since when every welcome has had a cluster version below the floor.
+    below_floor_since: Mutex<Option<Mono>>,
 }
 
 impl Session {
@@ -147,6 +156,7 @@ impl Session {
             set: Mutex::default(),
             applier: Applier::default(),
             spread: Mutex::default(),
+            below_floor_since: Mutex::default(),
         }
     }
 
@@ -217,13 +227,13 @@ impl Session {
                     lock(&self.targets).prefer(leader);
                     if redirects <= MAX_REDIRECTS { wait } else { retry.next_delay() }
                 }
-                End::Refused(_) => {
+                End::Refused(_) | End::BelowFloor => {
                     let delay = refused.next_delay();
                     let retry_at = self.core.clock.monotonic().saturating_add(delay + PARALLEL_DIAL_DELAY);
                     self.contact.send_modify(|contact| contact.postpone(retry_at));
                     delay
                 }
-                End::Gap(_) => {
+                End::Gap(_) | End::Starting => {
                     lock(&self.targets).prefer(address);
                     retry.next_delay()
                 }
@@ -302,12 +312,12 @@ impl Session {
         }
     }
 
-    /// Whether a stream's first message is a welcome of this cluster with an acceptable fence.
+    /// Whether a stream's first message is a welcome of this cluster with an acceptable version and fence.
     fn is_valid_welcome(&self, (_, first): &Opened) -> bool {
         let session_response::Body::Welcome(welcome) = first else { return false };
         let cluster = Arc::clone(&self.core.ledger.read().cluster);
         let is_own_cluster = cluster.is_empty() || *cluster == *welcome.cluster_id;
-        is_own_cluster && self.check_leader(welcome).is_ok()
+        is_own_cluster && !floor::is_below_floor(welcome) && self.check_leader(welcome).is_ok()
     }
 
     /// The learned and the configured addresses of managers.
@@ -342,6 +352,7 @@ impl Session {
         let news = known.insert(reason.clone());
         match end {
             End::Refused(_) => tracing::error!(reason, "the manager refused this agent"),
+            End::BelowFloor if news => tracing::error!(reason, "no session; tasks keep running"),
             End::Broken(_) | End::Gap(_) if news => tracing::warn!(reason, "no session; tasks keep running"),
             _ => tracing::debug!(reason, "no session"),
         }
@@ -419,8 +430,13 @@ impl Session {
         let endpoint = endpoint.map_err(|error| broken("cannot dial", &error))?;
         let channel =
             endpoint.connect().await.map_err(|error| broken("cannot connect", &innermost(&error)))?;
-        let link = Link::open(channel, LeaderPath::Direct, hello).await;
-        link.map_err(|status| End::Broken(status.message().to_owned()))
+        self.link(channel, LeaderPath::Direct, hello).await
+    }
+
+    /// Opens a stream over a connection.
+    async fn link(&self, channel: Channel, path: LeaderPath, hello: Hello) -> Result<Link, End> {
+        self.check_release(&channel).await?;
+        Link::open(channel, path, hello).await.map_err(|status| End::Broken(status.message().to_owned()))
     }
 
     /// The current node facts.
@@ -453,11 +469,10 @@ impl Session {
             cluster_id: contents.cluster.to_string(),
             fence: Some(contents.fence),
             position: contents.position,
-            standby: false,
-            shares_specs: true,
             caches_specs: true,
             boot_id: crate::task::lease::boot_id().to_owned(),
             holds_set: lock(&self.set).is_whole(),
+            ..Hello::default()
         }
     }
 
@@ -495,13 +510,14 @@ impl Session {
                 welcome.cluster_id
             )));
         }
-        self.check_leader(&welcome)?;
         let heartbeat =
             welcome.heartbeat.map(|sent| link::span(sent.seconds, sent.nanos)).filter(|span| !span.is_zero());
         let heartbeat =
             heartbeat.ok_or_else(|| End::Broken("the welcome has no heartbeat interval".to_owned()))?;
         let lease =
             welcome.lease.map(|sent| link::span(sent.seconds, sent.nanos)).unwrap_or_default().max(heartbeat);
+        self.check_version(&welcome, lease)?;
+        self.check_leader(&welcome)?;
         self.follow_leader(&welcome).await;
         let ((), change) = self.core.ledger.change(|contents| {
             contents.cluster = welcome.cluster_id.into();
@@ -510,7 +526,6 @@ impl Session {
                 contents.managers = welcome.managers;
             }
         });
-        self.core.runtimes.follow_version(welcome.cluster_version);
         Ok(Welcome { leader: welcome.leader, heartbeat, lease, recorded: change })
     }
 

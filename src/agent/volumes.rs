@@ -35,7 +35,7 @@ mod takeover;
 mod transfers;
 mod witness;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -68,7 +68,6 @@ pub use self::offers::check_classes;
 pub(crate) use self::pause::{Paused, Pauses};
 pub(crate) use self::runs::Run;
 use self::runs::Runs;
-use self::shelter::Shelters;
 use self::synchronous::Disks;
 pub use self::synchronous::{sync_hazard, sync_obstacle};
 use self::takeover::Takeovers;
@@ -107,7 +106,8 @@ pub(crate) struct Volumes {
     reports_done: watch::Sender<u64>,
     manifests: Manifests,
     runs: Runs,
-    shelters: Shelters,
+    /// The volumes that could not be sheltered, until the agent restarts.
+    failed_shelters: Mutex<BTreeSet<String>>,
     takeovers: Takeovers,
     pub(crate) pauses: Pauses,
     clock: Clock,
@@ -177,7 +177,7 @@ impl Volumes {
             reports_done: watch::Sender::new(0),
             manifests: Manifests::default(),
             runs: Runs::default(),
-            shelters: Shelters::default(),
+            failed_shelters: Mutex::default(),
             takeovers: Takeovers::load(&root),
             own_dirs,
             pauses: Pauses::default(),

@@ -72,7 +72,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_base::{Clock, Timestamp};
-use quorate_model::{ClusterVersion, ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
+use quorate_model::{ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::agent::{HeldImage, ResolveOrder};
 use quorate_wire::common::{ContainerImage, ContainerStats, ProcessList};
 use quorate_wire::status::ApiError;
@@ -506,10 +506,6 @@ impl Runtime for DockerRuntime {
 
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.follow())
-    }
-
-    fn follow_version(&self, version: ClusterVersion) {
-        self.gates.follow_version(version);
     }
 
     fn list<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<Vec<Unit>, Fault>> {

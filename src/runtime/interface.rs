@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use nix::sys::signal::Signal;
 use prost::bytes::Bytes;
-use quorate_model::{ClusterVersion, ContainerSpec, RuntimeKind, StopPolicy, TaskId};
+use quorate_model::{ContainerSpec, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::agent::{HeldImage, ResolveOrder};
 use quorate_wire::common::{ContainerImage, ContainerStats, ProcessList};
 use quorate_wire::status::{ApiError, Reason};
@@ -41,9 +41,6 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
-
-    /// Learns the cluster's version, which decides whether new containers must suit an older agent.
-    fn follow_version(&self, _version: ClusterVersion) {}
 
     /// Lists the containers of `owner`, for adoption and orphan removal.
     fn list<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<Vec<Unit>, Fault>>;

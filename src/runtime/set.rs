@@ -146,13 +146,6 @@ impl Runtimes {
         join_all(probes).await;
     }
 
-    /// See [`Runtime::follow_version`].
-    pub fn follow_version(&self, version: u32) {
-        for runtime in self.all.values() {
-            runtime.follow_version(quorate_model::ClusterVersion(version));
-        }
-    }
-
     /// Tracks availability until cancelled.
     pub async fn monitor(&self, mut rng: Rng) {
         let watches =

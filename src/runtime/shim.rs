@@ -9,7 +9,6 @@ pub(crate) mod cgroup;
 pub(crate) mod launch;
 pub(crate) mod log;
 pub(crate) mod reaper;
-mod terminal;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -236,9 +235,6 @@ pub(crate) fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
     if args.next_if(|first| first == launch::FLAG).is_some() {
         return launch::main(args);
-    }
-    if args.next_if(|first| first == terminal::TERMINAL).is_some() {
-        return terminal::become_command(args);
     }
     let (Some(dir), None) = (args.next().map(PathBuf::from), args.next()) else {
         eprintln!("usage: agent-shim DIR (an internal command of the agent)");

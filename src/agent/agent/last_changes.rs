@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use quorate_runtime::within;
 use quorate_wire::agent::{ReportShutdownRequest, ReportShutdownResponse};
-use tonic::Code;
 use tracing::{info, warn};
 
 use super::Agent;
@@ -64,10 +63,6 @@ impl Agent {
                 .await
             {
                 Ok(response) => return response,
-                // An older leader makes no last update.
-                Err(status) if status.code() == Code::Unimplemented => {
-                    return ReportShutdownResponse::default();
-                }
                 Err(status) => tracing::debug!(error = status.message(), "cannot report the shutdown"),
             }
             self.core.clock.sleep(POLL).await;

@@ -27,7 +27,7 @@ use crate::leader::{Route, SessionState};
 const TIMEOUT: Duration = Duration::from_secs(45);
 /// A pull of a public image needs no manager, so it does not wait long for one.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// An older manager sends all volume orders in one message.
+/// The limit of a response. The orders for disks and an image's configuration are not sent in pages.
 const MAX_BYTES: usize = 64 << 20;
 
 /// Calls the manager that holds the agent's session.
@@ -135,7 +135,6 @@ impl ImageSource for StorageClient {
             let call = self.call(|mut rpc| Box::pin(async move { rpc.get_registry_login(request).await }));
             match tokio::time::timeout(LOGIN_TIMEOUT, call).await.unwrap_or_else(|_| Err(lost())) {
                 Ok(response) => Ok(RegistrySecret::new(&response.login)),
-                Err(status) if is_from_older_leader(&status) => Ok(None),
                 Err(status) => {
                     Err(Fault::unavailable(format!("waiting for the registry login: {}", status.message())))
                 }
@@ -156,11 +155,7 @@ impl ImageSource for StorageClient {
         let broken = |status: Status| Fault::transient(status.message());
         Box::pin(async move {
             let opened = self.call(|mut rpc| Box::pin(async move { rpc.copy_image(request).await })).await;
-            let mut messages = match opened {
-                Ok(messages) => messages,
-                Err(status) if is_from_older_leader(&status) => return Ok(None),
-                Err(status) => return Err(broken(status)),
-            };
+            let mut messages = opened.map_err(broken)?;
             let Some(first) = messages.message().await.map_err(broken)? else { return Ok(None) };
             let chunks = messages.map_ok(|message| message.data).map_err(broken).boxed();
             Ok(Some(ImageCopy { node: first.node, configuration: first.configuration, chunks }))
@@ -170,11 +165,6 @@ impl ImageSource for StorageClient {
 
 fn lost() -> Status {
     Status::unavailable("no manager responded")
-}
-
-/// A leader of 0.3.0 or earlier has neither logins nor copies.
-fn is_from_older_leader(status: &Status) -> bool {
-    status.code() == Code::Unimplemented
 }
 
 fn fetch_fault(image: &str, status: &Status) -> Fault {

@@ -13,16 +13,14 @@ use quorate_wire::agent::{
 use quorate_wire::common::TunnelFault;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use super::Network;
 use super::withdrawals::Withdrawals;
 use crate::leader::SessionState;
 
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(3));
-/// A leader of an earlier release sends the map as one message.
-const MAX_BYTES: usize = 128 << 20;
 
 pub(super) struct Feed {
     pub(super) network: Network,
@@ -38,10 +36,10 @@ impl Feed {
         loop {
             let state = session.borrow_and_update().clone();
             let follow = async {
-                if let SessionState::Connected { address, .. } = &state {
-                    self.follow(address).await;
+                match &state {
+                    SessionState::Connected { address, .. } => self.follow(address).await,
+                    _ => std::future::pending().await,
                 }
-                std::future::pending::<()>().await;
             };
             tokio::select! {
                 () = follow => {}
@@ -57,17 +55,15 @@ impl Feed {
         self.network.following.send_replace(false)
     }
 
-    /// Returns if the leader is of a release without networks.
+    /// Runs until cancelled.
     async fn follow(&self, address: &str) {
         let mut failures = 0;
         loop {
-            match Box::pin(self.stream(address)).await {
-                Err(status) if status.code() == Code::Unimplemented => return,
-                // Earlier failures are normal while leadership moves.
-                Err(status) if failures == 6 => {
-                    tracing::warn!(address, error = status.message(), "no network map")
-                }
-                _ => {}
+            // Earlier failures are normal while leadership moves.
+            if let Err(status) = Box::pin(self.stream(address)).await
+                && failures == 6
+            {
+                tracing::warn!(address, error = status.message(), "no network map");
             }
             failures = if self.stop_following() { 0 } else { failures + 1 };
             tokio::time::sleep(RETRY.nominal(failures)).await;
@@ -86,7 +82,7 @@ impl Feed {
         });
         let (outbound, requests) = mpsc::channel(16);
         let receive = async {
-            let mut client = NetworkMapServiceClient::new(channel).max_decoding_message_size(MAX_BYTES);
+            let mut client = NetworkMapServiceClient::new(channel);
             let mut inbound = client.sync_network(ReceiverStream::new(requests)).await?.into_inner();
             let mut parts = PartJoiner::default();
             while let Some(response) = inbound.message().await? {

@@ -35,13 +35,6 @@ pub(crate) fn gather(
 
 fn capabilities() -> BTreeSet<String> {
     let mut all = capability::supported();
-    all.insert(capability::PREPARATION.to_owned());
-    all.insert(capability::CONTROL.to_owned());
-    all.insert(capability::ENGINE_OUTAGE.to_owned());
-    all.insert(capability::RETURNS.to_owned());
-    all.insert(capability::COMPACT_MIRROR.to_owned());
-    all.insert(capability::SOURCES.to_owned());
-    all.insert(capability::SOURCE_INPUTS.to_owned());
     all.extend(
         quorate_runtime::emulators::installed().iter().flatten().map(|one| capability::emulation(one)),
     );

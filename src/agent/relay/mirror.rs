@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::pipe::{self, Piece};
+use quorate_model::BelowFloor;
 use quorate_wire::agent::{CopyResult, MirrorMode, MirrorOrder, relay_request};
 use quorate_wire::status::{ApiError, Reason};
 
@@ -47,6 +48,10 @@ fn is_first_copy(order: &MirrorOrder) -> bool {
 
 impl Relays {
     pub(super) async fn mirror(&self, order: MirrorOrder, mut link: Link<'_>) -> Result<(), Ended> {
+        if !order.compact {
+            let refusal = BelowFloor::Agents(vec!["of the other node".to_owned()]);
+            return Err(ApiError::new(Reason::Unsupported, refusal.to_string()).into());
+        }
         let (pieces, input) = pipe::reader();
         let (output, mut chunks) = pipe::writer();
         let peer = Peer { input: Box::new(input), output: Box::new(output) };

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_model::{Epoch, RuntimeKind, image::namespace_of};
+use quorate_model::{Epoch, RuntimeKind};
 use quorate_runtime::{Fault, FaultClass, Owner, Runtime, Unit, Work};
 use quorate_wire::agent::relay_request::Body;
-use quorate_wire::agent::{AssignedTask, CopyResult, HeldImage, PullFailure, PullOrder, PullPurpose};
+use quorate_wire::agent::{
+    AssignedTask, Assignment, CopyResult, HeldImage, PullFailure, PullOrder, PullPurpose,
+};
 use quorate_wire::status::{ApiError, Reason};
 
 use super::link::Progress;
@@ -16,16 +18,23 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Relays {
     pub(super) async fn pull(&self, order: PullOrder, outbound: &Outbound) -> Result<(), Ended> {
-        let purpose = order.purpose();
-        let containers = self.containers(order)?;
+        let is_spare = match order.purpose() {
+            PullPurpose::Run => false,
+            PullPurpose::Keep => true,
+            PullPurpose::Unspecified => {
+                let message = "this agent does not support the purpose of the pull: upgrade it";
+                return Err(ApiError::new(Reason::Unsupported, message).into());
+            }
+        };
+        let containers = self.containers(order.tasks, is_spare)?;
         let progress = Progress::default();
         let work = async {
             let mut result = CopyResult::default();
             for work in &containers {
-                match purpose {
-                    PullPurpose::Run => Box::pin(self.prepare(work, &progress)).await?,
-                    PullPurpose::Keep => result = Box::pin(self.keep(work, &progress)).await?,
-                    PullPurpose::Unspecified => self.pull_public_image(work, &progress).await?,
+                if is_spare {
+                    result = Box::pin(self.keep(work, &progress)).await?;
+                } else {
+                    Box::pin(self.prepare(work, &progress)).await?;
                 }
             }
             Ok::<_, Fault>(result)
@@ -37,9 +46,6 @@ impl Relays {
         };
         let result = match result {
             Ok(result) => result,
-            Err(fault) if purpose == PullPurpose::Unspecified => {
-                return Err(ApiError::new(Reason::TransferFailed, fault.message).into());
-            }
             Err(Fault { class, cause, message }) => {
                 let permanent = class == FaultClass::Permanent;
                 let throttled = class == FaultClass::Throttled;
@@ -52,12 +58,11 @@ impl Relays {
     }
 
     /// The containers of an order's tasks. The images of those that are about to run are protected from now on.
-    fn containers(&self, order: PullOrder) -> Result<Vec<Work>, ApiError> {
+    fn containers(&self, tasks: Vec<Assignment>, is_spare: bool) -> Result<Vec<Work>, ApiError> {
         let owner = Owner { cluster: self.core.ledger.read().cluster.clone(), node: self.node.clone() };
         let epoch = Epoch(self.core.ledger.read().fence.epoch);
-        let is_spare = order.purpose() == PullPurpose::Keep;
         let mut all = Vec::new();
-        for assignment in order.tasks {
+        for assignment in tasks {
             let task = AssignedTask::try_from(assignment)
                 .map_err(|invalid| ApiError::invalid(Reason::ArgumentInvalid, "the task", invalid))?;
             let Some(workload) = &task.workload else { continue };
@@ -120,17 +125,6 @@ impl Relays {
         let configuration =
             configuration.ok_or_else(|| Fault::permanent("the image is for another platform"))?;
         Ok(CopyResult { configuration, fetched: true, ..CopyResult::default() })
-    }
-
-    /// An older leader gives a node secrets and uploads only for its own tasks.
-    async fn pull_public_image(&self, work: &Work, progress: &Progress) -> Result<(), Fault> {
-        let is_upload = work.spec.image.as_deref().and_then(namespace_of).is_some();
-        let is_public =
-            work.spec.runtime == RuntimeKind::Docker && !is_upload && work.spec.registry_secret().is_none();
-        match self.runtime_of(work) {
-            Ok(runtime) if is_public => self.pull_image(runtime.as_ref(), work, progress).await,
-            _ => Ok(()),
-        }
     }
 
     async fn pull_image(&self, runtime: &dyn Runtime, work: &Work, progress: &Progress) -> Result<(), Fault> {

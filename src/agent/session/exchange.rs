@@ -312,7 +312,6 @@ impl Session {
         self.advance(heard.position);
         self.contact.send_modify(Contact::acknowledged);
         self.learn(std::mem::take(&mut heard.managers));
-        self.worker.follow_version(heard.cluster_version);
         self.core.orphans.expire(|unit| heard.replaced_orphans.contains(&unit.to_string()));
         exchange.stretch = heard.stretch.max(1);
         self.core.lease.follow_copies(&heard);

@@ -1,7 +1,6 @@
 //! Keeps the agent from obeying an older state than it has seen.
 
 use quorate_base::sync::lock;
-use quorate_model::Feature;
 use quorate_wire::agent::{StatePosition, Welcome, has_outgrown, is_older_state};
 
 use super::set::Set;
@@ -14,15 +13,9 @@ impl Session {
         if self.is_outgrown_by(welcome) {
             return Ok(());
         }
-        let fence = welcome.fence.unwrap_or_default();
-        self.check_fence(fence)?;
+        self.check_fence(welcome.fence.unwrap_or_default())?;
         let Some(seen) = self.core.ledger.read().position else { return Ok(()) };
-        let is_older = match welcome.position {
-            Some(position) => is_older_state(&position, &seen),
-            // Leaders show positions from version 4 on, so this one is from before the upgrade.
-            None => fence.epoch == seen.epoch && welcome.cluster_version < Feature::LeaderPositions.since().0,
-        };
-        if is_older {
+        if welcome.position.is_some_and(|position| is_older_state(&position, &seen)) {
             return Err(End::Broken(format!(
                 "the state of manager {} is older than revision {} of term {}, which this agent has seen",
                 welcome.leader, seen.revision, seen.term

@@ -12,10 +12,9 @@ use prost::bytes::Bytes;
 use quorate_pki::LeaderPath;
 use quorate_wire::agent::proxy_service_client::ProxyServiceClient;
 use quorate_wire::agent::{FindLeaderRequest, FindLeaderResponse, session_response};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
-use super::link::Link;
 use super::{HANDSHAKE_TIMEOUT, Handover, Opened, Session};
 
 /// Larger than a jumbo frame, so that a path that drops large packets fails the test.
@@ -78,7 +77,7 @@ impl Session {
     }
 
     async fn open_over(&self, channel: Channel, path: LeaderPath) -> Option<Opened> {
-        let mut link = Link::open(channel, path, self.hello()).await.ok()?;
+        let mut link = self.link(channel, path, self.hello()).await.ok()?;
         let first = link.next().await.ok()?;
         Some((link, first))
     }
@@ -164,12 +163,7 @@ impl Session {
 
     async fn test_path(&self, leader: &str, path: LeaderPath) -> Option<Candidate> {
         let found = self.connection(leader, path)?;
-        let works = match find_leader(&found).await {
-            Ok(response) => response.is_leader,
-            // That is how a leader of 0.3.0 or earlier responds.
-            Err(status) => status.code() == Code::Unimplemented,
-        };
-        works.then_some(found)
+        find_leader(&found).await.ok()?.is_leader.then_some(found)
     }
 
     fn connection(&self, address: &str, path: LeaderPath) -> Option<Candidate> {

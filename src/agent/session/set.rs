@@ -118,14 +118,9 @@ impl Set {
         }
         let mut changes =
             Changes { fence: message.fence.unwrap_or_default(), complete, ..Changes::default() };
-        let mut last: Decoded = None;
         for mut assignment in message.assignments {
-            let has_spec = assignment.same_spec || assignment.spec.is_some();
-            if let Some(spec) = assignment.spec.take() {
-                last = Some(Workload::try_from(spec).map(Arc::new));
-            }
             let spec = match assignment.spec_id {
-                0 => last.clone().filter(|_| has_spec),
+                0 => assignment.spec.take().map(|spec| Workload::try_from(spec).map(Arc::new)),
                 _ => self.bind(&mut assignment)?,
             };
             self.assign(assignment, spec, &mut changes)?;
@@ -207,21 +202,6 @@ mod tests {
             set_hash: set_hash(after.iter().map(|id| (TaskId(*id), wanted(TaskState::Running)))),
             ..AssignmentSet::default()
         }
-    }
-
-    #[test]
-    fn a_shared_spec_is_the_last_one_of_the_message() {
-        let mut sent = message(0, &[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4, 5]);
-        for (at, single_instance) in [(1, false), (2, true)] {
-            sent.assignments[at].spec =
-                Some(quorate_wire::agent::TaskSpec { single_instance, ..Default::default() });
-        }
-        sent.assignments[0].same_spec = true;
-        sent.assignments[4].same_spec = true;
-        let tasks = Set::default().take(sent, true).unwrap().assigned;
-        let specs: Vec<_> =
-            tasks.iter().map(|task| Some(task.workload.as_ref()?.spec.single_instance)).collect();
-        assert_eq!(specs, [None, Some(false), Some(true), None, Some(true)]);
     }
 
     #[test]

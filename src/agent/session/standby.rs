@@ -153,7 +153,7 @@ impl Session {
                     };
                     match next {
                         Ok(first @ session_response::Body::Welcome(_)) => return (link, first),
-                        // This manager's version does not support standby streams.
+                        // A redirect or a refusal.
                         Ok(_) => End::Redirected(None),
                         Err(end) => end,
                     }

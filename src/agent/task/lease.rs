@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 use quorate_base::{Clock, Mono};
 use quorate_model::fencing::{InstanceLease, extension, instance_lease, prompt_grace};
-use quorate_model::{ClusterVersion, TaskId, TaskState};
+use quorate_model::{TaskId, TaskState};
 pub(crate) use quorate_network::fencing::boot_id;
 use quorate_network::fencing::{Filter, Instance, Leases, Promises, Store, uptime};
 use quorate_runtime::{Sandbox, Unit};
@@ -50,7 +50,7 @@ struct State {
     requested: Option<Mono>,
     /// The tasks that have ended for the managers, but may still run.
     ending: BTreeSet<u64>,
-    /// Below cluster version 4 an earlier release can take over, which would renew nothing that is published.
+    /// Whether `leases` has the node lease, which the daemon needs. It comes from a leader, or from published leases.
     may_publish: bool,
     has_publish_failed: bool,
 }
@@ -111,14 +111,12 @@ impl Lease {
         self.store.clone()
     }
 
-    /// Learns the cluster version.
-    pub(crate) fn follow_version(&self, version: u32) {
-        self.change(|state| state.may_publish |= version >= ClusterVersion::V4.0);
-    }
-
     /// Notes that a leader was just heard. `stretch` is that of its wait for heartbeats.
     pub(crate) fn follow_leader(&self, node_lease: Duration, stretch: u32) {
-        self.change(|state| state.leases.node_lease = node_lease);
+        self.change(|state| {
+            state.leases.node_lease = node_lease;
+            state.may_publish = true;
+        });
         if let Some(store) = &self.store {
             store.set_leader_until(self.now().saturating_add(node_lease.saturating_mul(stretch)));
         }

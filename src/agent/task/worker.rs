@@ -9,7 +9,7 @@ mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use futures::FutureExt as _;
@@ -65,8 +65,6 @@ pub(crate) struct Worker {
     intents: Mutex<BTreeMap<TaskId, watch::Sender<Intent>>>,
     /// When this agent started.
     started: Timestamp,
-    /// The highest cluster version seen since then.
-    version: AtomicU32,
     /// See [`Worker::verify_next_set`].
     verifies_next_set: AtomicBool,
     /// The epoch of the last complete set. Until there is one, no container counts as an orphan.
@@ -82,7 +80,6 @@ impl Worker {
         let synced_epoch = watch::Sender::new(None);
         Self {
             started: core.clock.now(),
-            version: AtomicU32::new(1),
             verifies_next_set: AtomicBool::new(false),
             core,
             node,
@@ -111,23 +108,6 @@ impl Worker {
     /// The number of tasks in the ledger.
     pub(crate) fn count(&self) -> usize {
         self.core.ledger.read().tasks.len()
-    }
-
-    /// Tells the runtimes the cluster version. Reports health again when it rises, because version 1 discards that.
-    pub(crate) fn follow_version(&self, version: u32) {
-        self.core.runtimes.follow_version(version);
-        self.core.lease.follow_version(version);
-        self.core.volumes.iter().for_each(|volumes| volumes.follow_version(version));
-        if self.version.fetch_max(version, Relaxed) >= version {
-            return;
-        }
-        let tasks: Vec<TaskId> = self.core.ledger.read().tasks.keys().copied().collect();
-        for task in tasks {
-            self.core.amend(task, |status| {
-                let discarded = status.health.is_some() || status.unknown;
-                TaskStatus { seq: status.seq.saturating_add(discarded.into()), ..status }
-            });
-        }
     }
 
     /// Records and reports an event without changing the task's state.

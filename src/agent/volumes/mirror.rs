@@ -33,12 +33,8 @@ const COMMIT: u8 = 2;
 
 // The flags with which the sender responds to each digest.
 const WANTS_MANIFEST: u8 = 1;
+/// Always set. A receiver of 0.5.0 requires it.
 const COMPACT: u8 = 2;
-
-/// An agent was replaced by an older one after the leader had chosen the form. Nothing has changed yet.
-fn other_form() -> ApiError {
-    failure("the other node uses another form of the mirror: try again")
-}
 
 pub(crate) fn failure(cause: impl Display) -> ApiError {
     ApiError::new(Reason::TransferFailed, cause.to_string())

@@ -4,15 +4,11 @@
 //! exchanged for one that has only such a link. It stays below the engine's root, and so on the same disk, and running
 //! containers notice nothing.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::{fs, io};
 
 use quorate_base::durable::{sync_directory, sync_parent};
 use quorate_base::sync::lock;
-use quorate_model::ClusterVersion;
 use quorate_runtime::Fault;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
@@ -24,14 +20,6 @@ use super::{Turn, Volumes, blocking};
 /// Beside the engine's `volumes`, which the engine compares as a prefix, so it must start differently. This is a storage format.
 const SHELTER: &str = "quorate-volumes";
 const DATA: &str = "_data";
-
-#[derive(Debug, Default)]
-pub(super) struct Shelters {
-    /// An agent of an earlier cluster version could not delete such a volume.
-    is_allowed: AtomicBool,
-    /// The volumes for which it has failed, until the agent restarts.
-    failed: Mutex<BTreeSet<String>>,
-}
 
 /// The two directories of a volume whose mount point is `ROOT/volumes/NAME/_data`.
 struct Places {
@@ -112,15 +100,11 @@ impl Held {
 }
 
 impl Volumes {
-    pub(crate) fn follow_version(&self, version: u32) {
-        self.shelters.is_allowed.store(ClusterVersion(version) >= ClusterVersion::V5, Relaxed);
-    }
-
     /// Shelters a volume that needs it, unless a transfer is using its present path.
     pub(super) async fn shelter(&self, turn: &Turn, name: &str) {
         let Some(mut held) = self.get(name).filter(Held::needs_shelter) else { return };
-        let has_failed = lock(&self.shelters.failed).contains(name);
-        if !self.shelters.is_allowed.load(Relaxed) || has_failed || self.has_transfer(name) {
+        let has_failed = lock(&self.failed_shelters).contains(name);
+        if has_failed || self.has_transfer(name) {
             return;
         }
         let mount_point = PathBuf::from(&held.path);
@@ -138,7 +122,7 @@ impl Volumes {
                 tracing::warn!(volume = name, %fault, "cannot protect the volume from docker system prune")
             }
         }
-        lock(&self.shelters.failed).insert(name.to_owned());
+        lock(&self.failed_shelters).insert(name.to_owned());
     }
 
     /// Deletes a volume of the engine with its data, sheltered or not.

@@ -81,7 +81,6 @@ impl Volumes {
                 volumes,
                 deleted,
                 found,
-                known: known.orders.clone().filter(|_| known.orders_hash == 0 && !is_urgent),
                 known_hash: Some(if is_urgent { 0 } else { known.orders_hash }),
                 ..SyncVolumesRequest::default()
             };

@@ -26,7 +26,6 @@ use quorate_network::fencing::Store;
 use quorate_runtime::{Fault, within};
 use quorate_wire::agent::{DiskOrder, DiskRole, DiskStatus, SyncDisksRequest, SyncDisksResponse};
 use tokio::sync::watch;
-use tonic::Code;
 
 pub(super) use self::device::shut_down;
 use self::files::Files;
@@ -281,8 +280,6 @@ impl Disks {
                     self.follow(response);
                     delays.reset();
                 }
-                // An earlier release leads, and may be upgraded.
-                Err(status) if status.code() == Code::Unimplemented => self.clock.sleep(PROBE_INTERVAL).await,
                 Err(status) => {
                     tracing::debug!(error = status.message(), "cannot report the node's synchronous disks");
                     let is_idle = self.conditions.borrow().is_empty();

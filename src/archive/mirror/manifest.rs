@@ -12,8 +12,6 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::sync::Arc;
 
-use xxhash_rust::xxh3::Xxh3;
-
 pub(super) use self::builder::Builder;
 pub(super) use self::cursor::Cursor;
 pub(super) use self::segment::Segment;
@@ -38,18 +36,6 @@ impl Manifest {
     #[must_use]
     pub fn digest(&self) -> u128 {
         self.segments.iter().fold(0, |sum, segment| sum.wrapping_add(segment.sum))
-    }
-
-    /// Takes the place of [`Self::digest`] towards an agent that does not know that. It reads the whole manifest.
-    pub fn stream_digest(&self) -> Result<u128, Error> {
-        let mut hasher = Xxh3::new();
-        let mut buffer = Vec::new();
-        self.for_each_portable(|record| {
-            record::encode(&record, &mut buffer);
-            hasher.update(&buffer);
-            Ok(())
-        })?;
-        Ok(hasher.digest128())
     }
 
     /// About how many bytes the files have, without their holes.

@@ -46,7 +46,7 @@ pub(super) fn write(node: &Node, entry: &Entry, path: &[u8], buffer: &mut [u8]) 
 
     let mut found = xattrs::read(node, path, buffer, &mut Report::default())?;
     for Xattr { name, value } in &entry.xattrs {
-        // An older sender lists more.
+        // A patch must not set what belongs to this host's policy or file system.
         if is_portable(name) && found.remove(name).as_ref() != Some(value) {
             node.set_xattr(name, value).context(&format!("set the attribute {} of", quote(name)), path)?;
         }

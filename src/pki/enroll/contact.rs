@@ -51,7 +51,7 @@ impl Contact {
         &self.address
     }
 
-    /// Sends `request` with the token. Returns `None` if the manager's release has no such check.
+    /// Sends `request` with the token. Returns `None` if the manager has no such check, and so is too old to join.
     ///
     /// # Errors
     /// The token was refused, or the manager has become unavailable.

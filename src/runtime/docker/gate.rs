@@ -20,7 +20,7 @@ use std::{fs, io};
 use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ImageInspect};
 use quorate_base::durable;
 use quorate_base::sync::lock;
-use quorate_model::{ClusterVersion, Feature, StopPolicy};
+use quorate_model::StopPolicy;
 
 use self::names::NameFiles;
 use self::process::Stage;
@@ -50,7 +50,6 @@ const MAX_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct Gates {
     /// `None` if every overlay task gets a holder.
     file: Option<PathBuf>,
-    is_allowed: AtomicBool,
     is_installed: AtomicBool,
     /// Whether the engine has failed to mount or run the file since the agent connected to it.
     is_suspended: AtomicBool,
@@ -80,15 +79,8 @@ impl Gates {
         Self { file: file.filter(|_| !EXECUTABLE.is_empty()), ..Self::default() }
     }
 
-    /// An older agent would replace a container with a gate, so none is created while the upgrade can still be rolled back.
-    pub(super) fn follow_version(&self, version: ClusterVersion) {
-        self.is_allowed.fetch_or(version >= Feature::Gates.since(), Relaxed);
-    }
-
     fn is_allowed_for(&self, unit: &Unit) -> bool {
-        self.is_allowed.load(Relaxed)
-            && !self.is_suspended.load(Relaxed)
-            && !lock(&self.failed).contains(unit)
+        !self.is_suspended.load(Relaxed) && !lock(&self.failed).contains(unit)
     }
 
     /// Gives all new containers a holder until [`Self::try_again`], so that they do not each fail first.
@@ -425,7 +417,6 @@ mod tests {
     fn a_file_that_the_engine_cannot_run_suspends_all_gates_until_it_reconnects() {
         let gates = Gates::default();
         let unit = crate::unit::testing::unit(7);
-        gates.follow_version(ClusterVersion::V3);
         gates.suspend();
         assert!(!gates.is_allowed_for(&unit));
         gates.try_again();

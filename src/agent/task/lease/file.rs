@@ -1,4 +1,4 @@
-//! The end of the node's last grant, in the data directory. It serves agents without a store, and other releases.
+//! The end of the node's last grant, in the data directory. It serves tasks whose leases are not published in a store.
 //!
 //! It is kept as the kernel's boot ID and uptime, so it survives an agent restart, ignores the wall clock and ends with a
 //! reboot. The file therefore needs no fsync.

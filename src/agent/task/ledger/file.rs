@@ -19,8 +19,8 @@ use crate::task::step::group::Members;
 const MAGIC: &[u8; 8] = b"QRTLEDG1";
 /// Magic, length (8 bytes) and CRC-32 (4 bytes), little-endian.
 const HEADER: usize = 20;
-/// A spec whose copies would take more than this is stored once for all its tasks. Others are repeated, so that an older
-/// agent can read the file.
+/// A spec whose copies would take more than this is stored once for all its tasks. Others are repeated, so that the
+/// ledger of any release is written back byte for byte.
 const MAX_REPEATED_BYTES: usize = 2 << 20;
 
 /// An unreadable ledger. The agent rebuilds its state from the managers and its runtimes.

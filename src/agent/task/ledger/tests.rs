@@ -176,7 +176,7 @@ fn a_released_ledger_loads_without_loss() {
 #[test]
 fn the_ledgers_of_releases_load_without_loss() {
     let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden");
-    for release in ["0.2.0", "0.3.0", "0.4.0"] {
+    for release in ["0.2.0", "0.3.0", "0.4.0", "0.5.0"] {
         let path = golden.join(release).join("agent/ledger");
         let contents = file::read(&path).unwrap();
         for job in ["reader", "canary", "shop-web", "shop-db"] {
@@ -188,4 +188,19 @@ fn the_ledgers_of_releases_load_without_loss() {
         }
         assert_eq!(file::encode(&contents), std::fs::read(&path).unwrap());
     }
+}
+
+#[test]
+fn the_ledgers_of_a_release_with_synchronous_volumes_load_without_loss() {
+    let golden = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.5.0/synchronous");
+    let mut running = Vec::new();
+    for machine in ["k1", "k2"] {
+        let path = golden.join(machine).join("ledger");
+        let contents = file::read(&path).unwrap();
+        let tasks = contents.tasks.values().filter(|task| task.record.status.state == TaskState::Running);
+        running.extend(tasks.map(|task| task.assigned.job.as_str().to_owned()));
+        assert_eq!(file::encode(&contents), std::fs::read(&path).unwrap());
+    }
+    running.sort_unstable();
+    assert_eq!(running, ["ledger-app", "ledger-index", "ledger-small"]);
 }

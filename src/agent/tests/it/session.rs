@@ -4,6 +4,7 @@ mod admin;
 mod assignments;
 mod control;
 mod fencing;
+mod floor;
 mod group;
 mod health;
 mod history;
@@ -26,7 +27,7 @@ use quorate_runtime::fake::FakeStore;
 use quorate_wire::agent::{Fence, session_request};
 use tokio::net::TcpListener;
 
-use crate::support::manager::{Manager, desired, fake_task, with_variable};
+use crate::support::manager::{Kind, Manager, desired, fake_task, with_variable};
 use crate::support::{CLUSTER, group, name, soon, unit, until};
 
 fn config(storage: Storage, store: &FakeStore, managers: &[&str]) -> AgentConfig {
@@ -354,7 +355,7 @@ async fn a_crashed_task_restarts_without_managers() {
     lost(&agent, "cannot connect").await;
     assert!(store.crash(&unit(1), 3));
     until("the restart", || (store.starts()[&unit(1)] == 2).then_some(())).await;
-    let back = Manager::start_at(address.parse().unwrap()).await;
+    let back = Manager::start_at(address.parse().unwrap(), Kind::Plain).await;
     let mut conn = back.accept_as_leader(2).await;
     conn.complete(vec![fake_task(1, &[])]).await;
     let status = conn.status(1, |status| status.restarts == 1 && status.reason.is_empty()).await;

@@ -2,6 +2,7 @@
 
 pub(crate) mod engine;
 pub(crate) mod manager;
+mod services;
 
 use std::collections::BTreeMap;
 use std::future::Future;

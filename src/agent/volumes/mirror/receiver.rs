@@ -12,7 +12,7 @@ use quorate_model::quantity::memory;
 use quorate_wire::agent::{MirrorMode, MirrorOrder};
 use quorate_wire::status::{ApiError, Reason};
 
-use super::{COMMIT, COMPACT, Check, PASS, Peer, Trees, WANTS_MANIFEST, failure, other_form, require_room};
+use super::{COMMIT, Check, PASS, Peer, Trees, WANTS_MANIFEST, failure, require_room};
 use crate::volumes::headroom::{self, UNCHECKED_BYTES, WithHeadroom};
 use crate::volumes::journal::{self, Journal};
 use crate::volumes::transfers::is_update_stuck;
@@ -160,7 +160,7 @@ impl Receiver {
 
     fn send_digests(&mut self) -> Result<(), ApiError> {
         for index in self.trees.indices() {
-            self.peer.write(&self.trees.shown_digest(index)?.unwrap_or_default().to_le_bytes())?;
+            self.peer.write(&self.trees.digest(index).unwrap_or_default().to_le_bytes())?;
         }
         self.peer.flush()
     }
@@ -179,9 +179,6 @@ impl Receiver {
         let mut missing_bytes = 0_u64;
         for index in self.trees.indices() {
             let [flags] = self.peer.read()?;
-            if (flags & COMPACT != 0) != self.order.compact {
-                return Err(other_form());
-            }
             if flags & WANTS_MANIFEST != 0 {
                 wanted.push(index);
             }

@@ -5,14 +5,13 @@ use quorate_wire::agent::MirrorOrder;
 use quorate_wire::status::ApiError;
 use tempfile::TempDir;
 
-use super::{COMMIT, COMPACT, Check, PASS, Peer, Trees, WANTS_MANIFEST, failure, other_form};
+use super::{COMMIT, COMPACT, Check, PASS, Peer, Trees, WANTS_MANIFEST, failure};
 use crate::volumes::pause::Source;
 use crate::volumes::{Opened, Volumes};
 
 pub(crate) struct Sender {
     trees: Trees,
     peer: Peer,
-    is_compact: bool,
     /// Stands in for the delivery records of a volume that has none.
     _empty: TempDir,
     volumes: Vec<Opened>,
@@ -30,7 +29,7 @@ impl Sender {
             opened.push(volume);
         }
         let trees = Trees::of_order(volumes, order, paths);
-        Ok(Self { trees, peer, is_compact: order.compact, _empty: empty, volumes: opened })
+        Ok(Self { trees, peer, _empty: empty, volumes: opened })
     }
 
     /// Learns what the receiver has. Returns about how many bytes it lacks, or 0 if it is nearly up to date.
@@ -39,7 +38,7 @@ impl Sender {
         self.trees.resume(&digests);
         let mut unknown = Vec::new();
         for index in self.trees.indices() {
-            if self.trees.shown_digest(index)? != Some(digests[index]) {
+            if self.trees.digest(index) != Some(digests[index]) {
                 unknown.push(index);
             }
         }
@@ -49,8 +48,7 @@ impl Sender {
             let bytes = if is_unknown { self.trees.disk_usage(index)? } else { 0 };
             own_bytes += bytes;
             let request = if is_unknown { WANTS_MANIFEST } else { 0 };
-            let form = if self.is_compact { COMPACT } else { 0 };
-            self.peer.write(&[request | form])?;
+            self.peer.write(&[request | COMPACT])?;
             self.peer.write(&bytes.to_le_bytes())?;
         }
         self.peer.flush()?;
@@ -58,8 +56,8 @@ impl Sender {
         for index in unknown {
             let theirs =
                 Manifest::read_from(&mut self.peer.input, self.trees.scratch_file()?).map_err(failure)?;
-            if self.trees.digest_for_peer(&theirs)? != digests[index] {
-                return Err(other_form());
+            if theirs.digest() != digests[index] {
+                return Err(failure("the other node's list of files does not match its digest: try again"));
             }
             their_bytes += theirs.data_bytes();
             self.trees.start_from(index, theirs);
@@ -98,7 +96,7 @@ impl Sender {
         self.peer.flush()?;
         let mut is_equal = true;
         for (index, theirs) in self.read_digests()?.into_iter().enumerate() {
-            is_equal &= self.trees.shown_digest(index)? == Some(theirs);
+            is_equal &= self.trees.digest(index) == Some(theirs);
         }
         self.trees.keep();
         Ok(is_equal)

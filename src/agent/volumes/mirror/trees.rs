@@ -39,8 +39,7 @@ pub(in crate::volumes) struct Trees {
     origin: Vec<u128>,
     /// Whether passes visit only what has changed, which a short pause and frequent updates need.
     is_tracked: bool,
-    /// See [`MirrorOrder::compact`].
-    is_compact: bool,
+    sends_pages: bool,
     finds_renames: bool,
     work_dir: PathBuf,
     clock: Clock,
@@ -63,7 +62,7 @@ impl Trees {
             cache: volumes.manifests.clone(),
             origin: Vec::new(),
             is_tracked: purpose == Purpose::Backup,
-            is_compact: false,
+            sends_pages: false,
             finds_renames: false,
             work_dir: volumes.root.clone(),
             clock: volumes.clock.clone(),
@@ -89,9 +88,9 @@ impl Trees {
         let first = order.volumes.first().map_or("", String::as_str);
         Self {
             is_tracked: is_standby,
-            is_compact: order.compact,
+            sends_pages: !order.receive,
             // Renames are made before the rest of a patch, so it must come from a journal.
-            finds_renames: order.compact && order.atomic,
+            finds_renames: order.atomic,
             ..Self::new(volumes, first, purpose, paths)
         }
     }
@@ -114,8 +113,7 @@ impl Trees {
     /// Continues from the kept manifests that match most of the other end's digests.
     pub(super) fn resume(&mut self, theirs: &[u128]) {
         let matches = |kept: &Kept| {
-            let is_equal =
-                |(own, theirs): &(&Manifest, &u128)| self.digest_for_peer(own).ok() == Some(**theirs);
+            let is_equal = |(own, theirs): &(&Manifest, &u128)| own.digest() == **theirs;
             kept.manifests
                 .iter()
                 .zip(theirs)
@@ -162,15 +160,6 @@ impl Trees {
         self.manifest(index).map(Manifest::digest)
     }
 
-    pub(super) fn digest_for_peer(&self, manifest: &Manifest) -> Result<u128, ApiError> {
-        if self.is_compact { Ok(manifest.digest()) } else { manifest.stream_digest().map_err(failure) }
-    }
-
-    /// The digest of a tree, of the kind that the other end uses.
-    pub(super) fn shown_digest(&self, index: usize) -> Result<Option<u128>, ApiError> {
-        self.manifest(index).map(|manifest| self.digest_for_peer(manifest)).transpose()
-    }
-
     /// Makes the next pass start from what the other end has.
     pub(in crate::volumes) fn start_from(&mut self, index: usize, theirs: Manifest) {
         // The kept manifests are those of another copy.
@@ -204,7 +193,7 @@ impl Trees {
     fn options<'a>(&self, scope: Scope<'a>) -> Options<'a> {
         Options {
             scope: if self.is_tracked { scope } else { Scope::Untracked },
-            sends_pages: self.is_compact && self.key.1 != Purpose::Copy,
+            sends_pages: self.sends_pages,
             finds_renames: self.finds_renames,
             written: None,
         }

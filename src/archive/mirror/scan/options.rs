@@ -20,7 +20,7 @@ pub type OpenFiles<'a> = &'a dyn Fn() -> Option<BTreeSet<u64>>;
 pub struct Options<'a> {
     /// Which entries are visited.
     pub scope: Scope<'a>,
-    /// Whether only the changed pages of a block are sent. An older agent cannot apply those.
+    /// Whether only the changed pages of a block are sent.
     pub sends_pages: bool,
     /// Whether a renamed file is compared with its old entry. Such a patch needs [`crate::mirror::hold`].
     pub finds_renames: bool,

@@ -93,7 +93,12 @@ impl Pair {
         let reading = Options { written: Some(&written), sends_pages: false, ..options(Scope::Changed) };
         let described = mirror::scan_with(scan, reading, Output::None).unwrap();
         assert_eq!(described.digest(), sent.digest());
-        assert_eq!(described.stream_digest(), sent.stream_digest());
+        let records = |manifest: &Manifest| {
+            let mut bytes = Vec::new();
+            manifest.write_to(&mut bytes).unwrap();
+            bytes
+        };
+        assert!(records(&described) == records(&sent), "the manifests differ");
         assert_eq!(self.source.describe(""), self.copy.describe(""));
         self.sent = Some(sent);
         self.described = Some(described);

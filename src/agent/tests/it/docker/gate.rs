@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-use quorate_model::ClusterVersion;
 use quorate_runtime::docker::DockerRuntime;
 use quorate_runtime::{FaultClass, HolderState, Observed, Runtime as _, Work};
 use quorate_wire::agent::TaskNetwork;
@@ -24,12 +23,7 @@ impl Node {
 
     /// The runtime of a new agent, which knows nothing of earlier ones.
     async fn agent(&self) -> DockerRuntime {
-        self.agent_at(ClusterVersion::V3).await
-    }
-
-    async fn agent_at(&self, version: ClusterVersion) -> DockerRuntime {
         let runtime = engine().with_gate(self.directory.path());
-        runtime.follow_version(version);
         runtime.probe().await.unwrap();
         runtime
     }
@@ -47,6 +41,13 @@ impl Node {
     fn containers(&self) -> usize {
         docker(&["ps", "-aq", &format!("--filter=label=quorate.cluster={}", self.cluster.0)]).lines().count()
     }
+}
+
+/// A runtime that gives every overlay task a holder.
+async fn agent_without_gate() -> DockerRuntime {
+    let runtime = engine();
+    runtime.probe().await.unwrap();
+    runtime
 }
 
 async fn create(runtime: &DockerRuntime, work: &Work) {
@@ -184,21 +185,21 @@ async fn a_container_that_has_run_is_kept_when_its_program_is_gone_as_root() {
 }
 
 #[tokio::test]
-async fn a_container_from_before_the_end_of_an_upgrade_has_a_holder_and_keeps_it() {
+async fn a_container_with_a_holder_keeps_it_under_an_agent_with_a_gate() {
     let node = Node::new();
     let work = node.task(1, "echo ran");
-    let upgrading = node.agent_at(ClusterVersion::V2).await;
-    create(&upgrading, &work).await;
-    let pid = hold(&upgrading, &work).await;
-    let upgraded = node.agent().await;
-    assert_eq!(hold(&upgraded, &work).await, pid);
-    upgraded.start(&work).await.unwrap();
+    let earlier = agent_without_gate().await;
+    create(&earlier, &work).await;
+    let pid = hold(&earlier, &work).await;
+    let runtime = node.agent().await;
+    assert_eq!(hold(&runtime, &work).await, pid);
+    runtime.start(&work).await.unwrap();
     until("its output", || (output(&work) == "ran").then_some(())).await;
     assert_eq!(node.containers(), 2);
-    upgraded.stop(&work.unit, None).await.unwrap();
-    upgraded.remove(&work.unit).await.unwrap();
-    create(&upgraded, &work).await;
-    assert_eq!(hold(&upgraded, &work).await, pid);
+    runtime.stop(&work.unit, None).await.unwrap();
+    runtime.remove(&work.unit).await.unwrap();
+    create(&runtime, &work).await;
+    assert_eq!(hold(&runtime, &work).await, pid);
 }
 
 #[tokio::test]
@@ -213,7 +214,7 @@ async fn a_container_sees_the_same_names_with_a_gate_as_with_a_holder_in_every_r
         let held = Node::new();
         let mut work = held.task(1, script);
         work.spec.options = from_value(options.clone()).unwrap();
-        let runtime = held.agent_at(ClusterVersion::V2).await;
+        let runtime = agent_without_gate().await;
         create(&runtime, &work).await;
         hold(&runtime, &work).await;
         runtime.start(&work).await.unwrap();

@@ -1,7 +1,6 @@
 //! Probes and hooks, on the fake and process runtimes.
 
 use quorate_model::HealthState::{Healthy, Starting, Unhealthy};
-use quorate_wire::agent::{Heard, session_response};
 use serde_json::json;
 
 use super::*;
@@ -34,8 +33,6 @@ async fn readiness_restarts_nothing_and_survives_an_agent_restart() {
         conn.heartbeat(|_| true).await;
     }
     assert_eq!(agent.status().tasks[0].1.seq, healthy.seq, "nothing was reported");
-    conn.send(session_response::Body::Heard(Heard { cluster_version: 2, ..Heard::default() })).await;
-    assert_eq!(conn.status(1, |status| status.seq > healthy.seq).await.health, healthy.health);
     store.set_healthy(&unit(1), false);
     let failed = conn.status(1, is(Unhealthy)).await.health.unwrap();
     assert_eq!((failed.output.as_str(), failed.lapses), ("readiness probe failed: simulated failure", 1));

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{config, start};
-use crate::support::manager::{Conn, Manager};
+use crate::support::manager::{Conn, Kind, Manager};
 use crate::support::{group, until};
 
 /// A follower that reaches the leader at `actual`, whatever happens at its `advertised` address.
@@ -103,14 +103,14 @@ const LONG_LEASE: Duration = Duration::from_secs(600);
 async fn the_session_and_relays_use_a_follower_until_the_leader_is_reachable() {
     let tasks = group();
     let advertised = ReservedPort::new().unwrap().leak();
-    let hidden = Manager::start().await;
+    let hidden = Manager::start_as(Kind::Findable).await;
     let follower = Follower::start(&tasks, advertised.to_string(), &hidden).await;
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&follower])).await;
     let proxied = lead(&hidden, &follower, Duration::from_secs(2)).await;
     let check = async {
         uses(&agent, LeaderPath::Proxy(follower.clone())).await;
         hidden.relay(&proxied, Order::Signal(SignalOrder::default())).await.fault().await;
-        let reachable = Manager::start_at(advertised).await;
+        let reachable = Manager::start_at(advertised, Kind::Findable).await;
         reachable.accept().await
     };
     // The proxied session stays healthy, so nothing but the test of the direct path ends it.

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use quorate_base::test_util::ReservedPort;
 use quorate_base::{TaskGroup, TaskKind};
-use quorate_model::{HealthState, TaskId, TaskState};
+use quorate_model::{ClusterVersion, HealthState, TaskId, TaskState};
 use quorate_pki::{Profile, Security};
 use quorate_wire::agent::agent_service_server::{AgentService, AgentServiceServer};
+use quorate_wire::agent::node_storage_service_server::NodeStorageServiceServer;
+use quorate_wire::agent::proxy_service_server::ProxyServiceServer;
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
     Assignment, AssignmentSet, Fence, Heard, Heartbeat, Hello, OpenRelay, Redirect, Refusal, RelayFault,
@@ -20,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::services::{Leader, NoStorage};
 use super::{CLUSTER, soon};
 
 /// A listening mock manager. [`Manager::accept`] returns its sessions.
@@ -29,6 +32,17 @@ pub(crate) struct Manager {
     standbys: tokio::sync::Mutex<mpsc::Receiver<Conn>>,
     relays: tokio::sync::Mutex<mpsc::Receiver<Relay>>,
     tasks: TaskGroup,
+}
+
+/// Which services a mock manager has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// An agent's search does not find it, so it need not respond to heartbeats.
+    Plain,
+    /// An agent's search finds it as the leader.
+    Findable,
+    /// It lacks the calls of the floor's release.
+    BeforeFloor,
 }
 
 /// The manager's side of a session.
@@ -105,11 +119,15 @@ impl AgentService for Service {
 
 impl Manager {
     pub(crate) async fn start() -> Self {
-        // The port stays reserved after a kill, so it refuses connections and can be reused.
-        Self::start_at(ReservedPort::new().unwrap().leak()).await
+        Self::start_as(Kind::Plain).await
     }
 
-    pub(crate) async fn start_at(address: SocketAddr) -> Self {
+    pub(crate) async fn start_as(kind: Kind) -> Self {
+        // The port stays reserved after a kill, so it refuses connections and can be reused.
+        Self::start_at(ReservedPort::new().unwrap().leak(), kind).await
+    }
+
+    pub(crate) async fn start_at(address: SocketAddr, kind: Kind) -> Self {
         let security = Security::default();
         let listener = security.listen(Profile::Agent, address).await.unwrap();
         let address = listener.local_addr().to_string();
@@ -119,7 +137,13 @@ impl Manager {
         let tasks = super::group();
         let service =
             AgentServiceServer::new(Service { sessions: sender, standbys: reserve, relays: dialled });
-        let server = security.server(Profile::Agent).add_service(service);
+        let server = security
+            .server(Profile::Agent)
+            .add_service(service)
+            .add_optional_service(
+                (kind != Kind::BeforeFloor).then(|| NodeStorageServiceServer::new(NoStorage)),
+            )
+            .add_optional_service((kind == Kind::Findable).then(|| ProxyServiceServer::new(Leader)));
         tasks.spawn(TaskKind::critical("manager"), server.serve_with_incoming(listener.incoming()));
         Self {
             address,
@@ -133,6 +157,11 @@ impl Manager {
     /// The next session.
     pub(crate) async fn accept(&self) -> Conn {
         soon("a session", async { self.sessions.lock().await.recv().await.unwrap() }).await
+    }
+
+    /// Whether a hello waits for [`Self::accept`].
+    pub(crate) async fn has_hello(&self) -> bool {
+        !self.sessions.lock().await.is_empty()
     }
 
     /// The next standby stream.
@@ -265,7 +294,7 @@ impl Conn {
             lease: Some(quorate_wire::common::duration(Duration::from_secs(120))),
             managers: Vec::new(),
             node_id: 1,
-            cluster_version: 0,
+            cluster_version: ClusterVersion::NEWEST.0,
             position: None,
         };
         change(&mut welcome);

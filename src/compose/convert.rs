@@ -37,7 +37,7 @@ use crate::keys::{self, Shape, Support};
 use crate::load::Model;
 use crate::report::Report;
 use crate::tree::{Node, Value};
-use crate::{Cluster, Edition, Form, Options, Project, Redactor, Service, job_name, names};
+use crate::{Cluster, Options, Project, Redactor, Service, job_name, names};
 
 /// The state of one conversion.
 struct Context<'a> {
@@ -169,15 +169,11 @@ pub(crate) fn project(
         proxies: proxies::Proxies::default(),
         protected_routes: Vec::new(),
     };
-    if cx.is_current() {
-        cx.written_paths = local::written(&cx);
-        cx.neighbors = neighbors::of_project(&cx);
-    }
-    if cx.is_latest() {
-        cx.machine = machine::of_project(&mut cx);
-        cx.proxies = proxies::of_project(&mut cx);
-        cx.protected_routes = traefik::protected_routes(&cx);
-    }
+    cx.written_paths = local::written(&cx);
+    cx.neighbors = neighbors::of_project(&cx);
+    cx.machine = machine::of_project(&mut cx);
+    cx.proxies = proxies::of_project(&mut cx);
+    cx.protected_routes = traefik::protected_routes(&cx);
     encrypted::check_values(&mut cx);
     kept::check_values(&mut cx);
     sealed::warn_of_plain_fields(&mut cx);
@@ -203,16 +199,6 @@ fn report_unsupported(group: &Node, prefix: &str, report: &mut Report) {
 }
 
 impl<'a> Context<'a> {
-    /// Whether the jobs may differ from those that release 0.2.0 made.
-    fn is_current(&self) -> bool {
-        self.cluster.form != Form::Released
-    }
-
-    /// Whether the jobs may differ from those of [`Edition::Previous`].
-    fn is_latest(&self) -> bool {
-        self.is_current() && self.cluster.edition == Edition::Latest
-    }
-
     /// The services that run after `up`, or would after one that names none. What one service gets because of another must
     /// not depend on which of them a command selects.
     fn active_services(&self) -> Vec<(&'a str, &'a Node)> {

@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub use cluster::{Cluster, Edition, Form};
+pub use cluster::{Cluster, Form};
 pub use decrypt::AgeIdentity;
 use files::Files;
 pub use files::{is_placeholder, is_secret_content};
@@ -52,7 +52,7 @@ pub use sources::Sources;
 pub use tree::Origin;
 pub use watch::{WatchAction, WatchCommand, WatchRule};
 
-/// A job label that the jobs of release 0.2.0 lack.
+/// A label of every converted job. Deployed jobs that release 0.2.0 converted lack it.
 pub const FORM_LABEL: &str = "quorate.form";
 /// The container label with Compose's name of the project.
 pub const CONTAINER_PROJECT_LABEL: &str = "com.docker.compose.project";

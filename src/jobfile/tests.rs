@@ -139,7 +139,7 @@ fn released_defaults_are_unchanged() {
     let [stored, mut resubmitted] = ["stop: {signal: SIGTERM}", ""].map(|stop| {
         jobs("web.yaml", &format!("apiVersion: quorate/v1\nname: web\nimage: web:1\n{stop}")).remove(0)
     });
-    resubmitted.settle_stop_signals(Some(&stored), quorate_model::ClusterVersion::V2);
+    resubmitted.settle_stop_signals(Some(&stored));
     assert_eq!(resubmitted, stored);
 }
 

@@ -11,7 +11,7 @@ use quorate_wire::api::PlacementReason;
 use quorate_wire::api::{JobStatus, PlanStackResponse, StackAction, StackChange};
 use quorate_wire::common::NetworkSettings;
 
-use crate::{is_previous, is_released, service_of};
+use crate::service_of;
 
 /// The way out for services that wait for each other's host ports.
 pub const SWAP_REMEDY: &str = "to swap host ports on one node, stop one of the services with quorate compose stop SERVICE, and repeat up";
@@ -32,10 +32,7 @@ pub fn missing_volume_reason(name: &str) -> String {
 /// Whether the leader asks the nodes for this external volume, and refuses the stack if none has it.
 #[must_use]
 pub fn is_surveyed(project: &Project, name: &str) -> bool {
-    project.services.iter().map(|service| &service.spec).any(|spec| {
-        let is_latest = !is_released(spec) && !is_previous(spec);
-        is_latest && spec.data_neighbors().iter().any(|one| one == name)
-    })
+    project.services.iter().any(|service| service.spec.data_neighbors().iter().any(|one| one == name))
 }
 
 /// An error if the project asks for an encrypted network, and traffic between nodes is not encrypted.

@@ -1,6 +1,4 @@
-//! Converts bind mounts of the project's files as release 0.2.0 did: each file travels as a config or a secret.
-//!
-//! Its result must not change, because it tells whether a job of that release is still what the file describes.
+//! Converts bind mounts of the project's files for agents without root: each file travels as a config or a secret.
 
 use std::collections::BTreeMap;
 use std::path::Path;

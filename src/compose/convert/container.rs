@@ -69,9 +69,7 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
         }
     }
     resolver(cx, draft);
-    if cx.is_current() {
-        as_under_compose(cx, draft);
-    }
+    as_under_compose(cx, draft);
     security(cx, draft);
     resources(draft);
     devices(draft);

@@ -131,7 +131,7 @@ fn restart(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>, bat
         copy(policy, job, &[("delay", "reschedule.maxDelay")]);
     }
     // Docker restarts the same container however often it exits, so its files stay.
-    let restarts_in_place = cx.is_current() && !batch && condition != "never" && !is_for_swarm(cx, service);
+    let restarts_in_place = !batch && condition != "never" && !is_for_swarm(cx, service);
     let window = policy.get("window").filter(|window| window.text() != "0s");
     match policy.at("max_attempts").int().or(limit.parse().ok()) {
         None => cx.report.error(short, "expected a number of attempts, as in on-failure:3"),
@@ -208,8 +208,7 @@ pub(super) fn dependencies<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, serv
         dependency.put("job", job.as_str());
         copy(how, &mut dependency, &[("condition", "condition")]);
         for (key, value, field) in [("required", false, "optional"), ("restart", true, "restart")] {
-            // Choosing an earlier form warns of what it lacks.
-            if how.at(key).is(value) && cx.is_latest() {
+            if how.at(key).is(value) {
                 dependency.put(field, true);
             }
         }

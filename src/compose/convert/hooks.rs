@@ -26,14 +26,10 @@ const INHERITED: [&str; 13] = [
 
 /// Converts `post_start` and `pre_stop`.
 pub(super) fn commands(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
-    if !cx.is_latest() {
-        return first_command_only(cx, draft);
-    }
     let Draft { service, job, .. } = draft;
     let mut convert = |key: &str| -> Vec<Node> {
         let (complete, empty): (Vec<&Node>, Vec<&Node>) =
             service.at(key).items().iter().partition(|hook| hook.get("command").is_some());
-        // Earlier releases accepted such a file.
         empty
             .into_iter()
             .for_each(|hook| cx.report.unsupported(hook, "the hook has no command, so nothing runs"));
@@ -45,21 +41,6 @@ pub(super) fn commands(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
         job.set("stop.preStop", first);
     }
     stop_hooks.for_each(|hook| job.push("stop.hooks", hook));
-}
-
-/// What earlier releases made of the hooks.
-fn first_command_only(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
-    let mut ignored: Vec<&Node> =
-        ["pre_start", "post_start"].iter().filter_map(|key| service.get(key)).collect();
-    if let Some((first, others)) = service.at("pre_stop").items().split_first() {
-        copy(first, job, &[("command", "stop.preStop.exec")]);
-        job.put("stop.preStop.timeout", TIMEOUT);
-        let settings = first.entries().filter(|(key, value)| *key != "command" && !value.is(false));
-        ignored.extend(settings.map(|(_, value)| value).chain(others));
-    }
-    for node in ignored {
-        cx.report.unsupported(node, "it has no effect until every manager and node is upgraded");
-    }
 }
 
 fn command(hook: &Node) -> Node {
@@ -82,10 +63,7 @@ fn copy_settings(hook: &Node, target: &mut Node) {
 pub(super) fn pre_start(cx: &mut Context<'_>, name: &str, job: &Node) -> Vec<(String, Node)> {
     let service = cx.model.find("services", name);
     let hooks = service.at("pre_start").items();
-    if hooks.is_empty()
-        || !cx.is_latest()
-        || !cx.report.afford(service, job.weight().saturating_mul(hooks.len()))
-    {
+    if hooks.is_empty() || !cx.report.afford(service, job.weight().saturating_mul(hooks.len())) {
         return Vec::new();
     }
     let has_several_tasks =

@@ -18,6 +18,8 @@ use crate::{FORM_LABEL, SERVICE_LABEL, Service, names};
 
 /// The name of the container in a job file's single-container form.
 const MAIN: &str = "app";
+/// The value of [`FORM_LABEL`]. Another one would change every deployed job.
+const FORM: &str = "3";
 
 pub(super) fn all(cx: &mut Context<'_>) {
     let model = cx.model;
@@ -162,9 +164,7 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
         job.put("namespace", cx.project.namespace.as_str());
     }
     *job.slot("labels").slot(SERVICE_LABEL) = service.with(name);
-    if cx.is_current() {
-        *job.slot("labels").slot(FORM_LABEL) = service.with(cx.cluster.edition.label());
-    }
+    *job.slot("labels").slot(FORM_LABEL) = service.with(FORM);
     extend(cx, &mut job, &model.root);
     job.retain(&|key, _| !settings::is_of_project(key));
     // Defaults for all services must not make the one-shot ones invalid.

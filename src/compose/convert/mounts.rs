@@ -33,7 +33,7 @@ pub(super) fn apply<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>) {
             }
             ("bind", Some(source)) if source.relative => match cx.cluster.form {
                 Form::Current => local::apply(cx, draft, mount, &mounts),
-                Form::FilesAsConfigs | Form::Released => as_configs::apply(cx, draft, mount, &mounts),
+                Form::FilesAsConfigs => as_configs::apply(cx, draft, mount, &mounts),
             },
             ("bind", Some(_)) => bind(cx, draft, mount, mount.at("bind.create_host_path").is(true)),
             ("bind", None) => cx.report.error(mount, "a bind mount needs a source"),
@@ -116,11 +116,10 @@ pub(super) fn bind(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, cr
     } else if create {
         options.put("createSource", true);
     }
-    // Release 0.2.0 left a path alone unless the short syntax named it.
-    let is_declared = create || (cx.is_current() && !mount.at("source").relative);
+    let is_declared = create || !mount.at("source").relative;
     let is_written = !mount.at("read_only").is(true);
     if is_declared && is_written && !deploy::is_global(draft.service) {
-        let is_tracked = cx.is_latest() && paths::tracked(cx, draft.service, source).is_some();
+        let is_tracked = paths::tracked(cx, draft.service, source).is_some();
         let is_spread = deploy::is_spread(draft.service);
         // A spread service follows no record, so only this keeps each replica with its data.
         let holds_data = paths::holds_data(cx, draft.service, source) || (is_tracked && is_spread);

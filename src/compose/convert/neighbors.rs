@@ -73,7 +73,7 @@ fn add(cx: &Context<'_>, data: &mut Data, service: &Node, mount: &Node) {
             let is_on_one_node =
                 declared.get("x-quorate.shared").is_none() && !cx.uses.per_node.contains(source.text());
             let device = bind_device(declared.at("driver").text(), &declared.at("driver_opts").pairs());
-            if let Some(device) = device.filter(|_| is_on_one_node && cx.is_latest()) {
+            if let Some(device) = device.filter(|_| is_on_one_node) {
                 add_path(cx, data, service, mount, &device);
             }
             let has_own_rules = ["driver", "driver_opts", "x-quorate.perSlot", "x-quorate.shared"]

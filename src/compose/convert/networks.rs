@@ -76,7 +76,7 @@ pub(super) fn join(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
         }
         return set_mode(cx, draft, mode);
     }
-    let has_compose_names = cx.is_current() && !deploy::is_for_swarm(cx, service);
+    let has_compose_names = !deploy::is_for_swarm(cx, service);
     if has_compose_names {
         let stem =
             Some(format!("{}-{}", model.name, draft.name)).filter(|stem| is_alias(&format!("{stem}-100")));

@@ -7,7 +7,7 @@ use crate::settings::{SCRATCH_PATHS, SHARED_PATHS};
 use crate::tree::Node;
 
 const SETTINGS: [&str; 2] = [SHARED_PATHS, SCRATCH_PATHS];
-/// Earlier editions saw no data below these.
+/// Mounts below these get no `holdsData`, even if they are tracked.
 const UNMARKED: [&str; 10] =
     ["/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/tmp", "/var/lib/docker", "/var/log", "/var/run"];
 
@@ -40,18 +40,11 @@ pub(super) fn holds_data(cx: &Context<'_>, service: &Node, source: &str) -> bool
 
 /// The entry of `placement.withData` for a path that may hold data which only one node has.
 pub(super) fn tracked(cx: &Context<'_>, service: &Node, source: &str) -> Option<String> {
-    if cx.is_latest() {
-        (!is_system_path(source) && !is_exempt(cx, service, source)).then(|| normalize(source))
-    } else {
-        holds_data(cx, service, source).then(|| source.to_owned())
-    }
+    (!is_system_path(source) && !is_exempt(cx, service, source)).then(|| normalize(source))
 }
 
 /// Gives a job those of the project's shared and scratch paths that concern it.
 pub(super) fn declare(cx: &Context<'_>, job: &mut Node) {
-    if !cx.is_latest() {
-        return;
-    }
     let sources =
         job.at("volumes").children().flat_map(|one| [one.at("source"), one.at("driverOptions.device")]);
     let mounted: Vec<String> =

@@ -45,38 +45,22 @@ struct Scope<'a> {
     directory: &'a Path,
     /// Whether every route is served over HTTPS.
     is_all_https: bool,
-    /// If not, only what release 0.2.0 converted is converted.
-    is_current: bool,
-    /// Whether routes may use what cluster version 4 has added.
-    is_latest: bool,
-}
-
-impl Scope<'_> {
-    fn require_latest(&self, at: &Node) -> Result<(), Remark> {
-        if self.is_latest {
-            Ok(())
-        } else {
-            Err(remark(at, "this label needs every manager and node upgraded"))
-        }
-    }
 }
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     if cx.proxies.is_reported(draft.name) {
         return;
     }
-    if cx.is_current() && cx.uses.proxy.is_none() {
+    if cx.uses.proxy.is_none() {
         for port in cx.uses.traefik.authentication_ports(draft.name, draft.service) {
             declare_port(draft, draft.service, port);
         }
     }
     let Some(mut labels) = effective_labels(draft.service) else { return };
-    if cx.is_current() {
-        for other in routers::OTHER_PROTOCOLS.into_iter().filter_map(|protocol| labels.get(protocol)) {
-            let why = "the gateway routes only HTTP; publish this port under ports";
-            cx.report.unsupported(other, why);
-            unconverted::record(cx, draft, RouteLoss::Named, other, other, why);
-        }
+    for other in routers::OTHER_PROTOCOLS.into_iter().filter_map(|protocol| labels.get(protocol)) {
+        let why = "the gateway routes only HTTP; publish this port under ports";
+        cx.report.unsupported(other, why);
+        unconverted::record(cx, draft, RouteLoss::Named, other, other, why);
     }
     for router in labels.at("http.routers").children().filter(|router| has_no_host(router)) {
         let why = "the host is empty, so it matches no request, as in Traefik";
@@ -154,8 +138,6 @@ fn routes(
         files: cx.files,
         directory: &cx.model.directory,
         is_all_https: cx.setting(HTTPS_ROUTES).is(true),
-        is_current: cx.is_current(),
-        is_latest: cx.is_latest(),
     };
     let routers = routers::read(&scope)?;
     if let (Some(router), Some(proxy)) = (routers.first(), cx.uses.proxy) {
@@ -174,8 +156,7 @@ fn publish(cx: &mut Context<'_>, draft: &mut Draft<'_>, target: &Match, router: 
     fields["backendTls"] = router.transport.backend_tls;
     let mut route = job_value(&router.rule, &fields);
     let has_single_host = target.host_pattern.is_empty();
-    let shares_wildcard =
-        router.tls && has_single_host && cx.is_latest() && cx.uses.traefik.has_wildcard_for(&target.host);
+    let shares_wildcard = router.tls && has_single_host && cx.uses.traefik.has_wildcard_for(&target.host);
     if shares_wildcard {
         let note = "its wildcard certificate needs a zone (quorate gateway dns); without one, the host gets its own by \
                     HTTP-01 on port 80";

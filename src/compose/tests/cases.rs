@@ -21,11 +21,10 @@ fn check(file: &str) {
         let mut cluster = crate::Cluster::default();
         for line in body.lines().filter(|line| !line.is_empty()) {
             match line.split_once(' ') {
-                Some(("$", "released")) => cluster.form = crate::Form::Released,
+                Some(("$", "without-root")) => cluster.form = crate::Form::FilesAsConfigs,
                 Some(("$", option)) if let Some(name) = option.strip_prefix("volume ") => {
                     cluster.volumes.insert(name.into());
                 }
-                Some(("$", "previous")) => cluster.edition = crate::Edition::Previous,
                 Some(("$", mode @ ("overlay" | "bridge"))) => cluster.has_overlay = Some(mode == "overlay"),
                 Some(("--", path)) => current = path,
                 Some(("$", option)) if let Some(path) = option.strip_prefix("source ") => {

@@ -2,7 +2,7 @@
 
 use quorate_model::group::start_order;
 
-use crate::{Cluster, Edition, Options, Project, load_isolated};
+use crate::{Options, Project, load_isolated};
 
 fn convert(services: &str) -> Project {
     let options = Options { project_name: Some("shop".to_owned()), ..Options::default() };
@@ -45,8 +45,7 @@ fn what_a_pre_start_hook_cannot_do_is_reported() {
 }
 
 #[test]
-fn the_previous_edition_has_only_the_first_stop_command() {
-    let plain = convert("web: {image: a, pre_stop: [{command: one}]}");
+fn hook_commands_keep_their_order_and_settings() {
     let hooked = convert(
         "web: {image: a, pre_start: [{command: a}], post_start: [{command: [echo, $$A], environment: {A: $$B}}], \
            pre_stop: [{command: one, user: root}, {command: two}]}",
@@ -55,8 +54,6 @@ fn the_previous_edition_has_only_the_first_stop_command() {
     assert_eq!(main.options.post_start[0].exec, ["echo", "$A"]);
     assert_eq!(main.options.post_start[0].env["A"], "$B");
     assert_eq!(main.stop_hooks().map(|hook| hook.user.as_str()).collect::<Vec<_>>(), ["root", ""]);
-    let previous = hooked.for_cluster(&Cluster { edition: Edition::Previous, ..Cluster::default() }).unwrap();
-    assert_eq!(previous.services[0].spec.containers, plain.services[0].spec.containers);
 }
 
 #[test]

@@ -20,13 +20,13 @@ pub(super) fn routes(scope: &Scope<'_>, routers: Vec<Router>) -> Result<Vec<(Mat
     // With one switch for HTTPS, a router that may be on every entry point serves requests too.
     let has_others = routers.iter().any(|router| !router.is_http_only);
     let only_redirects = |router: &Router| {
-        let is_for_http = !scope.is_all_https || (scope.is_current && router.is_http_only && has_others);
+        let is_for_http = !scope.is_all_https || (router.is_http_only && has_others);
         !router.tls && !router.plain && is_for_http
     };
     let (redirecting, serving): (Vec<_>, Vec<_>) = routers.into_iter().partition(only_redirects);
     let mut routes = Routes::new();
     for router in &serving {
-        router.matches.iter().try_for_each(|target| add(scope, &mut routes, target, router))?;
+        router.matches.iter().try_for_each(|target| add(&mut routes, target, router))?;
     }
     for router in redirecting.into_iter().filter(|router| serving.is_empty() || router.steps.protects) {
         add_redirect(scope, &mut routes, router)?;
@@ -47,7 +47,7 @@ pub(super) fn routes(scope: &Scope<'_>, routers: Vec<Router>) -> Result<Vec<(Mat
     Ok(routes)
 }
 
-fn add(scope: &Scope<'_>, routes: &mut Routes, target: &Match, router: &Router) -> Result<(), Remark> {
+fn add(routes: &mut Routes, target: &Match, router: &Router) -> Result<(), Remark> {
     if routes.len() > MAX_ROUTES {
         return Err(remark(&router.rule, format!("it has more than {MAX_ROUTES} routes")));
     }
@@ -66,7 +66,7 @@ fn add(scope: &Scope<'_>, routes: &mut Routes, target: &Match, router: &Router) 
         return Ok(());
     }
     let is_unsafe = loses_protection(known, router) || loses_protection(router, known);
-    if !scope.is_current || known.tls == router.tls || is_unsafe {
+    if known.tls == router.tls || is_unsafe {
         return Err(remark(&router.rule, "another router treats the same requests differently"));
     }
     let dropped =
@@ -84,9 +84,6 @@ const fn loses_protection(dropped: &Router, kept: &Router) -> bool {
 }
 
 fn add_redirect(scope: &Scope<'_>, routes: &mut Routes, mut router: Router) -> Result<(), Remark> {
-    if !scope.is_current {
-        return Err(remark(&router.rule, "its routers only redirect"));
-    }
     if !scope.is_all_https {
         router.steps.redirect_to_https();
     }
@@ -100,7 +97,7 @@ fn add_redirect(scope: &Scope<'_>, routes: &mut Routes, mut router: Router) -> R
             .get(&target.key())
             .is_some_and(|(_, known)| known.tls && !loses_protection(&router, known));
         if !is_replaced && !scope.definitions.is_routed_by_another(scope.name, target) {
-            add(scope, routes, target, &router)?;
+            add(routes, target, &router)?;
         }
     }
     Ok(())

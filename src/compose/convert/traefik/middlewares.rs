@@ -129,9 +129,7 @@ impl Converter<'_> {
     }
 
     fn chain(&mut self, names: &Node) -> Result<(), Remark> {
-        if self.scope.is_current {
-            only(names, &[])?;
-        }
+        only(names, &[])?;
         for name in list(names) {
             self.count += 1;
             if self.count > MAX_MIDDLEWARES {
@@ -151,24 +149,23 @@ impl Converter<'_> {
         let refuse =
             |why: &str| remark(at, format!("the gateway cannot apply the middleware {reference}: {why}"));
         let substitute = scope.substitutes.entries().find(|(key, _)| local_name(key) == name);
-        if let Some((_, rules)) = substitute.filter(|_| scope.is_current) {
+        if let Some((_, rules)) = substitute {
             self.steps.protects |= !rules.is_empty();
             self.steps.rules.extend_from_slice(rules.items());
             return Ok(());
         }
         let own = scope.labels.at("http.middlewares").entry(&name);
-        let (owner, definition) =
-            match (own, scope.definitions.middleware(&name).filter(|_| scope.is_current)) {
-                (Some(own), _) => (scope.name, own),
-                (None, Some(shared)) if shared.is_ambiguous => {
-                    return Err(refuse("services define it differently"));
-                }
-                (None, Some(shared)) => (shared.owner.as_str(), &shared.settings),
-                (None, None) => {
-                    let remedy = format!("list its rules under x-quorate.{MIDDLEWARES} at the top level");
-                    return Err(refuse(&format!("no label of this project defines it; {remedy}")));
-                }
-            };
+        let (owner, definition) = match (own, scope.definitions.middleware(&name)) {
+            (Some(own), _) => (scope.name, own),
+            (None, Some(shared)) if shared.is_ambiguous => {
+                return Err(refuse("services define it differently"));
+            }
+            (None, Some(shared)) => (shared.owner.as_str(), &shared.settings),
+            (None, None) => {
+                let remedy = format!("list its rules under x-quorate.{MIDDLEWARES} at the top level");
+                return Err(refuse(&format!("no label of this project defines it; {remedy}")));
+            }
+        };
         let [(kind, settings)] = definition.entries().collect::<Vec<_>>()[..] else {
             return Err(refuse("it must be of exactly one type"));
         };
@@ -178,7 +175,6 @@ impl Converter<'_> {
                 Ok(())
             }
             "stripprefix" => self.add(settings, &json!({"stripPrefix": list(settings.at("prefixes"))})),
-            _ if !scope.is_current => Err(refuse("it needs every manager and node upgraded")),
             "chain" => only(settings, &["middlewares"]).and_then(|()| self.chain(settings.at("middlewares"))),
             "ipallowlist" | "ipwhitelist" => self.allow(settings),
             "basicauth" => self.basic_auth(settings, &format!("{owner}-{name}")),

@@ -43,12 +43,10 @@ pub(super) struct Router {
 
 pub(super) fn read(scope: &Scope<'_>) -> Result<Vec<Router>, Remark> {
     let labels = scope.labels;
-    let always =
+    let known =
         ["enable", "http", "docker", "swarm", "frontend", "port", "backend", "tags", "constraint-label"];
-    known(scope, labels, &always, &OTHER_PROTOCOLS)?;
-    if scope.is_current {
-        check_structure(labels)?;
-    }
+    only(labels, &[known.as_slice(), &OTHER_PROTOCOLS].concat())?;
+    check_structure(labels)?;
     let mut failed = Vec::new();
     let mut all = Vec::from_iter(labels.get("frontend").map(|frontend| legacy(scope, frontend)).transpose()?);
     for (index, settings) in labels.at("http.routers").children().enumerate() {
@@ -59,13 +57,12 @@ pub(super) fn read(scope: &Scope<'_>) -> Result<Vec<Router>, Remark> {
         if !settings.entries().all(|(key, _)| key == "entrypoints") {
             match router(scope, settings) {
                 Ok(router) => all.extend(router),
-                Err(remark) if scope.is_current => failed.push((settings, remark)),
-                Err(remark) => return Err(remark),
+                Err(remark) => failed.push((settings, remark)),
             }
         }
     }
     for (settings, (at, why)) in failed {
-        let Some(secure) = https_counterpart(scope, settings, &mut all) else { return Err((at, why)) };
+        let Some(secure) = https_counterpart(settings, &mut all) else { return Err((at, why)) };
         secure.steps.warnings.push((at, format!("a redirect to HTTPS replaces this router, because {why}")));
     }
     Ok(all)
@@ -73,12 +70,8 @@ pub(super) fn read(scope: &Scope<'_>) -> Result<Vec<Router>, Remark> {
 
 /// A router with TLS, if the gateway redirects to such routers all that the router with these `settings` would get. Then
 /// nothing depends on that one's middlewares, which are usually a redirect that another stack defines.
-fn https_counterpart<'a>(
-    scope: &Scope<'_>,
-    settings: &Node,
-    others: &'a mut [Router],
-) -> Option<&'a mut Router> {
-    let is_http_only = entry_points(scope, settings).ok()?.is_http_only;
+fn https_counterpart<'a>(settings: &Node, others: &'a mut [Router]) -> Option<&'a mut Router> {
+    let is_http_only = entry_points(settings).ok()?.is_http_only;
     let matches = rule::parse(settings.at("rule").text())?;
     let serves = |router: &Router, target: &Match| {
         router.tls && router.matches.iter().any(|own| own.key() == target.key())
@@ -115,19 +108,14 @@ fn check_structure(labels: &Node) -> Result<(), Remark> {
     Ok(())
 }
 
-/// Like [`only`], with further settings that release 0.2.0 refused.
-fn known(scope: &Scope<'_>, group: &Node, always: &[&str], current: &[&str]) -> Result<(), Remark> {
-    only(group, &[always, if scope.is_current { current } else { &[] }].concat())
-}
-
 /// The router of Traefik 1.
 fn legacy(scope: &Scope<'_>, frontend: &Node) -> Result<Router, Remark> {
-    known(scope, frontend, &["rule", "entrypoints"], &["auth", "whitelist"])?;
+    only(frontend, &["rule", "entrypoints", "auth", "whitelist"])?;
     only(scope.labels.at("backend"), &[])?;
     let text = frontend.at("rule").text();
-    let mut router = entry_points(scope, frontend)?;
+    let mut router = entry_points(frontend)?;
     router.matches = rule::parse_legacy(text).ok_or_else(|| unknown_rule(&router))?;
-    check_matches(scope, &router)?;
+    check_matches(&router)?;
     router.port = Some(port(scope, &router, scope.labels.at("port"))?);
     router.strip = text.contains("PathPrefixStrip");
     router.steps = Steps::of_frontend(scope, frontend)?;
@@ -136,21 +124,21 @@ fn legacy(scope: &Scope<'_>, frontend: &Node) -> Result<Router, Remark> {
 
 /// `None` if it only does what the gateway does by itself.
 fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> {
-    let always = ["rule", "entrypoints", "service", "middlewares", "tls"];
-    known(scope, settings, &always, &["priority", "observability", "rulesyntax"])?;
-    check_tls(scope, settings.at("tls"))?;
-    let mut router = entry_points(scope, settings)?;
+    let known =
+        ["rule", "entrypoints", "service", "middlewares", "tls", "priority", "observability", "rulesyntax"];
+    only(settings, &known)?;
+    check_tls(settings.at("tls"))?;
+    let mut router = entry_points(settings)?;
     router.steps = Steps::of_router(scope, settings.at("middlewares"), router.tls || scope.is_all_https)?;
     router.plain &= router.steps.to_https.is_none();
-    let only_redirects =
-        scope.is_current && router.is_http_only && router.steps.to_https.is_some() && !router.steps.protects;
+    let only_redirects = router.is_http_only && router.steps.to_https.is_some() && !router.steps.protects;
     router.matches = match rule::parse(settings.at("rule").text()) {
         Some(matches) if !matches.iter().any(|one| one.is_extended) => matches,
         // Such as the usual router for all hosts.
         _ if only_redirects => return Ok(None),
         matches => matches.ok_or_else(|| unknown_rule(&router))?,
     };
-    check_matches(scope, &router)?;
+    check_matches(&router)?;
     let rival = router
         .matches
         .iter()
@@ -168,13 +156,7 @@ fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> 
         router.priority = priority;
     }
     router.strip = router.steps.take_plain_strip(&router.matches);
-    if !scope.is_current && !router.steps.rules.is_empty() {
-        return Err(remark(
-            settings.at("middlewares"),
-            "its middlewares need every manager and node upgraded",
-        ));
-    }
-    if scope.is_current && settings.at("service").text() == NOOP_SERVICE {
+    if settings.at("service").text() == NOOP_SERVICE {
         router.steps.respond(&router.rule, NOOP_STATUS);
         return Ok(Some(router));
     }
@@ -185,35 +167,29 @@ fn router(scope: &Scope<'_>, settings: &Node) -> Result<Option<Router>, Remark> 
     }
 }
 
-fn check_matches(scope: &Scope<'_>, router: &Router) -> Result<(), Remark> {
+fn check_matches(router: &Router) -> Result<(), Remark> {
     for target in router.matches.iter().filter(|target| target.is_extended) {
-        scope.require_latest(&router.rule)?;
         check_route(&router.rule, target.fields())?;
     }
     Ok(())
 }
 
 fn dropped_wildcards(scope: &Scope<'_>, settings: &Node) -> Vec<Remark> {
-    let dropped = |(at, name): (&Node, String)| {
-        let why = if !scope.is_latest {
-            "until every manager and node is upgraded; each host needs HTTP-01 on port 80"
-        } else if !scope.definitions.has_host_in(&name) {
-            "here, because it covers no router of this project; add this label to those that it should serve"
-        } else {
-            return None;
-        };
-        Some(remark(at, format!("the wildcard certificate {name} is not ordered {why}")))
-    };
-    definitions::wildcards(settings).into_iter().filter_map(dropped).collect()
+    let why = "because it covers no router of this project; add this label to those that it should serve";
+    definitions::wildcards(settings)
+        .into_iter()
+        .filter(|(_, name)| !scope.definitions.has_host_in(name))
+        .map(|(at, name)| remark(at, format!("the wildcard certificate {name} is not ordered here, {why}")))
+        .collect()
 }
 
 /// Of the domains, only wildcards matter. Other options than the default may ask for a client's.
-fn check_tls(scope: &Scope<'_>, tls: &Node) -> Result<(), Remark> {
+fn check_tls(tls: &Node) -> Result<(), Remark> {
     let is_needless = |key: &str, value: &Node| {
         key.starts_with("domains[") || (key == "options" && value.text() == "default")
     };
     let mut tls = tls.clone();
-    tls.retain(&|key, value| !(scope.is_current && is_needless(key, value)));
+    tls.retain(&|key, value| !is_needless(key, value));
     only(&tls, &["certresolver", "domains"])
 }
 
@@ -225,7 +201,7 @@ fn unknown_rule(router: &Router) -> Remark {
 }
 
 /// A router of which only the schemes are known.
-fn entry_points(scope: &Scope<'_>, settings: &Node) -> Result<Router, Remark> {
+fn entry_points(settings: &Node) -> Result<Router, Remark> {
     let rule = settings.get("rule").unwrap_or(settings);
     let entrypoints = settings.at("entrypoints");
     let explicit = settings.get("tls").is_some_and(|tls| tls.text() != "false");
@@ -233,10 +209,8 @@ fn entry_points(scope: &Scope<'_>, settings: &Node) -> Result<Router, Remark> {
     let mut plain = entrypoints.is_empty();
     for name in list(entrypoints) {
         match name.to_ascii_lowercase().as_str() {
-            "web" | "http" => plain = true,
-            "websecure" | "web-secure" | "https" => tls = true,
-            "webinsecure" | "web-insecure" if scope.is_current => plain = true,
-            "websecured" | "web-secured" | "web_secure" if scope.is_current => tls = true,
+            "web" | "http" | "webinsecure" | "web-insecure" => plain = true,
+            "websecure" | "web-secure" | "https" | "websecured" | "web-secured" | "web_secure" => tls = true,
             _ => {
                 let why = format!("the entry point {name} may be private, and the gateway is public");
                 return Err(remark(entrypoints, why));
@@ -272,12 +246,7 @@ fn backend(scope: &Scope<'_>, settings: &Node, router: &mut Router) -> Result<()
     let server = backend.at("loadbalancer.server");
     only(backend, &["loadbalancer"])?;
     let balancer = backend.at("loadbalancer");
-    known(
-        scope,
-        balancer,
-        &["server"],
-        &["sticky", "healthcheck", "responseforwarding", "serverstransport"],
-    )?;
+    only(balancer, &["server", "sticky", "healthcheck", "responseforwarding", "serverstransport"])?;
     if let Some(check) = balancer.get("healthcheck") {
         let why =
             "the gateway ignores this check, and uses the tasks that pass the service's own healthcheck";

@@ -17,7 +17,7 @@ pub(super) struct Match {
     pub(super) is_exact: bool,
     pub(super) host_pattern: String,
     pub(super) path_pattern: String,
-    /// Whether it comes from more than a literal `Host` and `PathPrefix`, which earlier releases did not convert.
+    /// Whether it comes from more than a literal `Host` and `PathPrefix`.
     pub(super) is_extended: bool,
 }
 

@@ -26,10 +26,6 @@ pub(super) fn read(
 ) -> Result<Transport, Remark> {
     let scheme = balancer.at("server.scheme");
     let reference = balancer.get("serverstransport");
-    let was_converted = reference.is_none() && (scheme.is_null() || matches!(scheme.text(), "http" | "h2c"));
-    if !was_converted {
-        scope.require_latest(reference.unwrap_or(scheme))?;
-    }
     let protocol = match scheme.text().trim().to_ascii_lowercase().as_str() {
         "" | "http" => "",
         "h2c" => "h2c",

@@ -46,8 +46,7 @@ macro_rules! calls {
                 /// [`ClientError`], after all retries that make sense within the deadline.
                 pub async fn $name(&self, request: api::$request) -> Result<api::$response, ClientError> {
                     let request = calls!(@prepare $kind self request);
-                    let checked = calls!(@check $request self request);
-                    checked.as_ref().unwrap_or(self).call(stringify!($name), Kind::$kind, request, |channel, request| async move {
+                    self.call(stringify!($name), Kind::$kind, request, |channel, request| async move {
                         $service::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
                     })
                     .await
@@ -57,9 +56,6 @@ macro_rules! calls {
 
         $(calls!(@request $kind $request);)+
     };
-    (@check ApplyJobRequest $client:ident $request:ident) => { $client.check_support($request.spec.as_ref()).await? };
-    (@check PlanJobRequest $client:ident $request:ident) => { $client.check_support($request.spec.as_ref()).await? };
-    (@check $other:ident $client:ident $request:ident) => { None::<Client> };
     (@prepare Write $client:ident $request:ident) => {{
         let mut request = $request;
         request.request_id = $client.request_id(&request.request_id)?;

@@ -1,6 +1,7 @@
 //! The client and its retry loop.
 
 use std::future::Future;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use crate::ClientError;
 use crate::attempt::Attempts;
 use crate::calls::ApiRequest;
 use crate::error::Failure;
+use crate::floor::Check;
 use crate::response::ApiResponse;
 use crate::set::ManagerSet;
 
@@ -133,6 +135,8 @@ struct Shared {
     ids: RequestIds,
     rng: Mutex<Rng>,
     session: Mutex<Session>,
+    /// Whether the cluster version was seen at the floor or above. It never falls.
+    has_seen_floor: AtomicBool,
 }
 
 /// The latest revision that this client has observed.
@@ -180,7 +184,15 @@ impl Client {
         set.learns = options.learns;
         let ids = RequestIds::new(clock.clone(), rng.fork("request ids"));
         let since = clock.monotonic();
-        let shared = Shared { set, clock, since, ids, rng: Mutex::new(rng), session: Mutex::default() };
+        let shared = Shared {
+            set,
+            clock,
+            since,
+            ids,
+            rng: Mutex::new(rng),
+            session: Mutex::default(),
+            has_seen_floor: AtomicBool::default(),
+        };
         Ok(Self { shared: Arc::new(shared), options, bearer: None })
     }
 
@@ -236,6 +248,10 @@ impl Client {
         &self.shared.clock
     }
 
+    pub(crate) fn has_seen_floor(&self) -> &AtomicBool {
+        &self.shared.has_seen_floor
+    }
+
     /// Forks an independent random source.
     pub(crate) fn fork_rng(&self, name: &str) -> Rng {
         lock(&self.shared.rng).fork(name)
@@ -268,6 +284,7 @@ impl Client {
         let rng = self.fork_rng(name);
         let mut attempts = Attempts::new(rng, self.options.backoff, self.options.try_limit, start, deadline);
         let mut progress = Progress::default();
+        let check = Check::of(name, kind);
         while let Some(next) = attempts.next(self.shared.set.candidates(kind.is_for_the_leader())) {
             clock.sleep_until(next.at).await;
             let address = next.candidate.address;
@@ -277,7 +294,8 @@ impl Client {
             let left = deadline.since(began).saturating_sub(budget);
             let more = extra_time(&request).min(left);
             let channel = next.candidate.channel;
-            let failure = match once(self, &send, channel.clone(), message, (budget, more), kind).await {
+            let failure = match once(self, &send, channel.clone(), message, (budget, more), kind, check).await
+            {
                 Ok(reply) => {
                     self.learn(&address, &reply, clock.monotonic().since(began));
                     let limit = deadline.since(clock.monotonic());
@@ -449,6 +467,7 @@ async fn once<Q, A, F>(
     mut request: Request<Q>,
     (budget, more): (Duration, Duration),
     kind: Kind,
+    check: Check,
 ) -> Result<A, Failure>
 where
     F: Future<Output = Result<Response<A>, Status>>,
@@ -456,7 +475,8 @@ where
     if !kind.is_open() {
         request.set_timeout(budget.saturating_add(more));
     }
-    let mut call = Box::pin(send(channel.clone(), request));
+    let mut call =
+        Box::pin(client.above_floor(channel.clone(), check, Box::pin(send(channel.clone(), request))));
     // tonic's timer starts only once connected. This one also covers connecting.
     let mut reply = tokio::time::timeout(budget, &mut call).await;
     if reply.is_err() && !more.is_zero() {

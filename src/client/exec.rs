@@ -1,6 +1,5 @@
 //! Commands in containers.
 
-use quorate_model::ClusterVersion;
 use quorate_wire::api::task_service_client::TaskServiceClient;
 use quorate_wire::api::{ExecRequest, ExecResponse, ExecStart, exec_request, exec_response};
 use tokio::sync::mpsc;
@@ -30,12 +29,6 @@ impl Client {
     /// # Errors
     /// The request was rejected, or no manager responded.
     pub async fn exec(&self, start: ExecStart) -> Result<Exec, ClientError> {
-        if start.detach || start.privileged {
-            self.require_version(ClusterVersion::V3, "a detached or privileged command").await?;
-        }
-        if start.main_process {
-            self.require_version(ClusterVersion::V4, "attaching to a container").await?;
-        }
         let call = |channel| {
             let (say, said) = mpsc::channel(INPUT_CAPACITY);
             let first = ExecRequest { body: Some(exec_request::Body::Start(start.clone())) };

@@ -10,6 +10,7 @@ mod calls;
 mod client;
 mod error;
 mod exec;
+mod floor;
 mod logs;
 mod open;
 mod port;
@@ -21,7 +22,6 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod transfer;
-mod version_gate;
 mod watch;
 
 pub use attach::{Attach, AttachControl, AttachEnd, AttachEvent};
@@ -32,7 +32,7 @@ pub use logs::{LogEvent, Logs};
 pub use port::PortConnection;
 pub use quorate_pki::access_token::TokenError;
 pub use snapshot::Saving;
-pub use status::{ManagerAnswer, ManagerResponse, Told};
+pub use status::{ManagerAnswer, ManagerResponse};
 pub use takeover::TakeoverReports;
 pub use transfer::{Download, Downloaded, Upload};
 pub use watch::{Watch, WatchEvent};

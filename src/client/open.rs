@@ -9,6 +9,7 @@ use tonic::transport::Channel;
 
 use crate::attempt::Attempts;
 use crate::error::Failure;
+use crate::floor::Check;
 use crate::{Client, ClientError};
 
 /// How long a manager may take to open a stream.
@@ -67,12 +68,19 @@ impl Client {
         Err(ClientError::Unreachable { tries: attempts.into_tries() })
     }
 
-    /// Fails unless the manager responds within `limit`. A connection outlives an unplugged or frozen manager, and a request
-    /// that was sent on it could not be repeated.
+    /// Fails unless the manager responds within `limit`, and is not too old. A connection outlives an unplugged or frozen
+    /// manager, and a request that was sent on it could not be repeated.
     async fn probe(&self, channel: Channel, limit: Duration) -> Result<(), Failure> {
-        let mut client = ClusterServiceClient::new(channel);
-        let response = tokio::time::timeout(limit, client.list_managers(self.members_request())).await;
+        let mut client = ClusterServiceClient::new(channel.clone());
+        // A refusal of the listing must not be mistaken for one of the check.
+        let listing = Box::pin(async { Ok(client.list_managers(self.members_request()).await) });
+        let response =
+            tokio::time::timeout(limit, self.above_floor(channel, Check::Alongside, listing)).await;
         let response = response.map_err(|_| Failure::NotConnected("connection timed out".to_owned()))?;
+        let response = response.map_err(|status| match Failure::of(status) {
+            Failure::Lost(why) => Failure::NotConnected(why),
+            failure => failure,
+        })?;
         match response.map_err(Failure::of) {
             Ok(response) => {
                 for manager in &response.get_ref().managers {

@@ -24,9 +24,6 @@ pub struct ManagerResponse<A> {
     pub answer: Result<A, Try>,
 }
 
-/// The name of [`ManagerResponse`] in 0.1.0.
-pub type Told<A> = ManagerResponse<A>;
-
 /// One manager's view of the cluster.
 pub type ManagerAnswer = ManagerResponse<api::GetClusterStatusResponse>;
 

@@ -2,6 +2,7 @@
 
 mod deadlines;
 mod fake;
+mod floor;
 mod streams;
 mod watches;
 

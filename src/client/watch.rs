@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 
 use crate::client::permanent_error;
 use crate::error::{Failure, Try};
+use crate::floor::Check;
 use crate::set::Candidate;
 use crate::{Client, ClientError};
 use assembly::Assembly;
@@ -235,8 +236,7 @@ impl Watch {
         Box::pin(async move {
             let clock = client.clock();
             clock.sleep(delay).await;
-            let first =
-                tokio::time::timeout(limit, first_message(channel.clone(), client.message(request))).await;
+            let first = tokio::time::timeout(limit, first_message(&client, channel.clone(), request)).await;
             let opened = match first {
                 Ok(Ok((stream, first))) => {
                     client.discover_managers(channel, limit).await;
@@ -417,11 +417,14 @@ impl Watch {
 
 /// Opens a stream and waits for its first message.
 async fn first_message(
+    client: &Client,
     channel: Channel,
-    request: tonic::Request<WatchRequest>,
+    request: WatchRequest,
 ) -> Result<(Streaming<WatchResponse>, WatchResponse), Failure> {
-    let mut client = WatchServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
-    let mut stream = client.watch(request).await.map_err(Failure::of)?.into_inner();
+    let mut service = WatchServiceClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE);
+    let opened =
+        client.above_floor(channel, Check::Alongside, Box::pin(service.watch(client.message(request)))).await;
+    let mut stream = opened.map_err(Failure::of)?.into_inner();
     match stream.message().await {
         Ok(Some(first)) => Ok((stream, first)),
         Ok(None) => Err(Failure::Lost("the watch ended".to_owned())),

@@ -7,9 +7,11 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 use quorate_base::test_util::ReservedPort;
 use quorate_base::{Clock, Mono, TaskGroup, TaskKind};
+use quorate_model::ClusterVersion;
 use quorate_pki::{Profile, Security};
 use quorate_wire::api::cluster_service_server::{ClusterService, ClusterServiceServer};
 use quorate_wire::api::job_service_server::{JobService, JobServiceServer};
+use quorate_wire::api::raft_service_server::{RaftService, RaftServiceServer};
 use quorate_wire::api::*;
 use quorate_wire::common::ResponseMeta;
 use quorate_wire::status::ApiError;
@@ -45,6 +47,9 @@ struct State {
     seen: Vec<Seen>,
     leader: String,
     managers: Vec<Manager>,
+    /// `None` stands for a cluster at the floor.
+    raft: Option<GetRaftStatusResponse>,
+    version_checks: usize,
 }
 
 /// A running fake; stops with its group.
@@ -63,6 +68,7 @@ impl Fake {
         let router = security
             .server(Profile::Api)
             .add_service(JobServiceServer::new(fake.clone()))
+            .add_service(RaftServiceServer::new(fake.clone()))
             .add_service(ClusterServiceServer::new(fake.clone()));
         group.spawn(TaskKind::critical("fake"), router.serve_with_incoming(listener.incoming()));
         fake
@@ -84,7 +90,17 @@ impl Fake {
         lock(&self.state).managers = addresses.iter().map(manager).collect();
     }
 
-    /// The calls so far.
+    /// Sets the Raft status.
+    pub(crate) fn reports(&self, status: GetRaftStatusResponse) {
+        lock(&self.state).raft = Some(status);
+    }
+
+    /// How often it was asked for the Raft status.
+    pub(crate) fn version_checks(&self) -> usize {
+        lock(&self.state).version_checks
+    }
+
+    /// The other calls so far.
     pub(crate) fn seen(&self) -> Vec<Seen> {
         lock(&self.state).seen.clone()
     }
@@ -196,6 +212,45 @@ impl JobService for Fake {
     ) -> Result<Response<DeleteJobResponse>, Status> {
         let meta = self.act(&request, &request.get_ref().request_id).await?;
         Ok(Response::new(DeleteJobResponse { meta, ..Default::default() }))
+    }
+}
+
+#[tonic::async_trait]
+impl RaftService for Fake {
+    async fn get_raft_status(
+        &self,
+        _: Request<GetRaftStatusRequest>,
+    ) -> Result<Response<GetRaftStatusResponse>, Status> {
+        let mut state = lock(&self.state);
+        state.version_checks += 1;
+        let at_floor =
+            || GetRaftStatusResponse { cluster_version: ClusterVersion::FLOOR.0, ..Default::default() };
+        Ok(Response::new(state.raft.clone().unwrap_or_else(at_floor)))
+    }
+
+    async fn get_replication(
+        &self,
+        _: Request<GetReplicationRequest>,
+    ) -> Result<Response<GetReplicationResponse>, Status> {
+        Err(Status::internal("the test does not expect this call"))
+    }
+
+    async fn list_log_entries(
+        &self,
+        _: Request<ListLogEntriesRequest>,
+    ) -> Result<Response<ListLogEntriesResponse>, Status> {
+        Err(Status::internal("the test does not expect this call"))
+    }
+
+    async fn mark_state(&self, _: Request<MarkStateRequest>) -> Result<Response<MarkStateResponse>, Status> {
+        Err(Status::internal("the test does not expect this call"))
+    }
+
+    async fn list_state_digests(
+        &self,
+        _: Request<ListStateDigestsRequest>,
+    ) -> Result<Response<ListStateDigestsResponse>, Status> {
+        Err(Status::internal("the test does not expect this call"))
     }
 }
 

@@ -569,7 +569,6 @@ interface Responses extends Record<OperationMethod, { operation: StackOperation 
   "QuotaService/ListQuotas": { quotas?: Quota[] };
   "RaftService/GetRaftStatus": {
     meta: Meta;
-    clusterVersion?: number;
     members?: Member[];
     divergences?: { manager: string }[];
   };

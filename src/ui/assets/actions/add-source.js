@@ -5,7 +5,7 @@ import { action } from "../components/dialog.js";
 import { sourceCommand, webhookFields } from "../components/sources.js";
 import { write } from "../data/api.js";
 import { writableNamespace } from "../data/session.js";
-import { isPaused, supportsSourceOptions } from "../data/sources.js";
+import { isPaused } from "../data/sources.js";
 import { stacksIn } from "../data/stacks.js";
 import { h } from "../lib/dom.js";
 import { shortName } from "../lib/format.js";
@@ -18,7 +18,7 @@ const takeoverNotice = ({ namespace, name }) =>
     "warn",
     h("strong", {}, `Stack ${name} exists`),
     "The source takes it over: the repository's files and the variables below replace those that it runs with.",
-    supportsSourceOptions() && " A change that would lose a value, a file or data waits for approval.",
+    " A change that would lose a value, a file or data waits for approval.",
   );
 
 /** @param {Responses["SourceService/CreateSource"]} response */

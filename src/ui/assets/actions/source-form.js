@@ -2,7 +2,7 @@
 
 import { VERBATIM, bind, checkbox, disclosure, field, muted, select } from "../components/basics.js";
 import { missingPermission, refusal } from "../components/dialog.js";
-import { sourcesIn, supportsSourceOptions } from "../data/sources.js";
+import { sourcesIn } from "../data/sources.js";
 import { h } from "../lib/dom.js";
 import { items } from "../lib/format.js";
 import { parseVariables } from "../lib/variables.js";
@@ -73,7 +73,7 @@ export function requestParts(input) {
       allowBuild: Boolean(input.allowBuild),
     },
     credentials: isShared ? undefined : logins[input.login],
-    options: supportsSourceOptions() ? { envFiles: items(input.envFiles), sharesWith: text("sharesWith") } : undefined,
+    options: { envFiles: items(input.envFiles), sharesWith: text("sharesWith") },
     ageKey: (!isShared && text("ageKey")) || undefined,
   };
 }
@@ -121,7 +121,7 @@ const row = (/** @type {Child[]} */ ...fields) => h("div.pair", {}, fields);
 function sharingField(input) {
   const owners = sourcesIn(input.namespace).filter(({ name, options }) => name !== input.name && !options?.sharesWith);
   const names = new Set([...owners.map(({ name }) => name), input.sharesWith ?? ""].filter(Boolean));
-  if (!names.size || !supportsSourceOptions()) return undefined;
+  if (!names.size) return undefined;
   return h(
     "div.field",
     {},
@@ -180,7 +180,6 @@ const variableFields = (input, source) =>
 /** @param {Record<string, string>} input @param {Source} [source] The one that is edited. */
 export function sourceFields(input, source) {
   const isShared = Boolean(input.sharesWith);
-  const hasOptions = supportsSourceOptions();
   const buildObstacle = missingPermission(["use", "host-build", input.namespace]);
   const agePlaceholder = source?.givenAgeRecipients ? "Keep the one that it was given" : "AGE-SECRET-KEY-1…";
   return [
@@ -190,12 +189,12 @@ export function sourceFields(input, source) {
       setting(input, "ref", { placeholder: "The default branch" }),
       setting(input, "path", { placeholder: "The repository's root" }),
     ),
-    hasOptions && variableFields(input, source),
+    variableFields(input, source),
     disclosure("More settings", [
       muted("Separate several files, profiles or policies with commas."),
       row(
         setting(input, "files", { placeholder: "compose.yaml" }),
-        hasOptions && setting(input, "envFiles", { placeholder: ".env" }),
+        setting(input, "envFiles", { placeholder: ".env" }),
       ),
       row(setting(input, "profiles"), setting(input, "policies", { placeholder: "Enough for an unprivileged stack" })),
       row(
@@ -204,7 +203,6 @@ export function sourceFields(input, source) {
       ),
       !isShared && !usesSsh(input) && setting(input, "caPem", { rows: 2 }),
       !isShared &&
-        hasOptions &&
         entry(input, "Age key, for files that are already encrypted", "ageKey", {
           rows: 2,
           placeholder: agePlaceholder,

@@ -7,7 +7,7 @@ import { commitView } from "../components/sources.js";
 import { loaded } from "../components/states.js";
 import { query, write } from "../data/api.js";
 import { getSource, isPaused } from "../data/sources.js";
-import { listRevisions, operate, serviceName, supportsEdits } from "../data/stacks.js";
+import { listRevisions, operate, serviceName } from "../data/stacks.js";
 import { h } from "../lib/dom.js";
 import { shortName, word } from "../lib/format.js";
 
@@ -127,7 +127,6 @@ export const rollBack = ({ namespace, name }, number) =>
 
 /** Updates only services that the plan has shown, and that the user leaves selected. @param {Stack} stack */
 export function updateImages({ namespace, name, services = [] }, isPrimary = false) {
-  if (!supportsEdits()) return undefined;
   const stack = { namespace, name };
   /** @type {import("../components/dialog.js").Describe} */
   const describe = (input) => {

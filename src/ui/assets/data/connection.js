@@ -129,5 +129,3 @@ export function clusterState() {
   if (connection.leaderlessSince === undefined) return "live";
   return Date.now() - connection.leaderlessSince < ELECTION_MS ? "electing" : "no-quorum";
 }
-
-export const clusterVersion = () => connection.status?.clusterVersion ?? 0;

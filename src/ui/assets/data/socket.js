@@ -41,7 +41,7 @@ export function openCall(to, method, signal) {
     if (typeof part === "string") throw new ApiError(JSON.parse(part));
     if (!hasOpened)
       throw new ApiError({
-        message: "no WebSocket could be opened: a manager is down or too old, or a proxy blocks it",
+        message: "no WebSocket could be opened: a manager is down, or a proxy blocks it",
       });
     hasUnacknowledged = true;
     return part && new Uint8Array(part);

@@ -1,25 +1,14 @@
 // Sources: the Git repositories that stacks follow.
 
 import { STALE, attempt, poll, query } from "./api.js";
-import { clusterState, clusterVersion, connection } from "./connection.js";
+import { clusterState, connection } from "./connection.js";
 import { can, identity, namespace as selectedNamespace } from "./session.js";
 import { ApiError } from "./transport.js";
 
-const SOURCES_VERSION = 4;
-const OPTIONS_VERSION = 5;
 const LOG_INTERVAL_MS = 1000;
-
-export const supportsSources = () => clusterVersion() >= SOURCES_VERSION;
-
-/** Whether sources take variables, env files and an age key, and can share a repository. */
-export const supportsSourceOptions = () => clusterVersion() >= OPTIONS_VERSION;
 
 /** Why a read would fail. It is then not sent, because other pages ask too and denials are audited. @param {string} namespace */
 function refusal(namespace) {
-  if (!supportsSources()) {
-    const message = `Sources need cluster version ${SOURCES_VERSION}. Finish the cluster's upgrade first.`;
-    return new ApiError({ code: "unimplemented", message });
-  }
   if (can("read", "source", namespace)) return undefined;
   return new ApiError({ code: "permission_denied", message: 'this needs the permission "read source"' });
 }

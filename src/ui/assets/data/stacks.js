@@ -1,17 +1,11 @@
 // Reads stacks, and asks the cluster to change them.
 
 import { STALE, call, list, query, write } from "./api.js";
-import { clusterVersion } from "./connection.js";
 import { can, namespace as selectedNamespace } from "./session.js";
 import { ApiError } from "./transport.js";
 
 /** A status also changes with time alone, so the cluster's revision is not enough to go by. */
 const STATUS_INTERVAL_MS = 500;
-
-const EDITS_VERSION = 5;
-
-/** Whether the cluster checks a deployment's base revision, and updates images without files. */
-export const supportsEdits = () => clusterVersion() >= EDITS_VERSION;
 
 /** The name in the Compose file. @param {Job} job */
 export const serviceName = (job) => job.spec.labels?.["quorate.service"] ?? job.name;

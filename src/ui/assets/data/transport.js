@@ -33,12 +33,9 @@ async function post(to, method, type, body, signal) {
   );
 }
 
-/** An older manager refuses a field that it does not know, even an empty one. @param {string} _ @param {unknown} value */
-const omitEmptyList = (_, value) => (Array.isArray(value) && !value.length ? undefined : value);
-
 /** @type {<M extends Method>(to: Endpoint, method: M, request: object, signal: AbortSignal) => Promise<Responses[M]>} */
 export async function unary(to, method, request, signal) {
-  return (await post(to, method, "application/json", JSON.stringify(request, omitEmptyList), signal)).json();
+  return (await post(to, method, "application/json", JSON.stringify(request), signal)).json();
 }
 
 /** Ends only if the server completes the stream. @type {<M extends Method>(to: Endpoint, method: M, request: object, signal: AbortSignal) => AsyncGenerator<Responses[M]>} */

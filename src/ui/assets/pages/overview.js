@@ -36,7 +36,7 @@ function quorumTile() {
     const value = { live: "Held", electing: "Electing", "no-quorum": "Lost", offline: "Unknown" }[clusterState()];
     return tile("Quorum", "topology", value, requirement, meter(1, 1, value === "Lost" ? "bad" : "idle"));
   }
-  // Only the leader knows of stalled voters and blocked links. An older one reports no tolerance.
+  // Only the leader knows of stalled voters and blocked links.
   const tolerance = Math.min(up - needed, replication()?.failureTolerance ?? Infinity);
   const degraded = up < voters.length || tolerance < up - needed;
   return tile(

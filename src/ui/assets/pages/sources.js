@@ -8,7 +8,7 @@ import { commitId, commitView, dangerList, deployLog, sourceLink, sourceStatus }
 import { stackPageLink } from "../components/stacks.js";
 import { empty, loaded, notFound } from "../components/states.js";
 import { listing } from "../components/table.js";
-import { getSource, listSources, supportsSources, webhookUrl } from "../data/sources.js";
+import { getSource, listSources, webhookUrl } from "../data/sources.js";
 import { stackOf } from "../data/stacks.js";
 import { severity } from "../data/status.js";
 import { objects } from "../data/store.js";
@@ -18,7 +18,7 @@ import { exactDuration, firstLine, fullName, shortName } from "../lib/format.js"
 export const sourcesPage = () => [
   heading("Git sources", {
     about: "Git repositories that stacks follow. A push deploys the stack of the same name.",
-    tools: supportsSources() && [cli("source", "ls"), addSource()],
+    tools: [cli("source", "ls"), addSource()],
   }),
   listing("Sources", listSources(), {
     key: fullName,

@@ -10,7 +10,7 @@ import { stackHref } from "../components/stacks.js";
 import { empty, loaded } from "../components/states.js";
 import { editorCard, keepDraft, planCard } from "../components/workbench.js";
 import { discardDraft, findEditing, isEdited, projectOf, rebase, run, startEditing, textsOf } from "../data/drafts.js";
-import { listRevisions, revisionWithFiles, supportsEdits } from "../data/stacks.js";
+import { listRevisions, revisionWithFiles } from "../data/stacks.js";
 import { applyStack, planCompose, requestOf } from "../data/submission.js";
 import { h } from "../lib/dom.js";
 import { fullName, shortName } from "../lib/format.js";
@@ -155,8 +155,6 @@ export function editView(stack, source) {
     return empty("This stack follows Git", "Push a commit to change its files. Its variables are in its source.", [
       editSource(source, "Edit source"),
     ]);
-  if (!supportsEdits())
-    return empty("Not available", "Editing needs a newer cluster version. Finish the upgrade first.");
   const why = filesObstacle(stack);
   if (why) return empty("Access denied", why);
   return loaded(listRevisions(stack), (revisions) => editRevision(stack, revisions[0]));

@@ -10,7 +10,7 @@ import { shown, stackPageLink, worstCondition } from "../components/stacks.js";
 import { empty } from "../components/states.js";
 import { listing } from "../components/table.js";
 import { namespace } from "../data/session.js";
-import { listSources, supportsSources } from "../data/sources.js";
+import { listSources } from "../data/sources.js";
 import { listStacks, stackOf } from "../data/stacks.js";
 import { severity, status } from "../data/status.js";
 import { objects } from "../data/store.js";
@@ -86,7 +86,7 @@ export function stacksPage() {
   return [
     heading("Stacks", {
       about: "A stack is a Compose project, or other jobs that are deployed together.",
-      tools: [supportsSources() && addSource(false), submitLink()],
+      tools: [addSource(false), submitLink()],
     }),
     listing("Stacks", rows(), {
       key: fullName,

@@ -7,7 +7,6 @@ import { editorCard, keepDraft, planCard } from "../components/workbench.js";
 import { blankFile, findEditing, run, startEditing } from "../data/drafts.js";
 import { namespace } from "../data/session.js";
 import { getSource } from "../data/sources.js";
-import { supportsEdits } from "../data/stacks.js";
 import { applyPlans, applyStack, assignments, looksLikeCompose, planFile, requestOf } from "../data/submission.js";
 import { h } from "../lib/dom.js";
 import { count, shortName } from "../lib/format.js";
@@ -31,7 +30,7 @@ async function apply(jobs) {
 
 /** It replaces only the revision that the user has confirmed, and otherwise expects none. @param {Editing} editing @param {PlannedStack} stack */
 async function deploy(editing, stack) {
-  const baseRevision = supportsEdits() ? Number(stack.existing?.revision ?? 0) : undefined;
+  const baseRevision = Number(stack.existing?.revision ?? 0);
   const spec = { ...stack.spec, baseRevision };
   announce([`Stack ${shortName(spec)} was accepted.`, ...(await applyStack({ ...stack, spec }))].join(" "));
   location.hash = stackHref(spec);

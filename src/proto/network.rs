@@ -149,12 +149,6 @@ impl NetworkSettings {
         })
     }
 
-    /// Whether a field is set that needs cluster version 3.
-    #[must_use]
-    pub fn uses_safeguards(&self) -> bool {
-        !self.open_ports.is_empty() || Restricted::ALL.iter().any(|kind| !self.allowed(*kind).is_empty())
-    }
-
     /// Whether tasks are connected across nodes by a tunnel.
     #[must_use]
     pub fn is_overlay(&self) -> bool {
@@ -241,7 +235,7 @@ impl NetworkMap {
 }
 
 impl MapService {
-    /// The routes as a gateway of this release serves them.
+    /// The routes that a gateway serves. A manager of 0.5.0 sends them in one of three fields.
     #[must_use]
     pub fn served_routes(&self) -> &[HttpRoute] {
         let newer = [&self.latest_routes, &self.routes_with_rules];

@@ -116,21 +116,6 @@ impl RouteRule {
     }
 }
 
-/// The oldest cluster version whose gateway serves all of `routes` correctly.
-#[must_use]
-pub fn gateway_version(routes: &[HttpRoute]) -> u32 {
-    let needs_v4 = |route: &HttpRoute| route.backend_tls.is_some() || !route.qualifier().is_empty();
-    let needs_v3 =
-        |route: &HttpRoute| !route.rules.is_empty() || route.sticky.is_some() || route.partial_match;
-    if routes.iter().any(needs_v4) {
-        4
-    } else if routes.iter().any(needs_v3) {
-        3
-    } else {
-        2
-    }
-}
-
 /// The requests that a route matches. No two routes have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Selector<'a> {
